@@ -15,6 +15,7 @@ import os
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import replace
+from multiprocessing.connection import Connection
 from typing import TYPE_CHECKING, Any, Final
 
 from twisted.internet.defer import Deferred
@@ -23,15 +24,15 @@ from twisted.internet.task import LoopingCall
 from rewinddb.app.from_settings import build_http_client, build_server_info
 from rewinddb.app.inherited import NOTHING_INHERITED, Inherited
 from rewinddb.app.storage_files import open_storage, rocks_settings
-from rewinddb.backup.service.checkpoints.checkpoint_wiring import wire_checkpoints
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
+from rewinddb.backup.service.checkpoints.manager import create_checkpoint_manager
 from rewinddb.backup.service.images.image_wiring import wire_images
 from rewinddb.backup.service.tables import backup_tables
-from rewinddb.backup.service.time_travel.cache import recovery_targets_table
-from rewinddb.backup.service.time_travel.time_travel_wiring import wire_time_travel
+from rewinddb.backup.service.time_travel.cache import create_time_travel
 from rewinddb.backup.service.wiring import create_backup_service
-from rewinddb.branches.branch_wiring import wire_branches
-from rewinddb.branches.issues import branch_issues
+from rewinddb.branches.process import BranchEntryPoint, BranchLaunch
+from rewinddb.branches.service import create_branch_service
+from rewinddb.branches.table import branches_table
 from rewinddb.conf.settings import Http, Settings
 from rewinddb.consensus.core import SoftState
 from rewinddb.consensus.flush_policy import FlushPolicy
@@ -156,8 +157,13 @@ class Assembly:
         kept = CheckpointDirectory(directory)
         self.store = open_log(directory, self.machine, settings.log.segment_bytes, loop, kept)
         self.log_time = LogTime(directory.path / "clock.json", self.store)
-        self.checkpoints = wire_checkpoints(
-            settings.checkpoints, directory, kept, self.machine, self.store, self.log_time
+        self.checkpoints = create_checkpoint_manager(
+            settings.checkpoints,
+            data=directory,
+            directory=kept,
+            machine=self.machine,
+            store=self.store,
+            log_time=self.log_time,
         )
         self.recovered_from = self.machine.applied_index
         self.recovered_to = self.store.last_index()
@@ -419,20 +425,16 @@ class Assembly:
 
         self.images = wire_images(self.backups, context.cluster, self.reactor)
 
-        self.time_travel = wire_time_travel(self.backups.restores, self.fibers, self.directory, self.log_time.now_ms)
-        self.system_tables.add(recovery_targets_table(self.time_travel))
-
-        self.branches = wire_branches(
-            self.settings,
-            self.directory,
-            self.system_tables,
-            self.node,
-            self.backups,
-            self.checkpoints,
-            self.log_time,
-            self._loop,
-            self.reactor,
+        history = self.backups.restores.past
+        self.time_travel = create_time_travel(context, history=history)
+        self.branches = create_branch_service(
+            context,
+            checkpoints=self.checkpoints,
+            history=history,
+            launcher=self.backups.launcher,
+            entry_point=BranchEntryPoint(_serve_branch, preload="rewinddb.app.branch_preload"),
         )
+        context.system_tables.add(branches_table(self.branches, context))
 
         self.replication = wire_replication(
             self.settings.sources,
@@ -496,7 +498,6 @@ class Assembly:
         yield from self.log_time.issues()
         yield from [*self.space.issues()] or disk_issues(self.context.cluster)
         yield from certificate_issues()
-        yield from branch_issues(self.branches)
         yield from self.cluster_service.issues()
 
     def _wire_alerts(self, context: ServerContext) -> Callable[[], None]:
@@ -605,3 +606,10 @@ class Assembly:
         elif collection == OWNERSHIP:
             self.replication.protect()
             self.timers.callLater(0, self.cutover.client_hold.sync)
+
+
+def _serve_branch(launch: BranchLaunch, channel: Connection) -> None:
+    """The entry point of a branch's process."""
+    from rewinddb.app.branch_server import serve  # it imports this module
+
+    serve(launch, channel)

@@ -9,9 +9,7 @@ import asyncio
 import logging
 import os
 import signal
-import socket
 import sys
-from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from multiprocessing.connection import Connection
@@ -26,7 +24,6 @@ from rewinddb.app.worker import INTERACTIVE_NICENESS
 from rewinddb.branches import process
 from rewinddb.branches.disk import disk_for_branch
 from rewinddb.branches.record import USED_FILE
-from rewinddb.conf.settings import Settings
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.event_loop import install_reactor
 
@@ -40,28 +37,23 @@ OOM_SCORE_ADJ: Final = "500"  # of 1000; makes the Linux OOM killer choose this 
 OOM_FILE: Final = Path("/proc/self/oom_score_adj")
 
 
-def serve(
-    settings: Settings,
-    log_file: Path,
-    sockets: Sequence[socket.socket],
-    channel: Connection,
-    idle_s: float,
-    room: int,
-    refusal: str,
-) -> None:
-    """Serves a branch until it is idle or stopped, then exits the process. For `refusal`, see `BranchProcess`."""
+def serve(launch: process.BranchLaunch, channel: Connection) -> None:
+    """Serves a branch until it is idle or stopped, then exits the process."""
+    settings, log_file = launch.settings, launch.log_file
     code = 1
     try:
         _init_branch_process(log_file)
         init_process(settings)
         folder = DataDirectory(Path(settings.server.data_dir))
         loop = install_reactor()
-        parent = ParentChannel(channel, room)
-        daemon = Daemon(settings, folder, loop, Inherited(sockets, disk_for_branch(lambda: parent.room), DISK_NAME))
-        if refusal:
-            daemon.refuse_writes(refusal)
+        parent = ParentChannel(channel, launch.space_left)
+        daemon = Daemon(
+            settings, folder, loop, Inherited(launch.sockets, disk_for_branch(lambda: parent.room), DISK_NAME)
+        )
+        if launch.refusal:
+            daemon.refuse_writes(launch.refusal)
         daemon.assembly.clients.users.on_next_login = partial(_mark_used, log_file.with_name(USED_FILE))
-        parent.follow(daemon, loop, idle_s)
+        parent.follow(daemon, loop, launch.idle_s)
         code = daemon.run()
         folder.close()
     except BaseException:

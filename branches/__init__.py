@@ -1,12 +1,13 @@
-"""Branches: writable copies of the whole database, each a server of its own beside this one.
+"""Branches: writable copies of the whole database, each served by its own process next to this server.
 
-    table     the system table `branches`            request   what a row asks for
-    service   makes, resets and drops them           record    what is kept of each, and where
-    founding  rows of a moment as a data folder      disk      what they take
-    branch    one of them: port, process, state      process   starts its process and talks to it
+    table, request   the system table `branches`, and validation of its rows
+    service          creates, resets and drops branches
+    builder          builds a branch's data directory; `prepare/` masks its rows, `initialization` detaches it
+    record           a branch's stored record and directory layout
+    branch, process  a branch's port and its process, which is started on demand
+    settings         the settings of that process
+    disk             disk usage and its limit
 
-`process/branch_preloaded` and `branch_serving` run in that process.
-
-One rule: a branch shares files with its server that neither of them ever changes, and nothing else: no ids, no vaults,
-no schedules, no cluster.
+Invariant: a branch shares only immutable files with its server. It has its own IDs, and no vaults, schedules or cluster
+members.
 """

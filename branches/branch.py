@@ -1,9 +1,9 @@
-"""One branch while the server runs: its port, and a process as long as somebody uses it.
+"""The runtime state of one branch: its port, and a process while clients use it.
 
-    asleep ──somebody connects──► awake ──nobody connected for a while──► asleep
+    asleep ──a client connects──► awake ──idle timeout──► asleep
 
-One rule: the server itself listens at the port, and never takes a connection. Who connects waits in the socket until
-the process, which has the same socket, takes the connection. So nobody is turned away in between.
+The server listens on the port but never accepts. A client waits in the backlog until the branch's process, which
+inherits the socket, accepts it, so no connection is refused while the process starts.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Any, Final
 
 from rewinddb.branches.disk import BranchSize
 from rewinddb.branches.process import BranchProcess
-from rewinddb.branches.record import USED_FILE, BranchRecord
+from rewinddb.branches.record import LOG_FILE, USED_FILE, BranchRecord
 
 log = logging.getLogger("rewinddb.branches")
 
@@ -25,13 +25,13 @@ ASLEEP: Final = "asleep"
 AWAKE: Final = "awake"
 PORT_TAKEN: Final = "port taken"
 FAILED: Final = "failed"
-RESTART_DELAYS_S: Final = (1.0, 5.0, 30.0)  # after a process has failed once, twice, more often
+RESTART_DELAYS_S: Final = (1.0, 5.0, 30.0)  # after the first, second and any later failure
 
 StartProcess = Callable[[BranchRecord, Path, list[socket.socket]], BranchProcess]
 
 
 class Branch:
-    """folder: see `record`."""
+    """One branch. See `record` for the contents of its directory."""
 
     def __init__(
         self, folder: Path, record: BranchRecord, loop: asyncio.AbstractEventLoop, start: StartProcess
@@ -39,8 +39,8 @@ class Branch:
         self.folder = folder
         self.record = record
         self.size = BranchSize()
-        self.prepared: list[dict[str, Any]] = []  # what its statements came to, as long as the server runs
-        self.disabled_hooks: list[str] = []  # tables whose write hook runs on the server, but not here; likewise
+        self.prepared: list[dict[str, Any]] = []  # results of the `prepare` statements; not stored
+        self.disabled_hooks: list[str] = []  # tables whose write hook runs on the server, but not here; not stored
         self.process: BranchProcess | None = None
         self._loop = loop
         self._start = start
@@ -66,7 +66,7 @@ class Branch:
         return (self.folder / USED_FILE).exists()
 
     def listen(self, sockets: list[socket.socket]) -> None:
-        """Wakes it when somebody connects. sockets: of `open_sockets`."""
+        """Starts the branch's process when a client connects to one of these listening sockets."""
         self._sockets = sockets
         self._watch()
 
@@ -79,7 +79,7 @@ class Branch:
             self._loop.remove_reader(listening.fileno())
 
     def wake(self) -> BranchProcess:
-        """Its process, which is started if there is none."""
+        """Returns the branch's process, starting it if necessary."""
         if self.process is None:
             self._unwatch()
             self.process = self._start(self.record, self.folder, self._sockets)
@@ -92,14 +92,14 @@ class Branch:
         if self._is_ended:
             return
         if code:
-            rest_s = RESTART_DELAYS_S[min(self._failures, len(RESTART_DELAYS_S)) - 1]
-            log.error("the process of the branch %s failed; see %s", self.record.name, self.folder / "server.log")
-            self._loop.call_later(rest_s, lambda: None if self._is_ended or self.process else self._watch())
+            delay_s = RESTART_DELAYS_S[min(self._failures, len(RESTART_DELAYS_S)) - 1]
+            log.error("the process of branch %s failed; see %s", self.record.name, self.folder / LOG_FILE)
+            self._loop.call_later(delay_s, lambda: None if self._is_ended or self.process else self._watch())
         else:
             self._watch()
 
     async def end(self, at_once: bool = False) -> list[socket.socket]:
-        """Ends its process. Gives its sockets, which still listen. at_once: what it has not written is not needed."""
+        """Stops the process, or kills it if `at_once`. Returns the sockets, which are still listening."""
         sockets, self._sockets, self._is_ended = self._sockets, [], True
         process = self.process
         if process is None:

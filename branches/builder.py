@@ -1,7 +1,4 @@
-"""Makes the data folder of a branch: the rows of a moment, then ids and a log of its own.
-
-One rule: nothing is left of what could not be made.
-"""
+"""Builds a branch's data directory: links or rebuilds the rows, prepares them, and adds IDs and a log."""
 
 from __future__ import annotations
 
@@ -10,12 +7,15 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, TimeoutError, ensureDeferred
 
 from rewinddb.backup.recovery.checkpoints import Checkpoint
+from rewinddb.backup.service.checkpoints.manager import CheckpointManager
+from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.branches.initialization import initialize_branch
 from rewinddb.branches.record import DATA_DIR, BranchRequest
-from rewinddb.model.errors import Overloaded
+from rewinddb.consensus.node import Node
+from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.server.jobs.launcher import WorkerLauncher
 
 MAX_LINK_RETRIES: Final = 100  # while the storage engine is behind
@@ -23,13 +23,50 @@ RETRY_S: Final = 0.1
 
 
 class RowsSource(Protocol):
-    """Who links rows of now: this server, or the process of another branch."""
+    """A source of current rows: this server, or another branch's process."""
 
     def link_rows(self, folder: Path) -> Deferred[Checkpoint]: ...
 
 
+READ_INDEX_TIMEOUT_S: Final = 10.0
+
+
+class LiveRows:
+    """This server's current rows, including every write that any member has acknowledged."""
+
+    def __init__(self, node: Node, checkpoints: CheckpointManager, reactor: Any) -> None:
+        self._node = node
+        self._checkpoints = checkpoints
+        self._reactor = reactor
+
+    def link_rows(self, folder: Path) -> Deferred[Checkpoint]:
+        """Catches up with the leader, then links the files. Fails with Overloaded or RewindError."""
+
+        async def link() -> Checkpoint:
+            await self._catch_up()
+            return await self._checkpoints.link_rows(folder)
+
+        return ensureDeferred(link())
+
+    async def _catch_up(self) -> None:
+        caught_up: Deferred[None] = Deferred()
+
+        def done(error: BaseException | None = None, value: Any = None) -> None:
+            if not caught_up.called:
+                caught_up.callback(None) if error is None else caught_up.errback(error)
+
+        self._node.read_index(done)
+        try:
+            await caught_up.addTimeout(READ_INDEX_TIMEOUT_S, self._reactor)
+        except TimeoutError as error:
+            raise RewindError(
+                "This server cannot reach a leader, so its data may be stale.",
+                f"Use another member, or branch from the local state with `--at index:{self._node.applied_index}`.",
+            ) from error
+
+
 class BuiltBranch(NamedTuple):
-    """What the folder is as of, what became of the statements that prepared it, and the tables with a write hook."""
+    """The log position of the rows, the results of the `prepare` statements, and the tables with a write hook."""
 
     checkpoint: Checkpoint
     prepared: list[dict[str, Any]]
@@ -37,25 +74,25 @@ class BuiltBranch(NamedTuple):
 
 
 class BranchBuilder:
-    """children: for jobs that take long. run_job: does one about the past, see `restores.past.Past`. in_thread: runs
-    what blocks. pause: waits so many seconds. now_ms: the log's time."""
+    """`in_thread` runs blocking calls, `pause` waits for a number of seconds, and `now_ms` is the log time."""
 
     def __init__(
         self,
+        *,
         launcher: WorkerLauncher,
-        run_job: Callable[[dict[str, Any]], Deferred[dict[str, Any]]],
+        history: HistoryReader,
         in_thread: Callable[..., Deferred[Any]],
         pause: Callable[[float], Awaitable[None]],
         now_ms: Callable[[], int],
     ) -> None:
         self._launcher = launcher
-        self._run_job = run_job
+        self._history = history
         self._in_thread = in_thread
         self._pause = pause
         self._now_ms = now_ms
 
     async def make(self, request: BranchRequest, folder: Path, source: RowsSource) -> BuiltBranch:
-        """`folder` must not exist. Raises RewindError."""
+        """Creates the directory, which must not exist, and removes it on failure. Raises RewindError."""
         data = folder / DATA_DIR
         try:
             data.mkdir(mode=0o700, parents=True)
@@ -72,16 +109,16 @@ class BranchBuilder:
         return BuiltBranch(checkpoint, prepared, hooked)
 
     async def _prepare(self, request: BranchRequest, rows: Path) -> list[dict[str, Any]]:
-        """Runs the statements in a child process. Raises ChildFailed."""
+        """Runs the statements in a worker process. Raises ChildFailed."""
         asked = {"prepare": request.prepare, "credential": request.credential, "now_ms": self._now_ms()}
         job = {"job": "prepare_branch", "folder": str(rows), **asked}
         done: list[dict[str, Any]] = (await self._launcher.start(job, lambda event: None).done)["prepared"]
         return done
 
     async def _rebuild(self, moment: str, rows: Path) -> Checkpoint:
-        """All rows of a past moment. Raises ChildFailed."""
-        told = await self._run_job({"job": "rebuild_moment", "to": moment, "folder": str(rows)})
-        return Checkpoint(told["log_index"], told["raft_term"], told["time_ms"])
+        """Rebuilds all rows at a recovery target. Raises WorkerFailed."""
+        result = await self._history.run_job({"job": "rebuild_moment", "to": moment, "folder": str(rows)})
+        return Checkpoint(result["log_index"], result["raft_term"], result["time_ms"])
 
     async def _link(self, source: RowsSource, rows: Path) -> Checkpoint:
         for _ in range(MAX_LINK_RETRIES):

@@ -1,7 +1,6 @@
-"""What branches take of the disk.
+"""Measures and limits the disk usage of branches.
 
-One rule: a file that the server has, too, costs nothing. It is the same file under another name. One that several
-branches have counts once.
+A file that is hard-linked with the server's costs nothing. One that several branches share is counted once.
 """
 
 from __future__ import annotations
@@ -15,16 +14,16 @@ from typing import Final, NamedTuple
 
 from rewinddb.server.data.disk_space import disk_usage
 
-DEFAULT_LIMIT_DIVISOR: Final = 4  # of the disk, branches may take one byte in so many where no limit is set
-SERVER_RESERVE_BYTES: Final = 1 << 30  # so much of the disk is the server's alone: a full disk stops its branches first
-SERVER_RESERVE_DIVISOR: Final = 8  # of a small disk, one byte in so many
-LARGE_BYTES: Final = 64 << 20  # from there on it matters that a branch costs as much as a copy
-BLOCK_BYTES: Final = 512  # of `st_blocks`
-LARGE_DIVISOR: Final = 2  # which it nearly does if one byte in so many is its own
+DEFAULT_LIMIT_DIVISOR: Final = 4  # by default, branches may use 1/4 of the disk
+SERVER_RESERVE_BYTES: Final = 1 << 30  # kept free, so that a full disk stops branches before the server
+SERVER_RESERVE_DIVISOR: Final = 8  # but at most 1/8 of the disk
+LARGE_BYTES: Final = 64 << 20  # a smaller branch is never reported as a full copy
+BLOCK_BYTES: Final = 512  # unit of `st_blocks`
+LARGE_DIVISOR: Final = 2  # a branch counts as a full copy if 1/2 of its bytes are unshared
 
 
 class BranchSize(NamedTuple):
-    """Bytes of a branch: those that it alone has, and those that it shares with the server or other branches."""
+    """The bytes that only this branch has, and those that it shares with the server or other branches."""
 
     own: int = 0
     shared: int = 0
@@ -35,20 +34,28 @@ class BranchSize(NamedTuple):
 
 
 def measure_branches(kept: Iterable[Path], branches: Mapping[str, Path]) -> tuple[int, dict[str, BranchSize]]:
-    """(what all take together, the size of each by name). kept: the server's own folders. Blocks. Raises OSError."""
+    """Returns the total usage and each branch's size. Blocks. Raises OSError.
+
+    Files that are also in the server's directories `kept` are not part of the total.
+    """
     files = {name: dict(_file_sizes(folder)) for name, folder in branches.items()}
-    users = Counter(number for of_one in files.values() for number in of_one)
-    shared = {number for folder in kept for number, _ in _file_sizes(folder)}
-    total = {number: size for of_one in files.values() for number, size in of_one.items() if number not in shared}
+    users = Counter(inode for sizes_by_inode in files.values() for inode in sizes_by_inode)
+    shared = {inode for folder in kept for inode, _ in _file_sizes(folder)}
+    total = {
+        inode: size
+        for sizes_by_inode in files.values()
+        for inode, size in sizes_by_inode.items()
+        if inode not in shared
+    }
     sizes = {}
-    for name, of_one in files.items():
-        own = sum(size for number, size in of_one.items() if number not in shared and users[number] == 1)
-        sizes[name] = BranchSize(own, sum(of_one.values()) - own)
+    for name, sizes_by_inode in files.items():
+        own = sum(size for inode, size in sizes_by_inode.items() if inode not in shared and users[inode] == 1)
+        sizes[name] = BranchSize(own, sum(sizes_by_inode.values()) - own)
     return sum(total.values()), sizes
 
 
 def _file_sizes(folder: Path) -> list[tuple[int, int]]:
-    """(inode, bytes on disk) of the files in a folder and those in it. Any of them may go meanwhile."""
+    """Returns (inode, bytes on disk) of the files below a directory, skipping any that are deleted meanwhile."""
     found = []
     with suppress(FileNotFoundError), os.scandir(folder) as entries:
         for entry in entries:
@@ -61,16 +68,16 @@ def _file_sizes(folder: Path) -> list[tuple[int, int]]:
     return found
 
 
-def disk_limit(folder: Path, wanted: int | str) -> int:
-    """How many bytes all branches may take. Raises OSError."""
-    return wanted if isinstance(wanted, int) else disk_usage(folder)[1] // DEFAULT_LIMIT_DIVISOR
+def disk_limit(folder: Path, requested: int | str) -> int:
+    """Resolves the setting `branches.max_bytes` to a number of bytes. Raises OSError."""
+    return requested if isinstance(requested, int) else disk_usage(folder)[1] // DEFAULT_LIMIT_DIVISOR
 
 
-def disk_for_branch(room: Callable[[], int]) -> Callable[[Path], tuple[int, int]]:
-    """`disk_usage` for the process of a branch. room: what the limit for all branches leaves."""
+def disk_for_branch(space_left: Callable[[], int]) -> Callable[[Path], tuple[int, int]]:
+    """Returns a replacement for `disk_of` that reports only the free space that a branch may use."""
 
     def disk(folder: Path) -> tuple[int, int]:
         free, size = disk_usage(folder)
-        return max(0, min(free - min(SERVER_RESERVE_BYTES, size // SERVER_RESERVE_DIVISOR), room())), size
+        return max(0, min(free - min(SERVER_RESERVE_BYTES, size // SERVER_RESERVE_DIVISOR), space_left())), size
 
     return disk

@@ -1,7 +1,6 @@
-"""Makes the rows of a moment the data folder of a branch.
+"""Turns a copy of the server's storage files into a branch's data directory.
 
-One rule: nothing in it leads to the server that it comes from. It has new ids and a log of its own, whose first entry
-removes members, vaults, schedules, jobs and what is followed.
+The branch gets new IDs and its own log, whose first entry removes members, vaults, schedules, jobs and replication.
 """
 
 from __future__ import annotations
@@ -23,9 +22,9 @@ from rewinddb.storage.rocks_options import RocksSettings
 
 
 def initialize_branch(path: Path, raft_term: int, credential: Mapping[str, Any] | None, now_ms: int) -> list[str]:
-    """`path` has a folder `rows` and nothing else. Blocks. Raises DiskFull, SyncFailed, Corrupt.
+    """Initializes `path`, which contains only `rows`, and returns the tables that have a write hook.
 
-    credential: of all users who have a password; None: they keep theirs. Returns the tables that have a write hook.
+    `credential` replaces all passwords, unless it is None. Blocks. Raises DiskFull, SyncFailed or Corrupt.
     """
     folder = DataDirectory(path)
     try:
@@ -48,7 +47,7 @@ def initialize_branch(path: Path, raft_term: int, credential: Mapping[str, Any] 
 
 
 def detach_effects(catalog: Catalog, cluster_id: str, credential: Mapping[str, Any] | None) -> list[Effect]:
-    """What makes the data of a server those of a branch. The same again changes nothing."""
+    """Returns the effects that detach a branch from its server. They are idempotent."""
     effects = copy_effects(catalog, cluster_id, keeps_schedules=False)
     if credential is not None:
         effects += _password_effects(catalog, Credential.from_document(credential))
@@ -62,5 +61,5 @@ def _password_effects(catalog: Catalog, credential: Credential) -> Iterator[Effe
 
 
 def has_passwords(catalog: Catalog) -> bool:
-    """Whether anybody needs one to log in."""
+    """Whether any user has a password."""
     return any(document.get("has_password") for document in catalog.documents(USERS).values())

@@ -1,8 +1,6 @@
-"""The processes of branches, as the server sees them.
+"""Starts a branch's process and exchanges (kind, value) messages with it.
 
-All are forks of one process that has loaded the code (`preloaded`). It starts with the first of them.
-
-One rule: what a process is told, or says, is a pair: a word and a value. See `serving`.
+All are forked from one fork server, which has imported the server's code and starts with the first branch.
 """
 
 from __future__ import annotations
@@ -11,8 +9,8 @@ import asyncio
 import logging
 import socket
 from collections import deque
-from collections.abc import Sequence
-from importlib import import_module
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from multiprocessing import get_context
 from multiprocessing.connection import Connection
 from multiprocessing.forkserver import ensure_running
@@ -28,56 +26,66 @@ from rewinddb.model.errors import RewindError
 
 log = logging.getLogger("rewinddb.branches")
 
-SERVING: Final = "rewinddb.app.branch_server"  # by name: it needs the whole server, and so this file
-
-# What the server says.
-SPACE_LEFT: Final = "room"  # bytes that branches may still take
-LINK_ROWS: Final = "link rows"  # into this folder; answered by ROWS or FAILED
+# Commands from the server.
+SPACE_LEFT: Final = "space left"  # bytes that branches may still use
+LINK_ROWS: Final = "link rows"  # into this directory; answered by ROWS or FAILED
 REOPEN: Final = "reopen"  # log files and certificates
-# What a process says.
-ROWS: Final = "rows"  # the `Checkpoint` of rows that were linked
-FAILED: Final = "failed"  # why they were not
+# Responses from a branch's process.
+ROWS: Final = "rows"  # the `Checkpoint` of the linked rows
+FAILED: Final = "failed"  # the error message
 
 _forks: Final = get_context("forkserver")
-_forks.set_forkserver_preload(["rewinddb.app.branch_preload"])
 
 
-def start_fork_server() -> None:
-    """Starts the process that loads it, so that the first to connect to a branch waits less."""
-    ensure_running()
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BranchLaunch:
+    """The arguments of a branch's process.
+
+    Attributes:
+        log_file: receives its output.
+        sockets: listening sockets for drivers.
+        idle_s: it exits after this long without a connection.
+        space_left: the bytes that branches may still use.
+        refusal: if set, all writes fail with this message.
+    """
+
+    settings: Settings
+    log_file: Path
+    sockets: Sequence[socket.socket]
+    idle_s: float
+    space_left: int
+    refusal: str
 
 
-def _serve(*given: Any) -> None:
-    import_module(SERVING).serve(*given)
+@dataclass(frozen=True, slots=True)
+class BranchEntryPoint:
+    """`serve` is a module-level function that runs in the fork. The fork server first imports the module `preload`."""
+
+    serve: Callable[[BranchLaunch, Connection], None]
+    preload: str
+
+    def start_fork_server(self) -> None:
+        """Starts the fork server if necessary. Calling this early shortens the first connection to a branch."""
+        _forks.set_forkserver_preload([self.preload])
+        ensure_running()
 
 
 class BranchProcess:
-    """One process. `ended` fires with its exit code, whatever happens.
+    """A branch's process. `ended` always fires, with its exit code."""
 
-    settings: of a whole server. log_file: for what it prints. sockets: that drivers connect to. idle_s: it ends when
-    nobody was connected for so long. room: bytes that branches may still take of the disk. refusal: of all writes, if
-    it is given.
-    """
-
-    def __init__(
-        self,
-        loop: asyncio.AbstractEventLoop,
-        settings: Settings,
-        log_file: Path,
-        sockets: Sequence[socket.socket],
-        idle_s: float,
-        room: int,
-        refusal: str = "",
-    ) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, entry_point: BranchEntryPoint, launch: BranchLaunch) -> None:
         self.ended: Deferred[int] = Deferred()
         self.pid: int | None = None
         self._loop = loop
         self._pending: deque[Deferred[Any]] = deque()
         self._channel, theirs = _forks.Pipe()
-        self._process = _forks.Process(
-            target=_serve, args=(settings, log_file, tuple(sockets), theirs, idle_s, room, refusal), daemon=True
-        )
-        self._starting = deferToThread(self._process.start)  # the first one waits until the code is loaded
+        self._process = _forks.Process(target=entry_point.serve, args=(launch, theirs), daemon=True)
+
+        def start() -> None:
+            entry_point.start_fork_server()
+            self._process.start()  # the first start blocks until the fork server has imported its modules
+
+        self._starting = deferToThread(start)
         self._starting.addBoth(self._started, theirs)
 
     def _started(self, failure: Any, theirs: Connection) -> None:
@@ -90,15 +98,15 @@ class BranchProcess:
         self._loop.add_reader(self._channel.fileno(), self._on_message)
         self._loop.add_reader(self._process.sentinel, self._on_exit)
 
-    # -- what it is told
+    # -- commands
 
-    def send(self, word: str, value: Any = None) -> None:
-        """Says something, once it has started. No effect if it has ended."""
+    def send(self, kind: str, value: Any = None) -> None:
+        """Sends a command once the process has started. Does nothing if it has exited."""
 
         def send(started: Any) -> Any:
             if not self._channel.closed:
                 try:
-                    self._channel.send((word, value))
+                    self._channel.send((kind, value))
                 except OSError:
                     log.info("process %s of a branch has just ended", self.pid)
             return started
@@ -106,28 +114,28 @@ class BranchProcess:
         self._starting.addCallback(send)
 
     def link_rows(self, folder: Path) -> Deferred[Checkpoint]:
-        """Has it make `folder` hold its rows as they are."""
-        asked: Deferred[Checkpoint] = Deferred()
-        self._pending.append(asked)
+        """Has the process hard-link its current rows into a new directory."""
+        response: Deferred[Checkpoint] = Deferred()
+        self._pending.append(response)
         self.send(LINK_ROWS, str(folder))
-        return asked
+        return response
 
     def stop(self) -> None:
-        """Has it end in good order."""
+        """Requests a clean shutdown."""
         self._starting.addCallback(lambda _: None if self.ended.called else self._process.terminate())
 
     def kill(self) -> None:
         self._starting.addCallback(lambda _: None if self.ended.called else self._process.kill())
 
-    # -- what it says
+    # -- responses
 
     def _on_message(self) -> None:
         try:
-            word, value = self._channel.recv()
+            kind, value = self._channel.recv()
         except (EOFError, OSError):
             self._loop.remove_reader(self._channel.fileno())
             return
-        if word == ROWS:
+        if kind == ROWS:
             self._pending.popleft().callback(value)
         else:
             self._pending.popleft().errback(RewindError(value))

@@ -1,12 +1,11 @@
-"""What is kept of a branch, in a folder of its own.
+"""A branch's stored record and directory layout.
 
     branches/<name>/branch.json   the record
-    branches/<name>/data/         an ordinary data folder
-    branches/<name>/server.log    what its process has to say
+    branches/<name>/data/         an ordinary data directory
+    branches/<name>/server.log    the output of its process
     branches/<name>/used          an empty file, created at the first login
 
-One rule: a folder without a dot in its name is a whole branch. While one is made or deleted, its folder has another
-name.
+Invariant: a directory without a suffix is a complete branch. It has a suffix while it is created or deleted.
 """
 
 from __future__ import annotations
@@ -24,16 +23,20 @@ DATA_DIR: Final = "data"
 LOG_FILE: Final = "server.log"
 CREATING_SUFFIX: Final = ".making"
 DROPPED_SUFFIX: Final = ".dropped"
-REPLACED_SUFFIX: Final = ".replaced"  # the previous folder during a reset, until the new one has its name
+REPLACED_SUFFIX: Final = ".replaced"  # the previous directory during a reset, until the new one has its name
 USED_FILE: Final = "used"
 
 
 class BranchRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """What was asked for, so that a reset makes the same again.
+    """The parameters of a branch, stored so that a reset can repeat them.
 
-    at: words for a moment; "" for now. source: another branch to begin with. keep_ms: 0 for ever. credential: of all
-    users who have a password; None: they keep theirs. prepare: see `preparing.statements`. read_only: drivers cannot
-    write.
+    Attributes:
+        at: the recovery target; "" for the current state.
+        source: the branch to copy; "" for the server.
+        keep_ms: its lifetime; 0 for unlimited.
+        allow: see `settings.OPTIONAL_FEATURES`.
+        credential: replaces all passwords; None keeps them.
+        prepare: see `prepare.statements`.
     """
 
     name: str
@@ -47,7 +50,7 @@ class BranchRequest(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class BranchRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """A branch that was made. log_index: the entry of the server's log that it is as of. Times are the log's."""
+    """An existing branch. `log_index` and `moment_ms` are its position in the server's log. Times are log time."""
 
     request: BranchRequest
     port: int
@@ -62,17 +65,17 @@ class BranchRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def write_record(folder: Path, record: BranchRecord) -> None:
-    """Keeps it durably. Raises OSError."""
+    """Writes the record atomically and durably. Raises OSError."""
     write_atomically(folder / RECORD_FILE, msgspec.json.encode(record), mode=0o600)
     sync_path(folder)
 
 
 def read_record(folder: Path) -> BranchRecord:
-    """Raises Corrupt."""
+    """Reads the record. Raises Corrupt."""
     try:
         return msgspec.json.decode((folder / RECORD_FILE).read_bytes(), type=BranchRecord)
     except (OSError, msgspec.MsgspecError) as error:
         raise Corrupt(
             f"{folder / RECORD_FILE} cannot be read: {error}.",
-            f"Nothing serves that branch. Delete the folder {folder} if you do not need it.",
+            f"The branch is not served. Delete the directory {folder} if you do not need it.",
         ) from error

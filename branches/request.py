@@ -1,7 +1,4 @@
-"""What a row asks for that is inserted into the system table `branches`.
-
-One rule: every field is checked before anything is done, and the message says what is allowed.
-"""
+"""Validates a row that is inserted into the system table `branches`."""
 
 from __future__ import annotations
 
@@ -28,20 +25,22 @@ LATEST: Final = "latest"
 
 @dataclass(frozen=True, slots=True)
 class ParsedRequest:
-    """A request, and the new password of all users, which is told once; "" for none."""
+    """A request, and the generated password of all users, which is shown only once; "" if there is none."""
 
     request: BranchRequest
     password: str
 
 
 def parse_request(name: Any, row: Mapping[str, Any], now_ms: int, keep_ms: int, need_password: bool) -> ParsedRequest:
-    """keep_ms: for how long, if the row does not say; 0: for ever. need_password: whether the server's users do.
+    """Validates a row. Raises ReqlOpFailedError.
 
-    Raises ReqlOpFailedError.
+    Args:
+        keep_ms: the default lifetime; 0 for unlimited.
+        need_password: whether any of the server's users has a password.
     """
     if not isinstance(name, str) or not NAME.match(name):
         raise refuse(
-            "The `name` of a branch is up to 64 letters, digits, - and _, of which the first is a letter or digit."
+            "The `name` of a branch must be up to 64 letters, digits, - and _, starting with a letter or digit."
         )
     fields = RowParser(BRANCHES, row)
     fields.any("name")
@@ -54,15 +53,15 @@ def parse_request(name: Any, row: Mapping[str, Any], now_ms: int, keep_ms: int, 
     fields.end()
     if prepare:
         checked(lambda: read_statements(prepare))
-    words = "" if at is None else checked(lambda: target_text(at, now_ms, "at"))
-    if words and source:
-        raise refuse("`from` and `at` do not go together: a branch of another one is made of what that holds now.")
+    text = "" if at is None else checked(lambda: target_text(at, now_ms, "at"))
+    if text and source:
+        raise refuse("`from` cannot be combined with `at`: a branch of a branch starts from its current data.")
     if not isinstance(allow, list) or any(one not in OPTIONAL_FEATURES for one in allow):
-        raise refuse(f"`allow` of a row of `{BRANCHES}` is a list of any of: {', '.join(OPTIONAL_FEATURES)}.")
+        raise refuse(f"`allow` must be a list of any of: {', '.join(OPTIONAL_FEATURES)}.")
     password = secrets.token_urlsafe(PASSWORD_BYTES) if need_password and not keeps_passwords else ""
     request = BranchRequest(
         name=name,
-        at="" if words == LATEST else words,
+        at="" if text == LATEST else text,
         source=source,
         keep_ms=keep_ms if EXPIRES not in row else lifetime_ms(expires, now_ms),
         allow=tuple(allow),
@@ -74,9 +73,9 @@ def parse_request(name: Any, row: Mapping[str, Any], now_ms: int, keep_ms: int, 
 
 
 def lifetime_ms(expires: Any, now_ms: int) -> int:
-    """How long a branch is kept, from its field `expires`; 0: for ever. Raises ReqlOpFailedError."""
+    """Converts the field `expires` to a lifetime; 0 for unlimited. Raises ReqlOpFailedError."""
     if expires is None:
         return 0
     if not d.is_ptype(expires, TIME) or expires["epoch_time"] * 1000 <= now_ms:
-        raise refuse(f"`{EXPIRES}` of a row of `{BRANCHES}` is a time that is yet to come, or null for never.")
+        raise refuse(f"`{EXPIRES}` must be a time in the future, or null for never.")
     return int(expires["epoch_time"] * 1000) - now_ms

@@ -1,7 +1,7 @@
-"""Makes, resets and drops the branches of this server, and watches their age and size.
+"""Creates, resets and drops this server's branches, and enforces their lifetime and disk limit.
 
-One rule: a branch is there as a whole or not at all. It is made in a folder of another name, which a start removes, and
-its port is opened last.
+Invariant: a branch exists completely or not at all. It is built in a directory with a suffix, which is removed at
+startup, and accepts connections last.
 """
 
 from __future__ import annotations
@@ -12,21 +12,27 @@ import logging
 import secrets
 import shutil
 import socket
+import time
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, asynccontextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 from twisted.internet.defer import Deferred, DeferredLock, ensureDeferred
+from twisted.internet.task import deferLater
+from twisted.internet.threads import deferToThread
 
-from rewinddb.backup.recovery.checkpoints import Checkpoint
+from rewinddb.backup.recovery.checkpoints import CHECKPOINTS_DIR, Checkpoint
+from rewinddb.backup.service.checkpoints.manager import CheckpointManager
+from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
-from rewinddb.branches.branch import Branch
-from rewinddb.branches.builder import BranchBuilder, BuiltBranch, RowsSource
+from rewinddb.branches.branch import FAILED, PORT_TAKEN, Branch
+from rewinddb.branches.builder import BranchBuilder, BuiltBranch, LiveRows, RowsSource
 from rewinddb.branches.disk import disk_for_branch, disk_limit, measure_branches
-from rewinddb.branches.process import REOPEN, SPACE_LEFT, BranchProcess, start_fork_server
+from rewinddb.branches.process import REOPEN, SPACE_LEFT, BranchEntryPoint, BranchLaunch, BranchProcess
 from rewinddb.branches.record import (
     CREATING_SUFFIX,
     DATA_DIR,
@@ -41,26 +47,34 @@ from rewinddb.branches.record import (
 from rewinddb.branches.settings import WRITE_HOOKS, branch_settings
 from rewinddb.conf.settings import Settings
 from rewinddb.model.errors import Corrupt, DiskFull, RewindError
+from rewinddb.model.issue import Issue
 from rewinddb.model.suggestions import did_you_mean
 from rewinddb.os_calls import sync_path
 from rewinddb.proxy.listener import open_sockets
+from rewinddb.server.context import ServerContext
 from rewinddb.server.data.disk_space import reserved_bytes
 from rewinddb.server.host.ports import cannot_listen
+from rewinddb.server.jobs.launcher import WorkerLauncher
 
 log = logging.getLogger("rewinddb.branches")
 
-BRANCHES_DIR: Final = "branches"  # in the data folder, so that rows are hard links
-MAX_PORTS_TRIED: Final = 1000  # are tried
+BRANCHES_DIR: Final = "branches"  # in the data directory, so that files can be hard-linked
+MAX_PORTS_TRIED: Final = 1000
 MEASURE_INTERVAL_S: Final = 10.0
-STOP_TIMEOUT_S: Final = 20.0  # what the processes of branches may take to end with the server
+STOP_TIMEOUT_S: Final = 20.0  # at shutdown, branch processes are killed after this time
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class BranchHost:
-    """What branches need of their server.
+    """What branches need from their server.
 
-    now_ms: the log's time; aged_ms: by which something is old; seconds: a monotonic clock. kept: the folders with files
-    that the server has in any case. in_thread: runs what blocks.
+    Attributes:
+        now_ms: the log time.
+        retention_ms: the time used for expiry.
+        seconds: a monotonic clock.
+        kept: returns the server's directories whose files branches may share.
+        source: links the server's current rows.
+        in_thread: runs blocking calls.
     """
 
     loop: asyncio.AbstractEventLoop
@@ -70,10 +84,11 @@ class BranchHost:
     kept: Callable[[], Sequence[Path]]
     source: RowsSource
     in_thread: Callable[..., Deferred[Any]]
+    entry_point: BranchEntryPoint
 
 
 class BranchService:
-    """All branches. `begin` when drivers can connect, `tick` each second, `stop` at the end."""
+    """The branches of one server. Call `begin` at startup, `tick` once per second, and `stop` at shutdown."""
 
     def __init__(self, settings: Settings, data_dir: Path, server: BranchHost, maker: BranchBuilder) -> None:
         self._settings = settings
@@ -87,20 +102,20 @@ class BranchService:
         self.used_bytes = 0
         self._measured_s = float("-inf")
         self._is_busy = self._is_stopped = False
-        self._lock = DeferredLock()  # held while the folder, record or port of an existing branch changes
+        self._lock = DeferredLock()  # held while the directory, record or port of an existing branch changes
 
     def __iter__(self) -> Iterator[Branch]:
         return iter(list(self._all.values()))
 
     @property
     def creating(self) -> list[BranchRequest]:
-        """Those that are not ready yet."""
+        """The requests of branches that are not ready yet."""
         return list(self._creating.values())
 
-    # -- life
+    # -- lifecycle
 
     def begin(self) -> None:
-        """Finds the branches that there are, and removes what was half done. Raises OSError."""
+        """Loads the existing branches and removes incomplete ones. Raises OSError."""
         for folder in sorted(self._folder.iterdir()) if self._folder.exists() else ():
             if folder.suffix == REPLACED_SUFFIX and not folder.with_suffix("").exists():  # a reset was interrupted
                 folder = folder.rename(folder.with_suffix(""))
@@ -114,7 +129,7 @@ class BranchService:
         self.tick()
 
     def tick(self) -> None:
-        """Each second."""
+        """Drops expired branches, retries ports that were taken, and measures disk usage."""
         if self._is_busy or self._is_stopped or not self._all:
             return
         self._is_busy = True
@@ -122,7 +137,7 @@ class BranchService:
         def over(outcome: Any) -> None:
             self._is_busy = False
             if outcome is not None:
-                log.error("branches could not be looked after: %s", outcome.value)
+                log.error("branch maintenance failed: %s", outcome.value)
 
         ensureDeferred(self._maintain()).addBoth(over)
 
@@ -130,10 +145,10 @@ class BranchService:
         retention_ms = self._server.retention_ms()
         for branch in self:
             name, ends_ms = branch.record.name, branch.record.ends_ms
-            if self._all.get(name) is not branch:  # dropped or reset while an earlier one was waited for
+            if self._all.get(name) is not branch:  # dropped or reset during an earlier await
                 continue
             if ends_ms and ends_ms <= retention_ms and name not in self._creating:
-                log.info("the branch %s is dropped, since it has reached its age", name)
+                log.info("dropping expired branch %s", name)
                 await self.drop(name)
             elif not branch.has_port:
                 await self._open_port(branch)
@@ -141,7 +156,7 @@ class BranchService:
             await self.measure()
 
     async def measure(self) -> None:
-        """Looks at how much they take, and tells those that are used."""
+        """Measures disk usage and sends the remaining space to the running processes."""
         self._measured_s = self._server.seconds()
         folders = {branch.record.name: branch.folder for branch in self}
         self.used_bytes, sizes = await self._server.in_thread(measure_branches, self._server.kept(), folders)
@@ -151,13 +166,13 @@ class BranchService:
                 branch.process.send(SPACE_LEFT, self.space_left)
 
     def reopen(self) -> None:
-        """Certificates may have been replaced."""
+        """Makes the running processes reload their log files and certificates."""
         for branch in self:
             if branch.process is not None:
                 branch.process.send(REOPEN)
 
     async def stop(self) -> None:
-        """Ends all processes. The branches are there again at the next start."""
+        """Stops all processes. The branches stay on disk."""
         self._is_stopped = True
         branches, self._all = list(self), {}
         processes = [branch.process for branch in branches if branch.process is not None]
@@ -167,15 +182,15 @@ class BranchService:
         for timer in killing:
             timer.cancel()
 
-    # -- what users ask for. All raise RewindError
+    # -- user operations; all raise RewindError
 
     async def create(self, request: BranchRequest) -> Branch:
-        """If that fails, there is nothing of it."""
+        """Creates a branch. Nothing is left on failure."""
         if request.name in self._all:
-            raise RewindError(f"There is a branch `{request.name}` already.")
+            raise RewindError(f"Branch `{request.name}` already exists.")
         if (self._folder / request.name).exists():
             raise RewindError(
-                f"The folder of a damaged branch `{request.name}` still exists.",
+                f"The directory of a damaged branch `{request.name}` still exists.",
                 f"Delete {self._folder / request.name}, or choose another name.",
             )
         self._check_limits()
@@ -218,7 +233,7 @@ class BranchService:
         return branch
 
     async def _replace(self, old: Branch, folder: Path, record: BranchRecord, made: BuiltBranch) -> Branch:
-        """Puts a complete folder in the place of a branch. The previous folder is deleted last."""
+        """Replaces a branch's directory with a complete new one. The previous one is deleted last."""
         self._check_running()
         del self._all[record.name]
         sockets = await old.end(at_once=True)
@@ -250,7 +265,7 @@ class BranchService:
             return branch
 
     async def drop(self, name: str) -> None:
-        """Returns when its port is free and its files are gone."""
+        """Drops a branch. Returns when its port is free and its files are deleted."""
         async with self._lock:
             branch = self.named(name)
             del self._all[name]
@@ -258,44 +273,43 @@ class BranchService:
             await self._server.in_thread(_remove, branch.folder)
 
     def named(self, name: str) -> Branch:
-        """The branch of that name."""
         if name in self._creating and name not in self._all:
-            raise RewindError(f"The branch `{name}` is being made. Try again when it is ready.")
+            raise RewindError(f"The branch `{name}` is being created. Try again when it is ready.")
         if name not in self._all:
             raise RewindError(f"There is no branch `{name}`.", did_you_mean(name, self._all))
         return self._all[name]
 
-    # -- making one
+    # -- creation
 
     def _check_limits(self) -> None:
-        most = self._settings.branches.limit
-        if not most:
-            raise RewindError("This server makes no branches: its setting `branches.limit` is 0, as in every branch.")
-        if len(self._all) + len(self._creating) >= most:
-            raise RewindError(f"There are {most} branches; `branches.limit` allows no more.", "Drop one first.")
+        maximum = self._settings.branches.limit
+        if not maximum:
+            raise RewindError("Branches are disabled on this server: `branches.limit` is 0, as in every branch.")
+        if len(self._all) + len(self._creating) >= maximum:
+            raise RewindError(f"There are {maximum} branches; `branches.limit` allows no more.", "Drop one first.")
         free, size = disk_for_branch(lambda: self.space_left)(self._data_dir)
-        if free < reserved_bytes(size):  # nothing could be written in it
+        if free < reserved_bytes(size):  # the new branch would refuse all writes
             raise DiskFull(
-                f"Branches take {self.used_bytes >> 20} MB of the disk. They may take {self.max_bytes >> 20} MB, and "
-                "have to leave some of it to the server.",
-                "Drop one, or reset one that has become large: `rewinddb branch list` shows their sizes.",
+                f"Not enough disk space for a branch: branches use {self.used_bytes // 1_000_000} MB of their limit "
+                f"of {self.max_bytes // 1_000_000} MB, and part of the disk is reserved for the server.",
+                "Drop a branch, or reset a large one: `rewinddb branch list` shows their sizes.",
             )
 
     @property
     def space_left(self) -> int:
-        """How many more bytes they may take."""
+        """The number of bytes that branches may still use."""
         return max(0, self.max_bytes - self.used_bytes)
 
     @asynccontextmanager
     async def _building(self, request: BranchRequest) -> AsyncIterator[tuple[Path, BuiltBranch]]:
-        """A new folder, which is removed at the end unless it has another name by then."""
+        """Builds a branch in a temporary directory, which is removed afterwards unless it was renamed."""
         if request.name in self._creating:
-            raise RewindError(f"The branch `{request.name}` is being made already.")
+            raise RewindError(f"The branch `{request.name}` is already being created.")
         source = self.named(request.source).wake() if request.source else self._server.source
         self._creating[request.name] = request
         folder = self._folder / f"{request.name}{CREATING_SUFFIX}"
         try:
-            warm = self._server.in_thread(start_fork_server)
+            warm = self._server.in_thread(self._server.entry_point.start_fork_server)
             made = await self._builder.make(request, folder, source)
             await warm
             yield folder, made
@@ -317,10 +331,10 @@ class BranchService:
 
     def _check_running(self) -> None:
         if self._is_stopped:
-            raise RewindError("The server is being stopped.")
+            raise RewindError("The server is shutting down.")
 
     def _open(self, record: BranchRecord, made: BuiltBranch, sockets: list[socket.socket]) -> Branch:
-        """Registers a branch whose folder has its final name, and accepts connections for it."""
+        """Registers a branch whose directory has its final name, and accepts connections for it."""
         branch = self._add(self._folder / record.name, record)
         branch.prepared = made.prepared
         if self._settings.writes.hooks and WRITE_HOOKS not in record.request.allow and not record.request.read_only:
@@ -333,16 +347,20 @@ class BranchService:
         return branch
 
     def _start(self, record: BranchRecord, folder: Path, sockets: list[socket.socket]) -> BranchProcess:
-        own = self._settings
-        settings = branch_settings(own, record.name, record.port, folder / DATA_DIR, record.request.allow)
-        idle_s = own.branches.idle_ms / 1000
-        refusal = f"The branch `{record.name}` cannot be written to." if record.request.read_only else ""
-        return BranchProcess(self._server.loop, settings, folder / LOG_FILE, sockets, idle_s, self.space_left, refusal)
+        launch = BranchLaunch(
+            settings=branch_settings(self._settings, record.name, record.port, folder / DATA_DIR, record.request.allow),
+            log_file=folder / LOG_FILE,
+            sockets=tuple(sockets),
+            idle_s=self._settings.branches.idle_ms / 1000,
+            space_left=self.space_left,
+            refusal=f"The branch `{record.name}` cannot be written to." if record.request.read_only else "",
+        )
+        return BranchProcess(self._server.loop, self._server.entry_point, launch)
 
     # -- ports
 
     async def _free_port(self) -> list[socket.socket]:
-        """Opens the first one that nobody has."""
+        """Listens on the first free port."""
         taken = {branch.record.port for branch in self}
         first = self._settings.branches.first_port
         for port in range(first, first + MAX_PORTS_TRIED):
@@ -353,7 +371,7 @@ class BranchService:
         )
 
     async def _open_port(self, branch: Branch) -> None:
-        """After a start another program may have it, or a process of before that is about to end."""
+        """Tries to listen on a branch's port, which another program or an exiting process may hold."""
         async with self._lock:
             if branch.has_port or self._all.get(branch.record.name) is not branch:
                 return
@@ -361,7 +379,7 @@ class BranchService:
                 branch.listen(sockets)
 
     async def _listen(self, port: int) -> list[socket.socket]:
-        """Sockets for a port; none if another program has it."""
+        """Returns listening sockets for a port, or [] if it is in use."""
         address, loop = self._settings.driver.address, self._server.loop
         try:
             return await Deferred.fromFuture(asyncio.ensure_future(open_sockets(loop, address, port), loop=loop))
@@ -369,6 +387,63 @@ class BranchService:
             if error.errno == errno.EADDRINUSE:
                 return []
             raise cannot_listen("the drivers of a branch", "driver", address, port, error) from error
+
+
+def create_branch_service(
+    context: ServerContext,
+    *,
+    checkpoints: CheckpointManager,
+    history: HistoryReader,
+    launcher: WorkerLauncher,
+    entry_point: BranchEntryPoint,
+) -> BranchService:
+    """Builds a server's branch service and registers its issues."""
+    directory, now_ms = context.directory, context.log_time.now_ms
+    host = BranchHost(
+        loop=context.loop,
+        now_ms=now_ms,
+        retention_ms=context.log_time.retention_ms,
+        seconds=time.monotonic,
+        kept=lambda: (directory.rows, directory.path / CHECKPOINTS_DIR),
+        source=LiveRows(context.node, checkpoints, context.reactor),
+        in_thread=deferToThread,
+        entry_point=entry_point,
+    )
+    builder = BranchBuilder(
+        launcher=launcher,
+        history=history,
+        in_thread=deferToThread,
+        pause=partial(deferLater, context.reactor),
+        now_ms=now_ms,
+    )
+    branches = BranchService(context.settings, directory.path, host, builder)
+    context.issues.add(lambda catalog, form: branch_issues(branches))
+    return branches
+
+
+def branch_issues(branches: BranchService) -> Iterator[Issue]:
+    """Yields the rows of `current_issues` about branches."""
+    for branch in branches:
+        record, own_mb = branch.record, branch.size.own // 1_000_000
+        name, info = record.name, {"branch": record.name, "port": record.port}
+        if branch.size.is_mostly_unshared:
+            text = (
+                f"Branch {name} uses {own_mb} MB of disk space, nearly as much as a full copy, because it shares few "
+                f"files with the server. `rewinddb branch drop {name}` frees that space."
+            )
+            yield Issue("branch_is_a_copy", name, False, text, {**info, "own_bytes": branch.size.own})
+        if branch.state == PORT_TAKEN:
+            text = f"Branch {name} is unreachable: another program uses its port {record.port}. Stop that program."
+            yield Issue("branch_port_taken", name, False, text, info)
+        elif branch.state == FAILED:
+            text = f"The process of branch {name} has failed. The reason is in {branch.folder / LOG_FILE}."
+            yield Issue("branch_failed", name, False, text, info)
+    if branches.space_left <= 0:
+        text = (
+            f"Branches use {branches.used_bytes // 1_000_000} MB of disk space, which is their limit "
+            "(`branches.max_bytes`): they refuse writes. Drop a branch, or reset a large one."
+        )
+        yield Issue("branches_full", "", False, text, {"limit_bytes": branches.max_bytes})
 
 
 def _close(sockets: Iterable[socket.socket]) -> None:
@@ -389,7 +464,7 @@ def _swap(current: Path, new: Path, previous: Path) -> None:
 
 
 def _remove(folder: Path) -> None:
-    """Deletes a branch's folder; what a crash leaves of it does not look like a branch."""
+    """Deletes a branch's directory. It is renamed first, so that a crash leaves no partial branch."""
     dropped = folder.with_name(f"{folder.name}-{secrets.token_hex(4)}{DROPPED_SUFFIX}")
     folder.rename(dropped)
     shutil.rmtree(dropped)

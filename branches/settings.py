@@ -1,7 +1,7 @@
-"""The settings of a branch's process, from those of its server.
+"""Derives the settings of a branch's process from those of its server.
 
-One rule: whatever would reach out of the branch is off: to other servers, to vaults, and by queries unless that is
-allowed. So a section that is not named here has its defaults.
+Everything that reaches outside the branch is disabled: clustering, vaults and, unless allowed, `r.http` and write
+hooks. Sections that are not named here have their defaults.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ from rewinddb.conf.settings import (
 HTTP: Final = "http"
 WRITE_HOOKS: Final = "write_hooks"
 OPTIONAL_FEATURES: Final = (HTTP, WRITE_HOOKS)
-"""What a branch does only if that was asked for."""
-SEGMENT_BYTES: Final = 4 << 20  # of its log, for which a branch needs little room
+"""Features that are off in a branch unless its request allows them."""
+SEGMENT_BYTES: Final = 4 << 20  # small WAL segments, to save disk space
 
 
 def branch_settings(own: Settings, name: str, port: int, data_dir: Path, allow: tuple[str, ...]) -> Settings:
-    """own: those of the server. What they do not let its queries do, a branch's cannot do either."""
+    """Returns a branch's settings. `allow` cannot enable what the server's settings `own` disable."""
     return Settings(
         server=Server(name=name, data_dir=str(data_dir), readers=0, shutdown_timeout_ms=own.server.shutdown_timeout_ms),
         driver=replace(own.driver, port=port, upstream=Upstream()),

@@ -1,12 +1,11 @@
-"""`branches`: a row for each branch of this server. Inserting one makes it, deleting it drops it.
+"""The system table `branches`. Inserting a row creates a branch, and deleting it drops the branch.
 
-The table is ours and not RethinkDB's, so it can be used, but is not listed. One rule: it is `admin`'s alone, since a
-branch shows all rows of all tables.
+Only `admin` may use it, because a branch exposes all tables. It is not a RethinkDB table, so it is not listed.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Coroutine, Iterator
 from typing import Any, Final, TypeVar
 
 from twisted.internet.defer import Deferred, ensureDeferred
@@ -21,6 +20,7 @@ from rewinddb.branches.service import BranchService
 from rewinddb.model.errors import ReqlOpFailedError, RewindError
 from rewinddb.reql.env import Env
 from rewinddb.reql.responses import DoneCallback, Interrupted
+from rewinddb.server.context import ServerContext
 from rewinddb.server.system_tables import Row, RowChange, SystemTable
 
 T = TypeVar("T")
@@ -29,10 +29,9 @@ CREATING: Final = "being made"
 RESET: Final = "reset"
 
 
-def branches_table(
-    branches: BranchService, now_ms: Callable[[], int], keep_ms: int, has_own_data: bool = True
-) -> SystemTable:
-    """keep_ms: how long a branch is kept that does not say. has_own_data: drivers are not passed on to others."""
+def branches_table(branches: BranchService, context: ServerContext) -> SystemTable:
+    now_ms, keep_ms = context.log_time.now_ms, context.settings.branches.keep_ms
+    is_proxy = bool(context.settings.driver.upstream.servers)
 
     def rows(env: Env, form: str) -> Iterator[Row]:
         made = {branch.record.name: _row(branch) for branch in branches}
@@ -47,20 +46,20 @@ def branches_table(
             return None
         if change.old is not None:
             return _creation_row(_wait(change, ensureDeferred(_update(change, branches, now_ms()))))
-        if not has_own_data and not change.env.data.catalog.tables:
+        if is_proxy and not change.env.data.catalog.tables:
             raise refuse(
-                "This server passes drivers on to others (`driver.upstream`), and has none of their data. With "
-                "`rewinddb follow` it keeps a live copy, of which it can make branches."
+                "This server is a proxy (`driver.upstream`) and has no data to branch from. "
+                "Replicate the data with `rewinddb follow` first."
             )
         need_password = has_passwords(change.env.data.catalog)
-        asked = parse_request(change.key, change.new, now_ms(), keep_ms, need_password)
-        making = ensureDeferred(branches.create(asked.request))
+        parsed = parse_request(change.key, change.new, now_ms(), keep_ms, need_password)
+        creation = ensureDeferred(branches.create(parsed.request))
         try:
-            branch = _wait(change, making)
-        except Interrupted:  # then nobody knows of it
-            making.addCallback(lambda made: None if made is None else ensureDeferred(branches.drop(change.key)))
+            branch = _wait(change, creation)
+        except Interrupted:  # the client never learns of the branch, so drop it
+            creation.addCallback(lambda made: None if made is None else ensureDeferred(branches.drop(change.key)))
             raise
-        return _creation_row(branch) | ({"password": asked.password} if asked.password else {})
+        return _creation_row(branch) | ({"password": parsed.password} if parsed.password else {})
 
     return SystemTable(BRANCHES, rows, write=write, key="name", admin_only=True, is_audited=True)
 
@@ -71,12 +70,12 @@ def _update(change: RowChange, branches: BranchService, now_ms: int) -> Coroutin
     if changed == {EXPIRES}:
         return branches.keep(change.key, lifetime_ms(new[EXPIRES], now_ms))
     if changed != {RESET} or new[RESET] is not True:
-        raise refuse(f"Of a branch, only `{EXPIRES}` can be changed. `update({{{RESET}: true}})` makes it anew.")
+        raise refuse(f"Only `{EXPIRES}` of a branch can be changed. `update({{{RESET}: true}})` resets it.")
     return branches.reset(change.key)
 
 
 def _wait(change: RowChange, work: Deferred[T]) -> T:
-    """What comes of it; it goes on if the query is interrupted. Raises ReqlOpFailedError."""
+    """Waits for `work`, which continues if the query is interrupted. Raises ReqlOpFailedError."""
 
     def begin(done: DoneCallback) -> None:
         def over(outcome: Any) -> Any:
@@ -96,7 +95,7 @@ def _wait(change: RowChange, work: Deferred[T]) -> T:
 
 
 def _creation_row(branch: Branch) -> Row:
-    """The row for who has made the branch."""
+    """Returns the row with the details that only the creating query gets."""
     details = {"prepared": branch.prepared, "disabled_write_hooks": branch.disabled_hooks}
     return _row(branch) | {name: value for name, value in details.items() if value}
 

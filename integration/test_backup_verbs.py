@@ -81,7 +81,7 @@ def test_what_was_dropped_takes_the_place_of_what_bears_its_name_now(shop):
     r.db("shop").table_create("orders").run(conn)
     r.db("shop").table("orders").insert({"id": "another"}).run(conn)
     _, why = command("undrop", "shop.orders", "-c", port, expect=1)
-    assert "shop.orders is there already" in why
+    assert "shop.orders already exists" in why
     assert orders(conn) == [{"id": "another"}]
     said, _ = command("undrop", "shop.orders", "--replace", "-c", port)
     assert said.rstrip().endswith("restore successful")

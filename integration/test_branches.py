@@ -101,7 +101,7 @@ def test_branch_has_all_rows_and_is_isolated(serve):
     assert r.table("t").count().run(conn) == 1001
     assert r.table("t").count().run(inside) == 0
     assert names(inside) == []
-    assert "makes no branches" in refusal(BRANCHES.insert({"name": "x"}), inside)
+    assert "branches.limit" in refusal(BRANCHES.insert({"name": "x"}), inside)
 
 
 def test_reset_takes_current_data_and_keeps_port(serve):
@@ -387,7 +387,7 @@ def test_branch_at_past_target_survives_reset(serve):
         assert r.table("t").get_all(3, index="n").count().run(inside) == 143
         assert r.table("t").delete().run(inside)["deleted"] == 1000
         BRANCHES.get("incident").update({"reset": True}).run(conn)
-    assert "yet to come" in refusal(BRANCHES.insert({"name": "x", "at": r.now() + 60}), conn)
+    assert "in the future" in refusal(BRANCHES.insert({"name": "x", "at": r.now() + 60}), conn)
     assert "does not tell of a drop" in refusal(BRANCHES.insert({"name": "x", "at": "before-drop:test.t"}), conn)
     assert names(conn) == ["incident"]
 
@@ -525,7 +525,7 @@ def test_full_disk_stops_branches_before_server(serve, small_disk):
 
     until(refused)
     assert r.table("t").insert({}).run(conn)["inserted"] == 1
-    assert "leave some of it to the server" in refusal(BRANCHES.insert({"name": "b"}), conn)
+    assert "disk space" in refusal(BRANCHES.insert({"name": "b"}), conn)
     small_disk.free()
     until(lambda: not refused())
 

@@ -249,7 +249,7 @@ def test_restore_renamed_by_key_and_in_place(conn, server, shop):
     assert shop.table("notes").get("n2")["at"].run(conn) == 2
     assert shop.table("notes").get("n1").run(conn) is None
     _, why = command(*restore, then, "-i", "shop.notes", expect=1)
-    assert "is there already" in why
+    assert "already exists" in why
     command(*restore, then, "-i", "shop.notes", "--replace")
     assert shop.table("notes").count().run(conn) == 300
     said, _ = command(*restore, then, "-i", "shop.notes", "--replace", "--dry-run", "--json")

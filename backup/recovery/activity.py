@@ -68,61 +68,61 @@ class ActivityCache(msgspec.Struct):
 class ActivityCounter:
     """One run that extends the cached counts."""
 
-    known: ActivityCache
+    cache: ActivityCache
     corrections: Sequence[SkewedRange] = ()
     until_s: float = field(default_factory=lambda: time.monotonic() + TIME_LIMIT_S)
 
     def count_spans(self, spans: Sequence[HistorySpan]) -> bool:
         """Counts the new entries. Returns False if it ran out of time."""
-        return all(self._count_span(span) for span in spans if span.plan.last_index > self.known.log_index)
+        return all(self._count_span(span) for span in spans if span.plan.last_index > self.cache.log_index)
 
     def _count_span(self, span: HistorySpan) -> bool:
-        known, image = self.known, span.plan.image
+        cache, image = self.cache, span.plan.image
         # A base backup at the last counted entry may know tables that are older than the log before it.
-        if image.log_index > known.log_index or (image.log_index == known.log_index and not is_placeholder(image)):
-            if 0 < known.log_index < image.log_index:
-                known.gaps.append((known.time_ms, image.time_ms))
+        if image.log_index > cache.log_index or (image.log_index == cache.log_index and not is_placeholder(image)):
+            if 0 < cache.log_index < image.log_index:
+                cache.gaps.append((cache.time_ms, image.time_ms))
             if is_placeholder(image):
-                image = with_known_tables(span, image_catalog(replace(image, catalog=tuple(known.catalog)))).plan.image
-            known.catalog = [effect for effect in image.catalog if effect[0] in CACHED_KINDS]
-            known.log_index, known.time_ms = image.log_index, image.time_ms
-            if not known.since_ms:
-                known.since_ms, known.since_index = image.time_ms, image.log_index
+                image = with_known_tables(span, image_catalog(replace(image, catalog=tuple(cache.catalog)))).plan.image
+            cache.catalog = [effect for effect in image.catalog if effect[0] in CACHED_KINDS]
+            cache.log_index, cache.time_ms = image.log_index, image.time_ms
+            if not cache.since_ms:
+                cache.since_ms, cache.since_index = image.time_ms, image.log_index
         plan = replace(
             span.plan,
-            image=replace(image, log_index=known.log_index, time_ms=known.time_ms, catalog=tuple(known.catalog)),
+            image=replace(image, log_index=cache.log_index, time_ms=cache.time_ms, catalog=tuple(cache.catalog)),
             replays=tuple(
-                replace(step, first_index=max(step.first_index, known.log_index + 1))
+                replace(step, first_index=max(step.first_index, cache.log_index + 1))
                 for step in span.plan.replays
-                if step.last_index > known.log_index
+                if step.last_index > cache.log_index
             ),
         )
         walk = LogWalk(plan, span.read(plan), expand_rows=False)
         dropped: list[tuple[str, str]] = []  # by the current entry, whose time is not known yet
         walk.before = lambda log_index, effect: dropped.extend(_dropped_by(walk.catalog, effect))
-        is_all = True
-        large = LargeWriteDetector(known.large)
+        is_complete = True
+        large = LargeWriteDetector(cache.large)
         with rejecting_malformed_effects():
             for step in walk:
                 time_ms = corrected_ms(self.corrections, step.log_index, walk.time_ms)
                 if step.time_ms:
                     self._count(step.log_index, time_ms, step.effects)
                 while dropped:
-                    known.drops.append(TableDrop(step.log_index, time_ms, *dropped.pop(0)))
+                    cache.drops.append(TableDrop(step.log_index, time_ms, *dropped.pop(0)))
                 large.read(step.log_index, time_ms, step.effects, walk.catalog)
                 if time.monotonic() > self.until_s:
-                    is_all = False
+                    is_complete = False
                     break
-        known.log_index, known.time_ms = walk.log_index, walk.time_ms
-        known.catalog = [effect for effect in creation_effects(walk.catalog) if effect[0] in CACHED_KINDS]
-        return is_all
+        cache.log_index, cache.time_ms = walk.log_index, walk.time_ms
+        cache.catalog = [effect for effect in creation_effects(walk.catalog) if effect[0] in CACHED_KINDS]
+        return is_complete
 
     def _count(self, log_index: int, time_ms: int, effects: Sequence[Any]) -> None:
-        if not self.known.since_ms:
-            self.known.since_ms = time_ms
+        if not self.cache.since_ms:
+            self.cache.since_ms = time_ms
         written, deleted = _count_rows(effects)
         if written or deleted:
-            minute = self.known.minutes.setdefault(time_ms // MINUTE_MS, [0, 0, log_index])
+            minute = self.cache.minutes.setdefault(time_ms // MINUTE_MS, [0, 0, log_index])
             minute[0] += written
             minute[1] += deleted
 
@@ -168,61 +168,61 @@ def find_activity(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
         drops, large, gaps: dropped tables, large writes (see `LargeWrites`) and missing time ranges.
     """
     file = Path(job["file"])
-    known, place = _load_cache(file), LocalLogInfo.parse(job["log"]) if job.get("log") else None
-    steps = () if place is None else place.clock_steps
+    cache, info = _load_cache(file), LocalLogInfo.parse(job["log"]) if job.get("log") else None
+    steps = () if info is None else info.clock_steps
     corrections = skewed_ranges(steps)
-    vault = with_local_fallback(job_vault_history(job), place)
-    spans = combined_spans(vault, None if place is None else local_history(place))
+    vault = with_local_fallback(job_vault_history(job), info)
+    spans = combined_spans(vault, None if info is None else local_history(info))
     first, gaps = spans[0].plan.image.log_index, sum(not span.is_contiguous for span in spans[1:])
     if (
-        known.log_index > max(span.plan.last_index for span in spans)
-        or known.since_index > first
-        or (known.since_index == first and len(known.gaps) > gaps)  # a gap has been filled
-        or known.clock_steps != len(steps)
+        cache.log_index > max(span.plan.last_index for span in spans)
+        or cache.since_index > first
+        or (cache.since_index == first and len(cache.gaps) > gaps)  # a gap has been filled
+        or cache.clock_steps != len(steps)
     ):
-        known = ActivityCache(counted_as=CACHE_VERSION, clock_steps=len(steps))
-    is_complete = ActivityCounter(known, corrections).count_spans(spans)
-    _save_cache(file, known)
-    since_ms = spans[0].plan.image.time_ms or known.since_ms
-    told = _summary(known, job["from_ms"], job["to_ms"], job["step_ms"])
+        cache = ActivityCache(counted_as=CACHE_VERSION, clock_steps=len(steps))
+    is_complete = ActivityCounter(cache, corrections).count_spans(spans)
+    _save_cache(file, cache)
+    since_ms = spans[0].plan.image.time_ms or cache.since_ms
+    result = _summary(cache, job["from_ms"], job["to_ms"], job["step_ms"])
     if job["step_ms"] < MINUTE_MS:
-        is_complete &= _count_seconds(known, spans, told, job["from_ms"], job["step_ms"], corrections)
-    return {"since": format_time(since_ms) if since_ms else None, **told, "is_complete": is_complete}
+        is_complete &= _count_seconds(cache, spans, result, job["from_ms"], job["step_ms"], corrections)
+    return {"since": format_time(since_ms) if since_ms else None, **result, "is_complete": is_complete}
 
 
 def _load_cache(file: Path) -> ActivityCache:
     with suppress(FileNotFoundError, msgspec.DecodeError):  # a missing or truncated cache is rebuilt
-        known = msgspec.msgpack.decode(file.read_bytes(), type=ActivityCache)
-        if known.counted_as == CACHE_VERSION:
-            return known
+        cache = msgspec.msgpack.decode(file.read_bytes(), type=ActivityCache)
+        if cache.counted_as == CACHE_VERSION:
+            return cache
     return ActivityCache(counted_as=CACHE_VERSION)
 
 
-def _save_cache(file: Path, known: ActivityCache) -> None:
+def _save_cache(file: Path, cache: ActivityCache) -> None:
     file.parent.mkdir(parents=True, exist_ok=True)
     temporary = file.with_suffix(f".{time.monotonic_ns()}")  # several workers may save at once
-    write_atomically(file, msgspec.msgpack.encode(known), sync=False, temporary=temporary)
+    write_atomically(file, msgspec.msgpack.encode(cache), sync=False, temporary=temporary)
 
 
-def _summary(known: ActivityCache, from_ms: int, to_ms: int, step_ms: int) -> dict[str, Any]:
+def _summary(cache: ActivityCache, from_ms: int, to_ms: int, step_ms: int) -> dict[str, Any]:
     steps = min(max(-(-(to_ms - from_ms) // step_ms), 1), MAX_STEPS)
     written, deleted = [0] * steps, [0] * steps
-    for minute, (puts, gone, _) in _minutes_between(known.minutes, from_ms, from_ms + steps * step_ms):
-        place = max(minute * MINUTE_MS - from_ms, 0) // step_ms
-        written[place] += puts
-        deleted[place] += gone
+    for minute, (puts, removed, _) in _minutes_between(cache.minutes, from_ms, from_ms + steps * step_ms):
+        step = max(minute * MINUTE_MS - from_ms, 0) // step_ms
+        written[step] += puts
+        deleted[step] += removed
     return {
-        "until": format_time(known.time_ms) if known.time_ms else None,
-        "log_index": known.log_index,
+        "until": format_time(cache.time_ms) if cache.time_ms else None,
+        "log_index": cache.log_index,
         "written": written,
         "deleted": deleted,
         "drops": [
             {"log_index": drop.log_index, "time": format_time(drop.time_ms), "table": drop.table, "uuid": drop.uuid}
-            for drop in known.drops
+            for drop in cache.drops
             if from_ms <= drop.time_ms < to_ms
         ],
-        "large": known.large.within(from_ms, to_ms),
-        "gaps": [[format_time(low), format_time(high)] for low, high in known.gaps if low < to_ms and high > from_ms],
+        "large": cache.large.within(from_ms, to_ms),
+        "gaps": [[format_time(low), format_time(high)] for low, high in cache.gaps if low < to_ms and high > from_ms],
     }
 
 
@@ -233,29 +233,29 @@ def _minutes_between(minutes: Mapping[int, list[int]], low_ms: int, high_ms: int
 
 
 def _count_seconds(
-    known: ActivityCache,
+    cache: ActivityCache,
     spans: Sequence[HistorySpan],
-    told: dict[str, Any],
+    result: dict[str, Any],
     from_ms: int,
     step_ms: int,
     corrections: Sequence[SkewedRange],
 ) -> bool:
     """Counts steps shorter than a minute from the log itself. Returns False if it ran out of time."""
-    steps = len(told["written"])
+    steps = len(result["written"])
     to_ms = from_ms + steps * step_ms
-    told["written"], told["deleted"] = [0] * steps, [0] * steps
-    first = min((index for _, (_, _, index) in _minutes_between(known.minutes, from_ms, to_ms)), default=None)
+    result["written"], result["deleted"] = [0] * steps, [0] * steps
+    first = min((index for _, (_, _, index) in _minutes_between(cache.minutes, from_ms, to_ms)), default=None)
     if first is None:
         return True
-    later = (index for minute, (_, _, index) in known.minutes.items() if minute * MINUTE_MS >= to_ms)
-    last = min(later, default=known.log_index + 1) - 1
+    later = (index for minute, (_, _, index) in cache.minutes.items() if minute * MINUTE_MS >= to_ms)
+    last = min(later, default=cache.log_index + 1) - 1
     until_s = time.monotonic() + TIME_LIMIT_S
     for log_index, written_ms, payload in _entries(spans, first, last):
         time_ms = corrected_ms(corrections, log_index, written_ms)
         if from_ms <= time_ms < to_ms and payload:
             written, deleted = _count_rows(decode_stored(payload).effects)
-            told["written"][(time_ms - from_ms) // step_ms] += written
-            told["deleted"][(time_ms - from_ms) // step_ms] += deleted
+            result["written"][(time_ms - from_ms) // step_ms] += written
+            result["deleted"][(time_ms - from_ms) // step_ms] += deleted
         if time.monotonic() > until_s:
             return log_index == last
     return True

@@ -1,4 +1,4 @@
-"""Names and locks a server's local checkpoints. Used by the server and by its child processes.
+"""Names and locks a server's local checkpoints. Used by the server and by its worker processes.
 
 The directory `checkpoints` contains:
 

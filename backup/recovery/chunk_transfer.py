@@ -1,4 +1,4 @@
-"""Passes chunks of rows from a child process to the server through a ring of files.
+"""Passes chunks of rows from a worker process to the server through a ring of files.
 
 A file is reused only after the server has acknowledged it, so at most MAX_AHEAD chunks are pending however slow the
 server is. Each file holds a chunk compressed, as the log will store it, and then uncompressed, since this process has

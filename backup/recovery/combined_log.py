@@ -30,63 +30,65 @@ class DivergedHistory(UnfitArchive):
     """A vault's entries differ from this server's log."""
 
 
-def extend_with_local_log(known: AvailableHistory, place: LocalLogInfo, *moments: RecoveryTarget) -> AvailableHistory:
-    """Returns a vault's history extended with the local log at `place`.
+def extend_with_local_log(history: AvailableHistory, info: LocalLogInfo, *targets: RecoveryTarget) -> AvailableHistory:
+    """Returns a vault's history extended with the local log.
 
     The local log is read only if the vault does not reach the targets or a part of it is unreadable.
     """
-    contents = known.contents
-    if not any(image.cluster_id == place.cluster_id for image in contents.images):
-        return known
-    own = LocalLog(place)
-    reader = _CombinedReader(known.read, own)
-    needed = max(_last_needed_index(moment, place.last_index, contents.segments) for moment in moments)
+    contents = history.contents
+    if not any(image.cluster_id == info.cluster_id for image in contents.images):
+        return history
+    local = LocalLog(info)
+    reader = _CombinedReader(history.read, local)
+    needed = max(_last_needed_index(target, info.last_index, contents.segments) for target in targets)
     missing = _missing_ranges(contents, needed)
     if not missing:
-        return replace(known, contents=replace(contents, clock_steps=place.clock_steps), read=reader.read)
-    ranges = [(max(first, own.first_index), min(last, own.last_index)) for first, last in missing]
-    parts = [own.segment(first, last) for first, last in ranges if first <= last]
+        return replace(history, contents=replace(contents, clock_steps=info.clock_steps), read=reader.read)
+    ranges = [(max(first, local.first_index), min(last, local.last_index)) for first, last in missing]
+    parts = [local.segment(first, last) for first, last in ranges if first <= last]
     together = replace(
         contents,
         segments=(*contents.segments, *parts),
-        marks=(*contents.marks, IdleMark(own.last_index, place.now_ms)),
-        clock_steps=place.clock_steps,
+        marks=(*contents.marks, IdleMark(local.last_index, info.now_ms)),
+        clock_steps=info.clock_steps,
     )
-    return replace(known, contents=together, read=reader.read)
+    return replace(history, contents=together, read=reader.read)
 
 
-def with_local_fallback(vault: AvailableHistory | None, place: LocalLogInfo | None) -> AvailableHistory | None:
+def with_local_fallback(vault: AvailableHistory | None, info: LocalLogInfo | None) -> AvailableHistory | None:
     """Returns a vault's history, falling back to the local log for unreadable entries."""
-    if vault is None or place is None:
+    if vault is None or info is None:
         return vault
-    contents = replace(vault.contents, clock_steps=place.clock_steps)
-    return replace(vault, contents=contents, read=_CombinedReader(vault.read, LocalLog(place)).read)
+    contents = replace(vault.contents, clock_steps=info.clock_steps)
+    return replace(vault, contents=contents, read=_CombinedReader(vault.read, LocalLog(info)).read)
 
 
-def check_same_history(vault: AvailableHistory, own: AvailableHistory, last_index: int = sys.maxsize) -> None:
+def check_same_history(vault: AvailableHistory, local: AvailableHistory, last_index: int = sys.maxsize) -> None:
     """Raises OtherHistory if the last entry that both have, up to `last_index`, differs.
 
     The check is skipped if that entry is unreadable.
     """
-    ends = [max((piece.last_index for piece in known.contents.segments), default=0) for known in (vault, own)]
+    ends = [max((segment.last_index for segment in history.contents.segments), default=0) for history in (vault, local)]
     last, found = min(last_index, *ends), []
-    for known in (vault, own) if vault.contents.images else ():
-        pieces = [piece for piece in known.contents.segments if piece.first_index <= last <= piece.last_index]
-        steps = [ReplayStep(piece, last, last) for piece in pieces[:1]]
+    for history in (vault, local) if vault.contents.images else ():
+        segments = [
+            segment for segment in history.contents.segments if segment.first_index <= last <= segment.last_index
+        ]
+        steps = [ReplayStep(segment, last, last) for segment in segments[:1]]
         with suppress(UnfitArchive, VaultUnavailable):
-            found += list(known.read(ReplayPlan(known.contents.images[0], tuple(steps), None)))
+            found += list(history.read(ReplayPlan(history.contents.images[0], tuple(steps), None)))
     if len(found) == 2 and found[0] != found[1]:
         raise _diverged_error(last)
 
 
-def _last_needed_index(moment: RecoveryTarget, last_index: int, segments: Iterable[SliceName]) -> int:
+def _last_needed_index(target: RecoveryTarget, last_index: int, segments: Iterable[SliceName]) -> int:
     """Returns the last log index needed to reach a recovery target."""
-    if moment.image is not None:
+    if target.image is not None:
         return 0
-    if moment.time_ms is not None:
-        later = [segment.first_index for segment in segments if segment.first_ms > moment.time_ms]
+    if target.time_ms is not None:
+        later = [segment.first_index for segment in segments if segment.first_ms > target.time_ms]
         return min(later) - 1 if later else last_index  # a gap may precede that segment
-    return last_index if moment.index is None else min(moment.index, last_index)
+    return last_index if target.index is None else min(target.index, last_index)
 
 
 def _missing_ranges(contents: VaultContents, needed: int) -> list[tuple[int, int]]:
@@ -105,18 +107,18 @@ def _missing_ranges(contents: VaultContents, needed: int) -> list[tuple[int, int
 
 
 class _CombinedReader:
-    def __init__(self, read: ReadEntries, own: LocalLog) -> None:
+    def __init__(self, read: ReadEntries, local: LocalLog) -> None:
         self._read = read
-        self._own = own
+        self._local = local
 
     def read(self, plan: ReplayPlan) -> Iterator[LogEntry]:
         """Yields the entries of a plan's replays in order, from the vault or the local log."""
         before: LogEntry = (plan.image.log_index, plan.image.raft_term, 0, b"")
         is_entry = False
-        for is_own, run in groupby(plan.replays, lambda step: isinstance(step.segment, LocalSegment)):
+        for is_local, run in groupby(plan.replays, lambda step: isinstance(step.segment, LocalSegment)):
             steps: Sequence[ReplayStep] = tuple(run)
             last_index = steps[-1].last_index
-            if not is_own:
+            if not is_local:
                 try:
                     for entry in self._read(replace(plan, replays=tuple(steps))):
                         yield entry
@@ -124,12 +126,14 @@ class _CombinedReader:
                     steps = ()
                 except (UnfitArchive, VaultUnavailable) as error:
                     steps = _replays_after(steps, before[0])
-                    if self._own.first_index > steps[0].first_index:
+                    if self._local.first_index > steps[0].first_index:
                         raise
-                    log.warning("entries of the log from %s on are read from this server's: %s", before[0] + 1, error)
+                    log.warning(
+                        "reading the log from entry %s locally instead of from the vault: %s", before[0] + 1, error
+                    )
             if steps:
-                _check_same_entry(self._own, before, is_entry)
-                for entry in self._own.read(replace(plan, replays=tuple(steps))):
+                _check_same_entry(self._local, before, is_entry)
+                for entry in self._local.read(replace(plan, replays=tuple(steps))):
                     yield entry
                     before, is_entry = entry, True
             if before[0] < last_index:
@@ -140,15 +144,15 @@ def _replays_after(steps: Iterable[ReplayStep], index: int) -> Sequence[ReplaySt
     return [replace(step, first_index=max(step.first_index, index + 1)) for step in steps if step.last_index > index]
 
 
-def _check_same_entry(own: LocalLog, before: LogEntry, is_entry: bool) -> None:
+def _check_same_entry(local: LocalLog, before: LogEntry, is_entry: bool) -> None:
     """Raises OtherHistory if the local log still has the entry `before` and it differs."""
     index, raft_term, _, payload = before
-    known = own.entry(index)
-    if own.term(index) not in (None, raft_term) or (is_entry and known is not None and known[3] != payload):
-        raise _diverged_error(index, f"Name the moment that is meant: `--to index:{index}`.")
+    known = local.entry(index)
+    if local.term(index) not in (None, raft_term) or (is_entry and known is not None and known[3] != payload):
+        raise _diverged_error(index, f"Restore up to that entry with `--to index:{index}`.")
 
 
 def _diverged_error(index: int, hint: str = "") -> DivergedHistory:
     return DivergedHistory(
-        f"The vault holds another entry {index} of the log than this server: another one wrote into it.", hint
+        f"Log entry {index} differs between the vault and this server: another server wrote to the vault.", hint
     )

@@ -119,7 +119,7 @@ class DiffResult:
     Attributes:
         tables: the changed tables, sorted by their later name.
         older_tables: number of changed tables that predate the local log and cannot be compared.
-        not_in_step: replication gaps; see `out_of_step`.
+        not_in_step: replication gaps; see `gap_report`.
     """
 
     first: TargetState
@@ -151,7 +151,7 @@ def _digest(row: bytes) -> bytes:
 
 
 def compare(
-    known: AvailableHistory,
+    history: AvailableHistory,
     first: StopPoint,
     second: StopPoint,
     names: Collection[TableName] = (),
@@ -161,14 +161,14 @@ def compare(
 
     Raises BadSetting if the second target precedes the first, NotThen, TooManyChanges, or the errors of `plan_restore`.
     """
-    contents, read = known.contents, known.read
-    early = known.plan(first)
+    contents, read = history.contents, history.read
+    early = history.plan(first)
     late = plan_restore([early.image], contents.segments, second, contents.marks)
-    source = known.source(early)
+    source = history.source(early)
     before = scan_to_target(source)
     after, touched, older = _read_changes(LogWalk(late, read(late)), before.state)
     if after.log_index < before.state.log_index:
-        raise BadSetting("The second moment is before the first one.")
+        raise BadSetting("The second recovery target is before the first.")
     pairs = _pair_tables(before, after, names)
     diffs = []
     for old, new in pairs:
@@ -219,7 +219,7 @@ def _read_changes(walk: LogWalk, first: TargetState) -> tuple[TargetState, RowDi
 def _check_size(keys: int) -> None:
     if keys > MAX_KEYS:
         raise TooManyChanges(
-            f"More than {MAX_KEYS} rows were touched between the moments.", "Choose moments closer together."
+            f"More than {MAX_KEYS} rows were written between the two targets.", "Choose a shorter time range."
         )
 
 
@@ -233,15 +233,15 @@ def _pair_tables(
     """Pairs the tables of the two states by UUID, with None where one did not exist."""
     later = TargetScan(after, {})
     old, new = ({table.uuid: table for table in select_tables(state, ())} for state in (before, later))
-    wanted = set(old) | set(new)
+    requested = set(old) | set(new)
     if names:
-        wanted = set()
+        requested = set()
         for name in names:
             both = [_tables_named(state, name) for state in (before, later)]
             if not any(both):
                 select_tables(later, [name])  # raises with suggestions
-            wanted |= {table.uuid for tables in both for table in tables}
-    return [(old.get(uuid), new.get(uuid)) for uuid in sorted(wanted)]
+            requested |= {table.uuid for tables in both for table in tables}
+    return [(old.get(uuid), new.get(uuid)) for uuid in sorted(requested)]
 
 
 def _tables_named(state: TargetScan, name: TableName) -> list[Table]:

@@ -51,7 +51,7 @@ def scan_ahead_for_gaps(
                 if _STATES_KEY in payload:
                     gaps.note(entry_ms, decode_stored(payload).effects)
     except RewindError as error:  # the target itself was read and can be restored
-        log.warning("whether copies were in step is known only up to entry %s of the log: %s", log_index, error)
+        log.warning("replication gaps are known only up to log entry %s: %s", log_index, error)
 
 
 def resolve_target_time(planned: RestorePlan, reached: TargetState, read: ReadEntries) -> int:

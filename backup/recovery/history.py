@@ -33,6 +33,7 @@ CREATED: Final = "created"
 CHANGED: Final = "changed"
 DELETED: Final = "deleted"
 DROPPED: Final = "table dropped"
+OLDER_TABLES_UNKNOWN: Final = "Tables older than this server's log are unknown."
 _ROW_KINDS: Final = (PUT_ROW, DELETE_ROW, PUT_ROWS)
 
 
@@ -70,7 +71,7 @@ class DocumentVersion:
 
 
 def documents_at(
-    source: RestoreSource, survey: TargetScan, table: Table, keys: Collection[bytes], keep: RowReducer = bytes
+    source: RestoreSource, scan: TargetScan, table: Table, keys: Collection[bytes], keep: RowReducer = bytes
 ) -> dict[bytes, bytes | None]:
     """Returns a table's rows for `keys` at the surveyed target, reduced by `keep`; None for a missing row."""
     rows: dict[bytes, bytes | None] = dict.fromkeys(keys)
@@ -78,7 +79,7 @@ def documents_at(
         if image.table_id == table.table_id and image.uuid == table.uuid:
             rows.update(source.rows.find(image, keys, keep))
     with rejecting_malformed_effects():
-        for _, _, _, payload in source.read(narrow_plan(source, survey, [table.table_id])):
+        for _, _, _, payload in source.read(narrow_plan(source, scan, [table.table_id])):
             for effect in decode_for_tables(payload, (table.table_id,)).effects if payload else ():
                 if effect[0] in (PUT_ROW, DELETE_ROW) and effect[1] == table.table_id and effect[2] in rows:
                     rows[effect[2]] = keep(effect[3]) if effect[0] == PUT_ROW else None
@@ -110,12 +111,12 @@ class HistorySpan:
         return self.source.read(plan)
 
 
-def history_spans(known: AvailableHistory, since: StopPoint | None = None) -> list[HistorySpan]:
+def history_spans(history: AvailableHistory, since: StopPoint | None = None) -> list[HistorySpan]:
     """Returns the known history as spans, oldest first. A base backup starts a span if no log leads to it.
 
     Spans that clearly end before `since` are omitted.
     """
-    contents = known.contents
+    contents = history.contents
     spans: list[HistorySpan] = []
     reached = 0
     images = sorted((image for image in contents.images if image.is_full), key=lambda image: image.log_index)
@@ -125,8 +126,8 @@ def history_spans(known: AvailableHistory, since: StopPoint | None = None) -> li
         is_contiguous = bool(spans) and image.log_index <= reached
         if is_contiguous:
             spans[-1] = _truncate(spans[-1], image.log_index)
-        plan = known.with_manifest(plan_contiguous_replay(image, contents.segments))
-        spans.append(HistorySpan(known.source(plan), is_contiguous))
+        plan = history.with_manifest(plan_contiguous_replay(image, contents.segments))
+        spans.append(HistorySpan(history.source(plan), is_contiguous))
         reached = plan.last_index
     return spans
 
@@ -155,20 +156,20 @@ def _images_at_or_before(images: Sequence[ImageManifest], since: StopPoint, step
 
 
 def combined_spans(
-    vault: AvailableHistory | None, own: AvailableHistory | None, since: StopPoint | None = None
+    vault: AvailableHistory | None, local: AvailableHistory | None, since: StopPoint | None = None
 ) -> list[HistorySpan]:
     """Returns the spans of a vault combined with those of a server's local log and checkpoints.
 
     The vault is not read if the local history reaches back to `since`. Raises OtherHistory if another server wrote to
     the vault.
     """
-    kept = [] if own is None else history_spans(own, since)
-    steps = () if own is None else own.contents.clock_steps
-    if vault is None or (since is not None and kept and _covers(kept[0].plan.image, since, steps)):
-        return kept
-    if own is not None:
-        check_same_history(vault, own)
-    return merge_local_spans(history_spans(vault, since), kept)
+    local_spans = [] if local is None else history_spans(local, since)
+    steps = () if local is None else local.contents.clock_steps
+    if vault is None or (since is not None and local_spans and _covers(local_spans[0].plan.image, since, steps)):
+        return local_spans
+    if local is not None:
+        check_same_history(vault, local)
+    return merge_local_spans(history_spans(vault, since), local_spans)
 
 
 def _covers(image: ImageManifest, since: StopPoint, steps: Iterable[ClockStep]) -> bool:
@@ -176,13 +177,13 @@ def _covers(image: ImageManifest, since: StopPoint, steps: Iterable[ClockStep]) 
     return not is_placeholder(image) and bool(_images_at_or_before([image], since, steps))
 
 
-def merge_local_spans(spans: Sequence[HistorySpan], own: Sequence[HistorySpan]) -> list[HistorySpan]:
+def merge_local_spans(spans: Sequence[HistorySpan], local: Sequence[HistorySpan]) -> list[HistorySpan]:
     """Adds to a vault's spans the entries that only the server has: before, between and after them."""
     found: list[HistorySpan] = []
     reached = -1
     for span in (*spans, None):
         end = sys.maxsize if span is None else span.plan.image.log_index
-        for part in (_truncate(part, end) for part in own if part.plan.image.log_index < end):
+        for part in (_truncate(part, end) for part in local if part.plan.image.log_index < end):
             if part.plan.last_index <= reached:
                 continue
             is_contiguous = part.plan.image.log_index <= reached
@@ -203,17 +204,19 @@ def _truncate(span: HistorySpan, last: int) -> HistorySpan:
     return replace(span, source=replace(span.source, plan=replace(plan, replays=tuple(steps))))
 
 
-def _extend(span: HistorySpan, own: HistorySpan) -> HistorySpan:
+def _extend(span: HistorySpan, local: HistorySpan) -> HistorySpan:
     """Extends a span with the later entries of the local log."""
     end = span.plan.last_index
     tail = [
-        replace(step, first_index=max(step.first_index, end + 1)) for step in own.plan.replays if step.last_index > end
+        replace(step, first_index=max(step.first_index, end + 1))
+        for step in local.plan.replays
+        if step.last_index > end
     ]
-    own_slices = {step.segment for step in tail}
+    local_segments = {step.segment for step in tail}
 
     def read(plan: ReplayPlan) -> Iterator[LogEntry]:
-        for reader, is_own in ((span.read, False), (own.read, True)):
-            steps = tuple(step for step in plan.replays if (step.segment in own_slices) == is_own)
+        for reader, is_local in ((span.read, False), (local.read, True)):
+            steps = tuple(step for step in plan.replays if (step.segment in local_segments) == is_local)
             yield from reader(replace(plan, replays=steps))
 
     plan = replace(span.plan, replays=(*span.plan.replays, *tail))
@@ -228,8 +231,8 @@ def document_versions(
 ) -> list[DocumentVersion]:
     """Returns all versions of a document in the spans, oldest first.
 
-    `on_span_end` is called after each span with the IDs of the tables that had the name. Raises NotThen if no table had it,
-    or NotKnown if one may have had it in a missing part of the log.
+    `on_span_end` is called after each span with the IDs of the tables that had the name. Raises NotFoundAtTarget if no
+    table had it, or OutsideHistory if one may have had it in a missing part of the log.
     """
     found: list[DocumentVersion] = []
     table_ids: set[int] = set()
@@ -247,22 +250,22 @@ def document_versions(
         part, walk = _versions_in(whole, name, key, origins, earlier, table_ids)
         on_span_end(walk, table_ids)
         ended = walk.catalog
-        stood = {version.table_id: version.row for version in part if version.change == EXISTED}
-        same = {table_id for table_id, row in stood.items() if table_id in last and last[table_id].row == row}
+        existing = {version.table_id: version.row for version in part if version.change == EXISTED}
+        same = {table_id for table_id, row in existing.items() if table_id in last and last[table_id].row == row}
         part = [version for version in part if version.change != EXISTED or version.table_id not in same]
         if found and (was_partial or not span.is_contiguous):
             image = span.plan.image
-            gone = [one for one in last.values() if one.row is not None and one.table_id not in stood]
-            part = [*(_implied_removal(version, image) for version in gone if not is_partial), *part]
+            removed = [one for one in last.values() if one.row is not None and one.table_id not in existing]
+            part = [*(_implied_removal(version, image) for version in removed if not is_partial), *part]
             part = [
                 replace(one, gap=one.log_index == image.log_index or (at == 0 and not span.is_contiguous))
                 for at, one in enumerate(part)
             ]
         found += part
     if is_known and not table_ids:
-        unknown = f"There was no table {name} in all that is known of the past."
+        unknown = f"There was no table {name} in the available history."
         if lacks_older:
-            unknown = f"{unknown} This server's log does not tell of older tables."
+            unknown = f"{unknown} {OLDER_TABLES_UNKNOWN}"
         raise OutsideHistory(unknown) if is_truncated else NotFoundAtTarget(unknown)
     return found
 
@@ -300,15 +303,15 @@ def _versions_in(
 
     Args:
         earlier: the document before the span, by table, if the span's base backup does not have it.
-        bearers: IDs of the tables that have had the name; extended in place.
+        table_ids: IDs of the tables that have had the name; extended in place.
     """
     walk = LogWalk(span.plan, span.read(span.plan), expand_rows=False)
     table_ids.update(_ids_named(walk.catalog, name))
     names = {table_id: _table_name(walk.catalog, table_id) for table_id in walk.catalog.tables}
     first_names = dict(names)
     # Keyed by entry and table, since only an entry's final result is a version.
-    noted: dict[tuple[int, int], tuple[int, bytes | None, bool, TableName]] = {}
-    written: dict[tuple[int, int], QueryEffects] = {}
+    writes: dict[tuple[int, int], tuple[int, bytes | None, bool, TableName]] = {}
+    writers: dict[tuple[int, int], QueryEffects] = {}
     inserted: set[tuple[int, int]] = set()  # writes that the log marks as inserts
     image, find = span.plan.image, span.source.rows.find
     restoring = [table for table in image.tables if _is_being_restored(walk.catalog, table.table_id)]
@@ -324,54 +327,54 @@ def _versions_in(
             if step.catalog_effects:
                 table_ids.update(_ids_named(walk.catalog, name))
                 names = {table_id: _table_name(walk.catalog, table_id) for table_id in walk.catalog.tables}
-                for table_id, known in dropped:
-                    noted[step.log_index, table_id] = (step.time_ms, None, True, known)
+                for table_id, table_name in dropped:
+                    writes[step.log_index, table_id] = (step.time_ms, None, True, table_name)
                 dropped.clear()
                 for table_id in [table_id for table_id in unfinished if not _is_being_restored(walk.catalog, table_id)]:
                     row = unfinished.pop(table_id)
                     if table_id in names:
-                        noted[step.log_index, table_id] = (step.time_ms, row, False, names[table_id])
+                        writes[step.log_index, table_id] = (step.time_ms, row, False, names[table_id])
             for part in origins.read(step.log_index, step.effects):
-                for place, effect in enumerate(part.effects):
+                for position, effect in enumerate(part.effects):
                     if effect[0] not in _ROW_KINDS or effect[1] not in names:
                         continue
                     for row in _rows_under(key, effect):
                         if _is_being_restored(walk.catalog, effect[1]):
                             unfinished[effect[1]] = row
                         else:
-                            noted[step.log_index, effect[1]] = (step.time_ms, row, False, names[effect[1]])
-                            written[step.log_index, effect[1]] = part
-                            if place < part.new:
+                            writes[step.log_index, effect[1]] = (step.time_ms, row, False, names[effect[1]])
+                            writers[step.log_index, effect[1]] = part
+                            if position < part.new:
                                 inserted.add((step.log_index, effect[1]))
     tables = [table for table in image.tables if table.table_id in table_ids and table not in restoring]
-    stood = {table.table_id: row for table in tables for row in find(table, (key,)).values()}
-    out = [
+    existing = {table.table_id: row for table in tables for row in find(table, (key,)).values()}
+    found = [
         DocumentVersion(image.log_index, image.time_ms, EXISTED, table_id, first_names[table_id], row)
-        for table_id, row in stood.items()
+        for table_id, row in existing.items()
     ]
-    now: dict[int, bytes | None] = {**earlier, **stood}
+    now: dict[int, bytes | None] = {**earlier, **existing}
     unknown = first_names if is_placeholder(image) else {}  # tables in which the document may already have existed
-    for (log_index, table_id), (time_ms, row, is_drop, known) in noted.items():
+    for (log_index, table_id), (time_ms, row, is_drop, table_name) in writes.items():
         was = now.get(table_id)
         is_first = table_id in unknown and table_id not in now and not is_drop
         if table_id in table_ids and (row != was or is_first):
             is_new = was is None and (not is_first or (log_index, table_id) in inserted)
             change = (DROPPED if is_drop else DELETED) if row is None else CREATED if is_new else CHANGED
-            version = DocumentVersion(log_index, time_ms, change, table_id, known, row)
-            by = written.get((log_index, table_id))
+            version = DocumentVersion(log_index, time_ms, change, table_id, table_name, row)
+            by = writers.get((log_index, table_id))
             if by is not None and by.origin != UNKNOWN and not is_drop:
                 version = replace(version, query=str(by.query), origin=by.origin)
-            out.append(version)
+            found.append(version)
             now[table_id] = row
-    return out, walk
+    return found, walk
 
 
 def _dropped_by(catalog: Catalog, effect: Effect) -> list[tuple[int, TableName]]:
     """Returns (ID, name) of the tables that an effect is about to drop."""
-    gone = [effect[1]] if effect[0] == Kind.DROP_TABLE else []
+    removed = [effect[1]] if effect[0] == Kind.DROP_TABLE else []
     if effect[0] == Kind.DROP_DATABASE:
-        gone = [table.table_id for table in catalog.databases_by_uuid[effect[1]].tables.values()]
-    return [(table_id, _table_name(catalog, table_id)) for table_id in gone]
+        removed = [table.table_id for table in catalog.databases_by_uuid[effect[1]].tables.values()]
+    return [(table_id, _table_name(catalog, table_id)) for table_id in removed]
 
 
 def _rows_under(key: bytes, effect: Effect) -> Iterator[bytes | None]:

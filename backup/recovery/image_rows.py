@@ -73,8 +73,8 @@ class VaultRows:
     def load_into(self, folder: Path, tables: Sequence[Table] | None, workers: int, progress: Progress) -> None:
         images, settings, is_packed = self._image.tables, DEFAULT_SETTINGS, True
         if tables is not None:  # a short-lived scratch copy
-            wanted = {(table.table_id, table.uuid) for table in tables}
-            images = tuple(image for image in images if (image.table_id, image.uuid) in wanted)
+            requested = {(table.table_id, table.uuid) for table in tables}
+            images = tuple(image for image in images if (image.table_id, image.uuid) in requested)
             settings, is_packed, workers = SCRATCH_SETTINGS, False, spare_worker_count()
         load = BulkLoad(folder, settings, is_packed)
         try:

@@ -82,41 +82,45 @@ class LargeWrites(msgspec.Struct):
         """Returns the largest writes in a time range, largest first."""
         days = range(from_ms // DAY_MS, (to_ms - 1) // DAY_MS + 1)
         found = [
-            one for day, writes in self.days.items() if day in days for one in writes if from_ms <= one.time_ms < to_ms
+            write
+            for day, writes in self.days.items()
+            if day in days
+            for write in writes
+            if from_ms <= write.time_ms < to_ms
         ]
-        return [one.as_plain() for one in sorted(found, key=attrgetter("rows"), reverse=True)[:MAX_REPORTED]]
+        return [write.as_plain() for write in sorted(found, key=attrgetter("rows"), reverse=True)[:MAX_REPORTED]]
 
 
 class LargeWriteDetector:
     """Updates `LargeWrites` entry by entry."""
 
-    def __init__(self, known: LargeWrites) -> None:
-        self._known = known
-        self._reader = OriginReader(known.origins)
+    def __init__(self, state: LargeWrites) -> None:
+        self._state = state
+        self._reader = OriginReader(state.origins)
 
     def read(self, log_index: int, time_ms: int, effects: Sequence[Effect], catalog: Catalog) -> None:
         """Processes the next entry. `catalog` is the catalog after it."""
-        known = self._known
+        state = self._state
         for part in self._reader.read(log_index, effects):
             if part.origin == UNKNOWN:
                 continue  # older logs record neither the query nor which rows were new
             if part.query.entry == log_index and len(part.effects) == 1 and part.effects[0][0] in ROW_KINDS:
                 continue  # the common case; a query that continues is picked up at its next write
             name = str(part.query)
-            one = known.running.get(name)
-            if one is None:
-                one = known.running[name] = LargeWrite(name, time_ms, *part.origin)
+            write = state.running.get(name)
+            if write is None:
+                write = state.running[name] = LargeWrite(name, time_ms, *part.origin)
                 if part.query.entry != log_index:  # its first row was skipped; assume that it was like this one
-                    _add(one.tables, part._replace(effects=part.effects[:1]), catalog)
-            one.last_index = log_index
-            was_large = one.rows >= MIN_ROWS
-            _add(one.tables, part, catalog)
-            if one.rows >= MIN_ROWS:
-                _record(known.days.setdefault(one.time_ms // DAY_MS, []), one, was_large)
+                    _add(write.tables, part._replace(effects=part.effects[:1]), catalog)
+            write.last_index = log_index
+            was_large = write.rows >= MIN_ROWS
+            _add(write.tables, part, catalog)
+            if write.rows >= MIN_ROWS:
+                _record(state.days.setdefault(write.time_ms // DAY_MS, []), write, was_large)
         if log_index % IDLE_ENTRIES == 0:
             over = log_index - IDLE_ENTRIES
-            known.running = {name: one for name, one in known.running.items() if one.last_index > over}
-        known.origins = self._reader.known
+            state.running = {name: write for name, write in state.running.items() if write.last_index > over}
+        state.origins = self._reader.known
 
 
 def _add(tables: dict[str, list[int]], part: QueryEffects, catalog: Catalog) -> None:
@@ -138,14 +142,14 @@ def _add(tables: dict[str, list[int]], part: QueryEffects, catalog: Catalog) -> 
             counts[CHANGED] += 1
 
 
-def _record(of_day: list[LargeWrite], one: LargeWrite, was_large: bool) -> None:
+def _record(of_day: list[LargeWrite], write: LargeWrite, was_large: bool) -> None:
     """Adds a query to the largest of its day, or merges it with the existing record of its origin."""
     for at, other in enumerate(of_day):
-        if (other.user, other.text) == (one.user, one.text):
+        if (other.user, other.text) == (write.user, write.text):
             times = other.times + (not was_large)
-            of_day[at] = one if one.query == other.query or one.rows > other.rows else other
+            of_day[at] = write if write.query == other.query or write.rows > other.rows else other
             of_day[at].times = times
             return
-    of_day.append(one)
+    of_day.append(write)
     if len(of_day) > MAX_PER_DAY:
         of_day.remove(min(of_day, key=attrgetter("rows")))

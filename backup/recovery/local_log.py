@@ -4,7 +4,7 @@ They are read alongside the running server, and only up to the entry that it rep
 interface: checkpoints are the base backups, and the log between them the segments.
 
 A log that starts at index 1 needs no base backup. For one that starts later, and before the oldest checkpoint, a
-placeholder with today's databases and no tables is assumed, so only tables created since are known. `timeline.Walk`
+placeholder with today's databases and no tables is assumed, so only tables created since are known. `LogWalk`
 corrects the databases from the log.
 """
 
@@ -100,12 +100,12 @@ class LocalLogInfo:
 class LocalLog:
     """Reads entries from a server's WAL."""
 
-    def __init__(self, place: LocalLogInfo) -> None:
-        self.first_index = place.first_index
-        self.last_index = place.last_index
-        self._known = Known(place.first_index, place.last_index, place.terms)
-        self._folder = place.folder
-        self._older = None if place.checkpoints_folder is None else place.checkpoints_folder / RETAINED_LOG_DIR
+    def __init__(self, info: LocalLogInfo) -> None:
+        self.first_index = info.first_index
+        self.last_index = info.last_index
+        self._known = Known(info.first_index, info.last_index, info.terms)
+        self._folder = info.folder
+        self._older = None if info.checkpoints_folder is None else info.checkpoints_folder / RETAINED_LOG_DIR
 
     def read(self, plan: ReplayPlan) -> Iterator[LogEntry]:
         """Yields the entries of a plan's replays. Raises LogMoved."""
@@ -118,11 +118,11 @@ class LocalLog:
                         records = tail.read(low, known, READ_BYTES)
                     except (EntriesGone, FileNotFoundError) as error:
                         raise LogSegmentReleased(
-                            "The server has released the log that was being read.", "Try again."
+                            "The server deleted the log segment that was being read.", "Try again."
                         ) from error
                     if not records:
                         raise LogSegmentReleased(
-                            f"The server's log ends before entry {low}, which it should have.", "Try again."
+                            f"The server's log ends unexpectedly before entry {low}.", "Try again."
                         )
                     for kind, raft_term, log_index, data in records:
                         payload = data if kind == FIRST_ENTRY_KIND else b""
@@ -140,20 +140,20 @@ class LocalLog:
         """Returns one entry, or None if it is not in the log."""
         if not self.first_index <= index <= self.last_index:
             return None
-        place = LocalSegment(index, index, 0, 0)
+        segment = LocalSegment(index, index, 0, 0)
         return next(
             iter(
                 self.read(
-                    ReplayPlan(_manifest(OWN_LOG, Checkpoint(index, 0, 0)), (ReplayStep(place, index, index),), None)
+                    ReplayPlan(_manifest(OWN_LOG, Checkpoint(index, 0, 0)), (ReplayStep(segment, index, index),), None)
                 )
             )
         )
 
     def first_time_ms(self) -> int:
         """Returns the first timestamp in the log, or 0 if there is none."""
-        place = LocalSegment(self.first_index, self.last_index, 0, 0)
+        segment = LocalSegment(self.first_index, self.last_index, 0, 0)
         plan = ReplayPlan(
-            _manifest(OWN_LOG, Checkpoint(0, 0, 0)), (ReplayStep(place, self.first_index, self.last_index),), None
+            _manifest(OWN_LOG, Checkpoint(0, 0, 0)), (ReplayStep(segment, self.first_index, self.last_index),), None
         )
         return next((entry[2] for entry in self.read(plan) if entry[2]), 0)
 
@@ -167,33 +167,33 @@ class LocalLog:
         return LocalSegment(first, last, first_ms, last_ms)
 
 
-def local_history(place: LocalLogInfo, without: Collection[str] = ()) -> AvailableHistory:
+def local_history(info: LocalLogInfo, without: Collection[str] = ()) -> AvailableHistory:
     """Returns a server's local history, except the damaged checkpoints in `without`."""
-    log, kept = LocalLog(place), _OpenCheckpoints(place)
+    log, checkpoints = LocalLog(info), _OpenCheckpoints(info)
     images = [
-        _manifest(checkpoint.name, checkpoint, place.cluster_id)
-        for checkpoint in place.checkpoints
+        _manifest(checkpoint.name, checkpoint, info.cluster_id)
+        for checkpoint in info.checkpoints
         if checkpoint.name not in without
     ]
     before = log.first_index - 1
     if before < min((image.log_index for image in images), default=before + 1):
-        databases = place.databases if before else ()
+        databases = info.databases if before else ()
         catalog: tuple[Effect, ...] = tuple((int(Kind.CREATE_DATABASE), uuid, name) for uuid, name in databases)
         first = _manifest(
-            OWN_LOG, Checkpoint(before, log.term(before) or 0, log.first_time_ms() if before else 0), place.cluster_id
+            OWN_LOG, Checkpoint(before, log.term(before) or 0, log.first_time_ms() if before else 0), info.cluster_id
         )
         images.insert(0, replace(first, catalog=catalog))
     contents = VaultContents(
         tuple(images),
-        tuple(_segments(place, log.first_index)),
+        tuple(_segments(info, log.first_index)),
         frozenset(),
-        (IdleMark(log.last_index, place.now_ms),),
+        (IdleMark(log.last_index, info.now_ms),),
         (),
-        clock_steps=place.clock_steps,
+        clock_steps=info.clock_steps,
         has_all_clock_steps=True,
-        describe=kept.describe,
+        describe=checkpoints.describe,
     )
-    return AvailableHistory(contents, log.read, kept.open_rows, is_own=True)
+    return AvailableHistory(contents, log.read, checkpoints.open_rows, is_own=True)
 
 
 def _manifest(name: str, checkpoint: Checkpoint, cluster_id: str = "") -> ImageManifest:
@@ -201,22 +201,22 @@ def _manifest(name: str, checkpoint: Checkpoint, cluster_id: str = "") -> ImageM
     return ImageManifest(name, cluster_id, index, raft_term, time_ms, time_ms, time_ms, "", (), (), ())
 
 
-def _segments(place: LocalLogInfo, first: int) -> Iterator[LocalSegment]:
+def _segments(info: LocalLogInfo, first: int) -> Iterator[LocalSegment]:
     """Splits the log at the checkpoints, whose times are known."""
     first_ms = 0
-    for checkpoint in place.checkpoints:
+    for checkpoint in info.checkpoints:
         if checkpoint.log_index >= first:
             yield LocalSegment(first, checkpoint.log_index, first_ms, checkpoint.time_ms)
         first, first_ms = max(first, checkpoint.log_index + 1), checkpoint.time_ms
-    if first <= place.last_index:
-        yield LocalSegment(first, place.last_index, first_ms, max(place.now_ms, first_ms))
+    if first <= info.last_index:
+        yield LocalSegment(first, info.last_index, first_ms, max(info.now_ms, first_ms))
 
 
 class _OpenCheckpoints:
     """Opens checkpoints on demand and keeps them locked."""
 
-    def __init__(self, place: LocalLogInfo) -> None:
-        self._folder = place.checkpoints_folder
+    def __init__(self, info: LocalLogInfo) -> None:
+        self._folder = info.checkpoints_folder
         self._open = lru_cache(maxsize=None)(lambda name: CheckpointRows(self._path(name)))
 
     def _path(self, name: str) -> Path:

@@ -32,7 +32,7 @@ def rejecting_malformed_effects() -> Iterator[None]:
     try:
         yield
     except (LookupError, TypeError, ValueError, AttributeError, OverflowError, RecursionError, struct.error) as error:
-        raise UnfitArchive(f"The vault holds effects that no server makes: {error!r}.") from error
+        raise UnfitArchive(f"The vault contains malformed log effects: {error!r}.") from error
 
 
 def read_entries(vault: Vault, plan: ReplayPlan) -> Iterator[LogEntry]:
@@ -45,7 +45,7 @@ def iter_entries(vault: Vault, plan: ReplayPlan) -> Generator[LogEntry, None, No
     """Yields the entries of a plan's replays. Raft configuration changes have an empty payload."""
     for replay, part in _prefetch_segments(vault, plan):
         if part.cluster_id != plan.image.cluster_id:
-            raise UnfitArchive(f"{replay.segment.name} is of another cluster ({part.cluster_id}).")
+            raise UnfitArchive(f"{replay.segment.name} belongs to another cluster ({part.cluster_id}).")
         for index, term, kind, data in part.entries:
             if not replay.first_index <= index <= replay.last_index:
                 continue
@@ -60,11 +60,11 @@ def _prefetch_segments(vault: Vault, plan: ReplayPlan) -> Iterator[tuple[ReplayS
     """Yields the segments of a plan in order, with prefetching."""
     pool = ThreadPoolExecutor(READ_AHEAD, thread_name_prefix="vault")
     try:
-        under_way = deque(pool.submit(read_segment, vault, replay.segment) for replay in plan.replays[:READ_AHEAD])
+        in_flight = deque(pool.submit(read_segment, vault, replay.segment) for replay in plan.replays[:READ_AHEAD])
         for at, replay in enumerate(plan.replays):
-            part = under_way.popleft().result()
+            part = in_flight.popleft().result()
             for following in plan.replays[at + READ_AHEAD : at + READ_AHEAD + 1]:
-                under_way.append(pool.submit(read_segment, vault, following.segment))
+                in_flight.append(pool.submit(read_segment, vault, following.segment))
             yield replay, part
     finally:
         # Do not wait: the garbage collector may close this generator on one of the pool's own threads.

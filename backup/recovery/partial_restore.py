@@ -71,13 +71,13 @@ class MissingData:
     has_users: bool
 
     def in_words(self) -> Iterator[str]:
-        yield "The vault holds no backup of the whole server, only of databases or tables."
+        yield "The vault has no full backup, only backups of databases or tables."
         if self.tables:
-            yield f"Not back, since no backup has them: {', '.join(self.tables)}"
+            yield f"Not restored, because no backup contains them: {', '.join(self.tables)}"
         if self.others:
-            yield f"Not back, and not named by any backup: {self.others} more that changed since"
+            yield f"Not restored: {self.others} more tables that were written later and that no backup names"
         if not self.has_users:
-            yield "Not back: users, permissions and passwords. Set one for `admin` before others reach the server"
+            yield "Not restored: users, permissions and passwords. Set a password for `admin` before serving clients"
 
 
 def plan_full_restore(

@@ -1,4 +1,4 @@
-"""The child process job that reads the catalog at a recovery target, as the first step of a time-travel query."""
+"""The worker process job that reads the catalog at a recovery target, as the first step of a time-travel query."""
 
 from __future__ import annotations
 

@@ -18,13 +18,15 @@ from typing import Any, Final, cast
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.image_rows import SCRATCH_SETTINGS
 from rewinddb.backup.recovery.log_entries import LogEntry, rejecting_malformed_effects
-from rewinddb.backup.recovery.row_checks import check_rows
 from rewinddb.backup.recovery.sources import RestoreSource
 from rewinddb.backup.recovery.target_scan import TargetScan, narrow_plan
+from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Index, Table
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, decode_stored
-from rewinddb.model.errors import Overloaded, UnfitArchive
+from rewinddb.model.errors import Overloaded, ReqlError, UnfitArchive
 from rewinddb.model.index_function import IndexFunction
+from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.selection import TableName
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
@@ -119,8 +121,8 @@ def _replay(
         with closing(cast(Any, iter(source.read(plan)))) as entries:  # stops its threads even if applying fails
             replay.apply(entries)
         machine.flush()
-        wanted = machine.catalog.tables if table_ids is None else table_ids
-        counts = {table_id: machine.store.count(table_id) for table_id in wanted}
+        requested = machine.catalog.tables if table_ids is None else table_ids
+        counts = {table_id: machine.store.count(table_id) for table_id in requested}
     finally:
         engine.close()
     return RebuildResult(
@@ -205,3 +207,15 @@ def _validate_rows(folder: Path, chosen: TableSubset, progress: Progress) -> Non
                 progress("checked", count, total)
             if count != total:
                 raise UnfitArchive(f"Table {name} has {count} rows, but {total} were counted.")
+
+
+def check_rows(name: TableName, primary_key: str, keys: Sequence[bytes], rows: Sequence[bytes]) -> None:
+    """Raises UnfitArchive unless each row is an object stored under its own primary key."""
+    loads, is_object = d.loads, d.is_object
+    try:
+        for key, row in zip(keys, rows, strict=True):
+            datum = loads(row)
+            if not is_object(datum) or primary_key_bytes(datum[primary_key]) != key:
+                raise UnfitArchive(f"Table {name} has a row stored under the wrong primary key.")
+    except (ValueError, KeyError, ReqlError, RecursionError) as error:
+        raise UnfitArchive(f"Table {name} has an invalid row: {error!r}.") from error

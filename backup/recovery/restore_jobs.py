@@ -1,10 +1,6 @@
-"""Child process jobs for restores into a running server, document history and diffs.
+"""Worker jobs for restores into a running server, document history and diffs.
 
-Past data is read and validated here. The server receives plain JSON and files of rows that were either checked or
-written by this cluster.
-
-A job names its source: `vault` (see `vaults.access`), with `own_images` (name -> manifest hash) for the backups that
-the server wrote itself, or its local `log` with checkpoints (`own_log.LocalLogInfo.parse`). Read-only jobs may name both.
+Past data is read and validated here. The server receives only rows that were either checked or written by this cluster.
 """
 
 from __future__ import annotations
@@ -22,6 +18,7 @@ from rewinddb.backup.recovery.combined_log import check_same_history, extend_wit
 from rewinddb.backup.recovery.diff import DiffPage, compare
 from rewinddb.backup.recovery.gap_report import format_gap, format_gaps, resolve_target_time
 from rewinddb.backup.recovery.history import (
+    OLDER_TABLES_UNKNOWN,
     OutsideHistory,
     combined_spans,
     document_versions,
@@ -29,6 +26,7 @@ from rewinddb.backup.recovery.history import (
     is_placeholder,
 )
 from rewinddb.backup.recovery.local_log import LocalLogInfo, local_history
+from rewinddb.backup.recovery.rebuild import check_rows
 from rewinddb.backup.recovery.restore_plan import (
     RestorePlan,
     plan_from_history,
@@ -37,7 +35,6 @@ from rewinddb.backup.recovery.restore_plan import (
     reporting_damaged_manifests,
     suggesting_workarounds,
 )
-from rewinddb.backup.recovery.row_checks import check_rows
 from rewinddb.backup.recovery.row_chunks import table_chunks
 from rewinddb.backup.recovery.sources import AvailableHistory, RestoreSource, job_vault_history
 from rewinddb.backup.recovery.target_scan import NotFoundAtTarget, TargetScan, scan_to_target, select_tables
@@ -81,25 +78,25 @@ def bring_back(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
 def _read_tables(
     job: Mapping[str, Any], line: ServerPipe, planned: RestorePlan, source: RestoreSource
 ) -> dict[str, Any]:
-    surveyed = scan_to_target(source)
+    scan = scan_to_target(source)
     with _explaining_placeholder(planned.plan.image):
-        tables = select_tables(surveyed, [parse_name(name) for name in job["names"]])
+        tables = select_tables(scan, [parse_name(name) for name in job["names"]])
     if not tables:
-        raise NotFoundAtTarget("There were no tables at that moment.")
-    plain = [_definition(surveyed.table_name(table), table) for table in tables]
+        raise NotFoundAtTarget("There were no tables at the recovery target.")
+    plain = [_definition(scan.table_name(table), table) for table in tables]
     line.send_event("surveyed", plan=planned.as_plain(), lines=planned.describe(), tables=plain)
-    reached = surveyed.state
-    names = {table.table_id: str(surveyed.table_name(table)) for table in tables}
+    reached = scan.state
+    names = {table.table_id: str(scan.table_name(table)) for table in tables}
     result: dict[str, Any] = {"log_index": reached.log_index, "time_ms": reached.time_ms}
     result |= gaps_field(
         format_gaps(reached.replication_gaps, names, resolve_target_time(planned, reached, source.read))
     )
     if job.get("keys") is not None:
-        return {**result, "documents": _documents(source, surveyed, tables, job["keys"])}
+        return {**result, "documents": _documents(source, scan, tables, job["keys"])}
     if job.get("dry_run"):
         return result
     scratch = Path(job["scratch"])
-    total, chunks = table_chunks(source, surveyed, tables, scratch / "rebuilt", progress_reporter(line))
+    total, chunks = table_chunks(source, scan, tables, scratch / "rebuilt", progress_reporter(line))
     line.send_event("counted", rows=total)
     sums = send_chunks(line, scratch, chunks)
     return {
@@ -116,7 +113,7 @@ def _explaining_placeholder(image: ImageManifest) -> Iterator[None]:
     except NotFoundAtTarget as error:
         if not is_placeholder(image):
             raise
-        raise NoBaseImage(f"{error.message} This server's log does not tell of older tables.", error.hint) from error
+        raise NoBaseImage(f"{error.message} {OLDER_TABLES_UNKNOWN}", error.hint) from error
 
 
 def progress_reporter(line: ServerPipe) -> Progress:
@@ -132,11 +129,11 @@ def _with_heartbeats(read: ReadEntries, line: ServerPipe) -> ReadEntries:
     """Sends periodic events while reading, so that a long log is not mistaken for a stalled vault."""
 
     def reading(plan: ReplayPlan) -> Iterator[tuple[int, int, int, bytes]]:
-        told_s = time.monotonic()
+        sent_s = time.monotonic()
         for entry in read(plan):
-            if time.monotonic() - told_s >= HEARTBEAT_S:
+            if time.monotonic() - sent_s >= HEARTBEAT_S:
                 line.send_event("reading", log_index=entry[0])
-                told_s = time.monotonic()
+                sent_s = time.monotonic()
             yield entry
 
     return reading
@@ -165,7 +162,7 @@ def plan_source(job: Mapping[str, Any]) -> tuple[RestorePlan, RestoreSource]:
 
 
 def _plan_locally(
-    known: AvailableHistory, place: LocalLogInfo, moment: RecoveryTarget, names: Sequence[TableName]
+    known: AvailableHistory, info: LocalLogInfo, moment: RecoveryTarget, names: Sequence[TableName]
 ) -> RestorePlan:
     """Plans a target from the local history. Raises NoBaseImage, saying how far back that reaches.
 
@@ -177,16 +174,15 @@ def _plan_locally(
         image = planned.plan.image
         if not is_placeholder(image) or (names and all(name.table for name in names)):
             return planned
-    if place.checkpoints:
-        oldest = place.checkpoints[0]
+    if info.checkpoints:
+        oldest = info.checkpoints[0]
         raise NoBaseImage(
-            f"This server can go back to any moment since {format_time(oldest.time_ms)}, which is entry "
-            f"{oldest.log_index} of its log, and not further.",
-            "`rewinddb backups` lists what vaults hold.",
+            f"This server's recovery window starts at {format_time(oldest.time_ms)} (log entry {oldest.log_index}).",
+            "`rewinddb backups` lists the older backups in vaults.",
         )
     raise NoBaseImage(
-        f"This server's log begins with entry {place.first_index} and lacks the tables that are older.",
-        "Restore from a vault, or name the tables that are wanted (DB.TABLE), if they were made since.",
+        f"This server's log begins with entry {info.first_index} and does not include older tables.",
+        "Restore from a vault, or name single tables (DB.TABLE) that were created since.",
     )
 
 
@@ -205,14 +201,14 @@ def _definition(name: TableName, table: Table) -> dict[str, Any]:
 
 
 def _documents(
-    source: RestoreSource, surveyed: TargetScan, tables: Sequence[Table], keys: Sequence[Any]
+    source: RestoreSource, scan: TargetScan, tables: Sequence[Table], keys: Sequence[Any]
 ) -> list[dict[str, Any]]:
     [table] = tables
     encoded = [primary_key_bytes(key) for key in keys]
-    rows = documents_at(source, surveyed, table, set(encoded))
+    rows = documents_at(source, scan, table, set(encoded))
     for key, row in rows.items():
         if row is not None:
-            check_rows(surveyed.table_name(table), table.primary_key, (key,), (row,))
+            check_rows(scan.table_name(table), table.primary_key, (key,), (row,))
     texts = [rows[key] for key in encoded]
     return [{"key": key, "row": None if text is None else text.decode()} for key, text in zip(keys, texts, strict=True)]
 
@@ -220,9 +216,9 @@ def _documents(
 def find_versions(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
     """Job: lists the versions of a document. Fields: table ("db.table"), key, vault or None, log or None."""
     name, key = parse_name(job["table"]), primary_key_bytes(job["key"])
-    place = LocalLogInfo.parse(job["log"]) if job.get("log") else None
-    own = None if place is None else local_history(place)
-    vault = with_local_fallback(job_vault_history(job), place)
+    info = LocalLogInfo.parse(job["log"]) if job.get("log") else None
+    own = None if info is None else local_history(info)
+    vault = with_local_fallback(job_vault_history(job), info)
     spans = combined_spans(vault, own)
     corrections = [] if own is None else skewed_ranges(own.contents.clock_steps)
     known = spans[0].plan if spans else None
@@ -255,8 +251,8 @@ def compare_moments(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
     if known is None:
         known = local_history(LocalLogInfo.parse(job["log"]), job.get("without", ()))
     elif job.get("log"):
-        place = LocalLogInfo.parse(job["log"])
-        known, own = extend_with_local_log(known, place, first, second), local_history(place)
+        info = LocalLogInfo.parse(job["log"])
+        known, own = extend_with_local_log(known, info, first, second), local_history(info)
     page = DiffPage(job.get("skip", 0), job.get("most_keys"), job.get("rows", False))
     with reporting_damaged_images(), reporting_damaged_manifests(known):
         stops = [resolve_stop(known.contents, moment, known.read) for moment in (first, second)]

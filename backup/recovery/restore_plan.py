@@ -62,7 +62,7 @@ class RestorePlan:
 
     @property
     def base(self) -> RestorePlan:
-        """This plan itself, for compatibility with `parts.Parts`."""
+        """This plan itself, for compatibility with `PartialRestorePlan`."""
         return self
 
     @property
@@ -75,16 +75,16 @@ class RestorePlan:
         if len(self.plan.replays) > MAX_SHOWN:
             first, last = self.plan.replays[0], self.plan.replays[-1]
             count = len(self.plan.replays)
-            together = f"replay {count} slices of the log: entries {first.first_index} to {last.last_index}"
+            together = f"replay {count} log segments: entries {first.first_index} to {last.last_index}"
             steps = [steps[0], together, *steps[1 + count :]]
-        lines = [f"moment: {self.moment.text}", *steps]
-        lines += [f"left aside, since it is damaged: {name} ({why})" for name, why in self.contents.damaged]
+        lines = [f"recovery target: {self.moment.text}", *steps]
+        lines += [f"skipped as damaged: {name} ({why})" for name, why in self.contents.damaged]
         return lines
 
     def as_plain(self) -> dict[str, Any]:
         """Returns the plan as JSON."""
         image = self.plan.image
-        log_slices = [replay.segment for replay in self.plan.replays]
+        segments = [replay.segment for replay in self.plan.replays]
         return {
             "moment": self.moment.text,
             "image": image.image,
@@ -94,7 +94,7 @@ class RestorePlan:
             "image_bytes": image.row_bytes,
             "last_log_index": self.plan.last_index,
             "until_time": None if self.plan.until_ms is None else format_time(self.plan.until_ms),
-            "log_slices": len(log_slices),
+            "log_slices": len(segments),
             "stored_bytes": self.plan.stored_bytes,
             "damaged": [name for name, _ in self.contents.damaged],
         }
@@ -129,34 +129,34 @@ def plan_from_vault(
     return plan_from_history(known, moment, wanted)
 
 
-def plan_from_history(known: AvailableHistory, moment: RecoveryTarget, wanted: Collection[str] = ()) -> RestorePlan:
+def plan_from_history(history: AvailableHistory, moment: RecoveryTarget, wanted: Collection[str] = ()) -> RestorePlan:
     """Plans a restore from a known history. Raises the errors of `plan_restore`."""
-    with reporting_damaged_manifests(known):
-        return RestorePlan(moment, known, plan_recovery(known.contents, moment, known.read, wanted))
+    with reporting_damaged_manifests(history):
+        return RestorePlan(moment, history, plan_recovery(history.contents, moment, history.read, wanted))
 
 
 @contextmanager
 def reporting_damaged_manifests(
-    known: AvailableHistory | None, kinds: tuple[type[RewindError], ...] = (NoBaseImage,)
+    history: AvailableHistory | None, kinds: tuple[type[RewindError], ...] = (NoBaseImage,)
 ) -> Iterator[None]:
     """Adds any damaged manifests to errors of the given `kinds`, since they are the likely cause."""
-    damaged = () if known is None else known.contents.damaged
+    damaged = () if history is None else history.contents.damaged
     try:
         yield
     except kinds as error:
         if damaged:
             name, why = damaged[0]
-            error.message += f" (Left aside, since damaged: {len(damaged)}, first {name}: {why})"
+            error.message += f" (Damaged manifests: {len(damaged)}, first {name}: {why})"
             error.hint = ""
         raise
 
 
 def retry_with_older_image(
-    plan: Callable[[Collection[str]], P], work: Callable[[P], T], tell: Callable[[str], None]
+    plan: Callable[[Collection[str]], P], work: Callable[[P], T], on_retry: Callable[[str], None]
 ) -> tuple[P, T]:
     """Plans and runs `work`, retrying with the previous base backup after a DamagedImage.
 
-    `plan` receives the backups to exclude, and `tell` the reason for each retry.
+    `plan` receives the backups to exclude, and `on_retry` the reason for each retry.
     """
     without: list[str] = []
     while True:
@@ -166,7 +166,7 @@ def retry_with_older_image(
         except DamagedImage as error:
             if not error.image:
                 raise
-            tell(f"{error.message} The image before it is used.")
+            on_retry(f"{error.message} Retrying with the previous base backup.")
             without.append(error.image)
 
 
@@ -178,7 +178,7 @@ def suggesting_workarounds(planned: RestorePlan) -> Iterator[None]:
     except (UnfitArchive, VaultUnavailable) as error:
         image = planned.plan.image.image
         if f"{IMAGES}/{image}/" in error.message and (other := _older_image(planned)) is not None:
-            hint = f"The image {other} and the log lead there, too: begin with it (--image {other})."
+            hint = f"The base backup {other} also reaches the target: use it (--image {other})."
             raise DamagedImage(error.message, hint, image) from error
         for replay in planned.plan.replays:
             if replay.segment.name in error.message:

@@ -19,8 +19,7 @@ from typing import Final, NamedTuple
 from rewinddb.backup.images.blocks import BlockContent, check_count
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.log_entries import rejecting_malformed_effects
-from rewinddb.backup.recovery.rebuild import TableSubset, rebuild
-from rewinddb.backup.recovery.row_checks import check_rows
+from rewinddb.backup.recovery.rebuild import TableSubset, check_rows, rebuild
 from rewinddb.backup.recovery.sources import RestoreSource
 from rewinddb.backup.recovery.target_scan import TargetScan
 from rewinddb.backup.vaults.manifest import TableImage
@@ -45,7 +44,7 @@ class RowChunk(NamedTuple):
 
 
 def table_chunks(
-    source: RestoreSource, survey: TargetScan, tables: Sequence[Table], scratch: Path, progress: Progress
+    source: RestoreSource, scan: TargetScan, tables: Sequence[Table], scratch: Path, progress: Progress
 ) -> tuple[int, Iterator[RowChunk]]:
     """Returns the total row count and an iterator over the chunks, table by table.
 
@@ -56,7 +55,7 @@ def table_chunks(
     untouched = []
     for table in tables:
         image = images.get((table.table_id, table.uuid))
-        if table.table_id not in survey.touched and image is not None:
+        if table.table_id not in scan.touched and image is not None:
             blocks = source.rows.blocks(image)
             if blocks is not None:
                 untouched.append((table, image, blocks))
@@ -64,12 +63,12 @@ def table_chunks(
     others = [table for table in tables if table not in passed_on]
     total = sum(image.rows for _, image, _ in untouched)
     if others:
-        total += rebuild(source, scratch, progress, TableSubset(survey, others)).rows
+        total += rebuild(source, scratch, progress, TableSubset(scan, others)).rows
 
     def chunks() -> Iterator[RowChunk]:
         with rejecting_malformed_effects():
             for table, image, blocks in untouched:
-                yield from _chunks_from_blocks(survey.table_name(table), table, image, blocks, source.is_own)
+                yield from _chunks_from_blocks(scan.table_name(table), table, image, blocks, source.is_own)
         if others:
             with CheckpointReader(scratch) as rebuilt:
                 for table in others:
@@ -94,7 +93,7 @@ def _chunks_from_blocks(
         if not rows:
             continue
         if keys[0] <= last_key or not all(map(lt, keys, islice(keys, 1, None))):
-            raise UnfitArchive(f"Table {name} holds rows that are not in the order of their keys.")
+            raise UnfitArchive(f"Table {name} has rows that are not in key order.")
         check_rows(name, table.primary_key, keys, rows)
         last_key = keys[-1]
         row_bytes = sum(map(len, rows))

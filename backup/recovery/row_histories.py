@@ -127,15 +127,15 @@ def _spans_for_filter(job: Mapping[str, Any], undo_filter: UndoFilter) -> list[H
         begin_ms = [spans[0], *(span for span in spans[1:] if not span.is_contiguous)][-1].plan.image.time_ms
         if begin_ms > undo_filter.from_ms:
             raise NotInLog(
-                f"Not all that was written before {format_time(begin_ms)} is known, so it cannot be undone.",
-                "Undo what was written since then, or single queries by their IDs.",
+                f"The log before {format_time(begin_ms)} is incomplete, so earlier writes cannot be undone.",
+                "Use a later `since`, or undo single queries by their IDs.",
             )
     return _spans(job, StopPoint(index=max(first - WINDOW_ENTRIES, 0)))
 
 
 def _spans(job: Mapping[str, Any], since: StopPoint) -> list[HistorySpan]:
-    place = LocalLogInfo.parse(job["log"])
-    return combined_spans(with_local_fallback(job_vault_history(job), place), local_history(place), since)
+    info = LocalLogInfo.parse(job["log"])
+    return combined_spans(with_local_fallback(job_vault_history(job), info), local_history(info), since)
 
 
 def _spans_from_first_target(spans: list[HistorySpan], targets: UndoTargets) -> list[HistorySpan]:
@@ -145,10 +145,10 @@ def _spans_from_first_target(spans: list[HistorySpan], targets: UndoTargets) -> 
         (at for at, span in enumerate(spans) if write_position(span.plan.image.log_index + 1, 0) <= first), default=None
     )
     if begin is None:
-        raise NotInLog("The rows that there were before the query are not known.")
+        raise NotInLog("The rows before the query are not in the available history.")
     needed = spans[begin:]
     if not all(span.is_contiguous for span in needed[1:]):
-        raise NotInLog("A part of the log since the query is not known, so nobody can say what was changed since.")
+        raise NotInLog("The log after the query has a gap, so later changes to its rows are unknown.")
     return needed
 
 
@@ -195,9 +195,11 @@ def _histories(
         images = [image for image in span.plan.image.tables if image.table_id in family.table_ids]
         for batch in _batches(of_family):
             keys = {row.key for row in batch if len(family.table_ids) > 1 or _needs_image(row)}
-            stood = {image.table_id: span.source.rows.find(image, keys) for image in images if keys}
+            existing = {image.table_id: span.source.rows.find(image, keys) for image in images if keys}
             for key, head, rest in batch:
-                history = _history(chain(head, rest), {table: found.get(key) for table, found in stood.items()}, family)
+                history = _history(
+                    chain(head, rest), {table: found.get(key) for table, found in existing.items()}, family
+                )
                 if history is not None and any(run.before != run.after for run in history.runs):
                     yield number, key, history
 

@@ -74,7 +74,7 @@ def job_vault_history(job: Mapping[str, Any]) -> AvailableHistory | None:
     vault, without = open_job_vault(job), job.get("without", ())
     contents = common_prefix(list_contents(vault)).without(without)
     if without and not contents.images:
-        raise NoBaseImage("All images in the vault are damaged.")
+        raise NoBaseImage("All base backups in the vault are damaged.")
     return vault_history(vault, contents)
 
 

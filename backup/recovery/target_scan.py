@@ -36,7 +36,7 @@ class TargetScan:
     Attributes:
         touched: table_id -> buckets of entries that change its rows.
         dropped: tables dropped on the way, including those that the base backup does not have.
-        of_catalog: buckets of entries that change the catalog.
+        catalog_buckets: buckets of entries that change the catalog.
         last_written: table_id -> the last entry that changed its rows, for tables written since the base backup.
     """
 
@@ -71,24 +71,27 @@ def scan_to_target(source: RestoreSource) -> TargetScan:
         return TargetScan(final_state(walk), touched, dropped, catalog_buckets, last_written)
 
 
-def select_tables(survey: TargetScan, wanted: Collection[TableName]) -> list[Table]:
-    """Returns the tables that `wanted` selects at the target, or all if it is empty, by ID. Raises NotThen."""
-    catalog = survey.state.catalog
+def select_tables(scan: TargetScan, requested: Collection[TableName]) -> list[Table]:
+    """Returns the tables that `requested` selects at the target, or all if it is empty, by ID. Raises NotThen."""
+    catalog = scan.state.catalog
     databases = {name for name, database in catalog.databases.items() if not is_scratch(database)}
-    named = {survey.table_name(table): table for table in catalog.tables.values()}
+    named = {scan.table_name(table): table for table in catalog.tables.values()}
     tables = {name: table for name, table in named.items() if name.database in databases}
     chosen = []
-    for name in wanted:
+    for name in requested:
         if name.database not in databases:
             known = sorted(databases)
             raise NotFoundAtTarget(
-                f"There was no database {name.database} at that moment.", _suggest("databases", known, name.database)
+                f"There was no database {name.database} at the recovery target.",
+                _suggest("databases", known, name.database),
             )
         if name.table is not None and name not in tables:
             known = sorted(str(other) for other in tables if other.database == name.database)
-            raise NotFoundAtTarget(f"There was no table {name} at that moment.", _suggest("tables", known, str(name)))
+            raise NotFoundAtTarget(
+                f"There was no table {name} at the recovery target.", _suggest("tables", known, str(name))
+            )
         chosen += [table for other, table in tables.items() if name in (other, TableName(other.database))]
-    found = {table.table_id: table for table in (chosen if wanted else tables.values())}
+    found = {table.table_id: table for table in (chosen if requested else tables.values())}
     return sorted(found.values(), key=lambda table: table.table_id)
 
 
@@ -98,20 +101,20 @@ def _suggest(what: str, names: Sequence[str], given: str) -> str:
     if not names:
         return f"There were no {what}."
     more = ", ..." if len(names) > MAX_SUGGESTED else ""
-    return f"There were the {what} {', '.join(names[:MAX_SUGGESTED])}{more}."
+    return f"Existing {what}: {', '.join(names[:MAX_SUGGESTED])}{more}."
 
 
 def narrow_plan(
-    source: RestoreSource, survey: TargetScan, table_ids: Collection[int], with_catalog: bool = False
+    source: RestoreSource, scan: TargetScan, table_ids: Collection[int], with_catalog: bool = False
 ) -> ReplayPlan:
     """Restricts the plan to the segments up to the target that change these tables' rows.
 
     `with_catalog` also keeps the segments that change the catalog.
     """
-    buckets = set().union(*(survey.touched.get(table_id, set()) for table_id in table_ids))
+    buckets = set().union(*(scan.touched.get(table_id, set()) for table_id in table_ids))
     if with_catalog:
-        buckets |= survey.catalog_buckets
-    last_index = survey.state.log_index
+        buckets |= scan.catalog_buckets
+    last_index = scan.state.log_index
     kept = []
     for step in source.plan.replays:
         last = min(step.last_index, last_index)

@@ -32,7 +32,7 @@ PROGRESS_EVERY: Final = 1000  # entries
 
 
 class NotInLog(RewindError):
-    """The log that is known does not hold what is asked for."""
+    """The available log does not contain the requested writes, or the rows before them."""
 
     is_of_source = True
 
@@ -119,7 +119,7 @@ class QuerySummary:
 
 
 class UndoTargets:
-    """Collects the targeted writes. `positions` holds their positions (see `write_position`) in log order."""
+    """Collects the targeted writes. `positions` holds their positions (see `write_position`)."""
 
     def __init__(self, undo_filter: UndoFilter, corrections: Sequence[SkewedRange]) -> None:
         self.positions = array("Q")
@@ -259,7 +259,7 @@ class UndoTargets:
             if known is None:
                 table = catalog.tables.get(effect[1])
                 if table is None:
-                    raise NotInLog(f"The rows that there were before query {query} are not known.")
+                    raise NotInLog(f"The rows before query {query} are not in the available history.")
                 self.tables[effect[1]] = known = {
                     "uuid": table.uuid,
                     "database": table.database,
@@ -275,7 +275,9 @@ class UndoTargets:
                 f"Query {name} did not write rows that an undo can revert.",
                 "`rewinddb undrop` restores dropped tables and databases, `rewinddb restore` any earlier state.",
             )
-        return NotInLog(f"The log knows of no query {name}.", "`rewinddb writes` lists those that can be undone.")
+        return NotInLog(
+            f"Query {name} was not found in the log.", "`rewinddb writes` lists the queries that can be undone."
+        )
 
 
 def _names_of_table(catalog: Catalog, table: Table) -> tuple[TableName, TableName]:

@@ -1,9 +1,9 @@
-"""Groups consecutive queries of one origin into the lines of `rethinkdb.writes`, and gives each line a query ID.
+"""Groups consecutive queries of one origin for `rethinkdb.writes`, and gives each group a query ID.
 
-Invariant: an ID covers exactly the writes that its line counts. A line's queries are therefore consecutive within their
-origin, and if a filter hides some of their writes, the ID carries that filter (`model.origin.QueryId`).
+Invariant: an ID covers exactly the writes that its group counts. A group's queries are therefore consecutive within
+their origin, and if a filter hides some of their writes, the ID carries that filter (`model.origin.QueryId`).
 
-Memory is bounded: beyond the requested number of lines, the lowest-ranking ones are only counted.
+Memory is bounded: beyond the requested number of groups, the lowest-ranking ones are only counted.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from rewinddb.model.catalog_changes import DROPPED, CatalogChange
 from rewinddb.model.origin import Origin, QueryId, key_digest
 
 MAX_GAP_MS: Final = 60_000
-MAX_ACTIVE: Final = 10_000  # lines that are kept in case their queries write again
-MAX_CHANGES: Final = 100  # catalog changes per line
+MAX_ACTIVE: Final = 10_000  # groups that are kept in case their queries write again
+MAX_CHANGES: Final = 100  # catalog changes per group
 NO_TABLE: Final = 0  # table IDs begin at 1
 NO_QUERY: Final = QueryId(0)
 
@@ -29,12 +29,12 @@ _QUERY: Final = attrgetter("query")
 
 
 class QueryShape(Enum):
-    """How a query begins. Only queries of the same form share a line."""
+    """How a query begins. Only queries of the same form share a group."""
 
     ONE_ROW = auto()
     MANY_ROWS = auto()
     PACKED = auto()
-    ALONE = auto()  # shares its line with no other query
+    ALONE = auto()  # shares its group with no other query
 
 
 @dataclass(slots=True)
@@ -45,7 +45,7 @@ class WriteGroup:
         newest: the last of its queries.
         first_index, last_index: the entries of the first and last write that it counts.
         is_filtered: its queries also made writes that the table or key filter hides.
-        is_cut: its queries also wrote outside the requested time range.
+        is_truncated: its queries also wrote outside the requested time range.
     """
 
     query: QueryId
@@ -68,7 +68,7 @@ class WriteGroup:
         return self.query if self.newest == self.query else self.query._replace(last=self.newest.entry)
 
     def query_id(self, key: bytes | None) -> QueryId:
-        """Returns the line's query ID. `key` is the filter's key, if any."""
+        """Returns the group's query ID. `key` is the filter's key, if any."""
         name = self.unlimited_id
         if self.is_filtered:
             tables = tuple(sorted(self.tables)) or (NO_TABLE,)
@@ -90,13 +90,13 @@ class WriteGroup:
 
 
 class WriteGrouper:
-    """Builds the lines. `limit` is the number requested; `largest` ranks them by rows instead of time."""
+    """Builds the groups. `limit` is the number requested; `largest` ranks them by rows instead of time."""
 
     def __init__(self, limit: int, largest: bool) -> None:
         self._limit = limit
         self._rank = attrgetter("rows", "first_ms") if largest else attrgetter("first_ms", "query")
         self._by_origin: dict[Origin, list[WriteGroup]] = {}  # sorted by first query
-        self._open: dict[Origin, WriteGroup] = {}  # the line that the origin's next query may join
+        self._open: dict[Origin, WriteGroup] = {}  # the group that the origin's next query may join
         self._count = 0
         self._dropped = 0
         self._newest_hidden: dict[Origin, QueryId] = {}
@@ -104,29 +104,29 @@ class WriteGrouper:
         self._uncounted: dict[QueryId, None] = {}  # recent queries that began with a hidden write
 
     def group_for(self, query: QueryId, origin: Origin, form: QueryShape, log_index: int, time_ms: int) -> WriteGroup:
-        """Returns the line that counts a write, creating it if necessary."""
+        """Returns the group that counts a write, creating it if necessary."""
         is_uncounted = self._uncounted.pop(query, True) is None
-        line = self._covering(query, origin)
-        if line is not None:
-            line.queries += query > line.newest or is_uncounted
-            line.newest = max(line.newest, query)
-            return line
-        line = self._open.get(origin)
-        if line is not None and query > line.newest and line.form == form and time_ms - line.last_ms <= MAX_GAP_MS:
-            line.newest = query
-            line.queries += 1
+        group = self._covering(query, origin)
+        if group is not None:
+            group.queries += query > group.newest or is_uncounted
+            group.newest = max(group.newest, query)
+            return group
+        group = self._open.get(origin)
+        if group is not None and query > group.newest and group.form == form and time_ms - group.last_ms <= MAX_GAP_MS:
+            group.newest = query
+            group.queries += 1
         else:
-            line = self._begin(WriteGroup(query, origin, form, time_ms, log_index, query))
-            line.is_truncated = (
+            group = self._begin(WriteGroup(query, origin, form, time_ms, log_index, query))
+            group.is_truncated = (
                 bool(self._dropped) and query.entry < log_index
-            )  # its earlier writes may be on a dropped line
-        line.is_filtered |= max(self._newest_hidden.get(origin, NO_QUERY), self._forgotten_hidden) >= line.query
-        return line
+            )  # its earlier writes may be on a dropped group
+        group.is_filtered |= max(self._newest_hidden.get(origin, NO_QUERY), self._forgotten_hidden) >= group.query
+        return group
 
     def hide(self, query: QueryId, origin: Origin, is_first: bool) -> None:
         """Records a write that the filter hides. `is_first` means that the query's whole first entry is hidden."""
-        if (line := self._covering(query, origin)) is not None:
-            line.is_filtered = True
+        if (group := self._covering(query, origin)) is not None:
+            group.is_filtered = True
         if len(self._newest_hidden) >= MAX_ACTIVE:
             self._forgotten_hidden = max(self._forgotten_hidden, *self._newest_hidden.values())
             self._newest_hidden.clear()
@@ -138,46 +138,48 @@ class WriteGrouper:
 
     def truncate(self, query: QueryId, origin: Origin) -> None:
         """Records a write after the requested time range."""
-        if (line := self._covering(query, origin)) is not None:
-            line.is_truncated = True
+        if (group := self._covering(query, origin)) is not None:
+            group.is_truncated = True
 
     def truncate_all(self) -> None:
         """Records that any query may have written after the requested time range."""
-        for line in chain(*self._by_origin.values()):
-            line.is_truncated = True
+        for group in chain(*self._by_origin.values()):
+            group.is_truncated = True
 
     def trim(self) -> None:
-        """Drops lines if there are too many. To be called between entries."""
+        """Drops groups if there are too many. To be called between entries."""
         if self._count <= 2 * self._limit + MAX_ACTIVE:
             return
-        lines = list(chain(*self._by_origin.values()))
-        active = sorted(lines, key=attrgetter("last_index"), reverse=True)[: MAX_ACTIVE // 2]
-        kept = set(map(id, (*sorted(lines, key=self._rank, reverse=True)[: self._limit], *active)))
-        remaining = ([line for line in of_origin if id(line) in kept] for of_origin in self._by_origin.values())
-        self._by_origin = {of_origin[0].origin: of_origin for of_origin in remaining if of_origin}
-        self._open = {origin: line for origin, line in self._open.items() if id(line) in kept}
+        groups = list(chain(*self._by_origin.values()))
+        active = sorted(groups, key=attrgetter("last_index"), reverse=True)[: MAX_ACTIVE // 2]
+        kept = set(map(id, (*sorted(groups, key=self._rank, reverse=True)[: self._limit], *active)))
+        remaining = (
+            [group for group in origin_groups if id(group) in kept] for origin_groups in self._by_origin.values()
+        )
+        self._by_origin = {origin_groups[0].origin: origin_groups for origin_groups in remaining if origin_groups}
+        self._open = {origin: group for origin, group in self._open.items() if id(group) in kept}
         self._dropped += self._count - len(kept)
         self._count = len(kept)
 
     def ranked(self) -> tuple[list[WriteGroup], int]:
-        """Returns the requested lines and the number of further ones."""
-        lines = sorted(chain(*self._by_origin.values()), key=self._rank, reverse=True)
-        return lines[: self._limit], self._dropped + max(len(lines) - self._limit, 0)
+        """Returns the requested groups and the number of further ones."""
+        groups = sorted(chain(*self._by_origin.values()), key=self._rank, reverse=True)
+        return groups[: self._limit], self._dropped + max(len(groups) - self._limit, 0)
 
     def _covering(self, query: QueryId, origin: Origin) -> WriteGroup | None:
-        lines = self._by_origin.get(origin)
-        if not lines or query.entry > lines[-1].newest.entry:
+        groups = self._by_origin.get(origin)
+        if not groups or query.entry > groups[-1].newest.entry:
             return None
-        at = bisect_right(lines, query, key=_QUERY)
-        return lines[at - 1] if at and lines[at - 1].unlimited_id.covers(query) else None
+        at = bisect_right(groups, query, key=_QUERY)
+        return groups[at - 1] if at and groups[at - 1].unlimited_id.covers(query) else None
 
-    def _begin(self, line: WriteGroup) -> WriteGroup:
-        lines = self._by_origin.setdefault(line.origin, [])
-        at = bisect_right(lines, line.query, key=_QUERY)
-        lines.insert(at, line)
+    def _begin(self, group: WriteGroup) -> WriteGroup:
+        groups = self._by_origin.setdefault(group.origin, [])
+        at = bisect_right(groups, group.query, key=_QUERY)
+        groups.insert(at, group)
         self._count += 1
-        if at == len(lines) - 1:
-            self._open.pop(line.origin, None)
-            if line.form != QueryShape.ALONE and line.query.entry == line.first_index:
-                self._open[line.origin] = line
-        return line
+        if at == len(groups) - 1:
+            self._open.pop(group.origin, None)
+            if group.form != QueryShape.ALONE and group.query.entry == group.first_index:
+                self._open[group.origin] = group
+        return group

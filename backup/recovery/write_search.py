@@ -97,22 +97,22 @@ def find_writes(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
         more: the number of lines omitted.
     """
     writes_filter = WritesFilter.parse(job)
-    place = LocalLogInfo.parse(job["log"])
-    vault = with_local_fallback(job_vault_history(job), place)
-    own = local_history(place)
+    info = LocalLogInfo.parse(job["log"])
+    vault = with_local_fallback(job_vault_history(job), info)
+    own = local_history(info)
     spans = combined_spans(vault, own, StopPoint(time_ms=writes_filter.from_ms))
     first = spans[0].plan.image.log_index
     if first:  # the origins of queries are defined up to CHAPTER_ENTRIES earlier
         spans = combined_spans(vault, own, StopPoint(index=max(first - WINDOW_ENTRIES, 0)))
-    found = WriteSearch(writes_filter, skewed_ranges(place.clock_steps))
+    found = WriteSearch(writes_filter, skewed_ranges(info.clock_steps))
     found.read(spans, line)
     if renamed := found.renamed_tables():  # renamed, then dropped, so the server does not know them
         found = WriteSearch(
-            replace(writes_filter, table_uuids=writes_filter.table_uuids | renamed), skewed_ranges(place.clock_steps)
+            replace(writes_filter, table_uuids=writes_filter.table_uuids | renamed), skewed_ranges(info.clock_steps)
         )
         found.read(spans, line)
     if is_placeholder(spans[0].plan.image) and (unknown := found.unknown_table()):
-        raise NoBaseImage(f"This server's log does not tell which writes were to {unknown}: the table may be older.")
+        raise NoBaseImage(f"Writes to {unknown} cannot be identified: the table may be older than this server's log.")
     return found.as_plain()
 
 
@@ -172,23 +172,23 @@ class WriteSearch:
 
     def as_plain(self) -> dict[str, Any]:
         """Returns the job's result."""
-        lines, more = self._groups.ranked()
+        groups, more = self._groups.ranked()
         since = format_time(self._complete_since_ms) if self._complete_since_ms > self._filter.from_ms else None
-        return {"since": since, "writes": list(map(self._group_json, lines)), "more": more}
+        return {"since": since, "writes": list(map(self._group_json, groups)), "more": more}
 
-    def _group_json(self, line: WriteGroup) -> dict[str, Any]:
-        counts = [sum(of_table[kind] for of_table in line.tables.values()) for kind in range(3)]
+    def _group_json(self, group: WriteGroup) -> dict[str, Any]:
+        counts = [sum(of_table[kind] for of_table in group.tables.values()) for kind in range(3)]
         return {
-            "query": str(line.query_id(self._filter.key)),
-            "time": format_time(line.first_ms),
-            "until": format_time(line.last_ms),
-            **line.origin._asdict(),
-            "queries": line.queries,
-            "tables": sorted({str(self._names[table_id]) for table_id in line.tables if table_id in self._names}),
+            "query": str(group.query_id(self._filter.key)),
+            "time": format_time(group.first_ms),
+            "until": format_time(group.last_ms),
+            **group.origin._asdict(),
+            "queries": group.queries,
+            "tables": sorted({str(self._names[table_id]) for table_id in group.tables if table_id in self._names}),
             "inserted": counts[INSERTED],
             "changed": counts[CHANGED],
             "deleted": counts[DELETED],
-            "changes": [{**change._asdict(), "log_index": log_index} for log_index, change in line.changes.values()],
+            "changes": [{**change._asdict(), "log_index": log_index} for log_index, change in group.changes.values()],
         }
 
     def renamed_tables(self) -> set[str]:
@@ -205,19 +205,19 @@ class WriteSearch:
 
     def _skip_old_rows(self, entries: Iterable[LogEntry]) -> Iterator[LogEntry]:
         """Yields the entries, with row payloads emptied in those too old to define the origins of later queries."""
-        chapter: deque[LogEntry] = deque()
+        window: deque[LogEntry] = deque()
         size = 0
         entries = iter(entries)
         for entry in entries:
-            chapter.append(entry)
+            window.append(entry)
             size += len(entry[3])
             if corrected_ms(self._corrections, entry[0], entry[2]) >= self._filter.from_ms and entry[3]:
                 break
-            while len(chapter) > WINDOW_ENTRIES or (size > WINDOW_BYTES and len(chapter) > 1):
-                log_index, raft_term, time_ms, payload = chapter.popleft()
+            while len(window) > WINDOW_ENTRIES or (size > WINDOW_BYTES and len(window) > 1):
+                log_index, raft_term, time_ms, payload = window.popleft()
                 size -= len(payload)
                 yield log_index, raft_term, time_ms, b"" if payload and has_row_effects(payload) else payload
-        yield from chapter
+        yield from window
         yield from entries
 
     def _record_names(self, catalog: Catalog) -> None:
@@ -283,9 +283,9 @@ class WriteSearch:
         counts = {} if writes_filter.only_drops else self._counts(part)
         listed = [change for change in changes if self._is_listed(change, part.origin)]
         if counts or listed:
-            line = self._groups.group_for(part.query, part.origin, form, log_index, time_ms)
-            line.count(log_index, time_ms, counts, listed)
-            line.is_truncated |= part.query.entry < self._since_index
+            group = self._groups.group_for(part.query, part.origin, form, log_index, time_ms)
+            group.count(log_index, time_ms, counts, listed)
+            group.is_truncated |= part.query.entry < self._since_index
         if writes_filter.tables or writes_filter.key is not None or writes_filter.readable is not None:
             rows = sum(effect[0] < PUT_ROWS for effect in part.effects)
             if sum(map(sum, counts.values())) < rows:
@@ -303,13 +303,13 @@ class WriteSearch:
                 continue
             if kind == PUT_ROWS:
                 keys = packed_contents(effect)[0]
-                rows, place = len(keys) if key is None else keys.count(key), INSERTED
+                rows, column = len(keys) if key is None else keys.count(key), INSERTED
             else:
                 rows = key is None or effect[2] == key
-                place = DELETED if kind == DELETE_ROW else INSERTED if new else CHANGED
-                new -= place == INSERTED
+                column = DELETED if kind == DELETE_ROW else INSERTED if new else CHANGED
+                new -= column == INSERTED
             if rows:
-                counts.setdefault(table_id, [0, 0, 0])[place] += rows
+                counts.setdefault(table_id, [0, 0, 0])[column] += rows
         return counts
 
     def _has_table(self, table_id: int) -> bool:

@@ -7,7 +7,7 @@
     writes        get([since, until, {...}])                    who wrote what, by query (writes_table)
     vault_contents   get(name)                                  what a vault holds now
 
-A child process computes each row from its key, so these tables support `get` but are empty when scanned.
+A worker process computes each row from its key, so these tables support `get` but are empty when scanned.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def history_tables(past: HistoryReader) -> list[SystemTable]:
 
     def history(env: Env, key: Any, form: str) -> Row:
         if not isinstance(key, list) or len(key) != 3 or not all(isinstance(name, str) for name in key[:2]):
-            raise ReqlOpFailedError("A row of `history` is asked for with get([database, table, primary key]).")
+            raise ReqlOpFailedError("A row of `history` is read with get([database, table, primary key]).")
         primary_key_bytes(key[2])
         return _wait_for_row(env, key, lambda: past.versions(f"{key[0]}.{_table(key)}", key[2]))
 
@@ -63,12 +63,12 @@ def history_tables(past: HistoryReader) -> list[SystemTable]:
 def _parse_diff_key(key: Any) -> tuple[str, str, list[str], tuple[int, int, bool]]:
     """Parses a key of `differences` into (from, to, names, (limit, skip, rows))."""
     parts: list[Any] = key if isinstance(key, list) and 2 <= len(key) <= 4 else [None, None]
-    usual: list[Any] = [[], {}]
-    first, second, names, page = [*map(time_to_text, parts[:2]), *parts[2:], *usual[len(parts) - 2 :]]
-    is_fit = isinstance(first, str) and isinstance(second, str) and isinstance(page, dict)
-    if not is_fit or not isinstance(names, list) or not all(isinstance(name, str) for name in names):
+    default: list[Any] = [[], {}]
+    first, second, names, page = [*map(time_to_text, parts[:2]), *parts[2:], *default[len(parts) - 2 :]]
+    is_valid = isinstance(first, str) and isinstance(second, str) and isinstance(page, dict)
+    if not is_valid or not isinstance(names, list) or not all(isinstance(name, str) for name in names):
         raise ReqlOpFailedError(
-            "A row of `differences` is asked for with get([from, to]), get([from, to, names]) or "
+            "A row of `differences` is read with get([from, to]), get([from, to, names]) or "
             "get([from, to, names, {rows: true, skip: 0, limit: 100}])."
         )
     return first, second, names, _parse_page(page)
@@ -78,24 +78,24 @@ def _parse_page(page: dict[str, Any]) -> tuple[int, int, bool]:
     """Parses the page options of `differences` into (limit, skip, rows)."""
     has_rows = page.get("rows", False)
     skip, limit = (
-        page.get(name, usual) for name, usual in (("skip", 0), ("limit", MAX_ROWS if has_rows else MAX_KEYS))
+        page.get(name, default) for name, default in (("skip", 0), ("limit", MAX_ROWS if has_rows else MAX_KEYS))
     )
-    most = MAX_ROWS if has_rows else MAX_KEYS
+    maximum = MAX_ROWS if has_rows else MAX_KEYS
     if set(page) - {"rows", "skip", "limit"} or has_rows.__class__ is not bool:
         raise ReqlOpFailedError("A page of `differences` has the fields `rows` (true or false), `skip` and `limit`.")
-    if skip.__class__ is not int or limit.__class__ is not int or skip < 0 or not 0 <= limit <= most:
-        raise ReqlOpFailedError(f"`skip` is a whole number from 0, `limit` one from 0 to {most}.")
+    if skip.__class__ is not int or limit.__class__ is not int or skip < 0 or not 0 <= limit <= maximum:
+        raise ReqlOpFailedError(f"`skip` must be an integer from 0, and `limit` one from 0 to {maximum}.")
     return limit, skip, has_rows
 
 
 def _parse_activity_key(key: Any, now_ms: int) -> tuple[int, int, int]:
     """Parses a key of `activity` into (from, to, step) in milliseconds."""
     ends = list(map(time_to_text, key[:2])) if isinstance(key, list) else []
-    is_fit = isinstance(key, list) and 2 <= len(key) <= 3 and all(isinstance(end, str) for end in ends)
-    step_s = key[2] if is_fit and len(key) == 3 else 60
-    if not is_fit or step_s.__class__ is not int or step_s < 1:
+    is_valid = isinstance(key, list) and 2 <= len(key) <= 3 and all(isinstance(end, str) for end in ends)
+    step_s = key[2] if is_valid and len(key) == 3 else 60
+    if not is_valid or step_s.__class__ is not int or step_s < 1:
         raise ReqlOpFailedError(
-            "A row of `activity` is asked for with get([from, to]) or get([from, to, seconds]), a whole number from 1."
+            "A row of `activity` is read with get([from, to]) or get([from, to, seconds]), a positive integer."
         )
     try:
         moments = [parse_recovery_target(end, now_ms) for end in ends]
@@ -103,11 +103,11 @@ def _parse_activity_key(key: Any, now_ms: int) -> tuple[int, int, int]:
         raise ReqlOpFailedError(str(error)) from error
     low, high = (now_ms if moment.newest else moment.time_ms for moment in moments)
     if low is None or high is None or low >= high:
-        raise ReqlOpFailedError("The span of a row of `activity` is two times, the earlier one first.")
+        raise ReqlOpFailedError("The range of `activity` must be two times, the earlier one first.")
     if step_s < 60 and high - low > MAX_FINE_RANGE_MS:
-        raise ReqlOpFailedError("Steps of less than 60 seconds are for spans of up to 15 minutes.")
+        raise ReqlOpFailedError("Steps below 60 seconds require a range of up to 15 minutes.")
     if (high - low) // (step_s * 1000) >= MAX_STEPS:
-        raise ReqlOpFailedError(f"The span has more than {MAX_STEPS} steps of {step_s} seconds: choose longer ones.")
+        raise ReqlOpFailedError(f"The range has more than {MAX_STEPS} steps of {step_s} seconds. Use longer steps.")
     return low, high, step_s * 1000
 
 

@@ -32,16 +32,16 @@ from rewinddb.server.system_tables import SystemTable
 
 MAX_WRITES: Final = 1000
 USAGE: Final = (
-    "A row of `writes` is asked for with get([since, until]) or with a third item, such as "
+    "A row of `writes` is read with get([since, until]) or with a third item, such as "
     "{tables: ['db.table'], user: 'anna'}."
 )
 
 Ask = Callable[[Row], Deferred[Row]]
-"""Runs `backup.past.written.find_writes` in a child process."""
+"""Runs `backup.past.written.find_writes` in a worker process."""
 
 
 def writes_table(ask: Ask, now_ms: Callable[[], int], answer: Callable[[Any, Any, Any], Row]) -> SystemTable:
-    """Builds the table. `answer(env, key, ask)` waits for the child's result, as for the other history tables."""
+    """Builds the table. `answer(env, key, ask)` waits for the worker's result, as for the other history tables."""
 
     def row(env: Env, key: Any, form: str) -> Row:
         order = _order(key, now_ms())
@@ -55,19 +55,19 @@ def writes_table(ask: Ask, now_ms: Callable[[], int], answer: Callable[[Any, Any
 
 def _readable_tables(catalog: Catalog, user: str) -> list[str]:
     """The UUIDs of the tables that a user may read, and of those that they replaced."""
-    rights = current_grants(catalog, user)
-    return [uuid for uuid, table in successors(catalog).items() if rights.has("read", table.database, table.uuid)]
+    permissions = current_grants(catalog, user)
+    return [uuid for uuid, table in successors(catalog).items() if permissions.has("read", table.database, table.uuid)]
 
 
 def _order(key: Any, now_ms: int) -> Row:
-    """Parses a key into the fields of the child's job. Raises ReqlOpFailedError."""
+    """Parses a key into the fields of the worker's job. Raises ReqlOpFailedError."""
     ends = list(map(time_to_text, key[:2])) if isinstance(key, list) else []
     if not isinstance(key, list) or not 2 <= len(key) <= 3 or not all(isinstance(end, str) for end in ends):
         raise ReqlOpFailedError(USAGE)
-    asked = key[2] if len(key) == 3 else {}
-    if not isinstance(asked, dict):
+    request = key[2] if len(key) == 3 else {}
+    if not isinstance(request, dict):
         raise ReqlOpFailedError(USAGE)
-    fields = RowParser("writes", asked)
+    fields = RowParser("writes", request)
     document = fields.any("key")
     order = {
         "tables": fields.names("tables", "table"),
@@ -83,7 +83,7 @@ def _order(key: Any, now_ms: int) -> Row:
     if document is not None:
         primary_key_bytes(document)
         if len(order["tables"]) != 1 or "." not in order["tables"][0]:
-            raise ReqlOpFailedError("`key` is of one table; name that table alone in `tables`.")
+            raise ReqlOpFailedError("`key` requires exactly one table in `tables`.")
     try:
         for name in order["tables"]:
             parse_name(name)
@@ -92,7 +92,7 @@ def _order(key: Any, now_ms: int) -> Row:
         raise ReqlOpFailedError(str(error)) from error
     from_ms, to_ms = (now_ms if moment.newest else moment.time_ms for moment in (low, high))
     if from_ms is None or to_ms is None or from_ms > to_ms:
-        raise ReqlOpFailedError("`writes` are asked for between two times, the earlier one first.")
+        raise ReqlOpFailedError("The range of `writes` must be two times, the earlier one first.")
     return {"job": "find_writes", "from_ms": from_ms, "to_ms": to_ms, **order}
 
 

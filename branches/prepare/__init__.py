@@ -1,9 +1,12 @@
-"""Prepares the rows of a branch before anybody can connect to it: masks them, drops what is not needed.
+"""Prepares a branch's rows before clients can connect: masks values and drops what is not needed.
 
-    statements   what a file of ReQL asks for            table_changes   functions that change rows one by one
-    masking      a table's rows written anew             direct          ReQL on rows that no server has open
-    audit        the results of nested writes            job             all of it, in a child process
+    job             the worker job that runs all statements
+    statements      parses the statements and finds those that can share a table scan
+    table_changes   applies these to chunks of rows
+    masking         rewrites a table's files
+    offline_reql    runs any other statement directly on the storage engine
+    audit           collects the results of nested writes
 
-One rule: no file of the branch has a value that a statement has replaced. So what changes is written anew, and files
-with the old rows are deleted.
+Invariant: no file of the branch contains a value that a statement has replaced. Changed data is rewritten, and the
+files with the old rows are deleted.
 """

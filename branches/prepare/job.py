@@ -1,7 +1,4 @@
-"""The job of a child process that prepares the rows of a branch.
-
-One rule: the first error ends it, and the server throws the rows away.
-"""
+"""The worker job that prepares a branch's rows. The first error ends it, and the server discards the rows."""
 
 from __future__ import annotations
 
@@ -60,7 +57,7 @@ def prepare_branch(job: Mapping[str, Any], line: ServerPipe) -> Done:
 
 
 class BranchPreparer:
-    """The rows in a folder. done: what each statement came to."""
+    """Runs statements on a storage directory. `done` collects their results."""
 
     def __init__(self, folder: Path, line: ServerPipe) -> None:
         self._folder = folder
@@ -69,7 +66,7 @@ class BranchPreparer:
 
     @contextmanager
     def opened(self) -> Iterator[Machine]:
-        """The rows, to be read and written. Whoever goes round the machine has to open it again."""
+        """Opens the storage. It must be reopened after any write that bypasses the state machine."""
         try:
             engine = WipingEngine(self._folder, SETTINGS)
         except FolderInUse:
@@ -136,8 +133,10 @@ class BranchPreparer:
 
 
 def _release_iterators() -> None:
-    """An error that a query caught with `default` leaves a reference cycle through the frames of the scan. Until it is
-    collected, the scan's iterator keeps the closed engine's folder locked."""
+    """Collects storage iterators that would keep a closed engine's directory locked.
+
+    An error that a query caught with `default` leaves a reference cycle through the frames of the scan.
+    """
     gc.collect()
 
 

@@ -1,9 +1,8 @@
-"""A table's rows written anew, with statements applied to each: as fast as a scan, and without a trace of the old ones.
+"""Rewrites a table with statements applied to each row, at the speed of a scan and without a trace of the old rows.
 
-    rows ──read──► changes ──► sorted files ──► the old rows are deleted, and gone from all files ──► the files are
-    taken in
+    scan ──► apply changes ──► write sorted files ──► wipe the old rows ──► ingest the files
 
-One rule: nothing is deleted before the new rows are complete.
+Nothing is deleted before the new files are complete.
 """
 
 from __future__ import annotations
@@ -27,10 +26,11 @@ KeysAndRows = tuple[list[bytes], list[bytes]]
 def rewrite_table(
     engine: WipingEngine, table: Table, changes: Sequence[RowChange], scratch: Path, progress: Callable[[int], None]
 ) -> None:
-    """Applies the changes to all rows of a table. Its indexes have to be built again. Raises PrepareFailed,
-    RewindError.
+    """Applies the changes to all rows, and invalidates the table's indexes. Raises PrepareFailed or RewindError.
 
-    scratch: an empty folder on the same disk. progress: gets how many rows were read.
+    Args:
+        scratch: an empty directory on the same file system.
+        progress: called with the number of rows in each chunk.
     """
     prefix = table_prefix(table.table_id)
     next_rows = engine.row_reader(prefix, prefix_end(prefix))
@@ -64,7 +64,7 @@ def _changed_chunks(
 
 
 def _write_files(chunks: Iterator[KeysAndRows], table_id: int, scratch: Path) -> Iterator[SortedFile]:
-    """The rows in files of about FILE_BYTES each."""
+    """Writes the rows to sorted files of about FILE_BYTES each."""
     is_over = False
 
     def part() -> Iterator[KeysAndRows]:

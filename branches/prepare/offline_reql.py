@@ -1,6 +1,6 @@
-"""ReQL on rows that no server has open: every write is applied at once, and there is no log.
+"""Runs ReQL directly on a storage directory that no server has open. Writes are applied at once, without a log.
 
-One rule: nothing can be lost that somebody relies on. If the process ends before all is done, the rows are thrown away.
+Durability is not needed: if the process dies, the directory is discarded.
 """
 
 from __future__ import annotations
@@ -107,7 +107,7 @@ class OfflineWorld:
 
     def run(self, query: Any, audit: WriteAudit | None = None) -> Any:
         """Returns the answer to a raw query, or the number of items if that is a stream. Raises ReqlError."""
-        while self._machine.build_step():  # indexes that are about to be used
+        while self._machine.build_step():  # the query may use any index
             pass
         context = QueryContext(ADMIN, NO_ADDRESS, 0, self._fibers)
         evaluator = ReqlEvaluator(self, Compiler if audit is None else audit.compiler)
@@ -139,11 +139,11 @@ class OfflineWorld:
         return self._traffic
 
     def pause(self, env: Env, seconds: float) -> None:
-        while self._machine.build_step():  # whoever waits does so for an index
+        while self._machine.build_step():  # a query can only be waiting for an index
             pass
 
     def data_at(self, env: Env, view: str) -> Any:
         raise ReqlOpFailedError(f"View `{view}` does not exist.")
 
     def past_data(self, env: Env, at: Any) -> Any:
-        raise ReqlOpFailedError("The past cannot be read while a branch is prepared.")
+        raise ReqlOpFailedError("Time-travel queries are not available while a branch is being prepared.")

@@ -1,9 +1,8 @@
-"""The statements of a file of ReQL, in the form that drivers send: a list of pairs, a name and a term.
+"""Parses `prepare`: a JSON list of [name, term] pairs, with terms in the drivers' wire format.
 
     [["mask.py:3", [53, [[15, ["users"]], {"email": ""}]]], ...]
 
-One rule: statements that change each row of a table by itself are told from all others. Several of them need one look
-at the table.
+Statements that change each row of a table independently are recognized, so that several can share one scan.
 """
 
 from __future__ import annotations
@@ -20,20 +19,22 @@ from rewinddb.reql.ids import Term
 from rewinddb.reql.permissions import SYSTEM_DB
 
 DEFAULT_DATABASE: Final = "test"
-IGNORED_OPTIONS: Final = frozenset({"durability", "ignore_write_hook", "non_atomic"})  # options, where there is no log
+IGNORED_OPTIONS: Final = frozenset({"durability", "ignore_write_hook", "non_atomic"})  # no effect offline
 
 
 class Statement(NamedTuple):
-    """place: where it stands, such as `mask.py:3`."""
+    """A raw query. `place` is its source location, such as `mask.py:3`."""
 
     place: str
     query: Any
 
 
 class TableChange(NamedTuple):
-    """`table.update(change)`, `replace` or `delete`, maybe behind filters.
+    """An `update`, `replace` or `delete` of a table, optionally filtered.
 
-    conditions: (raw condition, optargs) of each filter, from the table on. change: raw; None to delete.
+    Attributes:
+        change: the raw argument; None for `delete`.
+        conditions: (raw condition, optargs) of each filter, innermost first.
     """
 
     place: str
@@ -45,18 +46,18 @@ class TableChange(NamedTuple):
 
 
 def read_statements(text: str) -> list[Statement]:
-    """Raises BadSetting."""
+    """Parses the JSON text. Raises BadSetting."""
     try:
         found = [Statement(place, query) for place, query in orjson.loads(text)]
     except (ValueError, TypeError) as error:
-        raise BadSetting(f"`prepare` is no list of pairs, a name and a term, as JSON: {error}") from error
+        raise BadSetting(f"`prepare` must be a JSON list of [name, term] pairs: {error}") from error
     if not all(isinstance(one.place, str) for one in found):
-        raise BadSetting("The name of a statement in `prepare` is text.")
+        raise BadSetting("The name of a statement in `prepare` must be a string.")
     return found
 
 
 def plan_steps(statements: Sequence[Statement]) -> Iterator[Statement | list[TableChange]]:
-    """What to do one after the other. Neighbouring changes of tables are one step."""
+    """Yields the steps in order. Consecutive table changes form one step."""
     for is_change, found in groupby(map(_classify, statements), lambda one: isinstance(one, TableChange)):
         if is_change:
             yield [one for one in found if isinstance(one, TableChange)]
@@ -65,11 +66,11 @@ def plan_steps(statements: Sequence[Statement]) -> Iterator[Statement | list[Tab
 
 
 def _classify(statement: Statement) -> Statement | TableChange:
-    """A change of a table as such, if its functions look at nothing but the row."""
+    """Returns a `TableChange` if the statement's functions depend only on the row, or else the statement."""
     kind, arguments, options = _split_term(statement.query)
     if kind not in (Term.UPDATE, Term.REPLACE, Term.DELETE) or not arguments:
         return statement
-    # Nobody else writes meanwhile, so functions may be of any kind.
+    # There are no concurrent writers, so non-deterministic functions are safe.
     statement = Statement(statement.place, [kind, arguments, {**options, "non_atomic": True}])
     if options.keys() - IGNORED_OPTIONS:
         return statement
@@ -79,8 +80,8 @@ def _classify(statement: Statement) -> Statement | TableChange:
         _, (selection, condition), filter_options = _split_term(selection)
         conditions.insert(0, (condition, filter_options))
     name = _table_name(selection)
-    looked_at = [*changes, *(part for pair in conditions for part in pair)]
-    is_alone = all(term[0] not in (Term.TABLE, Term.ARGS) for term in iter_terms([int(Term.MAKE_ARRAY), looked_at]))
+    terms = [*changes, *(part for pair in conditions for part in pair)]
+    is_alone = all(term[0] not in (Term.TABLE, Term.ARGS) for term in iter_terms([int(Term.MAKE_ARRAY), terms]))
     if name is None or name[0] == SYSTEM_DB or not is_alone or len(changes) != (kind != Term.DELETE):
         return statement
     if kind == Term.REPLACE and _split_term(changes[0])[0] != Term.FUNC:  # evaluated once, not for each row
@@ -101,7 +102,7 @@ def table_of_write(query: Any, path: Path) -> tuple[str, str] | None:
 
 
 def _table_name(raw: Any) -> tuple[str, str] | None:
-    """The names of database and table, where the term is just that."""
+    """Returns (database, table) if the term is a table with literal names."""
     kind, arguments, options = _split_term(raw)
     if kind != Term.TABLE or options or not arguments or not isinstance(arguments[-1], str):
         return None
@@ -112,7 +113,7 @@ def _table_name(raw: Any) -> tuple[str, str] | None:
 
 
 def _split_term(raw: Any) -> tuple[Any, list[Any], dict[str, Any]]:
-    """(term, arguments, optargs) of a raw term; (None, [], {}) for anything else."""
+    """Returns (term type, arguments, optargs) of a raw term, or (None, [], {}) for anything else."""
     if not isinstance(raw, list) or not raw:
         return None, [], {}
     kind, *rest = raw

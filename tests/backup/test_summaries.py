@@ -109,11 +109,11 @@ def test_what_a_restore_will_read(vault: Vault, tmp_path: Path) -> None:
         "damaged": ["images/torn/manifest"],
     }
     assert [line.partition(" (The")[0] for line in planned.describe()] == [
-        "moment: 1970-01-01T00:00:07.500Z",
+        "recovery target: 1970-01-01T00:00:07.500Z",
         "install image image-4 (log index 4, 2 rows)",
         *(f"replay {one.name}: entries {max(one.first_index, 5)} to {one.last_index}" for one in segments),
         "stop before the first entry that is later than the wanted time",
-        "left aside, since it is damaged: images/torn/manifest",
+        "skipped as damaged: images/torn/manifest",
     ]
     assert plan_from_vault(vault, parse_recovery_target("latest", 0)).as_plain()["until_time"] is None
 

@@ -4,7 +4,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from rewinddb.branches.disk import LARGE_BYTES, BranchSize
-from rewinddb.branches.issues import branch_issues
+from rewinddb.branches.service import branch_issues
 
 
 class Branches(list):

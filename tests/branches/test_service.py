@@ -13,6 +13,7 @@ from twisted.internet.threads import deferToThread
 
 from rewinddb.backup.recovery.checkpoints import Checkpoint
 from rewinddb.branches.builder import BranchBuilder
+from rewinddb.branches.process import BranchEntryPoint
 from rewinddb.branches.record import RECORD_FILE, BranchRequest
 from rewinddb.branches.service import BranchHost, BranchService
 from rewinddb.conf.settings import Branches as BranchSettings
@@ -38,16 +39,22 @@ class World:
     def begin(self):
         """As after a start."""
         server = BranchHost(
-            reactor._asyncioEventloop,
-            lambda: self.now_ms,
-            lambda: self.now_ms,
-            time.monotonic,
-            lambda: (self.path / "rows",),
-            self,
-            deferToThread,
+            loop=reactor._asyncioEventloop,
+            now_ms=lambda: self.now_ms,
+            retention_ms=lambda: self.now_ms,
+            seconds=time.monotonic,
+            kept=lambda: (self.path / "rows",),
+            source=self,
+            in_thread=deferToThread,
+            entry_point=BranchEntryPoint(print, "sys"),
         )
         self.branches = BranchService(
-            self.settings, self.path, server, BranchBuilder(None, None, deferToThread, succeed, lambda: self.now_ms)
+            self.settings,
+            self.path,
+            server,
+            BranchBuilder(
+                launcher=None, history=None, in_thread=deferToThread, pause=succeed, now_ms=lambda: self.now_ms
+            ),
         )
         self.branches.begin()
 
@@ -181,10 +188,10 @@ async def test_count_and_size_limits(world):
     with pytest.raises(RewindError, match="There are 3 branches"):
         await world.branches.create(BranchRequest(name="d"))
     await world.branches.drop("b")
-    with pytest.raises(RewindError, match="a branch `a` already"):
+    with pytest.raises(RewindError, match="`a` already exists"):
         await world.branches.create(BranchRequest(name="a"))
     world.branches.used_bytes = world.branches.max_bytes
-    with pytest.raises(DiskFull, match="reset one that has become large"):
+    with pytest.raises(DiskFull, match="disk space"):
         await world.branches.create(BranchRequest(name="d"))
 
 

@@ -110,8 +110,8 @@ class CheckpointDirectory:
             link.unlink()
         except OSError as error:
             raise RewindError(
-                f"Rows in {rows} cannot be linked into {folder}: {error.strerror}.",
-                "Both have to be on one file system that has hard links.",
+                f"The files in {rows} cannot be linked into {folder}: {error.strerror}.",
+                "Both directories must be on one file system that supports hard links.",
             ) from error
 
     def add(self, checkpoint: Checkpoint) -> None:
@@ -123,11 +123,11 @@ class CheckpointDirectory:
 
     def remove(self, checkpoint: Checkpoint, force: bool = False) -> bool:
         """Deletes a checkpoint; False if it is being read, unless `force` is set. Its reader then fails."""
-        gone = rename_for_deletion(self.path / checkpoint.name, f"{DELETED_PREFIX}{secrets.token_hex(4)}", force)
-        if gone is None:
+        removed = rename_for_deletion(self.path / checkpoint.name, f"{DELETED_PREFIX}{secrets.token_hex(4)}", force)
+        if removed is None:
             return False
         del self._files[checkpoint]
-        shutil.rmtree(gone)
+        shutil.rmtree(removed)
         return True
 
     def measure(self, checkpoints: Iterable[Checkpoint]) -> CheckpointUsage:
@@ -171,7 +171,7 @@ class CheckpointDirectory:
             segment.path.rename(path)
             sync_path(self._log_directory)
         except OSError as error:
-            log.warning("%s cannot be kept for checkpoints: %s", segment.path.name, error)
+            log.warning("WAL segment %s cannot be retained for checkpoints: %s", segment.path.name, error)
             return False
         with self._lock:
             self._log.append(RetainedSegment(segment.number, segment.first_index, segment.end, path))
@@ -212,7 +212,7 @@ def _read_terms(file: Path) -> TermRuns:
     except FileNotFoundError:
         return []
     except (OSError, ValueError, TypeError) as error:
-        log.warning("%s cannot be read, so older checkpoints have to go: %s", file, error)
+        log.warning("%s cannot be read, so older checkpoints are deleted: %s", file, error)
         return []
 
 

@@ -7,13 +7,17 @@ snapshot was installed or the log was released, is deleted.
 from __future__ import annotations
 
 import logging
+import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from datetime import datetime
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
 
 from twisted.internet.defer import Deferred, ensureDeferred
+from twisted.internet.threads import deferToThread
 from twisted.python.failure import Failure
 
 from rewinddb.backup.recovery.checkpoints import EMPTY_STATE, Checkpoint
@@ -26,9 +30,12 @@ from rewinddb.backup.service.checkpoints.policy import (
     is_due,
     select_retained,
 )
+from rewinddb.conf.settings import Checkpoints as CheckpointSettings
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.model.errors import Overloaded
-from rewinddb.server.data.disk_space import reserved_bytes
+from rewinddb.server.data.disk_space import disk_usage, reserved_bytes
+from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.server.host.log_time import LogTime, newest_timestamp_ms
 from rewinddb.storage.machine import Machine
 
 log = logging.getLogger("rewinddb.backup")
@@ -52,7 +59,7 @@ class CheckpointLimits:
 
 @dataclass(frozen=True, slots=True)
 class CheckpointClocks:
-    """The keeper's clocks.
+    """The clocks that the manager reads.
 
     Attributes:
         seconds: a monotonic clock.
@@ -75,7 +82,8 @@ class CheckpointManager:
 
     def __init__(
         self,
-        folder: CheckpointDirectory,
+        *,
+        directory: CheckpointDirectory,
         rows: Machine,
         store: LogStore,
         clocks: CheckpointClocks,
@@ -83,7 +91,7 @@ class CheckpointManager:
         disk: Callable[[], tuple[int, int]],
         in_thread: Callable[..., Deferred[Any]],
     ) -> None:
-        self._folder = folder
+        self._directory = directory
         self._rows = rows
         self._store = store
         self._clocks = clocks
@@ -113,7 +121,7 @@ class CheckpointManager:
 
         async def link() -> Checkpoint:
             def checkpoint() -> int:
-                self._folder.check_links(folder.parent)
+                self._directory.check_links(folder.parent)
                 return self._rows.checkpoint(folder)
 
             return self._checkpoint_at(await self._in_thread(checkpoint))
@@ -139,13 +147,13 @@ class CheckpointManager:
         return max(self._clocks.began_ms, self._clocks.retention_ms() - min(self._limits.keep_ms, DAY_MS))
 
     def as_plain(self) -> dict[str, Any]:
-        """Describes the checkpoints and their log for child processes; see `own_log.LocalLogInfo.parse`."""
+        """Describes the checkpoints and their log for worker processes; see `own_log.LocalLogInfo.parse`."""
         self._record_terms()
         names = [checkpoint.name for checkpoint in self.available if checkpoint != EMPTY_STATE]
         return {
             "first_index": self._first_index(),
-            "terms": self._folder.terms,
-            "checkpoints": {"folder": str(self._folder.path), "names": names},
+            "terms": self._directory.terms,
+            "checkpoints": {"folder": str(self._directory.path), "names": names},
         }
 
     def replaced(self) -> None:
@@ -158,7 +166,7 @@ class CheckpointManager:
 
     def reclaim(self) -> bool:
         """Deletes all history, because writes would otherwise be refused. Returns whether space is being freed."""
-        self._folder.retains_log = False
+        self._directory.retains_log = False
         if not self._is_deleting and not self._has_delete_failed and self._has_files():
             self._start_pruning(everything=True)
             return True
@@ -192,12 +200,12 @@ class CheckpointManager:
     def _is_over_limit(self) -> bool:
         """Whether history exceeds its share of the disk, or leaves too little free. Lists no directory."""
         if self._spare_bytes() < 0:
-            return self._has_files() or self._folder.retains_log
-        log_bytes = sum(file.size for file in self._folder.log_files())
+            return self._has_files() or self._directory.retains_log
+        log_bytes = sum(file.size for file in self._directory.log_files())
         return self._has_files() and self._row_bytes + log_bytes > self._max_bytes()
 
     def _has_files(self) -> bool:
-        return bool(self._folder.checkpoints() or self._folder.log_files())
+        return bool(self._directory.checkpoints() or self._directory.log_files())
 
     def _max_bytes(self) -> int:
         return self._disk()[1] * self._limits.disk_percent // 100
@@ -217,7 +225,7 @@ class CheckpointManager:
     def _log_failure(self, failure: Failure | None) -> None:
         if failure is not None and not self._is_stopped:
             self._failed_s = self._clocks.seconds()
-            log.error("checkpoints cannot be kept: %s", failure.value)
+            log.error("checkpoint maintenance failed: %s", failure.value)
 
     def _is_due(self, now_s: float) -> bool:
         if not self._limits.disk_percent or self._spare_bytes() < 0 or now_s - self._failed_s < RETRY_S:
@@ -233,38 +241,38 @@ class CheckpointManager:
         replaced = self._snapshots_installed
 
         def checkpoint() -> int:
-            return self._rows.checkpoint(self._folder.begin())
+            return self._rows.checkpoint(self._directory.begin())
 
         try:
             made = self._checkpoint_at(await self._in_thread(checkpoint))
         except Overloaded as error:
-            log.info("no checkpoint was taken: %s", error.message)
+            log.info("checkpoint skipped: %s", error.message)
             return
         if replaced == self._snapshots_installed:
-            await self._in_thread(self._folder.add, made)
+            await self._in_thread(self._directory.add, made)
             self._refresh()
 
     async def _prune(self, everything: bool) -> None:
         """Deletes checkpoints that are too old, too large or of another history; or all, even locked ones."""
-        existing = self._folder.checkpoints()  # excludes any that is completed meanwhile
+        existing = self._directory.checkpoints()  # excludes any that is completed meanwhile
         self._refresh()
-        placed = [] if everything else [self._with_position(checkpoint) for checkpoint in self.available]
+        positioned = [] if everything else [self._with_position(checkpoint) for checkpoint in self.available]
         now_ms, keep_ms, spare_bytes = self._clocks.retention_ms(), self._limits.keep_ms, self._spare_bytes()
         max_bytes = self._max_bytes()
 
         def measure(some: Sequence[PositionedCheckpoint]) -> CheckpointUsage:
-            return self._folder.measure([one.checkpoint for one in some])
+            return self._directory.measure([one.checkpoint for one in some])
 
         def prune() -> bool:
             """Returns whether anything was deleted."""
-            room = min(max_bytes, measure(placed).size + spare_bytes)
-            stay = {one.checkpoint for one in select_retained(placed, now_ms, keep_ms, room, measure)}
+            budget = min(max_bytes, measure(positioned).size + spare_bytes)
+            retained = {one.checkpoint for one in select_retained(positioned, now_ms, keep_ms, budget, measure)}
             for checkpoint in existing:
-                if checkpoint not in stay and not self._folder.remove(checkpoint, force=everything):
-                    stay.add(checkpoint)  # locked by a reader
-            has_released = self._folder.release_log(min(stay).log_index if stay else None)
-            self._row_bytes = self._folder.measure(stay).row_bytes
-            return has_released or not stay.issuperset(existing)
+                if checkpoint not in retained and not self._directory.remove(checkpoint, force=everything):
+                    retained.add(checkpoint)  # locked by a reader
+            has_released = self._directory.release_log(min(retained).log_index if retained else None)
+            self._row_bytes = self._directory.measure(retained).row_bytes
+            return has_released or not retained.issuperset(existing)
 
         if await self._in_thread(prune):
             self._freed_s = self._clocks.seconds()
@@ -276,21 +284,21 @@ class CheckpointManager:
 
     def _record_terms(self) -> None:
         first = self._store.first_index()
-        self._folder.record_terms(self._store.term_runs(first - 1, self._store.last_index()))
+        self._directory.record_terms(self._store.term_runs(first - 1, self._store.last_index()))
 
     def _refresh(self) -> None:
         """Updates `available`, the checkpoints from which the log is complete."""
         self._record_terms()
         first = self._first_index()
-        self._folder.discard_terms(first - 1)
-        found = [one for one in self._folder.checkpoints() if one.log_index >= first - 1 and self._matches_log(one)]
+        self._directory.discard_terms(first - 1)
+        found = [one for one in self._directory.checkpoints() if one.log_index >= first - 1 and self._matches_log(one)]
         self.available = (EMPTY_STATE, *found) if first == 1 else tuple(found)
-        self._folder.retains_log = bool(self.available and self._limits.disk_percent and self._spare_bytes() > 0)
+        self._directory.retains_log = bool(self.available and self._limits.disk_percent and self._spare_bytes() > 0)
 
     def _restart_log_at(self, log_index: int) -> None:
         """Records that the log restarts at `log_index`, within its current segments."""
         self._history_start = log_index
-        self._folder.refused_number = self._store.segments[-1].number
+        self._directory.refused_number = self._store.segments[-1].number
 
     def _first_index(self) -> int:
         """Returns the first index from which the log is complete, including the retained segments."""
@@ -299,8 +307,8 @@ class CheckpointManager:
         first, number = self._store.segments[0].first_index, self._store.segments[0].number
         if first < self._history_start:
             return self._history_start
-        for file in reversed(self._folder.log_files()):
-            if file.number == number - 1 and self._folder.terms[0][0] <= file.first_index:
+        for file in reversed(self._directory.log_files()):
+            if file.number == number - 1 and self._directory.terms[0][0] <= file.first_index:
                 first, number = file.first_index, file.number
         return first
 
@@ -319,7 +327,7 @@ class CheckpointManager:
 
     def _position(self, log_index: int) -> ReplayPosition:
         """Estimates an entry's position in the log, assuming that a segment's entries have equal sizes."""
-        files = [(file.first_index, file.size) for file in self._folder.log_files()]
+        files = [(file.first_index, file.size) for file in self._directory.log_files()]
         files += [(segment.first_index, segment.end) for segment in self._store.segments]
         files.append((self._store.last_index() + 1, 0))
         size = 0.0
@@ -334,3 +342,25 @@ class CheckpointManager:
         """Returns how many more bytes checkpoints may use; negative if they must free space."""
         free, disk_bytes = self._disk()
         return free - max(min(disk_bytes // FREE_SHARE, MAX_FREE_BYTES), RESERVES_FREE * reserved_bytes(disk_bytes))
+
+
+def create_checkpoint_manager(
+    settings: CheckpointSettings,
+    *,
+    data: DataDirectory,
+    directory: CheckpointDirectory,
+    machine: Machine,
+    store: LogStore,
+    log_time: LogTime,
+) -> CheckpointManager:
+    """Builds a server's checkpoint manager."""
+    began_ms = round(datetime.fromisoformat(data.identity.created).timestamp() * 1000)
+    return CheckpointManager(
+        directory=directory,
+        rows=machine,
+        store=store,
+        clocks=CheckpointClocks(time.monotonic, log_time.retention_ms, partial(newest_timestamp_ms, store), began_ms),
+        limits=CheckpointLimits(settings.disk_percent, settings.keep_ms),
+        disk=lambda: disk_usage(data.path),
+        in_thread=deferToThread,
+    )

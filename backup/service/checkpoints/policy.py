@@ -72,31 +72,33 @@ def is_due(newest: PositionedCheckpoint | None, now: ReplayPosition, elapsed_s: 
 
 
 def select_retained(
-    kept: Sequence[PositionedCheckpoint],
+    checkpoints: Sequence[PositionedCheckpoint],
     now_ms: int,
     keep_ms: int,
     max_bytes: int,
     measure: Callable[[Sequence[PositionedCheckpoint]], CheckpointUsage],
 ) -> list[PositionedCheckpoint]:
-    """Returns the checkpoints to keep. Both `kept` and the result are oldest first.
+    """Returns the checkpoints to keep. Both `checkpoints` and the result are oldest first.
 
     `keep_ms` limits how far back they reach, and `measure` returns the disk usage of a subset.
     """
-    left = list(kept)
+    left = list(checkpoints)
     while len(left) > 1 and left[1].checkpoint.time_ms <= now_ms - keep_ms:
         del left[0]
-    while left and max_bytes > 0 and ((held := measure(left)).size > max_bytes or held.links > MAX_LINKS):
-        del left[_next_to_delete(left, now_ms, held)]
+    while left and max_bytes > 0 and ((usage := measure(left)).size > max_bytes or usage.links > MAX_LINKS):
+        del left[_next_to_delete(left, now_ms, usage)]
     return left if max_bytes > 0 else []
 
 
-def _next_to_delete(kept: Sequence[PositionedCheckpoint], now_ms: int, held: CheckpointUsage) -> int:
+def _next_to_delete(checkpoints: Sequence[PositionedCheckpoint], now_ms: int, usage: CheckpointUsage) -> int:
     """Returns the position of the checkpoint to delete next."""
-    if held.log_bytes > held.row_bytes:
+    if usage.log_bytes > usage.row_bytes:
         return 0  # only deleting the oldest releases log
 
     def work(at: int) -> float:
-        return kept[at - 1].position.replay_s_until(kept[at + 1].position)
+        return checkpoints[at - 1].position.replay_s_until(checkpoints[at + 1].position)
 
-    between = [at for at in range(1, len(kept) - 1) if work(at) <= MAX_REPLAY_S]
-    return min(between, key=lambda at: work(at) / max(now_ms - kept[at].checkpoint.time_ms, MIN_AGE_MS), default=0)
+    between = [at for at in range(1, len(checkpoints) - 1) if work(at) <= MAX_REPLAY_S]
+    return min(
+        between, key=lambda at: work(at) / max(now_ms - checkpoints[at].checkpoint.time_ms, MIN_AGE_MS), default=0
+    )

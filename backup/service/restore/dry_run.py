@@ -26,13 +26,13 @@ def preview_tables(data: RowReader, target: TableToRestore, differences: Sequenc
     then = (
         counts["deleted"] if current is None else data.count(current.table_id) - counts["inserted"] + counts["deleted"]
     )
-    there = _table(data.catalog, target.name)
+    existing = _table(data.catalog, target.name)
     row = {"table": str(target.name), "from": str(source), "rows": then}
-    if there is None:
+    if existing is None:
         return {**row, "inserted": then, "changed": 0, "deleted": 0}
-    if there is current:
+    if existing is current:
         return {**row, "inserted": counts["deleted"], "changed": counts["changed"], "deleted": counts["inserted"]}
-    return {**row, "inserted": then, "changed": 0, "deleted": data.count(there.table_id)}
+    return {**row, "inserted": then, "changed": 0, "deleted": data.count(existing.table_id)}
 
 
 def preview_documents(data: RowReader, target: TableToRestore, documents: Sequence[Row]) -> Row:

@@ -51,7 +51,7 @@ def grant_effects(
     """
     copies = list(copies)
     effects: list[Effect] = []
-    told: list[str] = []
+    result: list[str] = []
     old_of = {new: old for old, new in replaced.items()}
     for user, document in _non_admin_users(catalog):
         granted = before = document.get("permissions", {})
@@ -59,13 +59,13 @@ def grant_effects(
             granted = _updated_grants(catalog, user, granted, copy, old_of.get(copy.table))
         if granted != before:
             effects.append((int(Kind.PUT_SYSTEM), USERS, user, {**document, "permissions": granted}))
-        told += _user_warnings(catalog, user, UserGrants(granted), copies)
+        result += _user_warnings(catalog, user, UserGrants(granted), copies)
     effects += [
         (int(Kind.PUT_SYSTEM), DROPPED_GRANTS, old, successor_record(catalog, new)) for old, new in replaced.items()
     ]
     known = catalog.documents(DROPPED_GRANTS)
     effects += [(int(Kind.DELETE_SYSTEM), DROPPED_GRANTS, copy.table) for copy in copies if copy.table in known]
-    return effects, told
+    return effects, result
 
 
 def _updated_grants(
@@ -76,15 +76,17 @@ def _updated_grants(
     if old is not None:
         scope = scope_at(granted, ("", old))
     elif copy.table == copy.original.table:
-        rights = UserGrants(granted)
-        scope = restored_scope(catalog, user, copy.table, lambda right: rights.denies(right, copy.database, ""))
+        permissions = UserGrants(granted)
+        scope = restored_scope(
+            catalog, user, copy.table, lambda permission: permissions.denies(permission, copy.database, "")
+        )
     else:
         scope = {}
     now = UserGrants(with_scope(granted, target, scope))
     denied = {
-        right: False
-        for right in LOCAL
-        if now.has(right, copy.database, copy.table) and is_denied(catalog, user, right, copy.original)
+        permission: False
+        for permission in LOCAL
+        if now.has(permission, copy.database, copy.table) and is_denied(catalog, user, permission, copy.original)
     }
     return with_scope(granted, target, {**scope, **denied})
 
@@ -99,12 +101,12 @@ def exposure_warnings(catalog: Catalog, copies: Iterable[TableCopy]) -> list[str
     ]
 
 
-def _user_warnings(catalog: Catalog, user: str, rights: UserGrants, copies: Iterable[TableCopy]) -> Iterator[str]:
+def _user_warnings(catalog: Catalog, user: str, permissions: UserGrants, copies: Iterable[TableCopy]) -> Iterator[str]:
     """`rights` are the user's new permissions; the catalog has the previous ones."""
     for copy in copies:
         if (
             is_known(catalog, copy.original)
-            and rights.has("read", copy.database, copy.table)
+            and permissions.has("read", copy.database, copy.table)
             and not has_historical_permission(catalog, user, "read", copy.original, include_dropped=True)
         ):
             original = "the older table of that name" if copy.name == copy.original_name else copy.original_name

@@ -1,4 +1,4 @@
-"""Chooses the source for reading past data, and runs history queries in child processes.
+"""Chooses the source for reading past data, and runs history queries in worker processes.
 
 Local checkpoints are tried first, because they are fastest. For older targets the vaults are tried, best first. Entries
 that a vault lacks, as while it is paused, come from the local log.
@@ -65,7 +65,7 @@ class HistoryReader:
         self._state = state
         self._checkpoints = kept
         self._sleeper = sleeper
-        self._folder = folder
+        self.scratch_dir = folder
         self._check_time = check_time
 
     # -- history queries
@@ -88,7 +88,7 @@ class HistoryReader:
     def activity(self, from_ms: int, to_ms: int, step_ms: int) -> Deferred[Row]:
         """Runs `backup.past.activity.find_activity`."""
         order = {"job": "find_activity", "from_ms": from_ms, "to_ms": to_ms, "step_ms": step_ms}
-        return self._run({**order, "file": str(self._folder.parent / ACTIVITY_FILE)})
+        return self._run({**order, "file": str(self.scratch_dir.parent / ACTIVITY_FILE)})
 
     def writes(self, order: Row) -> Deferred[Row]:
         """Runs `backup.past.written.find_writes` with the job `order`."""
@@ -150,7 +150,7 @@ class HistoryReader:
                         if "log" in source:  # the same description would name the released segments again
                             source = {**source, "log": {**source["log"], **self._checkpoints.as_plain()}}
                         continue
-                    log.warning("%s cannot tell of the past: %s", name, error)
+                    log.warning("reading history from %s failed: %s", name, error)
                     first = first or error
                     if not error.image:
                         break
@@ -169,8 +169,8 @@ class HistoryReader:
         ahead_ms = max(times, default=0) - now_ms
         if ahead_ms > MAX_AHEAD_MS:
             raise LogEndsEarly(
-                f"{format_time(max(times))} is yet to come: the server's time is {format_time(now_ms)}.",
-                "The alarm `clock_leap` tells when its system clock shows another time.",
+                f"{format_time(max(times))} is in the future: the server's time is {format_time(now_ms)}.",
+                "The issue `clock_leap` is reported if its system clock differs from that.",
             )
         for time_ms in filter(None, times):
             self._check_time(time_ms)
@@ -211,7 +211,7 @@ class HistoryReader:
             if vault in (None, document["name"])
         }
         if not vaults and vault is not None:
-            raise BadSetting(f"Vault `{vault}` does not exist any more.")
+            raise BadSetting(f"Vault `{vault}` no longer exists.")
         is_kept = vault is None and self._is_in_local_window(moments)
         if not is_kept:
             await self._wait_for_archiving(vaults, max((self._needed_index(moment) for moment in moments), default=0))
@@ -247,7 +247,7 @@ class HistoryReader:
                 or moment.before_drop is not None
                 or (moment.index is not None and moment.index >= oldest.log_index)
                 or (moment.time_ms is not None and moment.time_ms >= oldest.time_ms)
-                for moment in (parse_recovery_target(words, now_ms) for words in moments)
+                for moment in (parse_recovery_target(text, now_ms) for text in moments)
             )
         )
 
@@ -261,7 +261,7 @@ class HistoryReader:
         }
 
     def own_log(self, now_ms: int) -> Row:
-        """Returns the field `log` of a child's job."""
+        """Returns the field `log` of a worker's job."""
         databases = [(uuid, database.name) for uuid, database in self._catalog().databases_by_uuid.items()]
         return {
             "folder": self._state.folder,
@@ -285,8 +285,8 @@ class HistoryReader:
         newest = self._state.archivable_index
         return newest if moment.index is None else min(newest, moment.index)
 
-    async def _wait_for_archiving(self, vault_ids: Iterable[str], wanted: int) -> None:
-        """Briefly waits for a working vault to archive up to `wanted`, since vaults are faster to read than the WAL."""
+    async def _wait_for_archiving(self, vault_ids: Iterable[str], requested: int) -> None:
+        """Briefly waits for a vault to archive up to `requested`, since vaults are faster to read than the WAL."""
         statuses = self._archiver.statuses
         at_work = [
             vault_id
@@ -294,5 +294,5 @@ class HistoryReader:
             if vault_id in statuses and statuses[vault_id].display_state in ACTIVE_STATES
         ]
         until_s = self._launcher.seconds() + ARCHIVE_WAIT_S
-        while at_work and max(map(self._archived_index, at_work)) < wanted and self._launcher.seconds() < until_s:
+        while at_work and max(map(self._archived_index, at_work)) < requested and self._launcher.seconds() < until_s:
             await self._sleeper.sleep(POLL_S)

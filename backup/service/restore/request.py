@@ -28,13 +28,13 @@ MAX_KEYS: Final = 10_000
 SHOWN_TARGETS: Final = 3  # tables named in the query text
 
 
-def restore_fields(asked: Row, vaults: Collection[str], now_ms: int) -> Row:
+def restore_fields(request: Row, vaults: Collection[str], now_ms: int) -> Row:
     """Validates a request and returns the fields of its document. Raises BadSetting or ReqlOpFailedError.
 
     Fields: to (text or time), or undrop ("db" or "db.table"); vault (name, URL or settings), image, history; databases,
     tables; as {"from": "to"}, db_prefix, db_suffix, table_prefix, table_suffix; keys; replace, dry_run.
     """
-    fields = RowParser(RESTORES, asked)
+    fields = RowParser(RESTORES, request)
     undrop = fields.text("undrop")
     to = _recovery_target(fields.any("to"), undrop, now_ms)
     vault = _vault(fields.any("vault"), vaults)
@@ -42,7 +42,7 @@ def restore_fields(asked: Row, vaults: Collection[str], now_ms: int) -> Row:
     databases, tables = fields.names("databases", "database"), fields.names("tables", "table")
     if undrop is not None:
         if databases or tables:
-            raise refuse("`undrop` names what is brought back; give no `databases` or `tables` beside it.")
+            raise refuse("`undrop` cannot be combined with `databases` or `tables`.")
         (tables if "." in undrop else databases).append(undrop)
     for name, is_table in [*((name, False) for name in databases), *((name, True) for name in tables)]:
         if (parse_name(name).table is not None) != is_table:
@@ -51,7 +51,7 @@ def restore_fields(asked: Row, vaults: Collection[str], now_ms: int) -> Row:
     affixes = {name: fields.text(name, "") for name in AFFIXES}
     keys = _keys(fields)
     if keys is not None and (len(tables) != 1 or databases):
-        raise refuse("`keys` are of one table; name that table alone.")
+        raise refuse("`keys` requires exactly one table.")
     document = {
         "to": to,
         "vault": vault,
@@ -88,7 +88,7 @@ def _recovery_target(to: Any, undrop: str | None, now_ms: int) -> str:
     """Returns the recovery target as text, with a relative time made absolute."""
     if undrop is not None:
         if to is not None:
-            raise refuse("`undrop` means the moment before the drop; give no `to` beside it.")
+            raise refuse("`undrop` cannot be combined with `to`.")
         return f"before-drop:{parse_name(undrop)}"
     return target_text(to, now_ms)
 
@@ -103,7 +103,7 @@ def target_text(to: Any, now_ms: int, field: str = "to") -> str:
     if d.is_ptype(to, TIME):
         return str(time_to_text(to))
     if not isinstance(to, str):
-        raise refuse(f"`{field}` is the moment to bring back: a time, or text such as 'latest' or 'index:1000'.")
+        raise refuse(f"`{field}` must be a recovery target: a time, or text such as 'latest' or 'index:1000'.")
     return parse_recovery_target(to, now_ms).absolute_text
 
 
@@ -111,7 +111,7 @@ def _renames(given: Any) -> Row:
     if given is None:
         return {}
     if not isinstance(given, dict) or not all(isinstance(name, str) for name in given.values()):
-        raise refuse("`as` is an object of old names to new ones: {'db': 'db2'} or {'db.table': 'db.table2'}.")
+        raise refuse("`as` must map old names to new ones: {'db': 'db2'} or {'db.table': 'db.table2'}.")
     Renames.parse(f"{old}={new}" for old, new in given.items())
     return given
 
@@ -122,13 +122,13 @@ def _keys(fields: RowParser) -> list[Any] | None:
         return None
     keys = [*(many if isinstance(many, list) else [] if many is None else [many]), *([] if one is None else [one])]
     if not keys or len(keys) > MAX_KEYS:
-        raise refuse(f"`keys` are 1 to {MAX_KEYS} primary keys.")
+        raise refuse(f"`keys` must be 1 to {MAX_KEYS} primary keys.")
     return keys
 
 
 @dataclass(frozen=True, slots=True)
 class TableToRestore:
-    """A table to restore: `source` as the child described it, and its new name."""
+    """A table to restore: `source` as the worker described it, and its new name."""
 
     source: Row
     name: TableName
@@ -148,18 +148,18 @@ def rename_tables(document: Row, tables: Sequence[Row]) -> list[TableToRestore]:
                 f"{document['table_prefix']}{old.table}{document['table_suffix']}",
             )
         if not NAME.fullmatch(new.database) or not NAME.fullmatch(new.table or "") or new.database == SYSTEM_DATABASE:
-            raise BadSetting(f"{old} cannot be called {new}.")
+            raise BadSetting(f"{old} cannot be renamed to {new}.")
         if new in targets:
             raise BadSetting(f"Two tables would both become {new}.")
         targets[new] = TableToRestore(table, new)
     return list(targets.values())
 
 
-def validate_tables(asked: Row, tables: Sequence[Row], catalog: Catalog) -> list[TableToRestore]:
+def validate_tables(request: Row, tables: Sequence[Row], catalog: Catalog) -> list[TableToRestore]:
     """Like `rename_tables`, and also validates the definitions and rejects overwrites that were not requested."""
     check_definitions(tables)
-    targets = rename_tables(asked, tables)
-    if asked["keys"] is None and not asked["replace"]:
+    targets = rename_tables(request, tables)
+    if request["keys"] is None and not request["replace"]:
         check_names_free(catalog, targets)
     return targets
 
@@ -170,8 +170,8 @@ def check_names_free(catalog: Catalog, targets: Sequence[TableToRestore]) -> Non
     if taken:
         more = f", and {len(taken) - 1} more" if len(taken) > 1 else ""
         raise BadSetting(
-            f"Table {taken[0]} is there already{more}.",
-            f"Restore it under another name with `as` ({taken[0]}={taken[0]}_old), or in its place with `replace`.",
+            f"Table {taken[0]} already exists{more}.",
+            f"Restore it under another name with `as` ({taken[0]}={taken[0]}_old), or overwrite it with `replace`.",
         )
 
 
@@ -189,7 +189,7 @@ def check_definitions(tables: Sequence[Row]) -> None:
     for table in tables:
         name = f"{table['db']}.{table['table']}"
         if not all(isinstance(part, str) and NAME.fullmatch(part) for part in (table["db"], table["table"])):
-            raise UnfitArchive(f"{name!r} cannot be the name of a table.")
+            raise UnfitArchive(f"{name!r} is not a valid table name.")
         if not isinstance(table["primary_key"], str) or not table["primary_key"]:
             raise UnfitArchive(f"The primary key of {name} has no name.")
         for index in table["indexes"]:

@@ -1,7 +1,6 @@
 """Runs the jobs of the table `restores`.
 
-    validated row (request.py) ──► sources (history_reader.py) ──► a child reads the rows (row_receiver.py) ──► they are written
-                                                                                      through the log (writing.py)
+    request ──► history_reader chooses a source ──► a worker reads the rows ──► row_receiver ──► writing
 
 The first source that has all the data is used. Nothing is written until the whole request has been validated, and the
 rows from a source that fails midway are dropped before the next is tried.
@@ -24,7 +23,7 @@ from rewinddb.backup.service.restore.dry_run import preview_documents, preview_t
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.restore.request import TableToRestore, restore_origin, validate_tables
 from rewinddb.backup.service.restore.row_receiver import RestorePorts, RowReceiver
-from rewinddb.backup.service.restore.writing import TableRestore, drop_effects, put_documents
+from rewinddb.backup.service.restore.writing import TableRestore, put_documents
 from rewinddb.backup.service.untyped_rows import SUCCESSFUL, Row
 from rewinddb.backup.vaults.plan import LATEST
 from rewinddb.backup.vaults.recovery_target import format_time
@@ -37,6 +36,7 @@ from rewinddb.model.scratch_databases import scratch_databases
 from rewinddb.server.jobs.documents import SystemDocuments
 from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.server.jobs.untyped_queue import Job
+from rewinddb.server.system_tables.db_config import drop_effects
 from rewinddb.storage.compactions import Compactions
 
 log = logging.getLogger("rewinddb.backup")
@@ -45,11 +45,11 @@ COMPACTION_PAUSE_BYTES: Final = (
     1 << 30
 )  # compactions pause for this many bytes of rows: 16 level-0 files; writes slow down at 30
 READ_PERCENT: Final = 40  # percentage of the progress that reading stands for
-CLEANUP_QUERY: Final = "what an unfinished restore left is dropped"  # the query text in the log
+CLEANUP_QUERY: Final = "cleanup of an unfinished restore"  # the query text in the log
 
 
 class RestoreRunner:
-    """Runs one server's restores. `folder` holds scratch files, removed at startup. For `check_time`, see `HistoryReader`."""
+    """Runs one server's restores. `folder` holds scratch files, which are removed at startup."""
 
     def __init__(
         self,
@@ -98,7 +98,7 @@ class RestoreRunner:
 
     async def _restore(self, job: Job, scratch: Path) -> Row:
         """Tries each source in turn until one succeeds."""
-        asked = job.row
+        request = job.row
         warnings: list[str] = []
 
         async def from_source(name: str, source: Row) -> _Attempt:
@@ -111,8 +111,8 @@ class RestoreRunner:
                 warnings.append(f"{name} could not be used: {error.message}")
                 raise
 
-        sources = await self.past.sources([asked["to"]], asked["vault"])
-        if asked["image"] is not None:
+        sources = await self.past.sources([request["to"]], request["vault"])
+        if request["image"] is not None:
             sources = [(name, source) for name, source in sources if source["vault"] is not None]
         try:
             restored = await self.past.try_sources(sources, from_source)
@@ -127,44 +127,46 @@ class RestoreRunner:
             "warnings": warnings,
             **gaps_field(found.get("not_in_step", ())),
         }
-        if asked["dry_run"]:
-            effects = await self._preview(asked, targets, found)
+        if request["dry_run"]:
+            effects = await self._preview(request, targets, found)
             return {**fields, "phase": "planned", "rows": 0, "lines": restored.surveyed["lines"], "effects": effects}
         job.disable_cancel()  # a cancellation after the first write would report a failure for rows that are restored
-        written = restored.written if asked["keys"] is None else await self._restore_documents(asked, targets[0], found)
+        written = (
+            restored.written if request["keys"] is None else await self._restore_documents(request, targets[0], found)
+        )
         return {**fields, "phase": None, **written}
 
     async def _from_source(self, job: Job, scratch: Path, source: Row) -> _Attempt:
         """One attempt. Tables are written as they are read; single documents and dry runs are handled afterwards."""
-        asked, ports = job.row, self._ports
-        order, progress = {**_order(asked, scratch), **source}, _RestoreProgress(job, ports.compactions)
+        request, ports = job.row, self._ports
+        order, progress = {**_order(request, scratch), **source}, _RestoreProgress(job, ports.compactions)
         reader = RowReceiver(ports, job, scratch, progress.hear, ports.compactions.resume)
         written: Row = {}
         try:
-            surveyed = await reader.survey(order, is_watched=asked["keys"] is None)
-            targets = validate_tables(asked, surveyed["tables"], ports.data.catalog)
-            if not asked["dry_run"] and asked["keys"] is None:
+            scan = await reader.survey(order, is_watched=request["keys"] is None)
+            targets = validate_tables(request, scan["tables"], ports.data.catalog)
+            if not request["dry_run"] and request["keys"] is None:
                 ports.compactions.pause()
-                query, take = restore_origin(asked, targets), reader.next_chunk
+                query, take = restore_origin(request, targets), reader.next_chunk
                 self._tables = tables = TableRestore(
-                    ports.data, ports.fibers, targets, take, asked["replace"], job, progress.wrote, query
+                    ports.data, ports.fibers, targets, take, request["replace"], job, progress.wrote, query
                 )
                 rows, size = await reader.write(tables.run)
                 written = {"rows": rows, "bytes": size, "opened": tables.opened}
-            return _Attempt(surveyed, await reader.result(), targets, written)
+            return _Attempt(scan, await reader.result(), targets, written)
         finally:
             self._tables = None
             await reader.close()
 
-    async def _preview(self, asked: Row, targets: Sequence[TableToRestore], found: Row) -> list[Row]:
+    async def _preview(self, request: Row, targets: Sequence[TableToRestore], found: Row) -> list[Row]:
         """Counts the rows that a restore would insert, change and delete in each table."""
-        if asked["keys"] is not None:
+        if request["keys"] is not None:
             return [preview_documents(self._data, targets[0], found["documents"])]
         names = [f"{target.source['db']}.{target.source['table']}" for target in targets]
         differences = await self.past.differences(f"index:{found['log_index']}", LATEST, names, 0)
         return [preview_tables(self._data, target, differences["tables"]) for target in targets]
 
-    async def _restore_documents(self, asked: Row, target: TableToRestore, found: Row) -> Row:
+    async def _restore_documents(self, request: Row, target: TableToRestore, found: Row) -> Row:
         """Restores single documents. Those that did not exist at the target are left alone and reported."""
         documents = found["documents"]
         rows = [
@@ -173,7 +175,7 @@ class RestoreRunner:
             if document["row"] is not None
         ]
         missing = [document["key"] for document in documents if document["row"] is None]
-        query = restore_origin(asked, [target])
+        query = restore_origin(request, [target])
         try:
             opened = await self._ports.fibers.run_task(lambda: put_documents(self._data, target, rows, query))
         except ReqlError as error:
@@ -190,13 +192,13 @@ class RestoreRunner:
     def _cleanup_effects(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Any], None]:
         effects = []
         for database in self._leftovers(catalog):
-            log.info("dropping %s, which an unfinished restore left", database.name)
+            log.info("dropping %s, left by an unfinished restore", database.name)
             effects += drop_effects(database)
         return effects, None
 
     def _on_cleanup_failed(self, failure: Any) -> None:
         self._has_cleaned_up = False
-        log.warning("what an unfinished restore left could not be dropped: %s", failure.value)
+        log.warning("cleanup of an unfinished restore failed: %s", failure.value)
 
 
 class _Attempt(NamedTuple):
@@ -209,7 +211,7 @@ class _Attempt(NamedTuple):
 
 
 class _RestoreProgress:
-    """Reports a restore's progress: first the child's reading, then the rows written."""
+    """Reports a restore's progress: first the worker's reading, then the rows written."""
 
     def __init__(self, job: Job, compactions: Compactions) -> None:
         self._job = job
@@ -218,7 +220,7 @@ class _RestoreProgress:
         self._read_percent = 0.0
 
     def hear(self, event: Row) -> None:
-        """Handles the child's progress events."""
+        """Handles the worker's progress events."""
         if event["event"] == "progress":
             done, _, total = event["what"].rpartition(" ")[2].partition("/")
             self._job.progress(READ_PERCENT * int(done) / max(int(total), 1), 0, 0)
@@ -233,11 +235,11 @@ class _RestoreProgress:
         self._job.progress(self._read_percent + (100 - self._read_percent) * share, rows, size)
 
 
-def _order(asked: Row, scratch: Path) -> Row:
-    """Returns the child's job, without the source."""
-    same = {name: asked[name] for name in ("to", "image", "keys", "dry_run")}
-    names = [*asked["databases"], *asked["tables"]]
-    return {"job": "bring_back", **same, "history": asked.get("history"), "names": names, "scratch": str(scratch)}
+def _order(request: Row, scratch: Path) -> Row:
+    """Returns the worker's job, without the source."""
+    same = {name: request[name] for name in ("to", "image", "keys", "dry_run")}
+    names = [*request["databases"], *request["tables"]]
+    return {"job": "bring_back", **same, "history": request.get("history"), "names": names, "scratch": str(scratch)}
 
 
 def restore_log_event(row: Row) -> tuple[str, str, Row]:

@@ -1,12 +1,12 @@
-"""Receives past rows from a child process, for restores and undos.
+"""Receives past rows from a worker process, for restores and undos.
 
-    survey   the child reports what it found, which the job checks before anything is written
-    write    a fiber writes rows while the child reads the next ones
-    result   the child's final result
+    survey   the worker reports what it found, which the job checks before anything is written
+    write    a fiber writes rows while the worker reads the next ones
+    result   the worker's final result
 
-Chunks are consumed in order, and a child's error is raised after them, so the fiber always ends. The child sends each
-chunk compressed and uncompressed (`backup/recovery/chunk_transfer`). The two are not compared, since the child is this server's
-own code.
+Chunks are consumed in order, and a worker's error is raised after them, so the fiber always ends. The worker sends each
+chunk compressed and uncompressed (`recovery/chunk_transfer`). The two are not compared, since the worker is this
+server's own code.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class RestorePorts:
-    """The server components that restores use. `stall_s` is the timeout for a silent child."""
+    """The server components that restores use. `stall_s` is the timeout for a silent worker."""
 
     data: PipelinedData
     fibers: FiberPool
@@ -50,12 +50,12 @@ class RestorePorts:
 
 
 class RowReceiver:
-    """Runs one child process and receives its rows.
+    """Runs one worker process and receives its rows.
 
     Args:
         scratch: directory for the chunk files.
-        hear: receives the child's other events.
-        on_read: called when the child has exited; rows may still be being written.
+        hear: receives the worker's other events.
+        on_read: called when the worker has exited; rows may still be being written.
     """
 
     def __init__(
@@ -81,7 +81,7 @@ class RowReceiver:
     async def survey(self, order: Mapping[str, Any], is_watched: bool = True) -> Row:
         """Starts the job `order` and returns its `surveyed` event. Raises ChildFailed.
 
-        With `is_watched`, the child is killed if it stalls.
+        With `is_watched`, the worker is killed if it stalls.
         """
         self._worker = worker = self._ports.launcher.start(order, self._on_event)
         self._job.on_cancel = worker.kill
@@ -99,19 +99,19 @@ class RowReceiver:
             raise RewindError(error.message) from error
 
     async def result(self) -> Row:
-        """Waits for the child's result. Raises ChildFailed."""
+        """Waits for the worker's result. Raises ChildFailed."""
         await self._ended
         if isinstance(self._outcome, WorkerFailed):
             raise self._outcome
         return self._outcome
 
     async def close(self) -> None:
-        """Kills the child if it is still running and waits for it, after which the scratch directory is unused."""
+        """Kills the worker if it is still running and waits for it, after which the scratch directory is unused."""
         if not self._ended.called:
-            self._worker.kill("Its result is not needed any more.")
+            self._worker.kill("Its result is no longer needed.")
         await self._ended
 
-    # -- child events
+    # -- worker events
 
     def _on_event(self, event: Row) -> None:
         if event["event"] == "chunk":
@@ -133,10 +133,10 @@ class RowReceiver:
         self._rows.ended(error)
         self._ended.callback(None)
         if not self._surveyed.called:
-            self._surveyed.errback(error or WorkerFailed("The child process ended before it had looked at the past."))
+            self._surveyed.errback(error or WorkerFailed("The worker process exited before it had scanned the log."))
 
     def _check_stall(self) -> None:
-        """Kills a child that is silent while it is awaited, so that the next source is tried."""
+        """Kills a worker that is silent while it is awaited, so that the next source is tried."""
         if self._ended.called:
             return
         launcher = self._ports.launcher
@@ -146,11 +146,11 @@ class RowReceiver:
 
     def _acknowledge(self, count: int) -> None:
         self._worker.send({"taken": count})
-        self._worker.last_output_s = self._ports.launcher.seconds()  # until now the child was waiting for the server
+        self._worker.last_output_s = self._ports.launcher.seconds()  # until now the worker was waiting for the server
 
 
 class ChunkQueue:
-    """The chunks that a child has put in `folder`. `taken` is called with the number consumed so far."""
+    """The chunks that a worker has put in `folder`. `taken` is called with the number consumed so far."""
 
     def __init__(self, folder: Path, fibers: Fibers, taken: Callable[[int], None]) -> None:
         self._folder = folder
@@ -162,7 +162,7 @@ class ChunkQueue:
         self._error: RewindError | None = None
         self._plain = bytearray()  # reused for every chunk to avoid allocations
 
-    # -- child events
+    # -- worker events
 
     def arrived(self, event: dict[str, Any]) -> None:
         """Handles a `chunk` event."""
@@ -170,7 +170,7 @@ class ChunkQueue:
         self._wake()
 
     def ended(self, error: RewindError | None = None) -> None:
-        """Marks the end of the chunks. `error` is set if the child failed."""
+        """Marks the end of the chunks. `error` is set if the worker failed."""
         self._is_over, self._error = True, error
         self._wake()
 
@@ -187,7 +187,7 @@ class ChunkQueue:
     # -- called in the fiber
 
     def next_chunk(self) -> ReceivedChunk | None:
-        """Waits for the next chunk. Returns None at the end, or raises the child's error."""
+        """Waits for the next chunk. Returns None at the end, or raises the worker's error."""
         while not self._waiting:
             if self._error is not None:
                 raise self._error
@@ -206,7 +206,7 @@ class ChunkQueue:
         with file.open("rb") as handle:
             packed = handle.read(packed_bytes)
             if len(packed) != packed_bytes or handle.readinto(plain) != plain_bytes:
-                raise RewindError(f"{file.name} is shorter than the child process said.")
+                raise RewindError(f"{file.name} is shorter than the worker process announced.")
         return packed, decode_rows(plain)
 
     def _set_waiter(self, more: DoneCallback) -> None:

@@ -16,7 +16,7 @@ from uuid import uuid4
 
 from rewinddb.backup.service.restore.grants import TableCopy, exposure_warnings, grant_effects
 from rewinddb.backup.service.restore.request import TableToRestore, check_names_free, table_exists
-from rewinddb.model.catalog import Catalog, Database
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Effect, Kind, with_rows
 from rewinddb.model.errors import BadSetting, Overloaded, ReqlError, RewindError
 from rewinddb.model.origin import WritingQuery
@@ -26,6 +26,7 @@ from rewinddb.reql.env import Data
 from rewinddb.reql.historical_permissions import HistoricalTable
 from rewinddb.reql.responses import Fibers, WaitTimeout
 from rewinddb.server.jobs.untyped_queue import Job
+from rewinddb.server.system_tables.db_config import drop_effects
 
 MAX_IN_FLIGHT: Final = 4  # unapplied entries in flight, so that writing overlaps with reading
 MAX_BYTES_IN_FLIGHT: Final = 16 << 20  # bytes of rows in flight; a single entry may exceed it
@@ -50,12 +51,6 @@ class PipelinedData(Data, Protocol):
         self, effects: list[Effect], query: WritingQuery, made: list[Effect] | None = None
     ) -> Callable[[], None]: ...
     def unapplied_entries(self) -> list[tuple[int, bytes]]: ...
-
-
-def drop_effects(database: Database) -> list[Effect]:
-    """Returns the effects that drop a database and its tables."""
-    tables: list[Effect] = [(int(Kind.DROP_TABLE), table.table_id) for table in database.tables.values()]
-    return [*tables, (int(Kind.DROP_DATABASE), database.uuid)]
 
 
 class TableRestore:
@@ -236,11 +231,11 @@ class TableRestore:
 def table_options(given: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the table settings that are portable between clusters, which excludes replica placement."""
     shards = given.get("shards")
-    is_fit = isinstance(shards, int) and 1 <= shards <= MAX_SHARDS
+    is_valid = isinstance(shards, int) and 1 <= shards <= MAX_SHARDS
     return {
         "durability": "soft" if given.get("durability") == "soft" else "hard",
         "write_acks": "single" if given.get("write_acks") == "single" else "majority",
-        "shards": shards if is_fit else 1,
+        "shards": shards if is_valid else 1,
     }
 
 
@@ -273,12 +268,12 @@ def put_documents(
     table = None if database is None else database.tables.get(str(target.name.table))
     if table is None:
         raise BadSetting(
-            f"Table {target.name} is not there, so no documents can be put back into it.",
+            f"Table {target.name} does not exist, so documents cannot be restored into it.",
             "Restore the whole table, or name another one with `as`.",
         )
     if table.primary_key != target.source["primary_key"]:
         raise BadSetting(
-            f"The primary key of {target.name} is `{table.primary_key}`; at that moment it was "
+            f"The primary key of {target.name} is `{table.primary_key}`; at the recovery target it was "
             f"`{target.source['primary_key']}`."
         )
     effects: list[Effect] = [(PUT_ROW, table.table_id, key, row) for key, row in rows]

@@ -2,10 +2,9 @@
 
     r.table("orders").run(conn, at="-10m")
 
-    moments                the cache of open recovery targets ("moments")
-    rows                   a target's rows, with each table rebuilt on first read
-    moment_jobs, indexes   the child process jobs that rebuild tables and their indexes
-    moment_wiring          assembly into a server
+    cache                   the open points in time
+    rows                    the rows at one of them, with each table rebuilt on first read
+    rebuild_jobs, indexes   the worker jobs that read the catalog, and rebuild tables and their indexes
 
-An open target costs only its catalog until a query reads one of its tables. It is closed when idle.
+An open point in time costs only its catalog until a query reads one of its tables. It is closed when idle.
 """

@@ -1,9 +1,9 @@
-"""The open points in time ("moments") that the run option `at` reads.
+"""The cache of points in time that the run option `at` reads.
 
-A moment is cached under a key that always means the same log position, never under text such as `latest`. Moments at
+A point is cached under a key that always means the same log position, never under text such as `latest`. Points at
 which a table had the same contents share its files, so a table is rebuilt only if it has changed.
 
-Each moment uses disk space, so their number is limited. A new one evicts the least recently read; it is refused if
+Each point uses disk space, so their number is limited. A new one evicts the least recently read; it is refused if
 queries are reading from all of them.
 """
 
@@ -12,6 +12,7 @@ from __future__ import annotations
 import itertools
 import os
 import shutil
+import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -19,6 +20,7 @@ from typing import Any, Final
 from weakref import WeakSet
 
 from twisted.internet.defer import Deferred
+from twisted.internet.threads import deferToThread
 
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.restore.request import target_text
@@ -27,16 +29,16 @@ from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import BadSetting, ReqlOpFailedError, ReqlResourceLimitError, RewindError
 from rewinddb.proxy.user_slots import UserSlots
+from rewinddb.reql.env import Env
 from rewinddb.reql.responses import Fibers
+from rewinddb.server.context import ServerContext
 from rewinddb.server.data.views import ViewData
-from rewinddb.server.system_tables import SystemTable
+from rewinddb.server.system_tables import Row, SystemTable
 
 MAX_OPEN_POINTS: Final = 12  # at most 8 for one user
 RESERVED_FOR_ADMIN: Final = 2
-IDLE_S: Final = 600.0  # a moment is closed after this time without reads
+IDLE_S: Final = 600.0  # a point is closed after this time without reads
 BUSY_S: Final = 10.0  # a query that has not read for this long does not prevent eviction
-
-Row = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +55,7 @@ class _TableVersion:
 
 
 class _PointInTime:
-    """One open moment. `rows` is set once its catalog is known."""
+    """One open point. `rows` is set once its catalog is known."""
 
     def __init__(self, folder: Path, user: str) -> None:
         self.folder = folder
@@ -62,7 +64,7 @@ class _PointInTime:
         self.used_s = 0.0
         self.rows: PointInTimeRows | None = None
         self.queries: WeakSet[ViewData] = WeakSet()  # one per running query
-        self.jobs = 0  # child processes working on it
+        self.jobs = 0  # worker processes working on it
         self.entry_ms: int | None = None  # the time of its last entry, if it can stand for later times too
         self.versions: dict[int, _TableVersion] = {}  # by table ID
         self.builds: dict[int, SharedResult] = {}  # tables that are in its folder or being built, by table ID
@@ -83,21 +85,22 @@ class _PointInTime:
 
 
 class TimeTravelCache:
-    """The cache of open moments.
+    """The cache of open points.
 
     `folder` holds scratch files, `in_thread` runs blocking calls, `now_s` is monotonic.
     """
 
     def __init__(
         self,
-        past: HistoryReader,
+        history: HistoryReader,
+        *,
         folder: Path,
         fibers: Fibers,
         in_thread: Callable[..., Deferred[Any]],
         now_s: Callable[[], float],
         now_ms: Callable[[], int],
     ) -> None:
-        self._past = past
+        self._history = history
         self._folder = folder
         self._fibers = fibers
         self._in_thread = in_thread
@@ -114,54 +117,54 @@ class TimeTravelCache:
             key, target = self._resolve(target_text(at, self._now_ms(), "at"), run.data.applied_index)
         except BadSetting as error:
             raise ReqlOpFailedError(str(error)) from error
-        moment = self._open.get(key)
-        if moment is None:
-            moment = self._open_point(key, target, run.user)
-        moment.used_s = self._now_s()
+        point = self._open.get(key)
+        if point is None:
+            point = self._open_point(key, target, run.user)
+        point.used_s = self._now_s()
         try:
-            told = moment.survey.wait(self._fibers)
+            result = point.survey.wait(self._fibers)
         except ReqlOpFailedError:
-            self._close(key, moment)
+            self._close(key, point)
             raise
-        if moment.rows is None:
-            moment.rows = self._rows(moment, told)
-        data = ViewData(moment.rows)
-        moment.queries.add(data)
+        if point.rows is None:
+            point.rows = self._rows(point, result)
+        data = ViewData(point.rows)
+        point.queries.add(data)
         return data
 
     def tick(self) -> None:
-        """Closes the moments that have been idle for IDLE_S."""
+        """Closes the points that have been idle for IDLE_S."""
         oldest_s = self._now_s() - IDLE_S
-        for key in [key for key, moment in self._open.items() if moment.used_s < oldest_s and not moment.jobs]:
+        for key in [key for key, point in self._open.items() if point.used_s < oldest_s and not point.jobs]:
             self._close(key, self._open[key])
 
     def close_all(self) -> None:
-        """Closes all moments after shutdown. Blocks."""
-        moments, self._open = self._open, {}
-        for moment in moments.values():
-            if moment.rows is not None:
-                moment.rows.close()
-            shutil.rmtree(moment.folder, ignore_errors=True)
+        """Closes all points after shutdown. Blocks."""
+        points, self._open = self._open, {}
+        for point in points.values():
+            if point.rows is not None:
+                point.rows.close()
+            shutil.rmtree(point.folder, ignore_errors=True)
 
     # -- internals
 
     def _resolve(self, target: str, applied_index: int) -> tuple[str, str]:
         """Returns the cache key for a recovery target, and the target to open if that key is not cached."""
-        self._fibers.wait(Deferred.fromCoroutine(self._past.wait_until_readable(applied_index)))
+        self._fibers.wait(Deferred.fromCoroutine(self._history.wait_until_readable(applied_index)))
         parsed = parse_recovery_target(target, self._now_ms())
         if parsed.newest:
             return f"index:{applied_index}", f"index:{applied_index}"
         if parsed.before_drop is not None:
-            return f"{target} {self._past.drop_fingerprint()}", target
+            return f"{target} {self._history.drop_fingerprint()}", target
         if parsed.time_ms is not None and target not in self._open:
             earlier = [
-                (moment.rows.applied_index, key)
-                for key, moment in self._open.items()
-                if moment.rows is not None and moment.entry_ms is not None and moment.entry_ms <= parsed.time_ms
+                (point.rows.applied_index, key)
+                for key, point in self._open.items()
+                if point.rows is not None and point.entry_ms is not None and point.entry_ms <= parsed.time_ms
             ]
             if earlier:
                 log_index, key = max(earlier)
-                if self._past.is_last_entry_at(log_index, parsed.time_ms):
+                if self._history.is_last_entry_at(log_index, parsed.time_ms):
                     return key, target
         return target, target
 
@@ -169,86 +172,95 @@ class TimeTravelCache:
         held = self._slots.held
         if not self._slots.can_acquire(user):
             quiet_s = self._now_s() - BUSY_S
-            at_rest = [
+            idle = [
                 key
-                for key, moment in self._open.items()
-                if not moment.is_in_use(quiet_s) and held[moment.user] >= held[user]  # spare users who hold fewer
+                for key, point in self._open.items()
+                if not point.is_in_use(quiet_s) and held[point.user] >= held[user]  # spare users who hold fewer
             ]
-            idlest = min(at_rest, key=lambda name: self._open[name].used_s, default=None)
+            idlest = min(idle, key=lambda name: self._open[name].used_s, default=None)
             if idlest is None:
                 raise ReqlResourceLimitError(
-                    f"{len(self._open)} moments of the past are being read, {held[user]} of them by the user `{user}`; "
+                    f"{len(self._open)} points in time are being read, {held[user]} of them by the user `{user}`; "
                     "try again soon."
                 )
             self._close(idlest, self._open[idlest])
         self._slots.acquire(user)
-        moment = self._open[key] = _PointInTime(self._folder / f"past-{next(self._numbers)}", user)
-        moment.survey = SharedResult(moment.track(self._past.run_job({"job": "survey_moment", "to": target})))
-        return moment
+        point = self._open[key] = _PointInTime(self._folder / f"past-{next(self._numbers)}", user)
+        point.survey = SharedResult(point.track(self._history.run_job({"job": "survey_moment", "to": target})))
+        return point
 
-    def _rows(self, moment: _PointInTime, told: Row) -> PointInTimeRows:
+    def _rows(self, point: _PointInTime, result: Row) -> PointInTimeRows:
         catalog = Catalog()
-        for effect in told["effects"]:
+        for effect in result["effects"]:
             catalog.apply(tuple(effect))
-        log_index = told["log_index"]
-        if told["time_ms"] and not told["has_copies"]:  # whether a copy was in sync depends on the exact time
-            moment.entry_ms = told["time_ms"]
-        for table_id, first_index in told["unchanged_since"]:
+        log_index = result["log_index"]
+        if result["time_ms"] and not result["has_copies"]:  # whether a copy was in sync depends on the exact time
+            point.entry_ms = result["time_ms"]
+        for table_id, first_index in result["unchanged_since"]:
             index_ids = frozenset(index.index_id for index in catalog.tables[table_id].indexes.values())
-            moment.versions[table_id] = _TableVersion(first_index, log_index, index_ids)
+            point.versions[table_id] = _TableVersion(first_index, log_index, index_ids)
 
-        def used() -> None:
-            moment.used_s = self._now_s()
+        def on_read() -> None:
+            point.used_s = self._now_s()
 
-        def bring(table_id: int, folder: Path) -> Deferred[Any]:
+        def build(table_id: int, folder: Path) -> Deferred[Any]:
             folder.parent.mkdir(parents=True, exist_ok=True)
-            build = moment.track(Deferred.fromCoroutine(self._build_table(moment, table_id, folder)))
-            moment.builds[table_id] = once = SharedResult(build.addBoth(brought))
+            build = point.track(Deferred.fromCoroutine(self._build_table(point, table_id, folder)))
+            point.builds[table_id] = once = SharedResult(build.addBoth(on_built))
             return once.result()
 
-        def brought(outcome: Any) -> Any:
+        def on_built(outcome: Any) -> Any:
             if rows.is_closed:
-                self._remove(moment.folder)
+                self._remove(point.folder)
             return outcome
 
-        rows = PointInTimeRows(catalog, log_index, moment.folder, self._fibers, bring, used)
+        rows = PointInTimeRows(catalog, log_index, point.folder, self._fibers, build, on_read)
         return rows
 
-    async def _build_table(self, moment: _PointInTime, table_id: int, folder: Path) -> None:
-        """Fills `folder` with hard links to another moment's copy of the table, or else rebuilds the table."""
-        version = moment.versions[table_id]
+    async def _build_table(self, point: _PointInTime, table_id: int, folder: Path) -> None:
+        """Fills `folder` with hard links to another point's copy of the table, or else rebuilds the table."""
+        version = point.versions[table_id]
         donors = [
             (other.builds[table_id], other.folder / folder.name, other)
             for other in self._open.values()
-            if other is not moment and table_id in other.builds and version.has_same_contents(other.versions[table_id])
+            if other is not point and table_id in other.builds and version.has_same_contents(other.versions[table_id])
         ]
         for build, source, donor in donors:
             try:
                 await build.result()
-                if donor in self._open.values():  # the files of a closed moment are being deleted
+                if donor in self._open.values():  # the files of a closed point are being deleted
                     shutil.copytree(source, folder, copy_function=os.link)
                     return
-            except (RewindError, OSError):  # the job below reports the cause if it affects this moment too
+            except (RewindError, OSError):  # the job below reports the cause if it affects this point too
                 shutil.rmtree(folder, ignore_errors=True)
         order = {"job": "open_table", "to": f"index:{version.last_index}", "table_id": table_id, "folder": str(folder)}
-        await self._past.run_job(order)
+        await self._history.run_job(order)
 
-    def _close(self, key: str, moment: _PointInTime) -> None:
-        if self._open.get(key) is moment:
+    def _close(self, key: str, point: _PointInTime) -> None:
+        if self._open.get(key) is point:
             del self._open[key]
-            self._slots.release(moment.user)
-        if moment.rows is not None:
-            moment.rows.close()
-            self._remove(moment.folder)
+            self._slots.release(point.user)
+        if point.rows is not None:
+            point.rows.close()
+            self._remove(point.folder)
 
     def _remove(self, folder: Path) -> None:
         self._in_thread(shutil.rmtree, folder, True)
 
 
-def recovery_targets_table(moments: TimeTravelCache) -> SystemTable:
-    """`recovery_targets`: `get(target)` resolves any value of `at` to a log index, so that clients can pin it."""
+def create_time_travel(context: ServerContext, *, history: HistoryReader) -> TimeTravelCache:
+    """Builds a server's cache, and registers `recovery_targets`, whose `get(at)` resolves a target to a log index."""
+    cache = TimeTravelCache(
+        history,
+        folder=history.scratch_dir,
+        fibers=context.fibers,
+        in_thread=deferToThread,
+        now_s=time.monotonic,
+        now_ms=context.log_time.now_ms,
+    )
 
-    def row(env: Any, key: Any, form: str) -> Row:
-        return {"id": key, "log_index": moments.data(env, key).applied_index}
+    def row(env: Env, key: Any, form: str) -> Row:
+        return {"id": key, "log_index": cache.data(env, key).applied_index}
 
-    return SystemTable("recovery_targets", lambda env, form: (), row=row, is_open=True)
+    context.system_tables.add(SystemTable("recovery_targets", lambda env, form: (), row=row, is_open=True))
+    return cache

@@ -32,12 +32,12 @@ def rebuild_with_indexes(
     return rebuilt
 
 
-def build_indexes(rows: Path, progress: Progress, wanted: Iterable[Index] | None = None) -> int:
-    """Builds the missing indexes among `wanted` (None for all) and returns their number."""
+def build_indexes(rows: Path, progress: Progress, requested: Iterable[Index] | None = None) -> int:
+    """Builds the missing indexes among `requested` (None for all) and returns their number."""
     engine = RocksEngine(rows, RocksSettings(cache_bytes=64 << 20))
     try:
         machine = Machine(engine, index_function)
-        ids = None if wanted is None else {index.index_id for index in wanted}
+        ids = None if requested is None else {index.index_id for index in requested}
 
         def waiting() -> int:
             return sum(ids is None or index_id in ids for index_id in machine.indexes_waiting)

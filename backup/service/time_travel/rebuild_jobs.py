@@ -1,4 +1,4 @@
-"""Child process jobs that rebuild one table, or all, at a recovery target, with indexes.
+"""Worker jobs that rebuild one table, or all, at a recovery target, with indexes.
 
 The directory gets its final name only after its indexes are built.
 """
@@ -34,7 +34,7 @@ def open_table(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
         found = scan_to_target(source)
         table = found.state.catalog.tables.get(job["table_id"])
         if table is None:
-            raise NotFoundAtTarget("The table did not exist at that moment.")
+            raise NotFoundAtTarget("The table did not exist at the recovery target.")
         check_free_space(folder.parent, found.table_name(table), estimate_table_bytes(source, found, table))
         building = folder.with_name(f"{folder.name}.building")
         chosen = TableSubset(found, [table])
@@ -84,6 +84,6 @@ def check_free_space(folder: Path, name: TableName, size: int) -> None:
     free = shutil.disk_usage(folder).free
     if size > free // 2:
         raise NoSpace(
-            f"{name} as it was takes about {size >> 20} MB of disk space, and {free >> 20} MB are free.",
-            "Half of it has to stay free. Restore the table elsewhere, or look at it with `rewinddb at`.",
+            f"A past copy of {name} needs about {size >> 20} MB of disk space, and {free >> 20} MB are free.",
+            "Half of that must stay free. Restore the table elsewhere, or serve it with `rewinddb at`.",
         )

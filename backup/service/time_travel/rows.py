@@ -40,24 +40,24 @@ class SharedResult:
     def _on_done(self, outcome: Any) -> None:
         self._outcome, self.is_done = outcome, True
         waiting, self._waiting = self._waiting, []
-        for one in waiting:
-            if not one.called:
-                self._deliver(one)
+        for waiter in waiting:
+            if not waiter.called:
+                self._deliver(waiter)
 
-    def _deliver(self, one: Deferred[Any]) -> None:
+    def _deliver(self, waiter: Deferred[Any]) -> None:
         if isinstance(self._outcome, Failure):
-            one.errback(self._outcome.value)
+            waiter.errback(self._outcome.value)
         else:
-            one.callback(self._outcome)
+            waiter.callback(self._outcome)
 
     def result(self) -> Deferred[Any]:
         """A new Deferred that fires with the outcome of the work."""
-        mine: Deferred[Any] = Deferred()
+        waiter: Deferred[Any] = Deferred()
         if self.is_done:
-            self._deliver(mine)
+            self._deliver(waiter)
         else:
-            self._waiting.append(mine)
-        return mine
+            self._waiting.append(waiter)
+        return waiter
 
     def wait(self, fibers: Fibers) -> Any:
         """Waits for the result in a fiber. Raises ReqlOpFailedError if the work failed."""
@@ -68,7 +68,7 @@ class SharedResult:
 
 
 def open_rebuilt_table(folder: Path, catalog: Catalog, table_id: int) -> StoreView:
-    """Opens a table that a child process has rebuilt."""
+    """Opens a table that a worker process has rebuilt."""
     reader = RocksReader(folder, READ_SETTINGS)
     counts = {id_in_key(key): int.from_bytes(value, "big") for key, value in scan(reader, COUNTS_LOW, COUNTS_HIGH)}
     indexes = catalog.tables[table_id].indexes.values()
@@ -78,7 +78,7 @@ def open_rebuilt_table(folder: Path, catalog: Catalog, table_id: int) -> StoreVi
 
 
 class PointInTimeRows:
-    """The rows at one target. `used` is called on every read, for idle detection."""
+    """The rows at one target. `on_read` is called on every read, for idle detection."""
 
     def __init__(
         self,
@@ -86,15 +86,15 @@ class PointInTimeRows:
         log_index: int,
         folder: Path,
         fibers: Fibers,
-        bring: BuildTable,
-        used: Callable[[], None],
+        build: BuildTable,
+        on_read: Callable[[], None],
     ) -> None:
         self.catalog = catalog
         self.applied_index = log_index
         self.folder = folder
         self._fibers = fibers
-        self._build = bring
-        self._on_read = used
+        self._build = build
+        self._on_read = on_read
         self._views: dict[int, StoreView] = {}
         self._builds: dict[int, SharedResult] = {}
         self.is_closed = False
@@ -110,16 +110,16 @@ class PointInTimeRows:
             return view
         if not self.is_closed:
             folder = self.folder / str(table_id)
-            coming = self._builds.get(table_id)
-            if coming is None:
-                coming = self._builds[table_id] = SharedResult(self._build(table_id, folder))
+            pending = self._builds.get(table_id)
+            if pending is None:
+                pending = self._builds[table_id] = SharedResult(self._build(table_id, folder))
             try:
-                coming.wait(self._fibers)
+                pending.wait(self._fibers)
             finally:
-                if coming.is_done:
+                if pending.is_done:
                     self._builds.pop(table_id, None)
         if self.is_closed:
-            raise ReqlOpFailedError("This moment of the past was let go; ask again.")
+            raise ReqlOpFailedError("This point in time was closed. Run the query again.")
         view = self._views.get(table_id)
         if view is None:
             view = self._views[table_id] = open_rebuilt_table(self.folder / str(table_id), self.catalog, table_id)

@@ -1,4 +1,4 @@
-"""Tracks the writes that others make while an undo runs, after the last entry that its child process has read.
+"""Tracks the writes that others make while an undo runs, after the last entry that its worker process has read.
 
 They are read from this server's log and folded per row into a scratch SQLite file, so memory is bounded however much is
 written meanwhile.
@@ -40,7 +40,7 @@ class RecentLog(Protocol):
 
 
 class ConcurrentWrites:
-    """The writes after `log_index`, the last entry that the child has read. `file` is created on demand."""
+    """The writes after `log_index`, the last entry that the worker has read. `file` is created on demand."""
 
     def __init__(self, log: RecentLog, log_index: int, file: Path) -> None:
         self._log = log

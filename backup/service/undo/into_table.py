@@ -41,28 +41,33 @@ def create_into_table(
     Raises BadSetting.
     """
     if len(tables) > 1:
-        names = ", ".join(sorted(then["name"] for then in tables))
+        names = ", ".join(sorted(past_table["name"] for past_table in tables))
         raise BadSetting(f"`into` takes the rows of one table; the queries wrote to {names}.")
-    [then] = tables
+    [past_table] = tables
     name = parse_name(into)
     database = catalog.databases.get(name.database)
     if database is None:
         raise BadSetting(f"Database `{name.database}` does not exist.")
-    there = database.tables.get(str(name.table))
-    uuid = str(uuid4()) if there is None else there.uuid
+    existing = database.tables.get(str(name.table))
+    uuid = str(uuid4()) if existing is None else existing.uuid
     original = HistoricalTable(
-        then["database"], then["name"].partition(".")[0], then["uuid"], then["name"].partition(".")[2]
+        past_table["database"],
+        past_table["name"].partition(".")[0],
+        past_table["uuid"],
+        past_table["name"].partition(".")[2],
     )
     copies = [TableCopy(original, str(name), database.uuid, uuid)]
-    if there is not None:
-        check_table_permissions(catalog, user, there, into)
-        if there.primary_key != then["primary_key"] or count(there.table_id):
-            raise BadSetting(f"Table {name} is there already.", "Name one that is not, or one that is empty.")
+    if existing is not None:
+        check_table_permissions(catalog, user, existing, into)
+        if existing.primary_key != past_table["primary_key"] or count(existing.table_id):
+            raise BadSetting(
+                f"Table {name} already exists.", "Name a new table, or an empty one with the same primary key."
+            )
         return [], exposure_warnings(catalog, copies)
-    for right in REQUIRED_PERMISSIONS if user != ADMIN else ():
-        if not current_grants(catalog, user).has(right, database.uuid, uuid):
-            raise BadSetting(f"User `{user}` does not have the required `{right}` permission on {name}.")
-    table = (uuid, database.uuid, name.table, then["primary_key"], table_options({}))
+    for permission in REQUIRED_PERMISSIONS if user != ADMIN else ():
+        if not current_grants(catalog, user).has(permission, database.uuid, uuid):
+            raise BadSetting(f"User `{user}` does not have the required `{permission}` permission on {name}.")
+    table = (uuid, database.uuid, name.table, past_table["primary_key"], table_options({}))
     grants, opened = grant_effects(catalog, copies, {})
     return [(int(Kind.CREATE_TABLE), allocate_id(), *table), *grants], opened
 

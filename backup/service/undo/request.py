@@ -30,23 +30,23 @@ MAX_SHOWN_ID: Final = 50  # characters; the name of a job has up to 200
 MAX_TEXT: Final = 300
 
 
-def undo_fields(asked: Row, now_ms: int) -> Row:
+def undo_fields(request: Row, now_ms: int) -> Row:
     """Validates a request and returns the fields of its document. Raises BadSetting or ReqlOpFailedError.
 
     Fields: queries or query, or user, address or both with since and until; dry_run, into ("db.table"), overwrite
     (field names, or "*"), delta (field names), tables or table, keys or key, keep_conflicts.
     """
-    fields = RowParser(UNDOS, asked)
+    fields = RowParser(UNDOS, request)
     queries = [str(QueryId.parse(name)) for name in _queries(fields)]
     who = {name: fields.text(name) for name in ("user", "address")}
     since, until = (_time(fields.any(name), name, now_ms) for name in ("since", "until"))
     if queries:
         if any(who.values()) or since or until:
-            raise refuse("`queries` say what is undone; give no `user`, `address`, `since` or `until` beside them.")
+            raise refuse("`queries` cannot be combined with `user`, `address`, `since` or `until`.")
     elif not any(who.values()):
-        raise refuse("Say what to undo: `queries`, or all of a `user` or an `address`.")
+        raise refuse("An undo requires `queries`, a `user` or an `address`.")
     elif since is None:
-        raise refuse("Say from when on the writes are undone: `since`.")
+        raise refuse("An undo by `user` or `address` requires `since`.")
     else:
         until = until or now_ms
         if since > until:
@@ -85,7 +85,7 @@ def _queries(fields: RowParser) -> list[str]:
     listed = [*(many if isinstance(many, list) else [] if many is None else [many]), *([] if one is None else [one])]
     names = [str(name) if name.__class__ is int else name for name in listed]
     if not all(isinstance(name, str) for name in names) or len(names) > MAX_QUERIES:
-        raise refuse(f"`queries` are up to {MAX_QUERIES} query IDs, such as '48210'.")
+        raise refuse(f"`queries` must be up to {MAX_QUERIES} query IDs, such as '48210'.")
     return list(dict.fromkeys(names))
 
 
@@ -96,19 +96,19 @@ def _time(given: Any, field: str, now_ms: int) -> int | None:
     if d.is_ptype(given, TIME):
         return check_time_range(round(given["epoch_time"] * 1000))
     if not isinstance(given, str):
-        raise refuse(f"`{field}` is a time, or text such as '-2h'.")
+        raise refuse(f"`{field}` must be a time, or text such as '-2h'.")
     moment = parse_recovery_target(given, now_ms)
     if moment.newest:
         return now_ms
     if moment.time_ms is None:
-        raise refuse(f"`{field}` is a time, and {given!r} is none.")
+        raise refuse(f"`{field}` must be a time, not {given!r}.")
     return moment.time_ms
 
 
 def _field_names(given: Any, field: str) -> list[str]:
     names = [given] if isinstance(given, str) else [] if given is None else given
     if not isinstance(names, list) or not all(isinstance(name, str) for name in names):
-        raise refuse(f"`{field}` is a list of names of fields.")
+        raise refuse(f"`{field}` must be a list of field names.")
     return names
 
 
@@ -118,7 +118,7 @@ def _keys(fields: RowParser) -> list[Any]:
         return []
     keys = [*(many if isinstance(many, list) else [] if many is None else [many]), *([] if one is None else [one])]
     if not 0 < len(keys) <= MAX_KEYS:  # an empty list must not stand for all rows
-        raise refuse(f"`keys` are 1 to {MAX_KEYS} primary keys.")
+        raise refuse(f"`keys` must be 1 to {MAX_KEYS} primary keys.")
     for key in keys:
         primary_key_bytes(key)
     return keys
@@ -129,7 +129,7 @@ def _into(given: str | None) -> str | None:
         return None
     name = parse_name(given)
     if name.table is None or name.database == SYSTEM_DATABASE:
-        raise refuse(f"`into` is a table, DATABASE.TABLE, and {given!r} is none.")
+        raise refuse(f"`into` must be DATABASE.TABLE, not {given!r}.")
     return str(name)
 
 
@@ -144,7 +144,7 @@ def undo_name(document: Row) -> str:
 
 
 def undo_text(document: Row, queries: Sequence[Row]) -> str:
-    """Returns the query text logged for the undo's own writes. `queries` are as the child described them."""
+    """Returns the query text logged for the undo's own writes. `queries` are as the worker described them."""
     text = f"{undo_name(document)}: {queries[0]['text']}" if len(queries) == 1 else undo_name(document)
     return text if len(text) <= MAX_TEXT else f"{text[: MAX_TEXT - 3]}..."
 
@@ -153,11 +153,11 @@ def check_table_permissions(catalog: Catalog, user: str, table: Table, name: str
     """Raises BadSetting unless a user may read and write the table, and, if it is written, bypass its write hook."""
     if user == ADMIN:
         return
-    rights = current_grants(catalog, user)
-    for right in ("read", "write"):
-        if not rights.has(right, table.database, table.uuid):
-            raise BadSetting(f"User `{user}` does not have the required `{right}` permission on {name}.")
-    if is_written and table.write_hook is not None and not rights.has("config", table.database, table.uuid):
+    permissions = current_grants(catalog, user)
+    for permission in ("read", "write"):
+        if not permissions.has(permission, table.database, table.uuid):
+            raise BadSetting(f"User `{user}` does not have the required `{permission}` permission on {name}.")
+    if is_written and table.write_hook is not None and not permissions.has("config", table.database, table.uuid):
         raise BadSetting(
             f"User `{user}` does not have the required `config` permission on {name}.",
             "The table has a write hook, which an undo bypasses. Ask a user with `config` for this undo.",

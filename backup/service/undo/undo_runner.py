@@ -1,7 +1,6 @@
 """Runs the jobs of the table `undos`.
 
-    request (request.py) ──► a child reads the rows' histories (backup/recovery/row_histories) ──► rows are merged and
-                                                                                               written (writing.py)
+    request ──► a worker reads the rows' histories (recovery/row_histories) ──► writing merges and writes the rows
 
 An undo can be interrupted anywhere. It then reads the log again and resumes after the last row that was written.
 """
@@ -36,8 +35,8 @@ from rewinddb.reql.permissions import ADMIN
 from rewinddb.server.jobs.untyped_queue import Job
 
 READ_PERCENT: Final = 40  # the percentage of an undo that reading the log stands for
-PHASES: Final = {"log": ("looking for the queries", 0), "rows": ("reading the rows", READ_PERCENT // 2)}
-"""The child's phases: their description, and the percentage at which each begins"""
+PHASES: Final = {"log": ("finding the queries", 0), "rows": ("reading the rows", READ_PERCENT // 2)}
+"""The worker's phases: their description, and the percentage at which each begins"""
 
 MAX_READS: Final = 3  # attempts without progress while the log is released faster than it is read
 OLDER_DEFAULTS: Final[Row] = {"delta": [], "tables": [], "keys": [], "keep_conflicts": False, "warnings": []}
@@ -117,16 +116,16 @@ class UndoRunner:
         order = _order(row, ports.data.catalog)
         try:
             found = await reader.survey({**order, **source, "scratch": str(scratch)})
-            tables = {int(table_id): then for table_id, then in found["tables"].items()}
+            tables = {int(table_id): past_table for table_id, past_table in found["tables"].items()}
 
             def check() -> None:
                 """Permissions may be revoked, and the undo be cancelled, while it runs."""
                 _stop_if_cancelled(job)
                 catalog = ports.data.catalog
-                for then in tables.values():
-                    if (table := current_table(catalog, then)) is not None:
+                for past_table in tables.values():
+                    if (table := current_table(catalog, past_table)) is not None:
                         check_table_permissions(
-                            catalog, row["requested_by"], table, then["name"], is_written=row["into"] is None
+                            catalog, row["requested_by"], table, past_table["name"], is_written=row["into"] is None
                         )
 
             def wrote(rows: int) -> None:
@@ -159,7 +158,7 @@ def _stop_if_cancelled(job: Job) -> None:
 
 def _check_filter(row: Row, tables: Mapping[int, Row], present: Mapping[str, int], catalog: Catalog) -> None:
     """Raises BadSetting if the filter's `tables` or `keys` look mistyped or ambiguous, given the matched `tables`."""
-    written = [parse_name(then["name"]) for then in tables.values()]
+    written = [parse_name(past_table["name"]) for past_table in tables.values()]
     for name in map(parse_name, row["tables"]):
         if not uuids_named(catalog, [name]) and not any(name in (one, TableName(one.database)) for one in written):
             raise BadSetting(f"There is no table or database {name} that the queries could have written to.")
@@ -168,7 +167,7 @@ def _check_filter(row: Row, tables: Mapping[int, Row], present: Mapping[str, int
             "The queries wrote to none of the given tables and keys.",
             "`rewinddb writes DB.TABLE --key KEY` lists those that did. The keys 5 and '\"5\"' differ.",
         )
-    if row["keys"] and len({present.get(then["uuid"], then["uuid"]) for then in tables.values()}) > 1:
+    if row["keys"] and len({present.get(past_table["uuid"], past_table["uuid"]) for past_table in tables.values()}) > 1:
         names = ", ".join(sorted(set(map(str, written))))
         raise BadSetting(f"The queries wrote to these keys in several tables: {names}.", "Name one with `table`.")
 
@@ -196,7 +195,7 @@ def _history_start(row: Row) -> str:
 
 
 def _order(row: Row, catalog: Catalog) -> Row:
-    """Returns the child's job."""
+    """Returns the worker's job."""
     times = {f"{to}_ms": _ms(row[name]) for to, name in (("from", "since"), ("to", "until"))}
     return {
         "job": "read_changes",

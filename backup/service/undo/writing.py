@@ -37,10 +37,10 @@ TIME_CHECK_ROWS: Final = 20  # rows between two checks of the time
 TIME_SLICE_S: Final = 0.005  # the longest time slice
 
 
-def current_table(catalog: Catalog, then: Row) -> Table | None:
+def current_table(catalog: Catalog, past_table: Row) -> Table | None:
     """Returns the current version of a past table; None if it is gone or now has another primary key."""
-    table = successor_of(catalog, then["uuid"])
-    return table if table is not None and table.primary_key == then["primary_key"] else None
+    table = successor_of(catalog, past_table["uuid"])
+    return table if table is not None and table.primary_key == past_table["primary_key"] else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,7 +123,8 @@ class RowUndo:
         if row["into"] is None:
             return [], []
         tables = {
-            self._source.successors.get(then["uuid"], then["uuid"]): then for then in self._source.tables.values()
+            self._source.successors.get(past_table["uuid"], past_table["uuid"]): past_table
+            for past_table in self._source.tables.values()
         }
         return create_into_table(
             catalog, allocate_id, row["into"], tables.values(), row["requested_by"], self._data.count
@@ -132,7 +133,11 @@ class RowUndo:
     def _pending_keys(self) -> dict[int, bytes]:
         """For each present table, the key after which its rows are still to be undone."""
         successors, done = self._source.successors, self._job.row["done"]
-        pending = {successors[then["uuid"]]: b"" for then in self._source.tables.values() if then["uuid"] in successors}
+        pending = {
+            successors[past_table["uuid"]]: b""
+            for past_table in self._source.tables.values()
+            if past_table["uuid"] in successors
+        }
         current = None if done is None else self._source.tables.get(done[0])
         if current is not None and current_table(self._data.catalog, current) and current["uuid"] in successors:
             pending[successors[current["uuid"]]] = bytes.fromhex(done[1])
@@ -140,17 +145,17 @@ class RowUndo:
 
     def _undo_rows(self, chunk: ReceivedChunk, begin: int) -> int:
         """Undoes rows from index `begin` on, and returns the index that it reached in one time slice."""
-        data, row, then = self._data, self._job.row, self._source.tables[chunk.table_id]
+        data, row, past_table = self._data, self._job.row, self._source.tables[chunk.table_id]
         outcome = UndoTotals(row)
-        table = current_table(data.catalog, then)
+        table = current_table(data.catalog, past_table)
         if table is None:
-            outcome.count_skipped(then["name"], len(chunk.keys) - begin)
+            outcome.count_skipped(past_table["name"], len(chunk.keys) - begin)
             self._job.update(**_state(outcome, chunk, len(chunk.keys)))
             return len(chunk.keys)
         name = str(name_of(data.catalog, table))
-        if table.table_id != self._source.successors.get(then["uuid"]):
+        if table.table_id != self._source.successors.get(past_table["uuid"]):
             raise RewindError(f"Table {name} was restored while the undo ran.", "Run the undo again.")
-        into = None if row["dry_run"] or row["into"] is None else self._into(then)
+        into = None if row["dry_run"] or row["into"] is None else self._into(past_table)
         effects: list[Effect] = []
         reverted: list[list[Reverted]] = []
         conflicts: list[Row] = []
@@ -161,22 +166,22 @@ class RowUndo:
             self._source.later.extend(table.table_id, key, history)
             history.replace(now)
             undone = undo_row(history, row["overwrite"], row["delta"])
-            becomes = undone.row
+            new_row = undone.row
             conflicts += [conflict_row(name, key, conflict) for conflict in undone.conflicts]
-            if row["dry_run"] and becomes != now:
-                outcome.record_preview(name, key, now, becomes)
-            if into is not None and becomes is not None:
+            if row["dry_run"] and new_row != now:
+                outcome.record_preview(name, key, now, new_row)
+            if into is not None and new_row is not None:
                 if data.get_pending(into.table_id, key) is not None:
                     raise RewindError(f"Another query wrote to {row['into']} while the undo was filling it.")
-                effects.append((PUT_ROW, into.table_id, key, becomes))
+                effects.append((PUT_ROW, into.table_id, key, new_row))
                 new += 1
-            elif into is None and becomes != now:
+            elif into is None and new_row != now:
                 effects.append(
-                    (DELETE_ROW, table.table_id, key) if becomes is None else (PUT_ROW, table.table_id, key, becomes)
+                    (DELETE_ROW, table.table_id, key) if new_row is None else (PUT_ROW, table.table_id, key, new_row)
                 )
                 reverted.append(undone.reverted)
                 new += now is None
-            outcome.counts[_change_kind(now, becomes)] += 1
+            outcome.counts[_change_kind(now, new_row)] += 1
             end += 1
             if not end % TIME_CHECK_ROWS and self._fibers.run_s() > TIME_SLICE_S:
                 break
@@ -192,9 +197,9 @@ class RowUndo:
             self._conflicts.append(table.uuid, conflicts)
         return end
 
-    def _into(self, then: Row) -> Table:
+    def _into(self, past_table: Row) -> Table:
         row = self._job.row
-        return get_into_table(self._data.catalog, row["into"], then["primary_key"], row["requested_by"])
+        return get_into_table(self._data.catalog, row["into"], past_table["primary_key"], row["requested_by"])
 
     def _pause(self) -> None:
         with suppress(WaitTimeout):
@@ -206,7 +211,7 @@ def _state(outcome: UndoTotals, chunk: ReceivedChunk, end: int) -> Row:
     return {**outcome.as_plain(), "done": [chunk.table_id, chunk.keys[end - 1].hex()], "attempt": 1}
 
 
-def _change_kind(now: bytes | None, becomes: bytes | None) -> str:
-    if becomes == now:
+def _change_kind(now: bytes | None, new_row: bytes | None) -> str:
+    if new_row == now:
         return "unchanged"
-    return "inserted" if now is None else "deleted" if becomes is None else "changed"
+    return "inserted" if now is None else "deleted" if new_row is None else "changed"

@@ -129,9 +129,7 @@ def test_damaged_segment_is_read_locally(tmp_path: Path, vault: Vault) -> None:
 
 
 @pytest.mark.parametrize("differs_in", ["payload", "term"])
-def test_diverged_vault_is_not_continued(
-    tmp_path: Path, vault: Vault, differs_in: str
-) -> None:
+def test_diverged_vault_is_not_continued(tmp_path: Path, vault: Vault, differs_in: str) -> None:
     """The other one was started from a copy of this server's data."""
     server = written(tmp_path, vault, 60, 40)
     place = own(server, tmp_path)
@@ -141,7 +139,7 @@ def test_diverged_vault_is_not_continued(
     piece = SliceName(41, 45, server.time_ms(41), server.time_ms(45))
     vault.put(piece.name, encode_segment(ArchivedSegment(CLUSTER, other)))
     assert entries_of(plan(vault, "index:45", place))[-1] == (45, other[-1][1], other[-1][3])
-    with pytest.raises(DivergedHistory, match="another entry 45"):
+    with pytest.raises(DivergedHistory, match="entry 45"):
         entries_of(plan(vault, "index:46", place))
     server.close()
 
@@ -236,7 +234,7 @@ def test_image_is_continued_only_with_matching_term(tmp_path: Path) -> None:
         assert [entry[0] for entry in entries_of(plan(past.vault, "latest", past.place(first)))] == [4, 5]
     past.store(image, raft_term=2)
     for first in (1, 4):
-        with pytest.raises(DivergedHistory, match=r"^The vault holds another entry 3 .* `--to index:3`"):
+        with pytest.raises(DivergedHistory, match=r"entry 3 .* `--to index:3`"):
             entries_of(plan(past.vault, "latest", past.place(first)))
 
 
@@ -278,7 +276,7 @@ def test_histories_are_compared_at_last_common_entry(tmp_path: Path) -> None:
         try:
             check_same_history(vault_history(other.vault), local_history(server.place(first, last)), *until)
         except DivergedHistory as error:
-            return int(error.message.split()[5])
+            return int(error.message.split()[2])
         return None
 
     assert differs(1, 8) is None, "without an image nothing is read of the vault"

@@ -19,6 +19,7 @@ from rewinddb.backup.recovery.history import (
     DELETED,
     DROPPED,
     EXISTED,
+    OLDER_TABLES_UNKNOWN,
     HistorySpan,
     OutsideHistory,
     combined_spans,
@@ -596,7 +597,7 @@ def test_unknown_table_may_predate_history(small: SmallPast) -> None:
     ):
         with pytest.raises(NotFoundAtTarget, match=r"no table shop\.never") as caught:
             story(found, 1, "never")
-        assert (type(caught.value), "does not tell of older tables" in caught.value.message) == (kind, is_late)
+        assert (type(caught.value), OLDER_TABLES_UNKNOWN in caught.value.message) == (kind, is_late)
     assert story([], 1) == []
 
 

@@ -285,6 +285,6 @@ def test_local_log_adjacent_to_vault_leaves_no_gap(tmp_path: Path) -> None:
 
 def test_target_before_oldest_checkpoint_is_rejected(tmp_path: Path) -> None:
     history = KeptHistory(tmp_path, 81)
-    with pytest.raises(NoBaseImage, match=r"any moment since 1970-01-01T00:0\d:\d\d"):
+    with pytest.raises(NoBaseImage, match=r"1970-01-01T00:0\d:\d\d"):
         plan_source(history.job(f"index:{history.kept[0].log_index - 1}"))
     history.close()

@@ -91,7 +91,7 @@ def test_database_selection_and_missing_names(tmp_path: Path) -> None:
     assert [table.name for table in select_tables(surveyed, [])] == ["orders", "notes"]
     with pytest.raises(NotFoundAtTarget, match=r"no table shop.late .* shop.notes, shop.orders"):
         select_tables(surveyed, [TableName("shop", "late")])
-    with pytest.raises(NotFoundAtTarget, match=r"no database stock .* databases shop"):
+    with pytest.raises(NotFoundAtTarget, match=r"no database stock .* databases: shop"):
         select_tables(surveyed, [TableName("stock")])
     with pytest.raises(NotFoundAtTarget, match=r"no table shop\.orders"):
         select_tables(
@@ -282,9 +282,7 @@ def test_leftovers_of_interrupted_rebuild_are_removed(tmp_path: Path) -> None:
     assert list(tmp_path.glob("back*")) == [tmp_path / "back"]
 
 
-def test_failed_flush_fails_rebuild(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_failed_flush_fails_rebuild(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """An engine that is closed only warns of that, since a server has its log."""
     past, flush = SmallPast(tmp_path).fill(2), RocksEngine.flush
     past.image(1)

@@ -324,7 +324,7 @@ def test_rows_are_trusted_only_with_matching_manifest_hash(forge: Forge) -> None
     job["scratch"] = str(forge.folder / "scratch")
     for own_images in ({}, {"other": sha256}, {"i": digest(b"another")}):
         line = Line()
-        with pytest.raises(UnfitArchive, match="holds a row that is none"):
+        with pytest.raises(UnfitArchive, match="invalid row"):
             bring_back({**job, "own_images": own_images}, line)
         assert not line.pieces
     line = Line()

@@ -92,7 +92,7 @@ def test_many_segments_are_summarized(past: SmallPast) -> None:
     assert len(plan(past, f"index:{last}").describe()) == 2 + MAX_SHOWN
     assert plan(past, second(last + 1)).describe()[1:] == [
         "install image image-2 (log index 2, 1 rows)",
-        f"replay {MAX_SHOWN + 1} slices of the log: entries 3 to {last + 1}",
+        f"replay {MAX_SHOWN + 1} log segments: entries 3 to {last + 1}",
         stop,
     ]
 

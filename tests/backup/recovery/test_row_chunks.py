@@ -13,8 +13,8 @@ import pytest
 from rewinddb.backup.images import capture_tables
 from rewinddb.backup.recovery import row_chunks
 from rewinddb.backup.recovery.chunk_transfer import MAX_PENDING_CHUNKS, chunk_file, send_chunks
+from rewinddb.backup.recovery.rebuild import check_rows
 from rewinddb.backup.recovery.restore_plan import plan_from_vault
-from rewinddb.backup.recovery.row_checks import check_rows
 from rewinddb.backup.recovery.row_chunks import CHUNK_BYTES, RowChunk, table_chunks
 from rewinddb.backup.recovery.sources import vault_source
 from rewinddb.backup.recovery.target_scan import scan_to_target, select_tables
@@ -231,13 +231,11 @@ def test_keys_must_ascend_and_empty_blocks_are_skipped(tmp_path: Path) -> None:
     for is_own in (False, True):
         assert [piece.rows for piece in pieces_of(past, [1, 2], [], [3], is_own=is_own)] == [2, 1]
     for blocks in (([2, 1],), ([1, 3, 2],), ([1, 2], [2, 3]), ([1, 3], [2, 4]), ([3], [], [2])):
-        with pytest.raises(UnfitArchive, match="not in the order of their keys"):
+        with pytest.raises(UnfitArchive, match="key order"):
             pieces_of(past, *blocks)
 
 
-def test_rebuilt_rows_fill_chunks(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_rebuilt_rows_fill_chunks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(row_chunks, "CHUNK_BYTES", 3 * len(row_of(1)))
     past = SmallPast(tmp_path)
     past.image(1)
@@ -254,7 +252,7 @@ def test_row_under_wrong_key_is_detected() -> None:
     keys, name = [primary_key_bytes(number) for number in (1, 2)], TableName("shop", "orders")
     check_rows(name, "n", keys, [b'{"n":1}', b'{"id":1,"n":2}'])
     for row in (b'{"n":1}', b'{"n":3}', b'{"id":2}', b"[2]", b'{"n":null}', b"{"):
-        with pytest.raises(UnfitArchive, match=r"shop\.orders holds a row"):
+        with pytest.raises(UnfitArchive, match=r"shop\.orders"):
             check_rows(name, "n", keys, [b'{"n":1}', row])
 
 

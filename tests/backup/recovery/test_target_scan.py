@@ -93,11 +93,11 @@ def test_unknown_name_suggests_existing_ones(tmp_path: Path) -> None:
     for name, hint in (
         ("shop.order", "Did you mean `shop.orders`?"),
         ("shopp.orders", "Did you mean `shop`?"),
-        ("shop.xyz", "There were the tables shop.notes, shop.orders."),
-        ("xyz", "There were the databases empty, many, shop, some."),
+        ("shop.xyz", "Existing tables: shop.notes, shop.orders."),
+        ("xyz", "Existing databases: empty, many, shop, some."),
         ("empty.xyz", "There were no tables."),
-        ("some.xyz", f"There were the tables {', '.join(f'some.{name}' for name in names[:-1])}."),
-        ("many.xyz", f"There were the tables {', '.join(f'many.{name}' for name in names[:-1])}, ...."),
+        ("some.xyz", f"Existing tables: {', '.join(f'some.{name}' for name in names[:-1])}."),
+        ("many.xyz", f"Existing tables: {', '.join(f'many.{name}' for name in names[:-1])}, ...."),
     ):
         with pytest.raises(NotFoundAtTarget) as caught:
             select_tables(found, [parse_name(name)])

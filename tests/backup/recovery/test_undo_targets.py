@@ -91,9 +91,7 @@ def test_unlisted_queries_are_counted(past: SmallPast, monkeypatch: pytest.Monke
     assert ([one["query"] for one in told["queries"]], told["more_queries"]) == (["2", "3"], 2)
 
 
-def test_scan_starts_a_chapter_before_oldest_query(
-    past: SmallPast, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_scan_starts_a_chapter_before_oldest_query(past: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
     """Entry 2 describes anna, and the others refer to that."""
     monkeypatch.setattr(undo_targets, "WINDOW_ENTRIES", 5)
     assert meant(past, "7", owner="anna").positions
@@ -120,8 +118,8 @@ def test_each_id_must_have_written_rows(past: SmallPast) -> None:
     past.write((*put_row(1, 1), bob), catalog_mark(WritingQuery(*ANNA, "drop")), drop_table(2))
     past.ship((8, 8))
     for names, why in (
-        (["8", "5"], "^The log knows of no query 5"),
-        (["5..7"], r"knows of no query 5\.\.7"),
+        (["8", "5"], "Query 5 was not found"),
+        (["5..7"], r"Query 5\.\.7"),
         (["8", "8.1"], r"^Query 8\.1 did not write rows"),
     ):
         with pytest.raises(NotInLog, match=why):

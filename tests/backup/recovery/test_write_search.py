@@ -289,7 +289,7 @@ def test_truncated_log_takes_table_names_from_checkpoint(tmp_path: Path) -> None
     server.machine.checkpoint(tmp_path / "kept" / kept.name)
     server.entry((WritingQuery(*ANNA, "update"), [put(1, 2)]))
     log = server.own_log(tmp_path / "late", first)
-    with pytest.raises(NoBaseImage, match=r"which writes were to shop\.table1"):
+    with pytest.raises(NoBaseImage, match=r"shop\.table1"):
         ask(tmp_path, server, log=log, tables=["shop.table1"])
     log["checkpoints"] = {"folder": str(tmp_path / "kept"), "names": [kept.name]}
     assert brief(ask(tmp_path, server, log=log, tables=["shop.table1"])) == [
@@ -367,9 +367,7 @@ def test_pause_splits_groups_but_not_one_query(small: SmallPast) -> None:
     assert names(asked(small, each=True)) == ["5", "3", "2"]
 
 
-def test_recently_active_groups_survive_trimming(
-    small: SmallPast, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_recently_active_groups_survive_trimming(small: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(write_groups, "MAX_ACTIVE", 4)
     for text in "abcadeafgahia":
         small.by(WritingQuery(*ANNA, text), put_row(1, 1))
@@ -447,12 +445,12 @@ def test_truncated_log_rejects_only_unknown_tables(small: SmallPast) -> None:
     small.by(WritingQuery(*ANNA, "update"), put_row(7, 1), put_row(1, 1))
     for tables, name, changed in (([], "3", 2), (["shop"], "3:t7", 1), (["shop.new"], "3:t7", 1)):
         assert brief(asked(small, vault=None, tables=tables)) == [(name, "anna", 1, 0, changed, 0)]
-    with pytest.raises(NoBaseImage, match=r"which writes were to shop\.orders"):
+    with pytest.raises(NoBaseImage, match=r"shop\.orders"):
         asked(small, vault=None, tables=["shop.new", "shop.orders"])
     assert asked(small, tables=["shop.never"])["writes"] == []
 
 
-@pytest.mark.parametrize("limit", ["CHAPTER_ENTRIES", "CHAPTER_BYTES"])
+@pytest.mark.parametrize("limit", ["WINDOW_ENTRIES", "WINDOW_BYTES"])
 def test_rows_older_than_a_chapter_are_not_decoded(
     small: SmallPast, monkeypatch: pytest.MonkeyPatch, limit: str
 ) -> None:
@@ -462,24 +460,20 @@ def test_rows_older_than_a_chapter_are_not_decoded(
     unreadable = small.write((PUT_ROW, 1, b"key", b"{}", 7))  # a mark that is none
     for _ in range(4):
         last = small.by(WritingQuery(*ANNA, "update"), put_row(1, 1))
-    sizes = {"CHAPTER_ENTRIES": 3, "CHAPTER_BYTES": sum(len(entry[3]) for entry in small.log[unreadable:-1])}
+    sizes = {"WINDOW_ENTRIES": 3, "WINDOW_BYTES": sum(len(entry[3]) for entry in small.log[unreadable:-1])}
     monkeypatch.setattr(write_search, limit, sizes[limit])
     [told] = asked(small, from_ms=last * 1000)["writes"]
     assert (told["query"], told["user"], told["tables"]) == (str(last), "anna", ["shop.renamed"])
 
 
-def test_progress_stops_at_end_of_time_range(
-    small: SmallPast, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_progress_stops_at_end_of_time_range(small: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(write_search, "PROGRESS_EVERY", 2)
     line = Listener()
     assert names(asked(small.fill(9), line=line, to_ms=6500)) == list("65432")
     assert line.steps == [("log", 1, 8), ("log", 3, 8), ("log", 5, 8)]
 
 
-def test_log_is_read_from_image_a_chapter_earlier(
-    small: SmallPast, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_log_is_read_from_image_a_chapter_earlier(small: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(write_search, "WINDOW_ENTRIES", 2)
     small.fill(3).by(WritingQuery(*ANNA, "update"), put_row(1, 1))
     small.fill(5).by(WritingQuery(*ANNA, "update"), put_row(1, 1))

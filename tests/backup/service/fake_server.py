@@ -223,13 +223,15 @@ class FakeServer(SmallWorld):
         monkeypatch.setattr(wiring, "deferToThread", in_thread)
         monkeypatch.setattr(service, "deferToThread", in_thread)
         self.checkpoints = CheckpointManager(
-            kept,
-            machine,
-            store,
-            CheckpointClocks(self.clock.seconds, lambda: self.now_ms, lambda index: newest_timestamp_ms(store, index)),
-            CheckpointLimits(disk_percent, 86_400_000),
-            lambda: (1 << 40, 1 << 40),
-            in_thread,
+            directory=kept,
+            rows=machine,
+            store=store,
+            clocks=CheckpointClocks(
+                self.clock.seconds, lambda: self.now_ms, lambda index: newest_timestamp_ms(store, index)
+            ),
+            limits=CheckpointLimits(disk_percent, 86_400_000),
+            disk=lambda: (1 << 40, 1 << 40),
+            in_thread=in_thread,
         )
         self.service = wiring.create_backup_service(
             Backup(),

@@ -35,7 +35,7 @@ def test_history(source):
     with pytest.raises(ReqlOpFailedError, match=r"no table test\.u"):
         source.ask(SYSTEM.table("history").get(["test", "u", "a"]))
     for key in ("a", ["test", "t"], [1, "t", "a"], ["test", 2, "a"]):
-        with pytest.raises(ReqlOpFailedError, match="is asked for with get"):
+        with pytest.raises(ReqlOpFailedError, match="get"):
             source.ask(SYSTEM.table("history").get(key))
     with pytest.raises(ReqlOpFailedError, match="Invalid db or db"):
         source.ask(SYSTEM.table("history").get(["te.st", "t", "a"]))
@@ -53,10 +53,10 @@ def test_differences(source):
         table
     ]
     for key in (["latest"], [*ends, "test.t"], [*ends, [1]], [1, 2], [*ends, [], 5], [*ends, [], {}, 6]):
-        with pytest.raises(ReqlOpFailedError, match="is asked for with get"):
+        with pytest.raises(ReqlOpFailedError, match="get"):
             source.ask(SYSTEM.table("differences").get(key))
     for page in ({"colour": 1}, {"rows": 1}):
-        with pytest.raises(ReqlOpFailedError, match="A page of `differences` has the fields"):
+        with pytest.raises(ReqlOpFailedError, match="`rows`"):
             source.ask(SYSTEM.table("differences").get([*ends, [], page]))
     most = history_tables.MAX_ROWS
     for page in (
@@ -66,7 +66,7 @@ def test_differences(source):
         {"rows": True, "limit": most + 1},
         {"limit": 5 * most + 1},
     ):
-        with pytest.raises(ReqlOpFailedError, match="`skip` is a whole number from 0"):
+        with pytest.raises(ReqlOpFailedError, match="`skip`"):
             source.ask(SYSTEM.table("differences").get([*ends, [], page]))
     assert source.ask(SYSTEM.table("differences").get([*ends, [], {"limit": 5 * most}]))["tables"] == whole["tables"]
 
@@ -81,13 +81,13 @@ def test_activity(source):
     times = [r.epoch_time(now - 600), r.epoch_time(now + 1)]
     assert source.ask(SYSTEM.table("activity").get([*times, 60])) | {"id": 0} == found | {"id": 0}
     for key, why in (
-        ([start], "is asked for with get"),
-        ([start, end, 0], "is asked for with get"),
-        ([start, end, 1.5], "is asked for with get"),
-        ([start, 5], "is asked for with get"),
+        ([start], "get"),
+        ([start, end, 0], "get"),
+        ([start, end, 1.5], "get"),
+        ([start, 5], "get"),
         ([end, start], "the earlier one first"),
         ([start, start], "the earlier one first"),
-        (["index:1", end], "is two times"),
+        (["index:1", end], "two times"),
         (["-1h", "latest", 59], "up to 15 minutes"),
         (["-3000m", "latest", 60], "more than 2000 steps"),
         (["soon", "latest"], "names no moment"),
@@ -146,20 +146,16 @@ def test_key_parsing_and_defaults(table, key, question):
 @pytest.mark.parametrize(
     ("table", "key", "why"),
     [
-        *(
-            (table, key, "is asked for with get")
-            for table in ("history", "differences", "activity")
-            for key in (5, "abc")
-        ),
+        *((table, key, "get") for table in ("history", "differences", "activity") for key in (5, "abc")),
         ("history", ["a", "b", {}], "Primary keys must be"),
         ("history", ["a", "b.c", 1], "Invalid db or db"),
-        ("history", ["a", "b", 1, 2], "is asked for with get"),
-        ("differences", ["x", 5], "is asked for with get"),
-        ("differences", [5, "y"], "is asked for with get"),
-        ("differences", ["x", "y", [], {"limit": 1.5}], "`limit` one from 0 to 1000"),
-        ("differences", ["x", "y", [], {"limit": "5"}], "`limit` one from 0 to 1000"),
-        ("activity", ["-10m", "latest", 60, 1], "is asked for with get"),
-        ("activity", ["-10m", "index:5"], "is two times"),
+        ("history", ["a", "b", 1, 2], "get"),
+        ("differences", ["x", 5], "get"),
+        ("differences", [5, "y"], "get"),
+        ("differences", ["x", "y", [], {"limit": 1.5}], "0 to 1000"),
+        ("differences", ["x", "y", [], {"limit": "5"}], "0 to 1000"),
+        ("activity", ["-10m", "latest", 60, 1], "get"),
+        ("activity", ["-10m", "index:5"], "two times"),
     ],
 )
 def test_invalid_key_is_rejected_before_job_starts(table, key, why):

@@ -89,7 +89,7 @@ def test_a_restore_from_the_newest_image_as_it_was(filled):
     [image] = world.service.records.documents(BACKUPS).values()
     name = image["images"][0]["image"]
     refused = world.do("restores", to=f"image:{name}", table="test.t")
-    assert "is there already" in refused, refused
+    assert "already exists" in refused, refused
     assert world.do("restores", to=f"image:{name}", table="test.t", replace=True)["rows"] == 5
     assert len(world.rows("t")) == 5
 

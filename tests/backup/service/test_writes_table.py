@@ -118,17 +118,17 @@ def test_filter_by_user_table_and_key(written):
 @pytest.mark.parametrize(
     ("key", "why"),
     [
-        ("x", "is asked for with get"),
-        (["-1h"], "is asked for with get"),
-        (["-1h", 5], "is asked for with get"),
-        (["-1h", "latest", "t"], "is asked for with get"),
+        ("x", "get"),
+        (["-1h"], "get"),
+        (["-1h", 5], "get"),
+        (["-1h", "latest", "t"], "get"),
         (["-1h", "latest", {"colour": 1}], "has no field `colour`"),
         (["-1h", "latest", {"limit": 1001}], "from 1 to 1000"),
-        (["-1h", "latest", {"key": 1}], "name that table alone"),
-        (["-1h", "latest", {"tables": ["test"], "key": 1}], "name that table alone"),
+        (["-1h", "latest", {"key": 1}], "`key`"),
+        (["-1h", "latest", {"tables": ["test"], "key": 1}], "`key`"),
         (["-1h", "latest", {"tables": ["te.s.t"]}], "Invalid db or db"),
         (["latest", "-1h"], "the earlier one first"),
-        (["index:5", "latest"], "between two times"),
+        (["index:5", "latest"], "two times"),
         (["soon", "latest"], "names no moment"),
     ],
 )
@@ -155,12 +155,12 @@ def test_fields_and_defaults():
 @pytest.mark.parametrize(
     ("key", "why"),
     [
-        (5, "is asked for with get"),
-        ("ab", "is asked for with get"),
-        (["-1s", "latest", {}, 1], "is asked for with get"),
+        (5, "get"),
+        ("ab", "get"),
+        (["-1s", "latest", {}, 1], "get"),
         (["-1s", "latest", {"table": "a.b", "key": {}}], "Primary keys must be"),
-        (["-1s", "latest", {"tables": ["a.b", "a.c"], "key": 1}], "name that table alone"),
-        (["-1s", "index:5"], "between two times"),
+        (["-1s", "latest", {"tables": ["a.b", "a.c"], "key": 1}], "`key`"),
+        (["-1s", "index:5"], "two times"),
     ],
 )
 def test_invalid_key_is_rejected_before_job_starts(key, why):

@@ -61,13 +61,13 @@ class KeptServer:
             self.began_ms,
         )
         self.checkpoints = CheckpointManager(
-            self.folder,
-            self.machine,
-            self.store,
-            clocks,
-            limits,
-            lambda: (self.free_bytes, self.disk_bytes),
-            lambda call, *arguments: self.in_thread(call, *arguments),
+            directory=self.folder,
+            rows=self.machine,
+            store=self.store,
+            clocks=clocks,
+            limits=limits,
+            disk=lambda: (self.free_bytes, self.disk_bytes),
+            in_thread=lambda call, *arguments: self.in_thread(call, *arguments),
         )
 
     def end(self) -> None:

@@ -484,8 +484,8 @@ def test_failed_checkpoint_is_retried_after_delay(server, monkeypatch, caplog, e
     with monkeypatch.context() as patches:
         patches.setattr(server.machine, "checkpoint", checkpoint)
         server.pass_time(policy.MIN_INTERVAL_S, every_s=1)
-    errors = [record.getMessage() for record in caplog.records if record.levelname == "ERROR"]
-    assert errors == [f"checkpoints cannot be kept: {why}" for why in told]
+    errors = [str(record.args[0]) for record in caplog.records if record.levelname == "ERROR"]
+    assert errors == told
     server.pass_time(rest_s - 2, every_s=2)
     assert server.kept == [0]
     server.pass_time(3, every_s=1)

@@ -106,5 +106,5 @@ def test_diverged_histories_are_not_mixed(tmp_path, monkeypatch):
         original.ask(r.table("t").insert({"id": at}))
     assert original.log.applied_index > diverged_at
     refused = original.do("restores", vault="main", to="latest", table="test.t", **{"as": {"test.t": "test.u"}})
-    assert "another one wrote into it" in refused, refused
+    assert "another server" in refused, refused
     original.stop()

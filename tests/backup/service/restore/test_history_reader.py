@@ -123,7 +123,7 @@ def test_damaged_image_is_excluded_on_retry(server):
 
 
 def test_released_log_is_retried_once(server):
-    answers = iter([fail(WorkerFailed("gone", kind="LogMoved", is_of_source=True)) for _ in range(3)])
+    answers = iter([fail(WorkerFailed("gone", kind="LogSegmentReleased", is_of_source=True)) for _ in range(3)])
     server.answers = Answers(lambda name: next(answers, succeed({"rows": 8})))
     assert server.past.differences("index:1", "latest", [], 5).result == {"rows": 8}
     assert [name for name, _ in server.asked] == ["far", "far", "near", "near"]
@@ -186,7 +186,7 @@ def test_first_failure_is_reported(server):
 
 def test_far_future_target_is_rejected(server):
     failed = server.past.run_job({"job": "survey_moment", "to": "1970-01-01T00:00:09Z"}).result
-    assert isinstance(failed.value, LogEndsEarly) and "yet to come" in str(failed.value) and not server.asked
+    assert isinstance(failed.value, LogEndsEarly) and "in the future" in str(failed.value) and not server.asked
 
 
 def test_ambiguous_time_is_rejected(server):
@@ -199,7 +199,7 @@ def test_ambiguous_time_is_rejected(server):
 
 
 def test_removed_vault_has_no_fallback(server):
-    with pytest.raises(BadSetting, match="Vault `old` does not exist any more"):
+    with pytest.raises(BadSetting, match="`old`"):
         sources(server, ["latest"], "old")
 
 
@@ -287,7 +287,7 @@ def test_latest_of_several_targets_is_awaited(server):
     early = "1970-01-01T00:00:00.001Z"
     assert sources(server, [early, "1970-01-01T00:00:01.005Z"])["this server"]["now_ms"] == 1005
     assert server.now_s == 1
-    with pytest.raises(LogEndsEarly, match=r"^1970-01-01T00:00:09\.000Z is yet to come"):
+    with pytest.raises(LogEndsEarly, match=r"^1970-01-01T00:00:09\.000Z is in the future"):
         sources(server, [early, "1970-01-01T00:00:09Z"])
 
 

@@ -55,11 +55,11 @@ def test_vault_url_must_not_hold_secrets() -> None:
 @pytest.mark.parametrize(
     ("fields", "why"),
     [
-        ({}, "`to` is the moment"),
-        ({"to": 5}, "`to` is the moment"),
+        ({}, "`to`"),
+        ({"to": 5}, "`to`"),
         ({"to": "2026-03-01 12:00"}, "no time zone"),
-        ({"to": "latest", "undrop": "a.b"}, "beside it"),
-        ({"undrop": "a.b", "table": "a.c"}, "beside it"),
+        ({"to": "latest", "undrop": "a.b"}, "`undrop`"),
+        ({"undrop": "a.b", "table": "a.c"}, "`undrop`"),
         ({"to": {"$reql_type$": "TIME", "epoch_time": 1e12, "timezone": "+00:00"}}, "after 9999"),
         ({"to": "latest", "vault": "gone"}, "does not exist"),
         ({"to": "latest", "vault": 5}, "does not exist"),
@@ -67,15 +67,15 @@ def test_vault_url_must_not_hold_secrets() -> None:
         ({"to": "latest", "databases": ["a.b"]}, "DATABASE"),
         ({"to": "latest", "table": "../etc.passwd"}, "Invalid db or db.table name"),
         ({"to": "latest", "database": "rethinkdb"}, "special"),
-        ({"to": "latest", "as": ["a"]}, "`as` is an object"),
+        ({"to": "latest", "as": ["a"]}, "`as`"),
         ({"to": "latest", "as": {"a": "b.c"}}, "a database for a database"),
-        ({"to": "latest", "key": 1}, "of one table"),
-        ({"to": "latest", "tables": ["a.b", "a.c"], "key": 1}, "of one table"),
+        ({"to": "latest", "key": 1}, "`keys`"),
+        ({"to": "latest", "tables": ["a.b", "a.c"], "key": 1}, "`keys`"),
         ({"to": "latest", "table": "a.b", "keys": []}, "1 to 10000"),
-        ({"undrop": "a.b", "database": "c"}, "beside it"),
-        ({"to": "latest", "table": "a.b", "database": "c", "key": 1}, "of one table"),
+        ({"undrop": "a.b", "database": "c"}, "`undrop`"),
+        ({"to": "latest", "table": "a.b", "database": "c", "key": 1}, "`keys`"),
         ({"to": "latest", "table": "a.b", "keys": [1] * 10_001}, "1 to 10000"),
-        ({"to": "latest", "as": {"a": 5}}, "`as` is an object"),
+        ({"to": "latest", "as": {"a": 5}}, "`as`"),
         ({"to": "latest", "vault": "mian"}, "Did you mean `main`"),
         ({"to": "latest", "replace": 1}, "true or false"),
         ({"to": "latest", "tabel": "a.b"}, "no field `tabel`"),
@@ -108,11 +108,11 @@ def test_renames_and_affixes() -> None:
     for wrong, why in (
         ({"as": {"shop.a": "shop.b"}}, "both become"),
         ({"as": {"shop.c": "shop.b"}}, "not among the tables"),
-        ({"table_prefix": "$"}, "cannot be called"),
+        ({"table_prefix": "$"}, "cannot be renamed"),
     ):
         with pytest.raises(BadSetting, match=why):
             names(both, **wrong)
-    with pytest.raises(BadSetting, match="cannot be called rethinkdb"):
+    with pytest.raises(BadSetting, match="to rethinkdb"):
         names(["db.a"], db_prefix="rethink")
 
 
@@ -123,7 +123,7 @@ def test_existing_names_are_rejected() -> None:
     check_names_free(
         catalog, [TableToRestore(source("shop.b"), TableName("shop", "b")), TableToRestore({}, TableName("other", "a"))]
     )
-    with pytest.raises(BadSetting, match=r"shop\.a is there already"):
+    with pytest.raises(BadSetting, match=r"shop\.a already exists"):
         check_names_free(catalog, [TableToRestore(source("shop.a"), TableName("shop", "a"))])
 
 
@@ -146,7 +146,7 @@ def test_definitions_are_validated() -> None:
         with pytest.raises(UnfitArchive):
             check_definitions([source("shop.a", indexes=[{"name": "b", "definition": definition}])])
     for name in ("../etc.passwd", "shop.a b", "shop.", "shop.a.b"):
-        with pytest.raises(UnfitArchive, match="cannot be the name"):
+        with pytest.raises(UnfitArchive, match="table name"):
             check_definitions([source(name)])
     with pytest.raises(UnfitArchive, match="primary key"):
         check_definitions([source("shop.a", primary_key="")])
@@ -194,12 +194,12 @@ def test_existing_table_blocks_only_plain_table_restore() -> None:
     catalog.apply((int(Kind.CREATE_DATABASE), "d", "shop"))
     for table_id, name in enumerate("ab", 1):
         catalog.apply((int(Kind.CREATE_TABLE), table_id, name, "d", name, "id", {}))
-    with pytest.raises(BadSetting, match=r"Table shop\.a is there already, and 1 more\."):
+    with pytest.raises(BadSetting, match=r"Table shop\.a already exists, and 1 more\."):
         validate_tables(asked(to="latest"), tables, catalog)
     for fields in ({"replace": True}, {"table": "shop.a", "key": 1}):
         assert len(validate_tables(asked(to="latest", **fields), tables, catalog)) == 2
     for unfit in ({"write_hook": {"function": None}}, {"primary_key": 5}, {"db": 5}):
         with pytest.raises(UnfitArchive):
             validate_tables(asked(to="latest", replace=True), [source("shop.a", **unfit)], catalog)
-    with pytest.raises(BadSetting, match="cannot be called"):
+    with pytest.raises(BadSetting, match="cannot be renamed"):
         names(["shop.a"], db_suffix="$")

@@ -327,8 +327,8 @@ def test_progress_and_result(server: Server) -> None:
     server.survey()
     shown = []
     for step in (
-        lambda: server.hears({"event": "progress", "what": "slices of the log 0/0"}),
-        lambda: server.hears({"event": "progress", "what": "slices of the log 1/2"}),
+        lambda: server.hears({"event": "progress", "what": "log 0/0"}),
+        lambda: server.hears({"event": "progress", "what": "log 1/2"}),
         lambda: server.hears({"event": "counted", "rows": 20}),
         lambda: server.written._on_rows(5, 50),
         lambda: server.written._on_rows(25, 250),

@@ -119,11 +119,11 @@ def outcomes(work) -> list[object]:
         (
             lambda it: it.done.callback({"rows": 1}),
             {"rows": 1},
-            "The child process ended before it had looked at the past.",
+            "The worker process exited before it had scanned the log.",
         ),
         (lambda it: it.done.errback(WorkerFailed("damaged")), "damaged", None),
         (lambda it: it.job.cancel("enough"), "enough", None),
-        (lambda it: outcomes(it.reader.close()), "Its result is not needed any more.", None),
+        (lambda it: outcomes(it.reader.close()), "Its result is no longer needed.", None),
     ],
 )
 def test_every_worker_exit_releases_all_waiters(tmp_path, has_surveyed, end, result, early):

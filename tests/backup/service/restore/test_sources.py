@@ -6,6 +6,7 @@ import pytest
 from rethinkdb import r
 
 from rewinddb.backup.recovery import write_search
+from rewinddb.backup.recovery.history import OLDER_TABLES_UNKNOWN
 from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_segment
 from rewinddb.backup.vaults.recovery_target import format_time
 from rewinddb.backup.vaults.vault import Vault
@@ -139,12 +140,12 @@ def test_all_images_damaged_is_reported(world, pattern):
     for path in (world.path / "main").glob(pattern):
         path.chmod(0o600)
         path.write_bytes(b"damaged" * 20)
-    with pytest.raises(ReqlOpFailedError, match="damaged") as history:
+    with pytest.raises(ReqlOpFailedError, match=r"(?i)damaged") as history:
         world.ask(SYSTEM.table("history").get(["test", "t", 5]))
-    with pytest.raises(ReqlOpFailedError, match="damaged") as differences:
+    with pytest.raises(ReqlOpFailedError, match=r"(?i)damaged") as differences:
         world.ask(SYSTEM.table("differences").get(["index:9", "latest"]))
     for said in (restored(world), history.value.message, differences.value.message):
-        assert "damaged" in said and "--image" not in said and "rewinddb backup`" not in said
+        assert "damaged" in said.lower() and "--image" not in said and "rewinddb backup`" not in said
 
 
 @pytest.mark.parametrize("is_newest", [False, True])
@@ -283,7 +284,7 @@ def test_time_before_local_log_is_unknown(world):
     with pytest.raises(ReqlOpFailedError, match="after the wanted moment"):
         world.ask(SYSTEM.table("differences").get([early, "latest"]))
     assert world.ask(SYSTEM.table("writes").get([early, "latest"]))["since"] == begin
-    assert "lacks the tables that are older" in restored(world, to=early)
+    assert "older tables" in restored(world, to=early)
 
 
 def test_diff_counts_older_renamed_and_dropped_tables(world):
@@ -296,7 +297,7 @@ def test_diff_counts_older_renamed_and_dropped_tables(world):
     world.ask(r.table_drop("dropped"))
     found = world.ask(SYSTEM.table("differences").get([f"index:{then}", "latest"]))
     assert (found["tables"], found["older_tables"]) == ([], 2)
-    with pytest.raises(ReqlOpFailedError, match="does not tell of older tables"):
+    with pytest.raises(ReqlOpFailedError, match=OLDER_TABLES_UNKNOWN):
         world.ask(SYSTEM.table("differences").get([f"index:{then}", "latest", ["test.same"]]))
 
 
@@ -334,7 +335,7 @@ def test_undo_by_user_needs_complete_history(world):
     world.pass_time(60)
     begin = format_time(world.now_ms)
     release_log(world)
-    assert f"Not all that was written before {begin} is known" in world.do("undos", user="admin", since=since)
+    assert f"before {begin}" in world.do("undos", user="admin", since=since)
 
 
 def test_history_prefers_oldest_vault(world):

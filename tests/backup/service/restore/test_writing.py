@@ -11,7 +11,6 @@ from rewinddb.backup.service.restore.request import TableToRestore
 from rewinddb.backup.service.restore.writing import (
     ReceivedChunk,
     TableRestore,
-    drop_effects,
     put_documents,
     table_options,
 )
@@ -32,6 +31,7 @@ from rewinddb.reql.historical_permissions import (
 from rewinddb.reql.index_functions import index_function
 from rewinddb.reql.permissions import UserGrants, with_scope
 from rewinddb.reql.responses import WaitTimeout
+from rewinddb.server.system_tables.db_config import drop_effects
 from rewinddb.storage.catalog_documents import copy_catalog
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
@@ -354,7 +354,7 @@ def test_existing_table_is_replaced_only_on_request(data: DirectData) -> None:
     data.commit([(PUT_ROW, 1, primary_key_bytes("mine"), b'{"id":"mine"}')], "hard")
     data.commit([(int(Kind.PUT_SYSTEM), "users", "eve", {"permissions": granted})], "hard")
     commits = data.commits
-    with pytest.raises(BadSetting, match=r"shop\.orders is there already"):
+    with pytest.raises(BadSetting, match=r"shop\.orders already exists"):
         restore(data, target(7, "shop.orders"))
     assert data.commits == commits
     assert data.rows(TableName("shop", "orders")) == {primary_key_bytes("mine"): b'{"id":"mine"}'}
@@ -373,7 +373,7 @@ def test_concurrently_created_table_is_not_replaced(data: DirectData) -> None:
             create(data, "shop.orders")
             data.commit([(PUT_ROW, 50, primary_key_bytes("mine"), b'{"id":"mine"}')], "hard")
 
-    with pytest.raises(BadSetting, match=r"shop\.orders is there already"):
+    with pytest.raises(BadSetting, match=r"shop\.orders already exists"):
         Restoring(data, [target(7, "shop.orders")], on_rows=on_rows).run()
     assert data.rows(TableName("shop", "orders")) == {primary_key_bytes("mine"): b'{"id":"mine"}'}
     assert scratch_databases(data.catalog) == []
@@ -587,9 +587,9 @@ def test_put_documents(data: DirectData) -> None:
     commits = data.commits
     put_documents(data, target(7, "shop.orders"), [], QUERY)
     assert data.commits == commits
-    with pytest.raises(BadSetting, match="is not there"):
+    with pytest.raises(BadSetting, match="does not exist"):
         put_documents(data, target(7, "gone.orders"), [], QUERY)
-    with pytest.raises(BadSetting, match="is not there"):
+    with pytest.raises(BadSetting, match="does not exist"):
         put_documents(data, target(7, "shop.gone"), [(primary_key_bytes(5), b'{"id":5}')], QUERY)
     data.commit([(int(Kind.CREATE_TABLE), 2, "u", "d1", "named", "name", {})], "hard")
     with pytest.raises(BadSetting, match="primary key"):

@@ -100,7 +100,14 @@ class Bench:
             self.removed.append(place.name)
             remove(place, ignore)
 
-        self.moments = TimeTravelCache(self.past, folder, Fibers(), in_thread, lambda: self.now_s, lambda: 90_000_000)
+        self.moments = TimeTravelCache(
+            self.past,
+            folder=folder,
+            fibers=Fibers(),
+            in_thread=in_thread,
+            now_s=lambda: self.now_s,
+            now_ms=lambda: 90_000_000,
+        )
 
     def data(self, at, user="ann"):
         return self.moments.data(Query(user), at)
@@ -121,7 +128,7 @@ def test_table_is_rebuilt_once_on_first_read(bench, tmp_path):
     assert bench.past.asked[1]["to"] == "index:5"
     bench.moments.close_all()
     assert list(tmp_path.iterdir()) == []
-    with pytest.raises(ReqlOpFailedError, match="was let go"):
+    with pytest.raises(ReqlOpFailedError, match="closed"):
         data.get(7, b"a")
 
 
@@ -260,7 +267,7 @@ def test_idle_point_is_closed(bench):
     bench.now_s += 2
     bench.moments.tick()
     assert bench.removed == ["past-1"]
-    with pytest.raises(ReqlOpFailedError, match="was let go"):  # and its files are closed
+    with pytest.raises(ReqlOpFailedError, match="closed"):  # and its files are closed
         data.get(7, b"a")
 
 
@@ -321,7 +328,7 @@ def test_concurrent_reads_share_one_rebuild(bench):
             data.get(7, b"a")
     assert len(bench.past.held) == 1
     bench.moments.close_all()
-    with pytest.raises(ReqlOpFailedError, match="was let go"):
+    with pytest.raises(ReqlOpFailedError, match="closed"):
         data.get(8, b"a")
     assert len(bench.past.held) == 1
 

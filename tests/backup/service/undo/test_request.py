@@ -53,9 +53,9 @@ def test_fields_and_defaults(asked, fields, name):
     [
         ({"queries": list(range(1, MAX_QUERIES + 2))}, "up to 1000 query IDs"),
         ({"query": True}, "query IDs"),
-        ({"query": 5, "address": "10.0.0.7"}, "beside them"),
-        ({"query": 5, "overwrite": ["a", 5]}, "a list of names"),
-        ({"query": 5, "overwrite": {"a": 1}}, "a list of names"),
+        ({"query": 5, "address": "10.0.0.7"}, "`queries`"),
+        ({"query": 5, "overwrite": ["a", 5]}, "field names"),
+        ({"query": 5, "overwrite": {"a": 1}}, "field names"),
         ({"query": 5, "delta": "*"}, "`delta`"),
         ({"query": 5, "keys": []}, "`keys`"),
     ],

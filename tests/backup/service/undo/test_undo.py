@@ -113,7 +113,7 @@ def test_into_leaves_original_unchanged(shop):
     undo(shop, shop.wrong, into="test.look")
     assert shop.rows("items") == rows
     assert shop.rows("look") == right(shop)
-    assert "Table test.look is there already" in undo(shop, shop.wrong, into="test.look")
+    assert "Table test.look already exists" in undo(shop, shop.wrong, into="test.look")
     assert "Database `shop` does not exist" in undo(shop, shop.wrong, into="shop.look")
     shop.ask(r.table_create("more"))
     other = written(shop, r.table("more").insert({"id": 1}))
@@ -124,7 +124,7 @@ def test_into_accepts_existing_empty_table(shop):
     """Who may read and write it needs no right to make tables."""
     shop.ask(r.table_create("empty"))
     shop.ask(r.table_create("named", primary_key="name"))
-    assert "Table test.named is there already" in undo(shop, shop.wrong, into="test.named")
+    assert "Table test.named already exists" in undo(shop, shop.wrong, into="test.named")
     for denied in ("read", "write"):
         shop.ask(r.table("empty").grant("anna", {denied: False}))
         refused = undo(shop, shop.wrong, into="test.empty", asker="anna")
@@ -308,7 +308,7 @@ def test_progress_and_yielding(shop, monkeypatch):
     undo(shop, shop.wrong)
     assert shop.rows("items") == right(shop)
     assert list(dict.fromkeys(phase for phase, _, _ in shown)) == [
-        "looking for the queries",
+        "finding the queries",
         "reading the rows",
         "undoing",
     ]
@@ -419,18 +419,18 @@ def test_undo_needs_read_and_write(shop, denied):
 @pytest.mark.parametrize(
     ("row", "why"),
     [
-        ({}, "Say what to undo"),
-        ({"queries": ["5"], "user": "anna"}, "`queries` say what is undone"),
-        ({"queries": ["5"], "since": "-1h"}, "`queries` say what is undone"),
-        ({"queries": ["5"], "until": "-1h"}, "`queries` say what is undone"),
-        ({"user": "anna"}, "Say from when on"),
+        ({}, "`queries`"),
+        ({"queries": ["5"], "user": "anna"}, "`queries`"),
+        ({"queries": ["5"], "since": "-1h"}, "`queries`"),
+        ({"queries": ["5"], "until": "-1h"}, "`queries`"),
+        ({"user": "anna"}, "`since`"),
         ({"user": "anna", "since": "-1h", "until": "-2h"}, "`since` is later than `until`"),
-        ({"user": "anna", "since": "index:5"}, "`since` is a time"),
-        ({"user": "anna", "since": 5}, "`since` is a time"),
+        ({"user": "anna", "since": "index:5"}, "`since`"),
+        ({"user": "anna", "since": 5}, "`since`"),
         ({"queries": ["five"]}, "'five' is not a query ID"),
         ({"queries": [5.5]}, "query IDs"),
-        ({"query": 5, "into": "shop"}, "`into` is a table"),
-        ({"query": 5, "overwrite": 5}, "`overwrite` is a list of names"),
+        ({"query": 5, "into": "shop"}, "`into`"),
+        ({"query": 5, "overwrite": 5}, "`overwrite`"),
         ({"query": 5, "colour": 1}, "has no field `colour`"),
     ],
 )

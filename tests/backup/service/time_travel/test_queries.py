@@ -2,9 +2,10 @@
 
 import pytest
 from rethinkdb import r
-from twisted.internet.defer import succeed
+from twisted.internet.defer import maybeDeferred
 
-from rewinddb.backup.service.time_travel import indexes, time_travel_wiring
+from rewinddb.backup.service.time_travel import indexes
+from rewinddb.backup.service.time_travel.cache import TimeTravelCache
 from rewinddb.model.errors import ReqlOpFailedError
 
 T = r.table("t")
@@ -13,12 +14,16 @@ T = r.table("t")
 @pytest.fixture
 def source(world, monkeypatch):
     """Prices that a query sets to 0, in a vault and the log."""
-    monkeypatch.setattr(time_travel_wiring, "deferToThread", lambda call, *arguments: succeed(call(*arguments)))
     monkeypatch.setattr(indexes, "BUILD_S", 0.0)
-    moments = time_travel_wiring.wire_time_travel(
-        world.service.restores, world.fibers, world.folder, lambda: world.now_ms
+    cache = TimeTravelCache(
+        world.service.restores.past,
+        folder=world.folder.path / "backup",
+        fibers=world.fibers,
+        in_thread=maybeDeferred,
+        now_s=world.clock.seconds,
+        now_ms=lambda: world.now_ms,
     )
-    world.past_data = moments.data
+    world.past_data = cache.data
     world.ask(r.table_create("t"))
     world.ask(T.index_create("price"))
     world.ask(T.insert([{"id": at, "price": at % 7} for at in range(900)]))
@@ -28,7 +33,7 @@ def source(world, monkeypatch):
     world.ask(T.update({"price": 0}))
     world.shipped()
     yield world
-    moments.close_all()
+    cache.close_all()
     assert not list((world.folder.path / "backup").glob("past-*"))
 
 
@@ -43,6 +48,6 @@ def test_query_reads_past_rows_and_indexes(source):
 
 
 def test_past_is_read_only(source):
-    with pytest.raises(ReqlOpFailedError, match="cannot be written to"):
+    with pytest.raises(ReqlOpFailedError, match="read-only"):
         source.ask(T.delete(), at=source.then)
     assert source.ask(T.count()) == source.ask(T.count(), at=source.then) == 900

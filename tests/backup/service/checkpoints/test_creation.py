@@ -3,8 +3,8 @@
 from datetime import datetime
 from types import SimpleNamespace
 
-from rewinddb.backup.service.checkpoints.checkpoint_wiring import wire_checkpoints
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
+from rewinddb.backup.service.checkpoints.manager import create_checkpoint_manager
 from rewinddb.conf.settings import Checkpoints as CheckpointSettings
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState
@@ -21,7 +21,9 @@ def test_new_server_window_starts_at_creation(tmp_path):
     began_ms = 1000 * int(datetime.fromisoformat(data.identity.created).timestamp())
     time = SimpleNamespace(retention_ms=lambda: began_ms + 7_000_000)
     settings = CheckpointSettings(disk_percent=5, keep_ms=3_000_000)
-    checkpoints = wire_checkpoints(settings, data, folder, Machine(MemoryEngine()), store, time)
+    checkpoints = create_checkpoint_manager(
+        settings, data=data, directory=folder, machine=Machine(MemoryEngine()), store=store, log_time=time
+    )
     assert (checkpoints.since_ms, checkpoints.desired_since_ms) == (began_ms, began_ms + 4_000_000)
     store.close()
     data.close()
