@@ -55,8 +55,7 @@ from rewinddb.proxy.server_state import ServerState
 from rewinddb.reql.evaluator import ReqlEvaluator
 from rewinddb.reql.feeds.hub import FeedHub
 from rewinddb.server import VERSION
-from rewinddb.server.alerts.alert_wiring import wire_alerts
-from rewinddb.server.alerts.state import AlertDelays
+from rewinddb.server.alerts.service import start_alerting
 from rewinddb.server.cluster.servers import cluster_servers
 from rewinddb.server.cluster.service import ClusterService, open_log, raft_config
 from rewinddb.server.cluster.shared_status import SharedStatus
@@ -468,7 +467,7 @@ class Assembly:
         )
 
         self.jobs_table = self._add_monitoring(context)
-        self._tick_alerts = self._wire_alerts(context)
+        self._tick_alerts = start_alerting(context, self.backups.records)
 
         self.log_retention.needs += [self.backups.keep_from, self.cutover.service.write_back.keep_from]
         self.log_time.connect(
@@ -499,12 +498,6 @@ class Assembly:
         yield from [*self.space.issues()] or disk_issues(self.context.cluster)
         yield from certificate_issues()
         yield from self.cluster_service.issues()
-
-    def _wire_alerts(self, context: ServerContext) -> Callable[[], None]:
-        catalog, records, cluster = self.machine.catalog, self.backups.records, context.cluster
-        delays = AlertDelays(self.settings.alerts.begin_after_ms / 1000, self.settings.alerts.end_after_ms / 1000)
-        parts = context.shared_status, self.reactor.callFromThread, self.directory, delays
-        return wire_alerts(self.system_tables, context.issues, catalog, records, cluster, *parts)
 
     def _create_periodic_tasks(self) -> LoopingCall:
         return PeriodicTasks(

@@ -19,7 +19,7 @@ from rewinddb.server.alerts.delivery import send
 from rewinddb.server.alerts.messages import AlertSource
 from rewinddb.server.alerts.service import AlertService, LocalAlertStore
 from rewinddb.server.alerts.state import AlertDelays
-from rewinddb.server.alerts.targets_table import target_document
+from rewinddb.server.alerts.targets_table import parse_target
 
 
 @pytest.fixture
@@ -52,14 +52,20 @@ def test_alertmanager_has_one_alert_for_an_alarm_whatever_its_severity(run, tmp_
     (tmp_path / "am.yml").write_text("route: {receiver: nobody}\nreceivers: [{name: nobody}]\n")
     flags = f"--config.file={tmp_path}/am.yml", f"--storage.path={tmp_path}/am", "--cluster.listen-address="
     url = run(("prometheus-alertmanager", "alertmanager"), *flags)
-    targets = {"am": target_document("am", {"kind": "alertmanager", "url": url})}
+    targets = {"am": parse_target("am", {"kind": "alertmanager", "url": url})}
     issues, stored = [], [""]
 
     def service(cluster_id):
-        book, sender = LocalAlertStore(stored[-1], stored.append, cluster_id), AlertSource("a", cluster_id)
-        clocks = time.monotonic, lambda: time.time_ns() // 1_000_000
-        deliver = lambda *arguments: maybeDeferred(send, *arguments)  # noqa: E731
-        return AlertService(book, lambda: issues, lambda: targets, lambda: sender, deliver, *clocks, AlertDelays(0, 0))
+        return AlertService(
+            LocalAlertStore(stored[-1], stored.append, cluster_id),
+            issues=lambda: issues,
+            targets=lambda: targets,
+            source=lambda: AlertSource("a", cluster_id),
+            send=lambda *arguments: maybeDeferred(send, *arguments),
+            seconds=time.monotonic,
+            now_ms=lambda: time.time_ns() // 1_000_000,
+            delays=AlertDelays(0, 0),
+        )
 
     def wait_for(alerts, severities):
         def is_so():

@@ -20,7 +20,6 @@ from typing import Final
 
 from rewinddb.app.new_cluster.lineage import cluster_location
 from rewinddb.backup.service.untyped_rows import BACKUPS, VAULTS, backup_document
-from rewinddb.backup.vaults.recovery_target import format_time
 from rewinddb.consensus.confchange import state_after
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import (
@@ -36,13 +35,15 @@ from rewinddb.consensus.messages import (
 )
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect, Kind, time_of
+from rewinddb.model.formatting import format_time
 from rewinddb.model.scratch_databases import scratch_databases
+from rewinddb.server.alerts.documents import ALERTS
 from rewinddb.server.cluster.discovery_state import update_discovery_state
 from rewinddb.server.cluster.members import delete_foreign_members
 from rewinddb.server.cluster.new_log import CLUSTER_LOCAL_COLLECTIONS
 from rewinddb.server.cluster.snapshot_files import installed_snapshot
 from rewinddb.server.host.data_directory import DataDirectory
-from rewinddb.server.system_tables.alert_documents import ALERTS
+from rewinddb.server.jobs.documents import replace
 from rewinddb.server.system_tables.db_config import drop_effects
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
@@ -158,12 +159,12 @@ def separation_effects(
     """
     effects = delete_foreign_members(catalog, cluster_id)
     for collection in CLUSTER_LOCAL_COLLECTIONS:
-        for key, document in catalog.documents(collection).items():
-            if collection == ALERTS and predecessor:
-                ended = {"cluster_id": predecessor, **document, "until": document["until"] or now_ms}
-                effects.append((int(Kind.PUT_SYSTEM), ALERTS, key, ended))
-            else:
-                effects.append((int(Kind.DELETE_SYSTEM), collection, key))
+        if collection == ALERTS.name and predecessor:
+            for key, alert in ALERTS.all(catalog).items():
+                resolved = replace(alert, cluster_id=alert.cluster_id or predecessor, until_ms=alert.until_ms or now_ms)
+                effects.append(ALERTS.put(catalog, key, resolved))
+        else:
+            effects += [(int(Kind.DELETE_SYSTEM), collection, key) for key in catalog.documents(collection)]
     vaults = catalog.documents(VAULTS)
     for key, vault in vaults.items():
         place = cluster_location(vault["url"], cluster_id, predecessor)

@@ -1,7 +1,4 @@
-"""Delivers notifications over HTTP or SMTP, each in its own thread.
-
-The threads never delay shutdown. An interrupted delivery is repeated by the next leader.
-"""
+"""Delivers notifications over HTTP or SMTP. All functions block, so the service calls them in a thread."""
 
 from __future__ import annotations
 
@@ -21,7 +18,8 @@ from rewinddb.model.escaping import escape_line
 from rewinddb.model.text_files import read_text
 from rewinddb.model.user_paths import expand_home
 from rewinddb.reql.http_interface import HttpFailure, HttpRequest
-from rewinddb.server.alerts.messages import MAIL, PAGERDUTY, AlertSource, Row, build_email, web_messages
+from rewinddb.server.alerts.documents import AlertTarget, Notification
+from rewinddb.server.alerts.messages import MAIL, PAGERDUTY, AlertSource, build_email, web_messages
 
 log = logging.getLogger("rewinddb.server")
 
@@ -41,7 +39,7 @@ class DeliveryFailed(RewindError):
     """The target did not accept a notification. The error message contains none of the target's secrets.
 
     Attributes:
-        delivered: number of leading records that need not be sent again.
+        delivered: number of leading alerts that need not be sent again.
         retry_to: the email addresses to retry, if only some recipients failed.
     """
 
@@ -49,17 +47,17 @@ class DeliveryFailed(RewindError):
     retry_to: Sequence[str] = ()
 
 
-def send(target: Row, sender: AlertSource, records: Sequence[Row]) -> None:
+def send(target: AlertTarget, source: AlertSource, alerts: Sequence[Notification]) -> None:
     """Notifies a target of alerts. Blocks. Raises NotDelivered."""
-    if target["kind"] == MAIL:
-        _send_mail(target, sender, records)
+    if target.kind == MAIL:
+        _send_mail(target, source, alerts)
         return
     # PagerDuty takes one event per request and limits their rate: a retry continues where this attempt stopped.
-    batches = [[record] for record in records] if target["kind"] == PAGERDUTY else [records]
+    batches = [[alert] for alert in alerts] if target.kind == PAGERDUTY else [alerts]
     for delivered, batch in enumerate(batches):
         try:
-            for url, document in web_messages(target["kind"], target, sender, batch):
-                _post(url, document, expand_home(target["tls_ca_file"]), proxy_for(url, target["proxy"]))
+            for url, document in web_messages(target, source, batch):
+                _post(url, document, expand_home(target.tls_ca_file), proxy_for(url, target.proxy))
         except DeliveryFailed as error:
             error.delivered = delivered
             raise
@@ -75,13 +73,13 @@ def proxy_for(url: str, configured: str) -> str:
         return "" if configured == NO_PROXY else configured
     from urllib.request import getproxies, proxy_bypass
 
-    place = urlsplit(url)
-    host, proxies = place.hostname or "", getproxies()
+    parts = urlsplit(url)
+    host, proxies = parts.hostname or "", getproxies()
     address = _ip_address(host)
     is_local = "." not in host if address is None else address.is_private
-    if is_local or proxy_bypass(place.netloc.rpartition("@")[2]):
+    if is_local or proxy_bypass(parts.netloc.rpartition("@")[2]):
         return ""
-    return proxies.get(place.scheme) or proxies.get("all", "")
+    return proxies.get(parts.scheme) or proxies.get("all", "")
 
 
 def _ip_address(host: str) -> IPv4Address | IPv6Address | None:
@@ -105,32 +103,34 @@ def _post(url: str, document: Any, ca_file: str, proxy: str) -> None:
     )
     try:
         # Private addresses are allowed: an administrator configured the URL, and Alertmanager usually has one.
-        answer = HttpExchange(request, True, MAX_RESPONSE_BYTES, "RewindDB", ca_file, proxy).run()
+        response = HttpExchange(request, True, MAX_RESPONSE_BYTES, "RewindDB", ca_file, proxy).run()
     except HttpFailure as error:
         raise DeliveryFailed(f"The request{' through the proxy' if proxy else ''} failed: {error.message}.") from error
-    if answer.status not in OK:
-        said = escape_line(" ".join(answer.body[:MAX_ERROR_LENGTH].decode("utf-8", "replace").split()))
-        raise DeliveryFailed(f"It answered with status {answer.status}{f': {said}' if said else '.'}")
+    if response.status not in OK:
+        reason = escape_line(" ".join(response.body[:MAX_ERROR_LENGTH].decode("utf-8", "replace").split()))
+        raise DeliveryFailed(f"It responded with status {response.status}{f': {reason}' if reason else '.'}")
 
 
-def _send_mail(target: Row, sender: AlertSource, records: Sequence[Row]) -> None:
-    place = urlsplit(target["url"])
-    user = unquote(place.username or "")
-    port = place.port or (SUBMISSION_PORT if user and place.scheme == "smtp" else SMTP_PORTS[place.scheme])
+def _send_mail(target: AlertTarget, source: AlertSource, alerts: Sequence[Notification]) -> None:
+    parts = urlsplit(target.url)
+    user = unquote(parts.username or "")
+    port = parts.port or (SUBMISSION_PORT if user and parts.scheme == "smtp" else SMTP_PORTS[parts.scheme])
     try:
-        context = _tls_context(place.hostname or "", expand_home(target["tls_ca_file"]), bool(user))
-        connect = partial(smtplib.SMTP_SSL, context=context) if place.scheme == "smtps" else smtplib.SMTP
-        with connect(place.hostname or "", port, timeout=TIMEOUT_S) as server:
+        context = _tls_context(parts.hostname or "", expand_home(target.tls_ca_file), bool(user))
+        connect = partial(smtplib.SMTP_SSL, context=context) if parts.scheme == "smtps" else smtplib.SMTP
+        with connect(parts.hostname or "", port, timeout=TIMEOUT_S) as server:
             server.ehlo()
-            if place.scheme == "smtp" and (user or (target["starttls"] and server.has_extn("starttls"))):
+            if parts.scheme == "smtp" and (user or (target.starttls and server.has_extn("starttls"))):
                 server.starttls(context=context)  # fails if it is not offered, so no password is sent in clear
             if user:
-                _log_in(server, user, _read_password(target["password_file"]))
-            refused = server.send_message(build_email(target, sender, records))
+                _log_in(server, user, _read_password(target.password_file))
+            refused = server.send_message(build_email(target, source, alerts))
     except smtplib.SMTPResponseException as error:
-        said = error.smtp_error.decode("utf-8", "replace") if isinstance(error.smtp_error, bytes) else error.smtp_error
+        reason = (
+            error.smtp_error.decode("utf-8", "replace") if isinstance(error.smtp_error, bytes) else error.smtp_error
+        )
         raise DeliveryFailed(
-            f"The mail server answered {error.smtp_code}: {escape_line(str(said))[:MAX_ERROR_LENGTH]}"
+            f"The mail server responded with {error.smtp_code}: {escape_line(str(reason))[:MAX_ERROR_LENGTH]}"
         ) from error
     except smtplib.SMTPRecipientsRefused as error:
         raise _refusal(error.recipients) from error
@@ -139,7 +139,7 @@ def _send_mail(target: Row, sender: AlertSource, records: Sequence[Row]) -> None
     if refused:
         failure = _refusal(refused)
         failure.retry_to = [address for address, (code, _) in refused.items() if code < SMTP_PERMANENT]
-        failure.delivered = 0 if failure.retry_to else len(records)
+        failure.delivered = 0 if failure.retry_to else len(alerts)
         raise failure
 
 

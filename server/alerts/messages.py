@@ -10,11 +10,17 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from email.message import EmailMessage
 from email.utils import format_datetime, make_msgid
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
+
+from msgspec.structs import replace
 
 from rewinddb.model.escaping import escape_line
+from rewinddb.model.formatting import format_time
 
-Row = dict[str, Any]
+if TYPE_CHECKING:  # the command line imports this module, and does not need Twisted
+    from rewinddb.server.alerts.documents import AlertTarget, Notification
+
+Json = dict[str, Any]
 
 WEBHOOK: Final = "webhook"
 SLACK: Final = "slack"
@@ -40,150 +46,143 @@ class AlertSource:
     cluster_id: str
 
 
-def headline(record: Row) -> str:
-    """Returns the first line of an alert's description, marked if it is resolved."""
-    text = escape_line(record["description"].partition("\n")[0])
-    return text if record["until"] is None else f"Over: {text}"
+def _summary(alert: Notification) -> str:
+    return escape_line(alert.description.partition("\n")[0])
 
 
-def _severity(record: Row) -> str:
-    return "critical" if record["critical"] else "warning"
+def _headline(alert: Notification) -> str:
+    return _summary(alert) if alert.is_open else f"Resolved: {_summary(alert)}"
+
+
+def _severity(alert: Notification) -> str:
+    return "critical" if alert.critical else "warning"
 
 
 def _time(ms: int) -> datetime:
     return datetime.fromtimestamp(ms / 1000, UTC)
 
 
-def _iso(ms: int) -> str:
-    return _time(ms).isoformat(timespec="milliseconds").replace("+00:00", "Z")
-
-
 def _format_utc(ms: int) -> str:
     return f"{_time(ms):%Y-%m-%d %H:%M:%S} UTC"
 
 
-def web_messages(kind: str, target: Row, sender: AlertSource, records: Sequence[Row]) -> Iterator[tuple[str, Any]]:
+def web_messages(target: AlertTarget, source: AlertSource, alerts: Sequence[Notification]) -> Iterator[tuple[str, Any]]:
     """Yields (URL, JSON body) for each request that notifies a target of these alerts."""
-    if kind == SLACK:
-        yield target["url"], {"text": slack_text(sender, records)}
-    elif kind == PAGERDUTY:
-        for record in records:
-            for event in pagerduty_events(target["routing_key"], sender, record):
-                yield target["url"], event
-    elif kind == ALERTMANAGER:
-        yield target["url"], [alert for record in records for alert in alertmanager_alerts(sender, record)]
+    if target.kind == SLACK:
+        yield target.url, {"text": slack_text(source, alerts)}
+    elif target.kind == PAGERDUTY:
+        for alert in alerts:
+            for event in pagerduty_events(target.routing_key, source, alert):
+                yield target.url, event
+    elif target.kind == ALERTMANAGER:
+        yield target.url, [item for alert in alerts for item in alertmanager_alerts(source, alert)]
     else:
-        alarms = [_webhook_alert(record) for record in records]
-        yield target["url"], {"server": sender.server, "cluster_id": sender.cluster_id, "alarms": alarms}
+        items = [_webhook_alert(alert) for alert in alerts]
+        yield target.url, {"server": source.server, "cluster_id": source.cluster_id, "alarms": items}
 
 
-def _webhook_alert(record: Row) -> Row:
-    is_open = record["until"] is None
+def _webhook_alert(alert: Notification) -> Json:
     return {
-        **{name: record[name] for name in ("id", "type", "critical", "description", "info")},
-        "status": "firing" if is_open else "resolved",
-        "since": _iso(record["since"]),
-        "until": None if is_open else _iso(record["until"]),
+        **{name: getattr(alert, name) for name in ("id", "type", "critical", "description", "info")},
+        "status": "firing" if alert.is_open else "resolved",
+        "since": format_time(alert.since_ms),
+        "until": None if alert.until_ms is None else format_time(alert.until_ms),
     }
 
 
-def slack_text(sender: AlertSource, records: Sequence[Row]) -> str:
+def slack_text(source: AlertSource, alerts: Sequence[Notification]) -> str:
     """Formats a message for Slack and compatible services, such as Mattermost, Rocket.Chat and Discord."""
     lines = []
-    for record in records[:MAX_LISTED]:
-        sign = ":red_circle:" if record["critical"] else ":warning:"
-        if record["until"] is not None:
-            sign = ":white_check_mark:"
-        lines.append(f"{sign} *{_escaped(sender.server)}* {_escaped(headline(record))}")
-    return "\n".join([*lines, *_overflow_line(records)])
+    for alert in alerts[:MAX_LISTED]:
+        icon = ":red_circle:" if alert.critical else ":warning:"
+        if alert.until_ms is not None:
+            icon = ":white_check_mark:"
+        lines.append(f"{icon} *{_escaped(source.server)}* {_escaped(_headline(alert))}")
+    return "\n".join([*lines, *_overflow_line(alerts)])
 
 
 def _escaped(text: str) -> str:
     return text.replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
 
 
-def _overflow_line(records: Sequence[Row]) -> list[str]:
+def _overflow_line(alerts: Sequence[Notification]) -> list[str]:
     return (
-        [f"and {len(records) - MAX_LISTED} more: `rewinddb status` lists all alarms"]
-        if len(records) > MAX_LISTED
-        else []
+        [f"and {len(alerts) - MAX_LISTED} more: `rewinddb status` lists all issues"] if len(alerts) > MAX_LISTED else []
     )
 
 
-def pagerduty_events(routing_key: str, sender: AlertSource, record: Row) -> Iterator[Row]:
+def pagerduty_events(routing_key: str, source: AlertSource, alert: Notification) -> Iterator[Json]:
     """Yields trigger and resolve events. An unsent alert is triggered first, or PagerDuty would ignore its resolve.
 
     A change of severity resolves the alert first, since a trigger for an open alert pages nobody.
     """
-    event = {"routing_key": routing_key, "dedup_key": f"{_cluster_of(sender, record)} {record['id']}"}
+    event = {"routing_key": routing_key, "dedup_key": f"{_cluster_of(source, alert)} {alert.id}"}
     payload = {
-        "summary": escape_line(record["description"].partition("\n")[0])[:SUMMARY_LENGTH],
-        "source": sender.server,
-        "severity": _severity(record),
-        "timestamp": _iso(record["since"]),
-        "class": record["type"],
-        "group": sender.cluster_id,
-        "custom_details": {"description": record["description"], **record["info"]},
+        "summary": _summary(alert)[:SUMMARY_LENGTH],
+        "source": source.server,
+        "severity": _severity(alert),
+        "timestamp": format_time(alert.since_ms),
+        "class": alert.type,
+        "group": source.cluster_id,
+        "custom_details": {"description": alert.description, **alert.info},
     }
-    if record.get("replaces_severity"):
+    if alert.replaces_severity:
         yield {**event, "event_action": "resolve"}
-    if record["until"] is None or record["is_new"]:
+    if alert.until_ms is None or alert.is_new:
         yield {**event, "event_action": "trigger", "client": "RewindDB", "payload": payload}
-    if record["until"] is not None:
+    if alert.until_ms is not None:
         yield {**event, "event_action": "resolve"}
 
 
-def _cluster_of(sender: AlertSource, record: Row) -> str:
+def _cluster_of(source: AlertSource, alert: Notification) -> str:
     """Returns the cluster ID at the time the alert fired, which is part of its identity at the target."""
-    return str(record.get("cluster_id", sender.cluster_id))
+    return alert.cluster_id or source.cluster_id
 
 
-def alertmanager_alerts(sender: AlertSource, record: Row) -> Iterator[Row]:
+def alertmanager_alerts(source: AlertSource, alert: Notification) -> Iterator[Json]:
     """Alertmanager identifies an alert by its labels, so a change of severity ends one alert and begins another."""
-    if record.get("replaces_severity"):
+    if alert.replaces_severity:
         now_ms = int(1000 * datetime.now(UTC).timestamp())
-        ended = {"critical": not record["critical"], "since": min(record["since"], now_ms), "until": now_ms}
-        yield _alertmanager_alert(sender, record | ended)
-    yield _alertmanager_alert(sender, record)
+        ended = replace(alert, critical=not alert.critical, since_ms=min(alert.since_ms, now_ms), until_ms=now_ms)
+        yield _alertmanager_alert(source, ended)
+    yield _alertmanager_alert(source, alert)
 
 
-def _alertmanager_alert(sender: AlertSource, record: Row) -> Row:
+def _alertmanager_alert(source: AlertSource, alert: Notification) -> Json:
     """Builds one alert. Its labels do not depend on which member leads."""
-    stands_until = datetime.now(UTC) + ALERTMANAGER_TTL
+    expires = datetime.now(UTC) + ALERTMANAGER_TTL
     return {
         "labels": {
-            "alertname": record["type"],
-            "severity": _severity(record),
-            "cluster": _cluster_of(sender, record),
-            "alarm": record["id"],
+            "alertname": alert.type,
+            "severity": _severity(alert),
+            "cluster": _cluster_of(source, alert),
+            "alarm": alert.id,
         },
-        "annotations": {"summary": headline({**record, "until": None}), "description": record["description"]},
-        "startsAt": _iso(record["since"]),
-        "endsAt": stands_until.isoformat() if record["until"] is None else _iso(record["until"]),
+        "annotations": {"summary": _summary(alert), "description": alert.description},
+        "startsAt": format_time(alert.since_ms),
+        "endsAt": expires.isoformat() if alert.until_ms is None else format_time(alert.until_ms),
     }
 
 
-def build_email(target: Row, sender: AlertSource, records: Sequence[Row]) -> EmailMessage:
-    """Builds one email about all the records."""
+def build_email(target: AlertTarget, source: AlertSource, alerts: Sequence[Notification]) -> EmailMessage:
+    """Builds one email about all the alerts."""
     message = EmailMessage()
-    worst = max(records, key=lambda record: (record["until"] is None, record["critical"]))
-    others = f" (and {len(records) - 1} more)" if len(records) > 1 else ""
-    message["Subject"] = f"[{escape_line(sender.server)}] {headline(worst)[:SUBJECT_LENGTH]}{others}"
-    message["From"] = target["from"]
-    message["To"] = ", ".join(target["to"])
+    most_urgent = max(alerts, key=lambda alert: (alert.until_ms is None, alert.critical))
+    others = f" (and {len(alerts) - 1} more)" if len(alerts) > 1 else ""
+    message["Subject"] = f"[{escape_line(source.server)}] {_headline(most_urgent)[:SUBJECT_LENGTH]}{others}"
+    message["From"] = target.mail_from
+    message["To"] = ", ".join(target.mail_to)
     message["Date"] = format_datetime(datetime.now(UTC))
-    message["Message-ID"] = make_msgid(domain=target["from"].rpartition("@")[2] or None)
+    message["Message-ID"] = make_msgid(domain=target.mail_from.rpartition("@")[2] or None)
     message["Auto-Submitted"] = "auto-generated"
-    parts = [_paragraph(record) for record in records[:MAX_LISTED]]
-    end = (
-        f"Server {sender.server} of the RewindDB cluster {sender.cluster_id}. `rewinddb status` says what is wrong now."
-    )
-    message.set_content("\n\n".join([*parts, *_overflow_line(records), "-- \n" + end]) + "\n")
+    parts = [_paragraph(alert) for alert in alerts[:MAX_LISTED]]
+    end = f"Server {source.server} of the RewindDB cluster {source.cluster_id}. `rewinddb status` lists its issues."
+    message.set_content("\n\n".join([*parts, *_overflow_line(alerts), "-- \n" + end]) + "\n")
     return message
 
 
-def _paragraph(record: Row) -> str:
-    since = f"since {_format_utc(record['since'])}"
-    if record["until"] is None:
-        return f"{_severity(record).capitalize()}, {since}:\n\n{record['description']}"
-    return f"Over, {since} until {_format_utc(record['until'])}:\n\n{record['description']}"
+def _paragraph(alert: Notification) -> str:
+    since = f"since {_format_utc(alert.since_ms)}"
+    if alert.until_ms is None:
+        return f"{_severity(alert).capitalize()}, {since}:\n\n{alert.description}"
+    return f"Resolved, {since} until {_format_utc(alert.until_ms)}:\n\n{alert.description}"

@@ -6,10 +6,11 @@ unreachable target gets everything later, and a duplicate is sent only if the se
 
 from __future__ import annotations
 
-import json
 import logging
+import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Final, Protocol
 from uuid import uuid4
 
@@ -17,12 +18,12 @@ import msgspec
 from twisted.internet.defer import Deferred, succeed
 from twisted.python.failure import Failure
 
-from rewinddb.backup.service.untyped_rows import time_at
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.errors import RewindError
 from rewinddb.model.issue import Issue
-from rewinddb.server.alerts.delivery import DeliveryFailed
-from rewinddb.server.alerts.messages import ALERTMANAGER, PAGERDUTY, AlertSource, Row
+from rewinddb.server.alerts.delivery import DeliveryFailed, send
+from rewinddb.server.alerts.documents import ALERTS, TARGETS, Alert, AlertTarget, Notification
+from rewinddb.server.alerts.messages import ALERTMANAGER, PAGERDUTY, AlertSource
 from rewinddb.server.alerts.state import (
     RESOLVED,
     AlertDebouncer,
@@ -32,10 +33,15 @@ from rewinddb.server.alerts.state import (
     state_for,
     undelivered,
     with_delivery,
-    without_target,
 )
-from rewinddb.server.jobs.documents import SystemDocuments, delete_effect, put_effect
-from rewinddb.server.system_tables.alert_documents import ALERTS
+from rewinddb.server.alerts.targets_table import targets_table
+from rewinddb.server.cluster.cluster import Cluster
+from rewinddb.server.context import ServerContext
+from rewinddb.server.host.work_threads import in_daemon_thread
+from rewinddb.server.jobs.documents import SystemDocuments, replace, time_at, to_datum
+from rewinddb.server.monitoring.issues import LEADERLESS
+from rewinddb.server.monitoring.leader_issues import share_leader_issues
+from rewinddb.server.system_tables import Row
 
 log = logging.getLogger("rewinddb.server")
 
@@ -49,40 +55,90 @@ OK: Final = "ok"
 FAILING: Final = "failing"
 OFF: Final = "off"
 
-Send = Callable[[Row, AlertSource, Sequence[Row]], Deferred[None]]
+SUBJECT: Final = "alerts"  # `SharedStatus` subject under which the leader publishes delivery issues
+
+Send = Callable[[AlertTarget, AlertSource, Sequence[Notification]], Deferred[None]]
 """Notifies a target of alerts. Fails with a RewindError that gives the reason."""
+Modify = Callable[[Mapping[str, Alert]], Mapping[str, Alert | None]]
+"""Given all alerts, returns those to store, with None for those to delete."""
+
+
+def start_alerting(
+    context: ServerContext, documents: SystemDocuments, seconds: Callable[[], float] = time.monotonic
+) -> Callable[[], None]:
+    """Adds the table `alert_targets` and returns a function to call once per second."""
+    cluster, directory, settings = context.cluster, context.directory, context.settings.alerts
+
+    def current_issues() -> Iterable[Issue]:
+        return context.issues.current(context.machine.catalog)
+
+    def create_service(store: AlertStore, issues: Callable[[], Iterable[Issue]]) -> AlertService:
+        return AlertService(
+            store,
+            issues=issues,
+            targets=lambda: documents.all(TARGETS),
+            source=lambda: AlertSource(cluster.name, cluster.cluster_id),
+            send=lambda *message: in_daemon_thread(context.reactor.callFromThread, "alert", partial(send, *message)),
+            seconds=seconds,
+            now_ms=documents.now_ms,
+            delays=AlertDelays(settings.begin_after_ms / 1000, settings.end_after_ms / 1000),
+        )
+
+    replicated = create_service(ReplicatedAlertStore(documents), current_issues)
+    local_store = LocalAlertStore(directory.alert_state, directory.store_alert_state, cluster.cluster_id)
+    local = create_service(local_store, lambda: _leaderless(current_issues(), cluster, local_store.alerts()))
+    context.system_tables.add(targets_table(replicated))
+    context.issues.add(share_leader_issues(SUBJECT, replicated.issues, cluster, context.shared_status))
+
+    def tick() -> None:
+        replicated.tick()
+        local.tick()
+
+    return tick
+
+
+def _leaderless(issues: Iterable[Issue], cluster: Cluster, local_alerts: Mapping[str, Alert]) -> Iterator[Issue]:
+    """Yields the no-leader issue on the one server that reports it: the lowest ID among connected members.
+
+    A server with an open alert in `local_alerts` keeps reporting, however the links change.
+    """
+    if cluster.leader_id is None:
+        connected = [cluster.member_id, *(cluster.linked_members(cluster.member_id) or ())]
+        if any(alert.is_open for alert in local_alerts.values()) or min(connected) == cluster.member_id:
+            yield from (issue for issue in issues if issue.kind == LEADERLESS)
 
 
 class AlertStore(Protocol):
-    """Storage for alert records and their delivery state."""
+    """Storage for alerts and their delivery state."""
 
     @property
-    def is_open(self) -> bool:
+    def is_active(self) -> bool:
         """Whether this server is responsible for sending these alerts."""
 
-    def alarms(self) -> Mapping[str, Row]: ...
-    def write(self, changes: Mapping[str, Row | None]) -> Deferred[None]:
-        """Stores records. None deletes one."""
+    def alerts(self) -> Mapping[str, Alert]: ...
+
+    def update(self, modify: Modify) -> Deferred[None]:
+        """Calls `modify` once no other change is in flight, and stores its result."""
 
 
 class ReplicatedAlertStore:
-    """Stores alert records in the replicated log, for whichever member leads."""
+    """Stores alerts in the replicated log, for whichever member is the leader."""
 
-    def __init__(self, records: SystemDocuments) -> None:
-        self._records = records
+    def __init__(self, documents: SystemDocuments) -> None:
+        self._documents = documents
 
     @property
-    def is_open(self) -> bool:
-        return self._records.is_leader()
+    def is_active(self) -> bool:
+        return self._documents.is_leader()
 
-    def alarms(self) -> Mapping[str, Row]:
-        return self._records.documents(ALERTS)
+    def alerts(self) -> Mapping[str, Alert]:
+        return self._documents.all(ALERTS)
 
-    def write(self, changes: Mapping[str, Row | None]) -> Deferred[None]:
-        return self._records.commit(
-            [
-                delete_effect(ALERTS, key) if record is None else put_effect(ALERTS, key, record)
-                for key, record in changes.items()
+    def update(self, modify: Modify) -> Deferred[None]:
+        return self._documents.change(
+            lambda catalog: [
+                ALERTS.delete(key) if alert is None else ALERTS.put(catalog, key, alert)
+                for key, alert in modify(ALERTS.all(catalog)).items()
             ]
         )
 
@@ -93,27 +149,30 @@ class LocalAlertStore:
     It survives the restart that usually ends the outage. `stored` is the text last passed to `store`.
     """
 
-    is_open = True
+    is_active = True
 
     def __init__(self, stored: str, store: Callable[[str], None], cluster_id: str) -> None:
         self._store = store
         self._cluster_id = cluster_id
-        self._alarms: dict[str, Row] = {}
+        self._alerts: dict[str, Alert] = {}
         try:
-            self._alarms = msgspec.json.decode(stored or "{}", type=dict[str, Row])
+            self._alerts = msgspec.json.decode(stored or "{}", type=dict[str, Alert])
         except msgspec.DecodeError as error:
-            log.warning("the record of this server's alerts is damaged; resolve open ones at the targets: %s", error)
+            log.warning("this server's alert state is corrupt; resolve open alerts at the targets: %s", error)
 
-    def alarms(self) -> Mapping[str, Row]:
-        return self._alarms
+    def alerts(self) -> Mapping[str, Alert]:
+        return self._alerts
 
-    def write(self, changes: Mapping[str, Row | None]) -> Deferred[None]:
-        merged = {**self._alarms, **changes}
-        self._alarms = {key: {"cluster_id": self._cluster_id, **row} for key, row in merged.items() if row is not None}
+    def update(self, modify: Modify) -> Deferred[None]:
+        self._alerts = {
+            key: replace(alert, cluster_id=alert.cluster_id or self._cluster_id)
+            for key, alert in {**self._alerts, **modify(self._alerts)}.items()
+            if alert is not None
+        }
         try:
-            self._store(json.dumps(self._alarms))
+            self._store(msgspec.json.encode(self._alerts).decode())
         except OSError as error:  # a full disk may be the cause of the outage, and must not suppress the alert
-            log.warning("the record of this server's alerts is kept in memory only: %s", error)
+            log.warning("could not store this server's alert state; keeping it in memory: %s", error)
         return succeed(None)
 
 
@@ -121,7 +180,7 @@ class LocalAlertStore:
 class _Delivery:
     """The delivery state of one target since this server became responsible for it."""
 
-    of: Row
+    target: AlertTarget
     is_in_flight: bool = False
     retry_s: float = 0.0
     backoff: Backoff = field(default_factory=lambda: Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S))
@@ -130,7 +189,7 @@ class _Delivery:
     repeated_s: float = float("-inf")
     delivered_ms: int | None = None
     unwritten: dict[str, str] = field(default_factory=dict)
-    """States that the target has received but the book has not yet recorded, by alert ID."""
+    """States that the target has received but the store has not yet recorded, by alert ID."""
     retry: tuple[dict[str, str], Sequence[str]] | None = None
     """(states by alert ID, the email recipients who still lack that message)."""
 
@@ -140,20 +199,21 @@ class AlertService:
 
     def __init__(
         self,
-        book: AlertStore,
+        store: AlertStore,
+        *,
         issues: Callable[[], Iterable[Issue]],
-        targets: Callable[[], Mapping[str, Row]],
-        sender: Callable[[], AlertSource],
+        targets: Callable[[], Mapping[str, AlertTarget]],
+        source: Callable[[], AlertSource],
         send: Send,
         seconds: Callable[[], float],
         now_ms: Callable[[], int],
         delays: AlertDelays,
     ) -> None:
         """`seconds` is a monotonic clock, `now_ms` the log's clock."""
-        self._alert_store = book
+        self._store = store
         self._issues = issues
         self._targets = targets
-        self._sender = sender
+        self._source = source
         self._send = send
         self._seconds = seconds
         self._now_ms = now_ms
@@ -165,18 +225,14 @@ class AlertService:
         self._is_writing = False
 
     def tick(self) -> None:
-        if not self._alert_store.is_open:
+        if not self._store.is_active:
             self._debouncer = AlertDebouncer(self._delays)
             self._deliveries.clear()  # deliveries in flight finish, and are recorded if the log accepts that
             return
         targets = self._enabled()
         self._deliveries = {name: delivery for name, delivery in self._deliveries.items() if name in targets}
-        if (
-            self._ticks % self._check_every_ticks == 0
-            and not self._is_writing
-            and (targets or self._alert_store.alarms())
-        ):
-            self._evaluate(targets)
+        if self._ticks % self._check_every_ticks == 0 and not self._is_writing and (targets or self._store.alerts()):
+            self._evaluate()
         self._ticks += 1
         for name, target in targets.items():
             self._notify(name, target)
@@ -188,92 +244,90 @@ class AlertService:
             error = "" if delivery is None else delivery.error
             delivered_ms = None if delivery is None else delivery.delivered_ms
             yield {
-                **target,
-                "state": OFF if not target["enabled"] else FAILING if error else OK,
+                **to_datum(target),
+                "state": OFF if not target.enabled else FAILING if error else OK,
                 "error": error or None,
                 "delivered": None if delivered_ms is None else time_at(delivered_ms),
             }
 
     def issues(self) -> Iterator[Issue]:
-        """Yields an issue for each target that has been failing for TROUBLE_S. The other targets receive it."""
+        """Yields an issue for each target that has been failing for a while. The other targets receive it."""
         for name, delivery in self._deliveries.items():
             if delivery.error and self._seconds() - delivery.failing_since_s >= FAILURE_ISSUE_AFTER_S:
                 text = f"Alerts do not reach {name}: {delivery.error}"
                 yield Issue("alerts_undelivered", name, False, text, {"target": name, "error": delivery.error})
 
-    def without_target(self, name: str) -> dict[str, Row]:
-        """The records to be written together with the removal of a target."""
-        return without_target(self._alert_store.alarms(), name)
-
     def test(self, name: str) -> Deferred[None]:
         """Sends a test alert to a target. Fails if it is not delivered."""
         target, now_ms = self._targets()[name], self._now_ms()
-        until_ms = (
-            now_ms + TEST_ALERT_MS if target["kind"] in (PAGERDUTY, ALERTMANAGER) else None
-        )  # or it would stay open
-        record = {
-            "id": str(uuid4()),
-            "type": "alert_test",
-            "critical": False,
-            "description": f"This is a test of the alert target {name}. Nothing is wrong.",
-            "info": {"target": name},
-            "since": now_ms,
-            "until": until_ms,
-            "is_new": True,
-        }
-        return self._send(target, self._sender(), [record]).addCallback(lambda _: self._clear_error(name))
+        needs_resolution = target.kind in (PAGERDUTY, ALERTMANAGER)
+        alert = Notification(
+            id=str(uuid4()),
+            type="alert_test",
+            critical=False,
+            description=f"This is a test of the alert target {name}. Nothing is wrong.",
+            info={"target": name},
+            since_ms=now_ms,
+            until_ms=now_ms + TEST_ALERT_MS if needs_resolution else None,
+            times=1,
+            delivered={},
+            is_new=True,
+        )
+        return self._send(target, self._source(), [alert]).addCallback(lambda _: self._clear_error(name))
 
     # -- internals
 
-    def _enabled(self) -> dict[str, Row]:
-        return {name: target for name, target in self._targets().items() if target["enabled"]}
+    def _enabled(self) -> dict[str, AlertTarget]:
+        return {name: target for name, target in self._targets().items() if target.enabled}
 
-    def _evaluate(self, targets: Mapping[str, Row]) -> None:
+    def _evaluate(self) -> None:
         """Records the alerts that have fired, changed or been resolved."""
-        wanted = {name: target["critical_only"] for name, target in targets.items()}
-        changes = self._debouncer.changes(
-            group_issues(self._issues()), self._alert_store.alarms(), wanted, self._seconds(), self._now_ms()
-        )
-        if changes:
+        issues, now_s, now_ms = group_issues(self._issues()), self._seconds(), self._now_ms()
+
+        def changes(alerts: Mapping[str, Alert]) -> dict[str, Alert | None]:
+            targets = {name: target.critical_only for name, target in self._enabled().items()}
+            return self._debouncer.changes(issues, alerts, targets, now_s, now_ms)
+
+        if changes(self._store.alerts()):  # usually there are none, and the catalog lock is not needed
             self._is_writing = True
-            self._alert_store.write(changes).addBoth(self._written)
+            self._store.update(changes).addBoth(self._written)
 
     def _written(self, outcome: Any) -> None:
         self._is_writing = False  # a failure was already logged; the next check retries
 
-    def _notify(self, name: str, target: Row) -> None:
+    def _notify(self, name: str, target: AlertTarget) -> None:
         now_s = self._seconds()
         delivery = self._deliveries.get(name)
         if delivery is None:
             self._deliveries[name] = delivery = _Delivery(target)
-        elif delivery.of != target:
-            delivery.of, delivery.retry_s = target, 0.0
+        elif delivery.target != target:
+            delivery.target, delivery.retry_s = target, 0.0
             delivery.backoff.reset()
             delivery.error, delivery.retry = "", None
         if delivery.is_in_flight or now_s < delivery.retry_s:
             return
-        alarms, only_critical = self._alert_store.alarms(), target["critical_only"]
-        news = undelivered(alarms, name, only_critical)
-        states = {record["id"]: state_for(record, only_critical) for record in news}
-        fresh = {key: state for key, state in states.items() if delivery.unwritten.get(key) != state}
+        alerts, critical_only = self._store.alerts(), target.critical_only
+        pending = undelivered(alerts, name, critical_only)
+        states = {alert.id: state_for(alert, critical_only) for alert in pending}
+        unsent = {key: state for key, state in states.items() if delivery.unwritten.get(key) != state}
         repeated = []
-        if target["kind"] == ALERTMANAGER and now_s - delivery.repeated_s >= REPEAT_S:
+        if target.kind == ALERTMANAGER and now_s - delivery.repeated_s >= REPEAT_S:
             delivery.repeated_s = now_s
             repeated = [
                 key
-                for key, record in alarms.items()
-                if key not in fresh and state_for(record, only_critical) != RESOLVED
+                for key, alert in alerts.items()
+                if key not in unsent and state_for(alert, critical_only) != RESOLVED
             ]
-        if fresh or repeated:
+        if unsent or repeated:
             delivery.is_in_flight = True
-            sent = [notification(alarms[key], name, only_critical, self._now_ms()) for key in (*fresh, *repeated)]
-            if delivery.retry is not None and delivery.retry[0] == fresh:
-                target = {**target, "to": list(delivery.retry[1])}
-            self._send(target, self._sender(), sent).addCallbacks(
-                lambda _: self._on_delivered(name, delivery, fresh),
-                lambda failure: self._failed(name, delivery, fresh, failure.value),
+            sent = [notification(alerts[key], name, critical_only, self._now_ms()) for key in (*unsent, *repeated)]
+            if delivery.retry is not None and delivery.retry[0] == unsent:
+                target = replace(target, mail_to=list(delivery.retry[1]))
+            self._send(target, self._source(), sent).addCallbacks(
+                lambda _: self._on_delivered(name, delivery, unsent),
+                lambda failure: self._on_failure(name, delivery, unsent, failure.value),
             )
-        elif news:
+        elif pending:
             self._persist_deliveries(name, delivery)
 
     def _clear_error(self, name: str) -> None:
@@ -295,21 +349,24 @@ class AlertService:
 
     def _persist_deliveries(self, name: str, delivery: _Delivery) -> None:
         """Records completed deliveries. If the write fails, the next tick retries."""
-        alarms, delivery.is_in_flight = self._alert_store.alarms(), True
-        changes = {
-            key: with_delivery(alarms[key], name, state) for key, state in delivery.unwritten.items() if key in alarms
-        }
+        delivery.is_in_flight = True
+
+        def changes(alerts: Mapping[str, Alert]) -> dict[str, Alert]:
+            if name not in self._targets():
+                return {}  # removed meanwhile, together with its delivery state
+            states = delivery.unwritten.items()
+            return {key: with_delivery(alerts[key], name, state) for key, state in states if key in alerts}
 
         def written(outcome: Any) -> None:
             delivery.is_in_flight = False
             if not isinstance(outcome, Failure):
                 delivery.unwritten.clear()
 
-        (self._alert_store.write(changes) if changes else succeed(None)).addBoth(written)
+        (self._store.update(changes) if delivery.unwritten else succeed(None)).addBoth(written)
 
-    def _failed(self, name: str, delivery: _Delivery, states: dict[str, str], error: Exception) -> None:
+    def _on_failure(self, name: str, delivery: _Delivery, states: dict[str, str], error: Exception) -> None:
         if not isinstance(error, RewindError):
-            log.error("alerts to %s failed in an unexpected way", name, exc_info=error)
+            log.error("unexpected error while delivering alerts to %s", name, exc_info=error)
         delivery.is_in_flight = False
         if isinstance(error, DeliveryFailed) and error.retry_to:
             delivery.retry = (states, error.retry_to)

@@ -2,25 +2,25 @@
 
     fires        once the issue has lasted `begin_after_s`
     escalates    once it has been critical for `begin_after_s`; it is a warning again after `end_after_s`
-    resolves     once it has been absent for `end_after_s`; twice as long each time it returns within CALM_MS
+    resolves     once it has been absent for `end_after_s`; twice as long each time it returns within FLAP_WINDOW_MS
 
-This module does no I/O. An alert's record is plain JSON:
-
-    {"id", "type", "critical", "description", "info", "since", "until", "times", "told": {target: None | state}}
-
-`told` holds the state that each target last received. An open record is in state BEGAN at its first severity, and in
-state CHANGED (`"is_changed": true`) at the other one. `"cluster_id"` is present if the alert may have to be resolved
-after the cluster got a new ID.
+An open alert is in state FIRING at its first severity, and in state SEVERITY_CHANGED at the other one. A target is
+notified whenever the state differs from the one that it last received. This module does no I/O.
 """
 
 from __future__ import annotations
 
+import dataclasses
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, replace
-from typing import Any, Final
+from dataclasses import dataclass
+from typing import Final
+
+from msgspec.structs import asdict
 
 from rewinddb.model.issue import Issue
+from rewinddb.server.alerts.documents import Alert, Notification
+from rewinddb.server.jobs.documents import replace
 
 MAX_RESOLVE_DELAY_S: Final = 3600.0
 FLAP_WINDOW_MS: Final = 3_600_000
@@ -32,7 +32,6 @@ RESOLVED: Final = "ended"
 PER_TABLE_ISSUES: Final = frozenset({"table_availability", "source_table"})
 """Issue types that are reported per table but have one cause. Each type forms a single alert."""
 
-Row = dict[str, Any]
 Targets = Mapping[str, bool]
 """Target name -> whether it receives only critical alerts."""
 
@@ -50,21 +49,21 @@ class AlertDelays:
 
 
 def group_issues(issues: Iterable[Issue]) -> dict[str, Issue]:
-    """Returns the issues by alert ID, merging those of OF_TABLES."""
+    """Returns the issues by alert ID, merging those of PER_TABLE_ISSUES."""
     found: dict[str, Issue] = {}
-    of_tables: defaultdict[str, list[Issue]] = defaultdict(list)
+    per_table: defaultdict[str, list[Issue]] = defaultdict(list)
     for issue in issues:
         if issue.kind in PER_TABLE_ISSUES:
-            of_tables[issue.kind].append(issue)
+            per_table[issue.kind].append(issue)
         else:
             found[issue.id] = issue
-    for kind, alike in of_tables.items():
-        first = max(alike, key=lambda issue: issue.is_critical)
-        whole = replace(first, about="")
-        if len(alike) > 1:
-            text = f"{len(alike)} tables have this alarm. The first: {first.description}"
-            whole = Issue(kind, "", first.is_critical, text, {"tables": len(alike)})
-        found[whole.id] = whole
+    for kind, group in per_table.items():
+        first = max(group, key=lambda issue: issue.is_critical)
+        merged = dataclasses.replace(first, about="")
+        if len(group) > 1:
+            text = f"{len(group)} tables have this issue. The first: {first.description}"
+            merged = Issue(kind, "", first.is_critical, text, {"tables": len(group)})
+        found[merged.id] = merged
     return found
 
 
@@ -78,113 +77,115 @@ class AlertDebouncer:
         self._absent_since_s: dict[str, float] = {}
 
     def changes(
-        self, issues: Mapping[str, Issue], known: Mapping[str, Row], targets: Targets, now_s: float, now_ms: int
-    ) -> dict[str, Row | None]:
-        """Returns the changed records, with None for those to delete. `now_s` is monotonic time."""
+        self, issues: Mapping[str, Issue], alerts: Mapping[str, Alert], targets: Targets, now_s: float, now_ms: int
+    ) -> dict[str, Alert | None]:
+        """Returns the changed alerts, with None for those to delete. `now_s` is monotonic time."""
+        open_alerts = {key: alert for key, alert in alerts.items() if alert.is_open}
         self._present_since_s = {key: self._present_since_s.get(key, now_s) for key in issues}
-        gone = [key for key, record in known.items() if record["until"] is None and key not in issues]
-        self._absent_since_s = {key: self._absent_since_s.get(key, now_s) for key in gone}
-        changed = [
-            key
-            for key, record in known.items()
-            if record["until"] is None and key in issues and issues[key].is_critical != record["critical"]
-        ]
-        self._changed_since_s = {key: self._changed_since_s.get(key, now_s) for key in changed}
-        changes: dict[str, Row | None] = {}
-        for key in changed:
-            issue = issues[key]
-            delay_s = self._delays.begin_after_s if issue.is_critical else self._delays.end_after_s
-            if now_s - self._changed_since_s[key] >= delay_s:
-                changes[key] = known[key] | _described(issue, known[key])
-        for key, issue in issues.items():
-            record, lasts_s = known.get(key), now_s - self._present_since_s[key]
-            if (record is None or record["until"] is not None) and lasts_s >= self._delays.begin_after_s:
-                changes[key] = _fired(key, issue, record, targets, now_ms - int(1000 * lasts_s))
-        for key in gone:
-            away_s = now_s - self._absent_since_s[key]
-            if away_s >= self._delays.resolve_delay_s(known[key]["times"]):
-                changes[key] = {**known[key], "until": now_ms - int(1000 * away_s)}
-        return {key: None for key, record in known.items() if _is_expired(record, targets, now_ms)} | changes
+        self._absent_since_s = {key: self._absent_since_s.get(key, now_s) for key in open_alerts if key not in issues}
+        self._changed_since_s = {
+            key: self._changed_since_s.get(key, now_s)
+            for key, alert in open_alerts.items()
+            if key in issues and issues[key].is_critical != alert.critical
+        }
+        changes: dict[str, Alert | None] = {
+            key: None for key, alert in alerts.items() if _is_expired(alert, targets, now_ms)
+        }
+        for key, since_s in self._changed_since_s.items():
+            delay_s = self._delays.begin_after_s if issues[key].is_critical else self._delays.end_after_s
+            if now_s - since_s >= delay_s:
+                changes[key] = _with_issue(alerts[key], issues[key])
+        for key, since_s in self._present_since_s.items():
+            if key not in open_alerts and now_s - since_s >= self._delays.begin_after_s:
+                changes[key] = _fired(
+                    key, issues[key], alerts.get(key), targets, now_ms - int(1000 * (now_s - since_s))
+                )
+        for key, since_s in self._absent_since_s.items():
+            if now_s - since_s >= self._delays.resolve_delay_s(alerts[key].times):
+                changes[key] = replace(alerts[key], until_ms=now_ms - int(1000 * (now_s - since_s)))
+        return changes
 
 
-def _described(issue: Issue, before: Row | None) -> Row:
-    """Returns the fields of a record that mirror the issue."""
-    fields: Row = {"critical": issue.is_critical, "description": issue.description, "info": issue.info}
-    if before is not None:
-        fields["is_changed"] = before.get("is_changed", False) != (before["critical"] != issue.is_critical)
-    return fields
+def _with_issue(alert: Alert, issue: Issue) -> Alert:
+    """Returns the alert with the issue's current severity and description."""
+    is_changed = alert.is_changed != (alert.critical != issue.is_critical)
+    return replace(
+        alert, critical=issue.is_critical, description=issue.description, info=issue.info, is_changed=is_changed
+    )
 
 
-def _fired(key: str, issue: Issue, before: Row | None, targets: Targets, since_ms: int) -> Row:
-    """Returns the record of an alert that fires, or fires again.
+def _fired(key: str, issue: Issue, previous: Alert | None, targets: Targets, since_ms: int) -> Alert:
+    """Returns an alert that fires, or fires again.
 
     A target that never received the resolution is not notified of the recurrence.
     """
-    told = dict.fromkeys(targets) | ({} if before is None else before["told"])
-    return {
-        "id": key,
-        "type": issue.kind,
-        **_described(issue, before),
-        "since": since_ms,
-        "until": None,
-        "times": 1 if before is None else before["times"] + 1,
-        "told": {target: None if last == RESOLVED else last for target, last in told.items()},
-    }
+    delivered = dict.fromkeys(targets) | ({} if previous is None else previous.delivered)
+    return Alert(
+        id=key,
+        type=issue.kind,
+        critical=issue.is_critical,
+        description=issue.description,
+        info=issue.info,
+        since_ms=since_ms,
+        until_ms=None,
+        times=1 if previous is None else previous.times + 1,
+        delivered={target: None if last == RESOLVED else last for target, last in delivered.items()},
+        is_changed=previous is not None and _with_issue(previous, issue).is_changed,
+    )
 
 
-def _is_expired(record: Row, targets: Targets, now_ms: int) -> bool:
-    if record["until"] is None:
+def _is_expired(alert: Alert, targets: Targets, now_ms: int) -> bool:
+    if alert.until_ms is None:
         return False
-    over_ms = abs(now_ms - record["until"])
-    is_told = not any(undelivered({"": record}, target, only_critical) for target, only_critical in targets.items())
-    return over_ms > RETENTION_MS or (is_told and over_ms > FLAP_WINDOW_MS)
+    age_ms = abs(now_ms - alert.until_ms)
+    is_pending = any(_is_undelivered(alert, target, critical_only) for target, critical_only in targets.items())
+    return age_ms > (RETENTION_MS if is_pending else FLAP_WINDOW_MS)
 
 
-def undelivered(known: Mapping[str, Row], target: str, only_critical: bool) -> list[Row]:
-    """Returns the records whose current state a target has not received, oldest first."""
-    news = []
-    for record in known.values():
-        state, last = state_for(record, only_critical), record["told"].get(target, RESOLVED)
-        missed_all_of_it = last is None and (record["critical"] or not only_critical)
-        if last != state and (last is not None or missed_all_of_it):
-            news.append(record)
-    return sorted(news, key=lambda record: (record["since"], record["id"]))
+def _is_undelivered(alert: Alert, target: str, critical_only: bool) -> bool:
+    last = alert.delivered.get(target, RESOLVED)
+    if last is None:
+        return alert.critical or not critical_only
+    return last != state_for(alert, critical_only)
 
 
-def with_delivery(record: Row, target: str, state: str) -> Row:
-    """The record after a target has received that state."""
-    return {**record, "told": {**record["told"], target: state}}
+def undelivered(alerts: Mapping[str, Alert], target: str, critical_only: bool) -> list[Alert]:
+    """Returns the alerts whose current state a target has not received, oldest first."""
+    pending = (alert for alert in alerts.values() if _is_undelivered(alert, target, critical_only))
+    return sorted(pending, key=lambda alert: (alert.since_ms, alert.id))
 
 
-def without_target(known: Mapping[str, Row], target: str) -> dict[str, Row]:
-    """Returns the records to update when a target is removed, so that a new one with its name gets all open alerts."""
+def with_delivery(alert: Alert, target: str, state: str) -> Alert:
+    """Returns the alert after a target has received that state."""
+    return replace(alert, delivered={**alert.delivered, target: state})
+
+
+def without_target(alerts: Mapping[str, Alert], target: str) -> dict[str, Alert]:
+    """Returns the alerts to update when a target is removed, so that a new one with its name gets all open alerts."""
     return {
-        key: {**record, "told": {name: last for name, last in record["told"].items() if name != target}}
-        for key, record in known.items()
-        if target in record["told"]
+        key: replace(alert, delivered={name: last for name, last in alert.delivered.items() if name != target})
+        for key, alert in alerts.items()
+        if target in alert.delivered
     }
 
 
-def state_for(record: Row, only_critical: bool) -> str:
+def state_for(alert: Alert, critical_only: bool) -> str:
     """Returns an alert's state for a target. For a critical-only target, a warning counts as resolved."""
-    if record["until"] is not None or (only_critical and not record["critical"]):
+    if not alert.is_open or (critical_only and not alert.critical):
         return RESOLVED
-    return _open_state(record)
+    return _open_state(alert)
 
 
-def _open_state(record: Row) -> str:
-    return SEVERITY_CHANGED if record.get("is_changed") else FIRING
+def _open_state(alert: Alert) -> str:
+    return SEVERITY_CHANGED if alert.is_changed else FIRING
 
 
-def notification(record: Row, target: str, only_critical: bool, now_ms: int) -> Row:
-    """Returns a record as it is sent to a target.
-
-    `is_new` means that the target has not received this alert, `replaces_severity` that it has it at the other
-    severity.
-    """
-    last = record["told"].get(target)
-    knows_other = last in (FIRING, SEVERITY_CHANGED) and last != _open_state(record)
-    if state_for(record, only_critical) != RESOLVED:
-        return {**record, "is_new": last is None, "replaces_severity": knows_other}
-    until_ms = max(now_ms, record["since"]) if record["until"] is None else record["until"]
-    return {**record, "is_new": last is None, "until": until_ms, "critical": record["critical"] != knows_other}
+def notification(alert: Alert, target: str, critical_only: bool, now_ms: int) -> Notification:
+    """Returns an alert as it is sent to a target. A resolution has the severity that the target knows."""
+    last = alert.delivered.get(target)
+    has_other_severity = last in (FIRING, SEVERITY_CHANGED) and last != _open_state(alert)
+    sent = Notification(**asdict(alert), is_new=last is None)
+    if state_for(alert, critical_only) != RESOLVED:
+        return replace(sent, replaces_severity=has_other_severity)
+    until_ms = max(now_ms, alert.since_ms) if alert.until_ms is None else alert.until_ms
+    return replace(sent, until_ms=until_ms, critical=alert.critical != has_other_severity)

@@ -16,7 +16,6 @@ from rewinddb.model.effect import Effect, Kind, encode
 from rewinddb.model.scratch_databases import scratch_databases
 from rewinddb.server.cluster.members import delete_foreign_members
 from rewinddb.server.host.data_directory import FIRST_MEMBER
-from rewinddb.server.system_tables.alert_documents import ALERTS, TARGETS
 from rewinddb.server.system_tables.db_config import drop_effects
 from rewinddb.server.system_tables.server_info import SERVERS
 
@@ -33,11 +32,11 @@ CLUSTER_LOCAL_COLLECTIONS: Final = (
     "copy_states",
     "ownership",
     "copy_comparisons",
-    ALERTS,
+    "alerts",
 )
 """Collections of system documents that are meaningless outside the old cluster."""
 DROPPED_COLLECTIONS: Final = ("vaults", *CLUSTER_LOCAL_COLLECTIONS)
-DISABLED_COLLECTIONS: Final = ("backup_schedules", TARGETS)
+DISABLED_COLLECTIONS: Final = ("backup_schedules", "alert_targets")
 
 
 def copy_effects(catalog: Catalog, cluster_id: str, keeps_schedules: bool = True) -> list[Effect]:

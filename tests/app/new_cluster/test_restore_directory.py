@@ -16,9 +16,10 @@ from rewinddb.consensus.logstore import LogStore
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import BadSetting, DiskFull, FolderInUse, UnfitArchive
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
-from rewinddb.server.alerts.targets_table import target_document
+from rewinddb.server.alerts.documents import ALERTS, TARGETS
+from rewinddb.server.alerts.targets_table import parse_target
 from rewinddb.server.host.data_directory import DataDirectory
-from rewinddb.server.system_tables.alert_documents import ALERTS, TARGETS
+from rewinddb.server.jobs.documents import to_datum
 from tests.backup.service.fake_server import SYSTEM, FakeServer
 
 
@@ -35,8 +36,11 @@ def source(world):
     world.ask(SYSTEM.table("users").insert({"id": "ann", "password": "secret"}))
     world.add_vault()
     world.ask(SYSTEM.table("backup_schedules").insert({"name": "nightly", "cron": "0 3 * * *"}))
-    target = target_document("team", {"url": "https://example.com"})
-    world.apply((Kind.PUT_SYSTEM, TARGETS, "team", target), (Kind.PUT_SYSTEM, ALERTS, "a", {"told": {"team": "began"}}))
+    target = parse_target("team", {"url": "https://example.com"})
+    world.apply(
+        (Kind.PUT_SYSTEM, TARGETS.name, "team", to_datum(target)),
+        (Kind.PUT_SYSTEM, ALERTS.name, "a", {"told": {"team": "began"}}),
+    )
     world.apply((Kind.CREATE_DATABASE, SCRATCH_UUID + "1", f"{SCRATCH_NAME}1"))
     world.do("backups")
     world.ask(r.table("t").insert({"id": 5, "n": -5}))
@@ -71,10 +75,10 @@ def test_a_server_on_the_new_folder(source, tmp_path, monkeypatch):
             assert new.ask(SYSTEM.table(table).count()) == 0, table
         [schedule] = new.ask(SYSTEM.table("backup_schedules").coerce_to("array"))
         assert (schedule["name"], schedule["enabled"]) == ("nightly", False)
-        assert new.machine.catalog.documents(TARGETS)["team"]["enabled"] is False, (
+        assert new.machine.catalog.documents(TARGETS.name)["team"]["enabled"] is False, (
             "it is no second voice of the old one"
         )
-        assert not new.machine.catalog.documents(ALERTS)
+        assert not new.machine.catalog.documents(ALERTS.name)
     finally:
         new.stop()
 

@@ -7,16 +7,17 @@ servers tell each other goes through the real `Cluster`.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 from rewinddb.backup.service.images import image_wiring
 from rewinddb.backup.service.images.image_wiring import wire_images
+from rewinddb.conf.settings import Settings
 from rewinddb.consensus.core import RaftCore
 from rewinddb.consensus.messages import NO_MEMBER
-from rewinddb.server.alerts import alert_wiring
-from rewinddb.server.alerts.state import AlertDelays
+from rewinddb.server.alerts.service import start_alerting
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.members import FEATURES, LocalMember, Member
 from rewinddb.server.cluster.shared_status import SharedStatus
@@ -118,23 +119,22 @@ class FakeMember(FakeServer):
             lambda error: None,
         )
         monkeypatch.setattr(image_wiring, "time", SimpleNamespace(monotonic=self.clock.seconds))
-        monkeypatch.setattr(alert_wiring, "time", SimpleNamespace(monotonic=self.clock.seconds))
         self.images = wire_images(self.service, self.cluster, self.clock)
         self.shared_status = SharedStatus(self.cluster, self.clock.seconds)
         self.service.connect(self.cluster, self.shared_status)
         self.issues = IssueRegistry()
         self.issues.add(lambda catalog, form: self.service.issues())
-        self.tell_alarms = alert_wiring.wire_alerts(
-            self.system,
-            self.issues,
-            self.machine.catalog,
-            self.service.records,
-            self.cluster,
-            self.shared_status,
-            lambda call, *arguments: self.launcher.said.put(lambda: call(*arguments)),
-            folder,
-            AlertDelays(begin_after_s=30, end_after_s=60),
+        context = SimpleNamespace(
+            settings=Settings(),
+            directory=folder,
+            reactor=SimpleNamespace(callFromThread=lambda *call: self.launcher.said.put(partial(*call))),
+            machine=self.machine,
+            cluster=self.cluster,
+            shared_status=self.shared_status,
+            system_tables=self.system,
+            issues=self.issues,
         )
+        self.tell_alarms = start_alerting(context, self.service.records, self.clock.seconds)  # type: ignore[arg-type]
 
     def turn(self, wait_s: float = THREAD_WAIT_S, step_s: float = STEP_S) -> None:
         self._members.turn(wait_s, step_s)

@@ -5,32 +5,36 @@ import ssl
 
 import pytest
 import pytest_twisted
+from msgspec.structs import replace
 from twisted.internet.ssl import CertificateOptions, PrivateCertificate
 
 from rewinddb.server.alerts import delivery
 from rewinddb.server.alerts.delivery import DeliveryFailed, proxy_for, send
+from rewinddb.server.alerts.documents import Notification
 from rewinddb.server.alerts.messages import AlertSource
-from rewinddb.server.alerts.targets_table import target_document
+from rewinddb.server.alerts.targets_table import parse_target
 from tests import pem
 from tests.server.alerts.receivers import Post, Web
 from tests.whole_server import in_thread
 
-SENDER = AlertSource("alpha", "c1")
-ALARM = {
-    "id": "a1",
-    "type": "backup_gap",
-    "critical": True,
-    "description": "Vault main lacks <many> changes.\nFor long.",
-    "info": {"vault": "main"},
-    "since": 1_700_000_000_000,
-    "until": None,
-    "is_new": True,
-}
-OVER = {**ALARM, "id": "a2", "critical": False, "until": 1_700_000_060_000, "is_new": False}
+SOURCE = AlertSource("alpha", "c1")
+FIRING = Notification(
+    id="a1",
+    type="backup_gap",
+    critical=True,
+    description="Vault main lacks <many> changes.\nFor long.",
+    info={"vault": "main"},
+    since_ms=1_700_000_000_000,
+    until_ms=None,
+    times=1,
+    delivered={},
+    is_new=True,
+)
+RESOLVED = replace(FIRING, id="a2", critical=False, until_ms=1_700_000_060_000, is_new=False)
 
 
-def tell(kind, url, *records, **fields):
-    send(target_document("oncall", {"kind": kind, "url": url, **fields}), SENDER, records or [ALARM, OVER])
+def notify(kind, url, *alerts, **fields):
+    send(parse_target("oncall", {"kind": kind, "url": url, **fields}), SOURCE, alerts or [FIRING, RESOLVED])
 
 
 @pytest.fixture
@@ -57,39 +61,39 @@ def post():
 
 
 def test_plain_json(web):
-    tell("webhook", f"http://me:secret@127.0.0.1:{web.port}/hook?x=1")
+    notify("webhook", f"http://me:secret@127.0.0.1:{web.port}/hook?x=1")
     [(path, header, document)] = web.requests
     assert (path, header["Content-Type"]) == ("/hook?x=1", "application/json")
     assert header["Authorization"].startswith("Basic ")
     assert (document["server"], document["cluster_id"]) == ("alpha", "c1")
-    began, over = document["alarms"]
-    assert began == {
+    firing, resolved = document["alarms"]
+    assert firing == {
         "id": "a1",
         "type": "backup_gap",
         "critical": True,
         "status": "firing",
-        "description": ALARM["description"],
+        "description": FIRING.description,
         "info": {"vault": "main"},
         "since": "2023-11-14T22:13:20.000Z",
         "until": None,
     }
-    assert (over["status"], over["until"]) == ("resolved", "2023-11-14T22:14:20.000Z")
+    assert (resolved["status"], resolved["until"]) == ("resolved", "2023-11-14T22:14:20.000Z")
 
 
 def test_slack(web):
-    tell("slack", web.url)
+    notify("slack", web.url)
     assert web.documents == [
         {
             "text": ":red_circle: *alpha* Vault main lacks &lt;many&gt; changes.\n"
-            ":white_check_mark: *alpha* Over: Vault main lacks &lt;many&gt; changes."
+            ":white_check_mark: *alpha* Resolved: Vault main lacks &lt;many&gt; changes."
         }
     ]
-    tell("slack", web.url, *[ALARM] * 25)
-    assert web.documents[1]["text"].endswith("\nand 5 more: `rewinddb status` lists all alarms")
+    notify("slack", web.url, *[FIRING] * 25)
+    assert web.documents[1]["text"].endswith("\nand 5 more: `rewinddb status` lists all issues")
 
 
 def test_pagerduty_hears_of_each_alarm_under_one_key(web):
-    tell("pagerduty", web.url, ALARM, OVER, {**OVER, "id": "a3", "is_new": True}, routing_key="k")
+    notify("pagerduty", web.url, FIRING, RESOLVED, replace(RESOLVED, id="a3", is_new=True), routing_key="k")
     events = [(event["event_action"], event["dedup_key"]) for event in web.documents]
     assert events == [("trigger", "c1 a1"), ("resolve", "c1 a2"), ("trigger", "c1 a3"), ("resolve", "c1 a3")]
     trigger = web.documents[0]
@@ -101,18 +105,18 @@ def test_pagerduty_hears_of_each_alarm_under_one_key(web):
         "timestamp": "2023-11-14T22:13:20.000Z",
         "class": "backup_gap",
         "group": "c1",
-        "custom_details": {"description": ALARM["description"], "vault": "main"},
+        "custom_details": {"description": FIRING.description, "vault": "main"},
     }
 
 
 def test_alertmanager(web):
-    tell("alertmanager", f"{web.url}/prefix/")
-    [(path, _, [began, over])] = web.requests
+    notify("alertmanager", f"{web.url}/prefix/")
+    [(path, _, [firing, resolved])] = web.requests
     assert path == "/prefix/api/v2/alerts"
-    assert began["labels"] == {"alertname": "backup_gap", "severity": "critical", "cluster": "c1", "alarm": "a1"}
-    assert began["annotations"]["summary"] == "Vault main lacks <many> changes."
-    assert began["endsAt"] > began["startsAt"] == "2023-11-14T22:13:20.000Z"
-    assert (over["labels"]["severity"], over["endsAt"]) == ("warning", "2023-11-14T22:14:20.000Z")
+    assert firing["labels"] == {"alertname": "backup_gap", "severity": "critical", "cluster": "c1", "alarm": "a1"}
+    assert firing["annotations"]["summary"] == "Vault main lacks <many> changes."
+    assert firing["endsAt"] > firing["startsAt"] == "2023-11-14T22:13:20.000Z"
+    assert (resolved["labels"]["severity"], resolved["endsAt"]) == ("warning", "2023-11-14T22:14:20.000Z")
 
 
 def test_a_web_server_with_a_certificate_of_its_own(tmp_path):
@@ -122,8 +126,8 @@ def test_a_web_server_with_a_certificate_of_its_own(tmp_path):
     web = Web(context)
     try:
         with pytest.raises(DeliveryFailed, match="certificate"):
-            tell("webhook", web.url)
-        tell("webhook", web.url, tls_ca_file=str(certificate))
+            notify("webhook", web.url)
+        notify("webhook", web.url, tls_ca_file=str(certificate))
         assert len(web.documents) == 1
     finally:
         web.close()
@@ -132,31 +136,33 @@ def test_a_web_server_with_a_certificate_of_its_own(tmp_path):
 def test_what_a_web_server_refuses(web):
     web.answers = [404, 302]
     with pytest.raises(DeliveryFailed, match=r"status 404: because of this$"):
-        tell("webhook", f"{web.url}/secret")
+        notify("webhook", f"{web.url}/secret")
     with pytest.raises(DeliveryFailed, match="status 302"):
-        tell("webhook", f"{web.url}/secret")
-    with socket.create_server(("127.0.0.1", 0)) as gone:
-        port = gone.getsockname()[1]
+        notify("webhook", f"{web.url}/secret")
+    with socket.create_server(("127.0.0.1", 0)) as closed:
+        port = closed.getsockname()[1]
     with pytest.raises(DeliveryFailed, match="could not connect to server") as failure:
-        tell("webhook", f"http://127.0.0.1:{port}/secret")
+        notify("webhook", f"http://127.0.0.1:{port}/secret")
     assert "secret" not in str(failure.value)
 
 
 @in_thread
 def test_mail(post):
     box, port = post()
-    tell("mail", f"smtp://127.0.0.1:{port}", to=["a@example.com", "b@example.com"], **{"from": "db@example.com"})
+    notify("mail", f"smtp://127.0.0.1:{port}", to=["a@example.com", "b@example.com"], **{"from": "db@example.com"})
     [mail, copy] = box.mails
     assert mail["Subject"] == "[alpha] Vault main lacks <many> changes. (and 1 more)"
     assert (mail["From"], mail["To"]) == ("db@example.com", "a@example.com, b@example.com")
     assert mail["Message-ID"] == copy["Message-ID"] and mail["Date"] and mail["Auto-Submitted"] == "auto-generated"
     text = mail.get_content().replace("\r\n", "\n")
     assert "Critical, since 2023-11-14 22:13:20 UTC:\n\nVault main lacks <many> changes.\nFor long.\n" in text
-    assert "Over, since 2023-11-14 22:13:20 UTC until 2023-11-14 22:14:20 UTC:" in text
-    tell("mail", f"smtp://127.0.0.1:{port}", {**OVER, "description": "ü\r\nBcc: x@example.com"}, to="a@example.com")
-    assert box.mails[2]["Subject"] == "[alpha] Over: ü\\r" and box.mails[2]["Bcc"] is None
-    with pytest.raises(DeliveryFailed, match=r"refuses the recipients nobody@example\.com"):
-        tell("mail", f"smtp://127.0.0.1:{port}", to="nobody@example.com")
+    assert "Resolved, since 2023-11-14 22:13:20 UTC until 2023-11-14 22:14:20 UTC:" in text
+    notify(
+        "mail", f"smtp://127.0.0.1:{port}", replace(RESOLVED, description="ü\r\nBcc: x@example.com"), to="a@example.com"
+    )
+    assert box.mails[2]["Subject"] == "[alpha] Resolved: ü\\r" and box.mails[2]["Bcc"] is None
+    with pytest.raises(DeliveryFailed, match=r"nobody@example\.com"):
+        notify("mail", f"smtp://127.0.0.1:{port}", to="nobody@example.com")
 
 
 @in_thread
@@ -169,18 +175,18 @@ def test_a_password_goes_over_an_encrypted_line_only(post, tmp_path):
     box, port = post(b"secret", options)
     url = f"smtp://ops@127.0.0.1:{port}"
     with pytest.raises(DeliveryFailed, match=r"password file .* cannot be read"):
-        tell("mail", url, **fields)
+        notify("mail", url, **fields)
     password.write_text("wrong\n")
-    with pytest.raises(DeliveryFailed, match="answered 535: Authentication failed"):
-        tell("mail", url, **fields)
+    with pytest.raises(DeliveryFailed, match="535: Authentication failed"):
+        notify("mail", url, **fields)
     password.write_text("secret\n")
     with pytest.raises(DeliveryFailed, match="certificate verify failed"):
-        tell("mail", url, **{**fields, "tls_ca_file": ""})
-    tell("mail", url, **fields)
+        notify("mail", url, **{**fields, "tls_ca_file": ""})
+    notify("mail", url, **fields)
     assert len(box.mails) == 1 and box.were_encrypted == [True, True]
     plain, port = post(b"secret")
     with pytest.raises(DeliveryFailed, match="STARTTLS"):
-        tell("mail", f"smtp://ops@127.0.0.1:{port}", **fields)
+        notify("mail", f"smtp://ops@127.0.0.1:{port}", **fields)
     assert plain.were_encrypted == []
 
 
@@ -188,16 +194,16 @@ def test_a_password_goes_over_an_encrypted_line_only(post, tmp_path):
 def test_a_mail_server_that_says_nothing(monkeypatch):
     monkeypatch.setattr(delivery, "TIMEOUT_S", 0.2)
     with socket.create_server(("127.0.0.1", 0)) as silent, pytest.raises(DeliveryFailed, match="timed out"):
-        tell("mail", f"smtp://127.0.0.1:{silent.getsockname()[1]}", to="a@example.com")
+        notify("mail", f"smtp://127.0.0.1:{silent.getsockname()[1]}", to="a@example.com")
 
 
 def test_a_change_of_severity_ends_the_alert_with_the_other_one(web):
-    escalated = {**ALARM, "is_new": False, "replaces_severity": True, "cluster_id": "c0"}
-    tell("alertmanager", web.url, escalated)
+    escalated = replace(FIRING, is_new=False, replaces_severity=True, cluster_id="c0")
+    notify("alertmanager", web.url, escalated)
     warning, critical = web.documents[0]
     assert [alert["labels"]["severity"] for alert in (warning, critical)] == ["warning", "critical"]
     assert warning["endsAt"] < critical["endsAt"] and critical["labels"]["cluster"] == "c0"
-    tell("pagerduty", web.url, escalated, routing_key="k")
+    notify("pagerduty", web.url, escalated, routing_key="k")
     events = [(event["event_action"], event["dedup_key"]) for event in web.documents[1:]]
     assert events == [("resolve", "c0 a1"), ("trigger", "c0 a1")]
 
@@ -205,10 +211,10 @@ def test_a_change_of_severity_ends_the_alert_with_the_other_one(web):
 def test_requests_go_through_a_proxy(web, monkeypatch):
     """The receiver acts as the proxy, which gets the whole URL as the path."""
     url = "http://hooks.invalid/x"
-    tell("webhook", url, proxy=web.url)
+    notify("webhook", url, proxy=web.url)
     monkeypatch.setenv("http_proxy", web.url)
     monkeypatch.setenv("no_proxy", "")
-    tell("webhook", url)
+    notify("webhook", url)
     assert [path for path, _, _ in web.requests] == [url, url]
 
 
@@ -234,10 +240,10 @@ def test_which_proxy_is_used(monkeypatch, url, configured, expected):
 def test_one_refused_recipient_is_an_error_and_the_others_need_no_repeat(post):
     box, port = post()
     with pytest.raises(DeliveryFailed, match=r"nobody@example\.com \(550") as failure:
-        tell("mail", f"smtp://127.0.0.1:{port}", to=["a@example.com", "nobody@example.com"])
+        notify("mail", f"smtp://127.0.0.1:{port}", to=["a@example.com", "nobody@example.com"])
     assert (len(box.mails), failure.value.delivered, failure.value.retry_to) == (1, 2, [])
     with pytest.raises(DeliveryFailed) as failure:
-        tell("mail", f"smtp://127.0.0.1:{port}", to=["a@example.com", "later@example.com", "nobody@example.com"])
+        notify("mail", f"smtp://127.0.0.1:{port}", to=["a@example.com", "later@example.com", "nobody@example.com"])
     assert (len(box.mails), failure.value.delivered, failure.value.retry_to) == (2, 0, ["later@example.com"])
 
 
@@ -253,11 +259,11 @@ def test_a_local_relay_with_a_self_signed_certificate(post, tmp_path):
     other, _ = pem.make(tmp_path / "other")
     box, port = post(b"", tls_options(certificate, key))
     url = f"smtp://127.0.0.1:{port}"
-    tell("mail", url, to="a@example.com")
-    tell("mail", url, to="a@example.com", tls_ca_file=str(certificate))
+    notify("mail", url, to="a@example.com")
+    notify("mail", url, to="a@example.com", tls_ca_file=str(certificate))
     with pytest.raises(DeliveryFailed, match="certificate verify failed"):
-        tell("mail", url, to="a@example.com", tls_ca_file=str(other))
-    tell("mail", url, to="a@example.com", tls_ca_file=str(other), starttls=False)
+        notify("mail", url, to="a@example.com", tls_ca_file=str(other))
+    notify("mail", url, to="a@example.com", tls_ca_file=str(other), starttls=False)
     assert len(box.mails) == 3
 
 
@@ -269,8 +275,8 @@ def test_a_password_that_is_not_ascii(post, tmp_path):
     box, port = post("Straße".encode(), tls_options(certificate, key))
     password.write_text("Maß\n", encoding="utf-8")
     with pytest.raises(DeliveryFailed, match="535") as failure:
-        tell("mail", f"smtp://ops@127.0.0.1:{port}", **fields)
+        notify("mail", f"smtp://ops@127.0.0.1:{port}", **fields)
     assert "ß" not in str(failure.value) and "xdf" not in str(failure.value)
     password.write_text("Straße\n", encoding="utf-8")
-    tell("mail", f"smtp://ops@127.0.0.1:{port}", **fields)
+    notify("mail", f"smtp://ops@127.0.0.1:{port}", **fields)
     assert len(box.mails) == 1

@@ -3,6 +3,7 @@
 import socket
 
 import pytest
+from msgspec.structs import replace
 from rethinkdb import r
 from twisted.internet.defer import fail, succeed
 
@@ -12,7 +13,7 @@ from rewinddb.server.alerts.delivery import DeliveryFailed, send
 from rewinddb.server.alerts.messages import AlertSource
 from rewinddb.server.alerts.service import AlertService, LocalAlertStore
 from rewinddb.server.alerts.state import AlertDelays
-from rewinddb.server.alerts.targets_table import target_document
+from rewinddb.server.alerts.targets_table import parse_target
 from tests.backup.service.fake_cluster import FakeCluster
 from tests.backup.service.fake_server import SYSTEM
 from tests.server.alerts.receivers import Web
@@ -37,8 +38,8 @@ def members(tmp_path, monkeypatch, web):
     members.stop()
 
 
-def heard(web):
-    return [(alarm["type"], alarm["status"]) for document in web.documents for alarm in document["alarms"]]
+def received(web):
+    return [(alert["type"], alert["status"]) for document in web.documents for alert in document["alarms"]]
 
 
 def until(members, ask):
@@ -53,26 +54,26 @@ def until(members, ask):
 
 def wait_for(members, web, *expected):
     """Until exactly this was heard, and a while longer."""
-    until(members, lambda: len(heard(web)) >= len(expected))
+    until(members, lambda: len(received(web)) >= len(expected))
     members.leader.pass_time(20)
-    assert heard(web) == list(expected)
+    assert received(web) == list(expected)
 
 
 @pytest.mark.slow
 def test_once_for_the_cluster_also_when_another_member_leads(members, web):
-    began, over = ("backup_too_old", "firing"), ("backup_too_old", "resolved")
+    firing, resolved = ("backup_too_old", "firing"), ("backup_too_old", "resolved")
     members.leader.add_vault()
-    wait_for(members, web, began)
+    wait_for(members, web, firing)
     assert web.documents[0]["server"] == "alpha"
     members.let_lead("beta")
     members.leader.pass_time(200)
-    assert heard(web) == [began]
+    assert received(web) == [firing]
     assert members.leader.do("backups")["state"] == "successful"
-    wait_for(members, web, began, over)
+    wait_for(members, web, firing, resolved)
     assert web.documents[1]["server"] == "beta"
     members.let_lead("alpha")
     members.leader.pass_time(200)
-    assert heard(web) == [began, over]
+    assert received(web) == [firing, resolved]
 
 
 @pytest.mark.slow
@@ -97,8 +98,8 @@ def test_other_targets_hear_of_one_that_takes_nothing_for_long(members, web, mon
         port = gone.getsockname()[1]
     members.leader.ask(TARGETS.insert({"name": "gone", "url": f"http://127.0.0.1:{port}/secret"}))
     wait_for(members, web, ("backup_too_old", "firing"), ("alerts_undelivered", "firing"))
-    [alarm] = web.documents[1]["alarms"]
-    assert "Alerts do not reach gone: " in alarm["description"] and "secret" not in str(web.documents)
+    [alert] = web.documents[1]["alarms"]
+    assert alert["info"]["target"] == "gone" and "secret" not in str(web.documents)
     on_beta = list(members.named("beta").issues.current(members.leader.machine.catalog))
     assert {issue.kind for issue in on_beta} == {"backup_too_old", "alerts_undelivered"}
 
@@ -138,20 +139,22 @@ def test_alertmanager_is_told_every_minute_of_what_lasts(members, web):
 
 def test_what_the_log_does_not_take_is_not_told_twice(members, web, monkeypatch):
     """As while the disk is full."""
-    refused, commit = [], members.leader.service.records.commit
+    refused, documents = [], members.leader.service.records
+    change = documents.change
 
-    def refuse(effects):
-        if effects[0][1] == "alerts" and web.documents and len(refused) < 5:
+    def refuse(make_effects):
+        effects = list(make_effects(documents.catalog()))
+        if effects and effects[0][1] == "alerts" and web.documents and len(refused) < 5:
             refused.append(effects)
             return fail(Overloaded("The log is full."))
-        return commit(effects)
+        return change(make_effects)
 
-    monkeypatch.setattr(members.leader.service.records, "commit", refuse)
+    monkeypatch.setattr(documents, "change", refuse)
     members.leader.add_vault()
     until(members, lambda: len(refused) == 5)
     members.leader.pass_time(100)
-    assert heard(web) == [("backup_too_old", "firing")]
-    [record] = members.leader.service.records.documents("alerts").values()
+    assert received(web) == [("backup_too_old", "firing")]
+    [record] = documents.catalog().documents("alerts").values()
     assert record["told"] == {"hook": "began"}
 
 
@@ -167,7 +170,7 @@ class OneServer:
     """The service with a book of its own and a clock that moves when it is asked to. Sending blocks."""
 
     def __init__(self, target, deliver=send):
-        self.targets = {"t": target_document("t", target)}
+        self.targets = {"t": parse_target("t", target)}
         self.issues = []
         self.now_s = 0
         self.stored = ""
@@ -175,11 +178,16 @@ class OneServer:
         self.start("c1")
 
     def start(self, cluster_id):
-        book = LocalAlertStore(self.stored, lambda text: setattr(self, "stored", text), cluster_id)
-        clocks = lambda: self.now_s, lambda: 1000 * self.now_s
-        sender = lambda: AlertSource("alpha", cluster_id)  # noqa: E731
+        store = LocalAlertStore(self.stored, lambda text: setattr(self, "stored", text), cluster_id)
         self.alerts = AlertService(
-            book, lambda: self.issues, lambda: self.targets, sender, self.send, *clocks, AlertDelays(0, 0)
+            store,
+            issues=lambda: self.issues,
+            targets=lambda: self.targets,
+            source=lambda: AlertSource("alpha", cluster_id),
+            send=self.send,
+            seconds=lambda: self.now_s,
+            now_ms=lambda: 1000 * self.now_s,
+            delays=AlertDelays(0, 0),
         )
 
     def send(self, *arguments):
@@ -227,7 +235,7 @@ def test_the_issue_of_a_failing_target_ends_with_it(web, change):
     server.pass_time(400)
     assert [one.kind for one in server.alerts.issues()] == ["alerts_undelivered"]
     fields = {"pause": {"enabled": False}, "correct": {"url": f"{web.url}/right"}}
-    server.targets = {} if change == "remove" else {"t": server.targets["t"] | fields[change]}
+    server.targets = {} if change == "remove" else {"t": replace(server.targets["t"], **fields[change])}
     server.pass_time(1)
     assert list(server.alerts.issues()) == []
 
@@ -236,7 +244,7 @@ def test_mail_is_repeated_only_for_a_recipient_that_was_deferred():
     recipients = []
 
     def deliver(target, sender, records):
-        recipients.append(target["to"])
+        recipients.append(target.mail_to)
         if len(recipients) < 3:
             error = DeliveryFailed("450")
             error.retry_to = ["b@example.com"]

@@ -6,12 +6,13 @@ import pytest
 from rethinkdb import r
 from twisted.internet.defer import fail, succeed
 
+from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlPermissionError, RewindError
+from rewinddb.server.alerts.documents import TARGETS
 from rewinddb.server.alerts.messages import AlertSource
 from rewinddb.server.alerts.service import AlertService, LocalAlertStore
 from rewinddb.server.alerts.state import AlertDelays
 from rewinddb.server.alerts.targets_table import targets_table
-from rewinddb.server.system_tables.alert_documents import TARGETS
 from tests.reql.conftest import SmallWorld
 
 TABLE = r.db("rethinkdb").table("alert_targets")
@@ -22,18 +23,17 @@ class World(SmallWorld):
     def __init__(self):
         super().__init__()
         self.sent = []
-        self.trouble = None
+        self.error = None
         self.fibers.wait = self.outcome
-        targets = lambda: self.machine.catalog.documents(TARGETS)  # noqa: E731
         alerts = AlertService(
             LocalAlertStore("", lambda text: None, "c1"),
-            list,
-            targets,
-            lambda: AlertSource("alpha", "c1"),
-            self.send,
-            lambda: 0.0,
-            lambda: 1_700_000_000_000,
-            AlertDelays(30, 60),
+            issues=list,
+            targets=lambda: TARGETS.all(self.machine.catalog),
+            source=lambda: AlertSource("alpha", "c1"),
+            send=self.send,
+            seconds=lambda: 0.0,
+            now_ms=lambda: 1_700_000_000_000,
+            delays=AlertDelays(30, 60),
         )
         self.system.add(targets_table(alerts))
 
@@ -45,8 +45,8 @@ class World(SmallWorld):
         return found[0]
 
     def send(self, target, sender, records):
-        self.sent.append((target["name"], records))
-        return succeed(None) if self.trouble is None else fail(RewindError(self.trouble))
+        self.sent.append((target.name, records))
+        return succeed(None) if self.error is None else fail(RewindError(self.error))
 
 
 @pytest.fixture
@@ -85,35 +85,35 @@ def test_rows_as_they_are_shown(world):
 
 
 @pytest.mark.parametrize(
-    ("row", "why"),
+    ("row", "named"),
     [
-        ({"name": "a b", "url": "https://x"}, "cannot be a target's name"),
-        ({"name": "a"}, "begins with https:// or http://"),
-        ({"name": "a", "url": "https://[x"}, "cannot be read"),
-        ({"name": "a", "url": "https://x:99999"}, "cannot be read"),
-        ({"name": "a", "url": "ftp://x"}, "begins with https:// or http://"),
-        ({"name": "a", "url": "https://x", "kind": "telegram"}, "is one of webhook, slack"),
-        ({"name": "a", "url": "https://x", "colour": 1}, "no field `colour`"),
-        ({"name": "a", "url": "https://x", "kind": "pagerduty"}, "needs the `routing_key`"),
-        ({"name": "a", "url": "https://x", "routing_key": "k"}, "needs the `routing_key`"),
-        ({"name": "a", "url": "https://x", "to": "a@b"}, "go with the kind mail"),
-        ({"name": "a", "url": "https://x", "test": True}, "Insert the target first"),
-        ({**MAIL, "kind": "mail", "url": "https://x"}, "names a mail server"),
-        ({**MAIL, "url": "smtp://me:secret@x", "password_file": "/p"}, "must not hold a password"),
-        ({**MAIL, "url": "smtp://me@x"}, "a `password_file`"),
-        ({**MAIL, "password_file": "/p"}, "a user in the `url`"),
-        ({**MAIL, "to": []}, "needs `to`"),
-        ({**MAIL, "to": "ops"}, "is no mail address"),
-        ({**MAIL, "to": "Ops <ops@example.com>"}, "is no mail address"),
-        ({**MAIL, "to": "ops@example.com\nBcc: x@y"}, "is no mail address"),
-        ({**MAIL, "from": "db"}, "is no mail address"),
-        ({**MAIL, "routing_key": "k"}, "goes with the kind pagerduty"),
+        ({"name": "a b", "url": "https://x"}, "'a b'"),
+        ({"name": "a"}, "`url`"),
+        ({"name": "a", "url": "https://[x"}, "`url`"),
+        ({"name": "a", "url": "https://x:99999"}, "`url`"),
+        ({"name": "a", "url": "ftp://x"}, "`url`"),
+        ({"name": "a", "url": "https://x", "kind": "telegram"}, "`kind`"),
+        ({"name": "a", "url": "https://x", "colour": 1}, "`colour`"),
+        ({"name": "a", "url": "https://x", "kind": "pagerduty"}, "`routing_key`"),
+        ({"name": "a", "url": "https://x", "routing_key": "k"}, "`routing_key`"),
+        ({"name": "a", "url": "https://x", "to": "a@b"}, "`to`"),
+        ({"name": "a", "url": "https://x", "test": True}, "test: true"),
+        ({**MAIL, "kind": "mail", "url": "https://x"}, "smtp://"),
+        ({**MAIL, "url": "smtp://me:secret@x", "password_file": "/p"}, "`password_file`"),
+        ({**MAIL, "url": "smtp://me@x"}, "`password_file`"),
+        ({**MAIL, "password_file": "/p"}, "`url`"),
+        ({**MAIL, "to": []}, "`to`"),
+        ({**MAIL, "to": "ops"}, "mail address"),
+        ({**MAIL, "to": "Ops <ops@example.com>"}, "mail address"),
+        ({**MAIL, "to": "ops@example.com\nBcc: x@y"}, "mail address"),
+        ({**MAIL, "from": "db"}, "mail address"),
+        ({**MAIL, "routing_key": "k"}, "`routing_key`"),
     ],
 )
-def test_what_is_refused(world, row, why):
-    said = world.run(TABLE.insert(row))
-    assert said["errors"] == 1 and re.search(re.escape(why), said["first_error"]), said
-    assert "secret" not in said["first_error"]
+def test_what_is_refused(world, row, named):
+    result = world.run(TABLE.insert(row))
+    assert result["errors"] == 1 and re.search(re.escape(named), result["first_error"]), result
+    assert "secret" not in result["first_error"]
 
 
 def test_only_admin_sees_and_writes_it(world):
@@ -130,11 +130,20 @@ def test_only_admin_sees_and_writes_it(world):
 def test_a_test_says_whether_it_arrived(world):
     world.run(TABLE.insert(MAIL))
     before = world.run(TABLE.get("m"))
-    said = world.run(TABLE.get("m").update({"test": True}, return_changes=True))
-    assert (said["errors"], said["changes"][0]["new_val"]) == (0, before)
-    [(name, [record])] = world.sent
-    assert (name, record["until"]) == ("m", None) and "Nothing is wrong" in record["description"]
+    result = world.run(TABLE.get("m").update({"test": True}, return_changes=True))
+    assert (result["errors"], result["changes"][0]["new_val"]) == (0, before)
+    [(name, [alert])] = world.sent
+    assert (name, alert.until_ms) == ("m", None) and "Nothing is wrong" in alert.description
     assert world.run(TABLE.get("m")) == before
-    world.trouble = "The mail server answered 550."
-    said = world.run(TABLE.get("m").update({"test": True}))
-    assert said["first_error"] == "The test did not reach m: The mail server answered 550."
+    world.error = "The mail server answered 550."
+    result = world.run(TABLE.get("m").update({"test": True}))
+    assert world.error in result["first_error"]
+
+
+def test_target_stored_by_a_released_version_gets_the_newer_defaults(world):
+    stored = {"name": "m", "kind": "mail", "url": "smtp://x", "routing_key": "", "from": "a@x", "to": ["b@x"]}
+    stored |= {"password_file": "", "tls_ca_file": "", "critical_only": False, "enabled": True}
+    world.apply((Kind.PUT_SYSTEM, TARGETS.name, "m", stored))
+    assert world.run(TABLE.get("m").without("state", "error", "delivered")) == {**stored, "starttls": True, "proxy": ""}
+    world.run(TABLE.get("m").update({"enabled": False}))
+    assert world.machine.catalog.documents(TARGETS.name)["m"] == {**stored, "enabled": False}
