@@ -48,7 +48,7 @@ class DeliveryFailed(RewindError):
 
 
 def send(target: AlertTarget, source: AlertSource, alerts: Sequence[Notification]) -> None:
-    """Notifies a target of alerts. Blocks. Raises NotDelivered."""
+    """Notifies a target of alerts. Blocks. Raises DeliveryFailed."""
     if target.kind == MAIL:
         _send_mail(target, source, alerts)
         return

@@ -112,10 +112,12 @@ def test_a_backup_is_queued_and_only_a_successor_resolves_open_alarms(predecesso
     for name, is_paused in (("active", False), ("paused", True)):
         vault = vault_document(name, {"url": f"s3://b/{name}", "pause": is_paused}, 5)
         catalog.apply((int(Kind.PUT_SYSTEM), VAULTS, name, vault))
-    catalog.apply((int(Kind.PUT_SYSTEM), "alerts", "a", {"until": None}))
+    alert = {"id": "a", "type": "t", "critical": True, "description": "", "info": {}, "since": 1, "until": None}
+    alert |= {"times": 1, "told": {}}
+    catalog.apply((int(Kind.PUT_SYSTEM), "alerts", "a", alert))
     for _ in range(2):
         for effect in separation_effects(catalog, CLUSTER, 40, 5000, predecessor):
             catalog.apply(effect)
     assert [(job["state"], job["vaults"]) for job in catalog.documents("backups").values()] == [("queued", ["active"])]
-    resolved = [{"cluster_id": predecessor, "until": 5000}] if predecessor else []
+    resolved = [{**alert, "cluster_id": predecessor, "until": 5000}] if predecessor else []
     assert list(catalog.documents("alerts").values()) == resolved
