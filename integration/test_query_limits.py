@@ -82,7 +82,7 @@ def test_queries_that_exhaust_memory_are_aborted(start):
     for client in clients:
         client.join(120)
     assert len(outcomes) == 3
-    assert any("the server's memory is used up" in str(outcome) for outcome in outcomes)
+    assert any("limits.memory_bytes" in str(outcome) for outcome in outcomes)
     assert r.table("t").get(1).run(conn) == {"id": 1}
     assert 'r.range(...).map(x => {...}).order_by(...).count() (user "admin" from 127.0.0.1:' in server.output
 

@@ -53,12 +53,12 @@ def test_sighup_reloads_certificates_and_log_files(start, tmp_path, files):
     until = time.monotonic() + DEADLINE_S
     while [ssl.get_server_certificate(("127.0.0.1", port)) for port in ports] != [files[0].read_text()] * 2:
         assert time.monotonic() < until
-    assert "certificate was read again" in log.read_text()
+    assert "reloaded certificate" in log.read_text()
     assert files[0].read_text() != before[0]
     assert r.db_list().run(conn) == ["rethinkdb", "test"]  # connections stay
     files[0].write_text("no certificate")
     os.kill(server.pid, signal.SIGHUP)
-    while "a certificate stays the old one" not in log.read_text():
+    while "cannot reload certificate" not in log.read_text():
         assert time.monotonic() < until
     assert ssl.get_server_certificate(("127.0.0.1", ports[0])) != before[0]
     assert server.stop() == 0
@@ -77,7 +77,7 @@ def test_tls_driver_is_refused_on_a_plain_port(start, files):
     with pytest.raises(errors.ReqlDriverError, match="SSL handshake failed"):
         server.connect(ssl={"ca_certs": str(files[0])}, timeout=5)
     assert server.stop() == 0
-    assert "refused: This port speaks no TLS, the driver does." in server.output
+    assert "`driver.tls`" in server.output
 
 
 def test_ca_file_requires_client_certificates(start, tmp_path, files):

@@ -123,7 +123,7 @@ def test_proxy_starts_no_readers(behind, tmp_path):
     with front, front.connect() as conn, behind.connect() as direct:
         assert conn.server() == direct.server()
         assert [row["kind"] for row in SYSTEM.table("processes").run(conn)] == ["server"]
-        assert "no readers are started" in front.output
+        assert "ignoring server.readers" in front.output
 
 
 def test_client_is_closed_with_upstream_connection(tmp_path):

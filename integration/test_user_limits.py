@@ -36,9 +36,9 @@ def test_connections_of_users(start, readers):
     own = CONNECTIONS.filter({"user": "bob"})
     wait_until(lambda: own.count().run(conn) == 4, "all are listed")
     if not readers:  # in readers it takes a second until each process knows of the others
-        with pytest.raises(ReqlDriverError, match="has 4 connections already"):
+        with pytest.raises(ReqlDriverError, match="max_connections"):
             log_in()
-    with pytest.raises(ReqlError, match="ended after 1 seconds"):
+    with pytest.raises(ReqlError, match="max_query_seconds"):
         r.range(1_000_000_000).sum().run(his[0])
     ports = own["client_port"].run(conn)
     assert len(set(ports)) == 4

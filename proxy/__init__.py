@@ -1,1 +1,1 @@
-"""The client-facing layer: wire protocol, sessions, the fibers that run queries, and the ReQL engine (reql/)."""
+"""The client-facing layer: wire protocol, sessions, authentication, HTTP, and the fibers that run queries."""

@@ -33,7 +33,7 @@ class Acceptor:
     """Accepts connections on a set of listening sockets.
 
     Args:
-        make: Creates the protocol for a connection accepted by the event loop.
+        protocol_factory: Creates the protocol for a connection accepted by the event loop.
         serve: Receives an explicitly accepted socket.
     """
 
@@ -99,7 +99,7 @@ class Acceptor:
             duplicate = socket.socket(fileno=socket.dup(listening.fileno()))
             server = await self._loop.create_server(self._build_protocol, sock=duplicate, backlog=BACKLOG)
         except OSError as error:
-            log.warning("the event loop cannot accept connections, which goes on without it: %s", error)
+            log.warning("event loop cannot accept connections; falling back to explicit accepts: %s", error)
             return
         if self._uses_loop_server and listening in self.listening:
             self._servers[listening] = server
@@ -121,7 +121,7 @@ class Acceptor:
         if not poller.poll(0):
             self._accepted_at_last_backlog = -1
         elif self._accepted_at_last_backlog == self._accepted:
-            log.warning("the event loop has stopped to accept connections, which goes on without it")
+            log.warning("event loop stopped accepting connections; falling back to explicit accepts")
             self.use_loop_server(False)
             return
         else:
@@ -137,7 +137,7 @@ class Acceptor:
             except (BlockingIOError, InterruptedError, ConnectionAbortedError):
                 return
             except OSError as error:
-                log.error("connections cannot be accepted: %s", error)
+                log.error("cannot accept connections: %s", error)
                 self._loop.remove_reader(listening.fileno())
                 self._loop.call_later(ACCEPT_RETRY_S, self._resume_accepting, listening)
                 return

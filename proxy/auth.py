@@ -207,7 +207,7 @@ class LoginThrottle:
         self._failures.move_to_end(key)
         if len(self._failures) > self.MAX_ENTRIES:  # random names must not evict those under attack
             oldest = islice(self._failures, self.EVICTION_SAMPLE)
-            del self._failures[min(oldest, key=lambda one: self._failures[one].count)]
+            del self._failures[min(oldest, key=lambda old: self._failures[old].count)]
 
 
 def _lru_put(table: OrderedDict[K, V], key: K, value: V, limit: int) -> None:
@@ -270,9 +270,7 @@ class UserDirectory:
         return Credential(salt, DEFAULT_ITERATIONS, self._mac(b"stored " + name), self._mac(b"server " + name))
 
     def refusal(self, address: str, user: str, max_delay_s: float = 0.0) -> str | None:
-        """Returns the reason to reject an attempt unchecked, or None. It is rejected if its delay exceeds
-        patience_s.
-        """
+        """Returns the reason to reject an attempt unchecked, if its delay would exceed `max_delay_s`, or None."""
         wait_s = self._throttle.wait_s(address, user)
         return f"Too many failed logins; try again in {wait_s:.1f} seconds." if wait_s > max_delay_s else None
 
@@ -288,15 +286,14 @@ class UserDirectory:
         """Whether `key` is the user's password. May cost `iterations` rounds of PBKDF2: see `is_cheap_to_verify`."""
         credential = self.verifier(user)
         named = user.encode("utf-8", "surrogatepass") + b"\0" + key
-        digest = hashlib.blake2b(
-            named, key=self._secret[: hashlib.blake2b.MAX_KEY_SIZE]
-        ).digest()  # five times as fast as an HMAC
+        # Keyed BLAKE2 is five times as fast as an HMAC.
+        digest = hashlib.blake2b(named, key=self._secret[: hashlib.blake2b.MAX_KEY_SIZE]).digest()
         if self._verified_keys.get(digest) == credential:
             return True
-        fits = credential.fits(key)
-        if fits:
+        is_valid = credential.fits(key)
+        if is_valid:
             _lru_put(self._verified_keys, digest, credential, _MAX_CACHED_KEYS)
-        return fits
+        return is_valid
 
     def is_cheap_to_verify(self, user: str) -> bool:
         """Whether `verify_key` takes a few milliseconds at most, so that it may run on the reactor's thread."""

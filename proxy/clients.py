@@ -135,7 +135,7 @@ class Clients:
 
         Args:
             waited_s: See `ScanThrottle`.
-            feeds_go: Selects the process to which a connection moves before it opens a changefeed (see
+            feed_target: Selects the process to which a connection moves before it opens a changefeed (see
                 `Connection.move`). None keeps connections in this process.
         """
         self.query_log = query_log or QueryLog()
@@ -207,8 +207,10 @@ class Clients:
         if self.pending_logins and (is_full or self.unauthenticated >= self.limits.max_unauthenticated):
             addresses = Counter(connection.address[0] for connection in self.pending_logins.values())
             [(busiest_host, count)] = addresses.most_common(1)
-            oldest = next(one for one in self.pending_logins.values() if one.address[0] == busiest_host)
-            log.info("connection from %s:%d is cut: %d from there have not logged in yet", *oldest.address, count)
+            oldest = next(other for other in self.pending_logins.values() if other.address[0] == busiest_host)
+            log.info(
+                "closing connection from %s:%d: %d unauthenticated connections from that host", *oldest.address, count
+            )
             oldest.abort()
 
     # -- for the system tables ------------------------------------------------------------------------------------
@@ -311,7 +313,7 @@ class Clients:
         return when_empty.addBoth(stop_waiting)
 
     def _cancel_remaining(self) -> None:
-        log.warning("%d connections did not end in time: their queries are ended", len(self.connections))
+        log.warning("%d connections did not close in time; cancelling their queries", len(self.connections))
         for connection in list(self.connections.values()):
             connection.finish("Server is shutting down.")
         self.timers.callLater(ABORT_AFTER_S, self._abort_remaining)

@@ -51,7 +51,7 @@ class HandoffState(msgspec.Struct, frozen=True, array_like=True):
         one_at_a_time: See `HandshakeDone`.
         since_s: When the connection was opened.
         address: The driver's address, if the socket does not reveal it.
-        is_near: Whether that address belongs to this machine.
+        is_local_client: Whether that address belongs to this machine.
         rest: A query that was received but not started.
     """
 
@@ -88,10 +88,10 @@ class Connection(SessionRunner, asyncio.Protocol):
 
     reports_shutdown = False  # as in RethinkDB: clients reconnect after a close, but not after an error
 
-    def __init__(self, clients: Clients, moved: HandoffState | None = None) -> None:
-        """`moved` is the state of a connection handed over by another process; it is kept in `handoff_state`."""
+    def __init__(self, clients: Clients, state: HandoffState | None = None) -> None:
+        """`state` is given for a connection that another process has handed over."""
         super().__init__(clients)
-        self.handoff_state = moved
+        self.handoff_state = state
         self._wire: Any = None
         self._own_host: Callable[[], str] = str
         self._handshake: Handshake | DelegatedLogin | None = None
@@ -185,15 +185,15 @@ class Connection(SessionRunner, asyncio.Protocol):
 
     # -- moving to another process --------------------------------------------------------------------------------
 
-    def _resume_after_handoff(self, moved: HandoffState) -> None:
+    def _resume_after_handoff(self, state: HandoffState) -> None:
         """Resumes a connection handed over by another process."""
         self.clients.enter(self, is_new=False)
-        self.since_s = moved.since_s or self.since_s
-        self._open_session(moved.user, moved.one_at_a_time, moved.one_at_a_time)
+        self.since_s = state.since_s or self.since_s
+        self._open_session(state.user, state.one_at_a_time, state.one_at_a_time)
         if self.clients.is_draining:
             self.finish(None)
-        elif moved.rest:
-            self.data_received(moved.rest)
+        elif state.rest:
+            self.data_received(state.rest)
 
     def _move(self) -> None:
         if self.handoff_target is not None:
@@ -238,8 +238,14 @@ class Connection(SessionRunner, asyncio.Protocol):
 
     def _make_handshake(self, is_upstream_user: Callable[[str], bool]) -> Handshake:
         clients = self.clients
-        about = (clients.server_version, clients.users.refusal, is_upstream_user)
-        return Handshake(clients.login, clients.random_bytes, self.address[0], *about)
+        return Handshake(
+            clients.login,
+            clients.random_bytes,
+            self.address[0],
+            server_version=clients.server_version,
+            refusal=clients.users.refusal,
+            is_upstream_user=is_upstream_user,
+        )
 
     def _receive_handshake(self, data: bytes) -> None:
         if self._handshake is not None:
@@ -307,7 +313,7 @@ class Connection(SessionRunner, asyncio.Protocol):
             self._handle(self._handshake.key_checked(is_valid))
 
     def _key_failed(self, failure: Any) -> None:
-        log.error("a key could not be checked: %s", failure)
+        log.error("cannot verify authorization key: %s", failure)
         self._wire.abort()
 
     def _begin_session(self, event: HandshakeDone) -> None:
@@ -326,7 +332,7 @@ class Connection(SessionRunner, asyncio.Protocol):
     def time_out(self) -> None:
         """Aborts a connection that took too long over its handshake or over sending an oversized query."""
         self._timer = None
-        log.info("connection from %s:%d took too long and is cut", *self.address)
+        log.info("closing connection from %s:%d: timed out", *self.address)
         self._wire.abort()
 
     def _stop_timer(self) -> None:
@@ -428,7 +434,7 @@ class Connection(SessionRunner, asyncio.Protocol):
         self._wire.write(data)
         assert self.session is not None
         if self.session.is_blocked and self._wire.get_write_buffer_size() > self.clients.limits.write_abort_bytes:
-            log.warning("connection from %s:%d does not read what it asked for and is cut", *self.address)
+            log.warning("closing connection from %s:%d: client is not reading its responses", *self.address)
             self._wire.abort()
 
     def _send_body(self, token: int, body: bytes) -> None:
@@ -472,7 +478,7 @@ class Connection(SessionRunner, asyncio.Protocol):
 
     def refuse_large_query(self) -> None:
         """Closes the connection with an error because partially received queries exceed the server-wide limit."""
-        log.warning("connection from %s:%d is cut: too much is being received at once", *self.address)
+        log.warning("closing connection from %s:%d: partially received queries exceed the memory limit", *self.address)
         assert self.session is not None
         text = "The server is receiving too many large queries at once."
         self._send(error_frame(self.session.received_token, ReqlResourceLimitError(text)))

@@ -41,7 +41,7 @@ OVERRUN_SLICES: Final = 10
 _MAX_IDLE: Final = 64  # fibers kept for reuse
 _ERRORS_WITHOUT_EFFECT: Final = (NotLeader, Overloaded)
 
-_REPORT_FAILED: Final = "the end of a query could not be told"
+_REPORT_FAILED: Final = "query completion callback failed"
 
 CompletionCallback = Callable[[Any, Any, ReqlError | Interrupted | None], None]
 """Called with (item, result, error) at the end of a run."""
@@ -163,7 +163,7 @@ class _Wait:
 
     def expire(self) -> None:
         self.timer = None
-        self.done(WaitTimeout("no result in time"))
+        self.done(WaitTimeout("wait timed out"))
 
 
 class FiberPool:
@@ -202,7 +202,7 @@ class FiberPool:
         fiber.work = work
         if deadline_s is not None:
             left_s = max(0.0, deadline_s - self.seconds())
-            fiber.deadline = self._timers.callLater(left_s, self.interrupt, item, "Query ran into its deadline.")
+            fiber.deadline = self._timers.callLater(left_s, self.interrupt, item, "Query exceeded its deadline.")
         self._continue(fiber)
 
     def run_task(self, work: Callable[[], T]) -> defer.Deferred[T]:
@@ -258,7 +258,7 @@ class FiberPool:
         """Like `wait`, with a callback: `begin(done)` starts an operation that calls `done(error, value)` once."""
         fiber = self.current
         if fiber is None:
-            raise RuntimeError("a wait outside every fiber")
+            raise RuntimeError("cannot wait outside a fiber")
         if fiber.interruption is not None:
             self._raise_interruption(fiber)
         wait = _Wait(self, fiber)
@@ -444,6 +444,6 @@ def as_reql_error(error: Exception) -> ReqlError:
     if isinstance(error, RecursionError):
         return ReqlResourceLimitError("The query is nested too deeply to be run.")
     if isinstance(error, MemoryError):
-        return ReqlResourceLimitError("The server has no memory left for this query.")
-    log.error("a query failed unexpectedly", exc_info=error)
+        return ReqlResourceLimitError("The server ran out of memory for this query.")
+    log.error("query failed unexpectedly", exc_info=error)
     return ReqlInternalError(f"Unexpected exception: {type(error).__name__}: {error}")

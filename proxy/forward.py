@@ -62,9 +62,9 @@ RETRY_INTERVAL_S: Final = 0.05
 LEADERLESS_AFTER_MS: Final = 3000  # longer than an election; after this, cluster status queries run without a leader
 
 EMERGENCY_REPAIR_UNSUPPORTED: Final = (
-    "No server leads: a majority cannot be reached.  If it is lost for good, all tables are repaired at once: stop the "
-    "server that has most of the log, and start it with `rewinddb serve --as-new-cluster`.  It becomes a cluster of "
-    "its own with all that it has; what only the lost servers had is lost."
+    "The cluster has no leader because a majority of its members is unreachable.  If they are lost permanently, stop "
+    "the surviving server with the longest log and start it with `rewinddb serve --as-new-cluster`.  This repairs all "
+    "tables at once.  Writes that only the lost servers had are not recovered."
 )
 
 
@@ -139,7 +139,7 @@ class Forwarder:
             except LinkLost:
                 if may_write(body):
                     raise ReqlOpIndeterminateError(
-                        "The server that leads was lost while it ran this query.  It may or may not have been done.", ()
+                        "Lost the connection to the leader during this query.  It may or may not have been applied.", ()
                     ) from None
             if waited_s >= LEADER_WAIT_S:
                 raise ReqlOpFailedError(NO_LEADER, ())
@@ -204,7 +204,7 @@ class Forwarder:
         payload = msgspec.msgpack.encode(reply)
         if len(payload) > self._channel.max_bytes:
             error = ReqlResourceLimitError(
-                f"The answer has {len(payload)} bytes; servers send each other at most {self._channel.max_bytes}."
+                f"The response has {len(payload)} bytes; servers can forward at most {self._channel.max_bytes}."
             )
             payload = msgspec.msgpack.encode((ERROR, reply[1], *encode_error(error)))
         if not self._channel.send(member, payload):
@@ -265,7 +265,7 @@ class _ForwardedQuery:
         def begin(done: DoneCallback) -> None:
             self._done = done
             if not self._forwarder._channel.send(self.leader, msgspec.msgpack.encode(message)):
-                done(NotLeader("there is no link to the server that leads"))
+                done(NotLeader("no connection to the leader"))
 
         try:
             answer = self._context.fibers.wait_for(begin)
@@ -285,7 +285,7 @@ class _ForwardedQuery:
         try:
             return self.exchange((MORE, self.number))
         except (LinkLost, NotLeader):
-            raise ReqlOpFailedError("The server that held this stream was lost.", ()) from None
+            raise ReqlOpFailedError("Lost the connection to the server that held this stream.", ()) from None
 
     def close(self) -> None:
         """Ends the stream on the leader, if it is still open."""
@@ -376,7 +376,7 @@ class _ServedQuery(QueryEntryPoint):
     def stop(self) -> None:
         self._is_stopped = True
         if self.fiber is not None:
-            self._forwarder._pool.interrupt(self, "The driver wants no more.")
+            self._forwarder._pool.interrupt(self, "The client stopped the query.")
         else:
             self._end()
 

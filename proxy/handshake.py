@@ -151,7 +151,7 @@ class Handshake:
 
         Args:
             refusal: Returns the reason to reject an authenticated user, or None.
-            is_elsewhere: Returns whether an upstream server authenticates the user.
+            is_upstream_user: Returns whether an upstream server authenticates the user.
         """
         self._authenticator = authenticator
         self._refusal = refusal
@@ -249,9 +249,7 @@ class Handshake:
             }
             return [orjson.dumps(greeting) + b"\0"]
         if magic & 0xFFFF == _TLS:
-            raise _HandshakeError(
-                -1, "This port speaks no TLS, the driver does. The settings at driver.tls switch it on."
-            )
+            raise _HandshakeError(-1, "The driver uses TLS, but this port does not. Enable it with `driver.tls`.")
         raise _HandshakeError(-1, _PROTOBUF if magic in (MAGIC_V0_1, MAGIC_V0_2) else _WRONG_PORT)
 
     def _key(self) -> list[HandshakeEvent] | None:

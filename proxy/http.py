@@ -37,7 +37,7 @@ from rewinddb.open_files import DESCRIPTORS
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.frames import is_noreply
 from rewinddb.proxy.http_reql import HttpConnections, not_open_frame, split_request
-from rewinddb.proxy.http_responses import error_response, finish_request
+from rewinddb.proxy.http_responses import as_http_error, error_response, fail_request, finish_request
 from rewinddb.proxy.http_session import SESSION_PATH, TOKEN_HEADER, SessionResource, session_key
 from rewinddb.proxy.pages import HttpContent, StaticFile, load_static_files
 from rewinddb.proxy.probes import STARTING, answer_probe, is_probe
@@ -107,7 +107,7 @@ class _Request(server.Request):
             transport.resumeProducing()
             if isinstance(outcome, Failure) and not self._is_received:  # a complete request is checked by `Root`
                 has_login = self.requestHeaders.hasHeader(b"authorization")
-                self._reject(_refusal_for(outcome).status if has_login else 413)
+                self._reject(as_http_error(outcome).status if has_login else 413)
 
         transport.pauseProducing()
         defer.maybeDeferred(lambda: login.user(_web_request(self, login.origin(self), may_change=True))).addBoth(
@@ -183,7 +183,7 @@ class Root(resource.Resource):
             return error_response(request, refused)
         if not isinstance(user, defer.Deferred):
             return self._serve(user, request, address)
-        user.addCallbacks(lambda name: self._serve_later(name, request, address), lambda why: _fail_later(why, request))
+        user.addCallbacks(self._serve_later, fail_request, (request, address), errbackArgs=(request,))
         return server.NOT_DONE_YET
 
     def _serve_later(self, user: str, request: Any, address: tuple[str, int]) -> None:
@@ -204,9 +204,7 @@ class Root(resource.Resource):
             return generate_latest(self._pages.metrics_for(user))
         page = self._files.get(path)
         return (
-            error_response(request, HttpError(404, "There is nothing here."))
-            if page is None
-            else _send_static_file(page, request)
+            error_response(request, HttpError(404, "Not found.")) if page is None else _send_static_file(page, request)
         )
 
     # -- ReQL -----------------------------------------------------------------------------------------------------
@@ -268,17 +266,6 @@ def _send_static_file(page: StaticFile, request: Any) -> Any:
     return page.content
 
 
-def _fail_later(failure: Any, request: Any) -> None:
-    finish_request(request, error_response(request, _refusal_for(failure)))
-
-
-def _refusal_for(failure: Any) -> HttpError:
-    if isinstance(failure.value, HttpError):
-        return failure.value
-    log.error("a password could not be checked: %s", failure)
-    return HttpError(500, "The password could not be checked.")
-
-
 class _Site(server.Site):
     """Twisted's site, which logs to the project's log instead of Twisted's own."""
 
@@ -301,11 +288,13 @@ class _ConnectionLimitingFactory(policies.WrappingFactory):
 
     def _evict_idle_connection(self) -> bool:
         idle = [
-            one for one in self.protocols if one.transport is not None and not one.wrappedProtocol._channel.requests
+            protocol
+            for protocol in self.protocols
+            if protocol.transport is not None and not protocol.wrappedProtocol._channel.requests
         ]
         if not idle:
             return False
-        hosts = [one.transport.getPeer().host for one in idle]
+        hosts = [protocol.transport.getPeer().host for protocol in idle]
         [(busiest_host, _)] = Counter(hosts).most_common(1)
         oldest = idle[hosts.index(busiest_host)]
         oldest.transport.abortConnection()
@@ -347,13 +336,12 @@ class HttpListener:
         site.displayTracebacks = False
         make_factory: Any = _ConnectionLimitingFactory
         self._factory = make_factory(site)
-        origin = {"interface": address}
         if tls is None:
             make: Any = endpoints.TCP4ServerEndpoint
-            self._endpoint = make(reactor, port, **origin)
+            self._endpoint = make(reactor, port, interface=address)
         else:
             make = endpoints.SSL4ServerEndpoint
-            self._endpoint = make(reactor, port, tls, **origin)
+            self._endpoint = make(reactor, port, tls, interface=address)
         self._listening: Any = None
         self.port = 0
 

@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
+import logging
 from typing import Any
+
+from twisted.python.failure import Failure
 
 from rewinddb.proxy.request_origin import header
 from rewinddb.proxy.web_login import HttpError
 
+log = logging.getLogger("rewinddb.proxy")
 
-def error_response(request: Any, refused: HttpError) -> bytes:
+
+def error_response(request: Any, error: HttpError) -> bytes:
     """Builds an error response. A 401 carries a Basic challenge, except for the console, which has its own login."""
-    request.setResponseCode(refused.status)
+    request.setResponseCode(error.status)
     request.setHeader("content-type", "text/plain; charset=utf-8")
-    if refused.status == 401 and header(request, "x-csrf-token") is None:
+    if error.status == 401 and header(request, "x-csrf-token") is None:
         request.setHeader("www-authenticate", 'Basic realm="RewindDB", charset="UTF-8"')
-    return refused.text.encode() + b"\n"
+    return error.text.encode() + b"\n"
 
 
 def finish_request(request: Any, body: bytes) -> None:
@@ -23,3 +28,16 @@ def finish_request(request: Any, body: bytes) -> None:
         request.setHeader("content-length", str(len(body)))
         request.write(body)
         request.finish()
+
+
+def as_http_error(failure: Failure) -> HttpError:
+    """Converts the failure of a password check to the error for the client. Logs unexpected failures."""
+    if isinstance(failure.value, HttpError):
+        return failure.value
+    log.error("cannot verify password: %s", failure)
+    return HttpError(500, "The password could not be checked.")
+
+
+def fail_request(failure: Failure, request: Any) -> None:
+    """Completes a deferred request whose password check failed."""
+    finish_request(request, error_response(request, as_http_error(failure)))

@@ -10,19 +10,16 @@ on one machine must not log out each other's users.
 
 from __future__ import annotations
 
-import logging
 from typing import Any, Final
 
 import orjson
 from twisted.internet import defer
 from twisted.web import server
 
-from rewinddb.proxy.http_responses import error_response, finish_request
+from rewinddb.proxy.http_responses import fail_request, finish_request
 from rewinddb.proxy.request_origin import RequestOrigin, header
 from rewinddb.proxy.web_login import SESSION_IDLE_TIMEOUT_S, HttpError, RequestCredentials, WebLogin
 from rewinddb.reql.permissions import ADMIN
-
-log = logging.getLogger("rewinddb.proxy")
 
 SESSION_PATH: Final = b"/session"
 TOKEN_HEADER: Final = "x-csrf-token"
@@ -54,11 +51,11 @@ class SessionResource:
         self._environment = environment
 
     def render(self, request: Any, origin: RequestOrigin) -> Any:
-        """The answer, or NOT_DONE_YET. Raises Refused."""
+        """Returns the response body, or NOT_DONE_YET. Raises Refused."""
         if request.method in (b"GET", b"HEAD"):
             return self._describe(request, origin, session_key(request))
         if header(request, TOKEN_HEADER) is None:  # a cross-site request cannot set this header
-            raise HttpError(403, f"The request has no {TOKEN_HEADER}.")
+            raise HttpError(403, f"The request has no {TOKEN_HEADER} header.")
         if request.method == b"DELETE":
             return self._log_out(request, origin)
         if request.method != b"POST":
@@ -68,8 +65,7 @@ class SessionResource:
         if not isinstance(checked, defer.Deferred):
             return self._log_in(checked, request, origin)
         checked.addCallback(self._log_in, request, origin)
-        checked.addErrback(_refuse_later, request)
-        checked.addCallback(lambda body: finish_request(request, body))
+        checked.addCallbacks(lambda body: finish_request(request, body), fail_request, errbackArgs=(request,))
         return server.NOT_DONE_YET
 
     def _log_in(self, user: str, request: Any, origin: RequestOrigin) -> bytes:
@@ -119,13 +115,5 @@ def _credentials(body: bytes) -> tuple[str, str]:
     except (ValueError, KeyError, TypeError):
         user = password = None
     if not isinstance(user, str) or not isinstance(password, str) or not user:
-        raise HttpError(400, 'A login is {"user": ..., "password": ...}.')
+        raise HttpError(400, 'Expected a JSON body of the form {"user": ..., "password": ...}.')
     return user, password
-
-
-def _refuse_later(failure: Any, request: Any) -> bytes:
-    refused = failure.value
-    if not isinstance(refused, HttpError):
-        log.error("a password could not be checked: %s", failure)
-        refused = HttpError(500, "The password could not be checked.")
-    return error_response(request, refused)

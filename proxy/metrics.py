@@ -22,18 +22,22 @@ class ClientsCollector(Collector):
     def collect(self) -> Iterable[Metric]:
         clients = self._clients
         gauges = (
-            ("client_connections", "Open connections of drivers.", clients.connection_count),
+            ("client_connections", "Open driver connections.", clients.connection_count),
             ("clients_active", "Connections that have a query running.", clients.active),
             ("clients_unauthenticated", "Connections that have not logged in yet.", clients.unauthenticated),
-            ("receiving_bytes", "Received bytes of queries that have come in part.", clients.receiving_bytes),
-            ("fibers_waiting_for_a_turn", "Queries that used up a time slice.", clients.fibers.run_queue_length),
+            ("receiving_bytes", "Bytes of partially received queries.", clients.receiving_bytes),
+            (
+                "fibers_waiting_for_a_turn",
+                "Queries waiting for their next time slice.",
+                clients.fibers.run_queue_length,
+            ),
         )
         for name, text, value in gauges:
             yield GaugeMetricFamily(f"rewinddb_{name}", text, value=value)
-        latencies = HistogramMetricFamily("rewinddb_query_duration_seconds", "Time until a query's first answer.")
+        latencies = HistogramMetricFamily("rewinddb_query_duration_seconds", "Time to a query's first response.")
         latencies.add_metric([], clients.latencies.buckets(), clients.latencies.sum_s)
         yield latencies
         yield CounterMetricFamily("rewinddb_queries", "Queries and batches run.", value=clients.query_count)
         yield CounterMetricFamily(
-            "rewinddb_client_connections_opened", "Connections ever made.", value=clients.connections_total
+            "rewinddb_client_connections_opened", "Connections opened since startup.", value=clients.connections_total
         )

@@ -18,7 +18,7 @@ import orjson
 from prometheus_client import CollectorRegistry, Metric
 
 from rewinddb.proxy.server_state import ServerState
-from rewinddb.reql import terms as _terms  # noqa: F401  (fills the table
+from rewinddb.reql import terms as _terms  # noqa: F401  (fills the term registry)
 from rewinddb.reql.ids import Term
 from rewinddb.reql.permissions import ADMIN, SYSTEM_DB
 from rewinddb.reql.registry import TERMS

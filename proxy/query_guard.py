@@ -53,7 +53,7 @@ class QueryGuard:
     """Monitors the CPU time and memory use of a pool's fibers.
 
     Args:
-        tell: Describes a fiber's item for the log; returns None if it is not a query.
+        describe: Describes a fiber's item for the log; returns None if it is not a query.
         thread_s: Returns the CPU time of the thread that runs the fibers.
         on_long_step: Called, possibly repeatedly, with an item that blocks the reactor for over `LONG_STEP_S`.
         has_written: Returns whether a fiber's query has written anything so far.
@@ -96,12 +96,12 @@ class QueryGuard:
         if fiber is not None and self._thread_s() - self._step_start_s >= MAX_STEP_S and _is_abortable(frame):
             name = self._describe(fiber.item)
             if name is not None:
-                log.warning("ended a query of which one step took %g s of processor time: %s", MAX_STEP_S, name)
-                raise self._abort_error(fiber, f"One step of the query took {MAX_STEP_S:g} s of processor time.")
+                log.warning("aborted a query that used %g s of CPU time without yielding: %s", MAX_STEP_S, name)
+                raise self._abort_error(fiber, f"One step of the query took {MAX_STEP_S:g} s of CPU time.")
 
     def _abort_error(self, fiber: Fiber, reason: str) -> QueryAborted:
         if self._has_written(fiber):
-            return QueryAborted(ReqlOpIndeterminateError(f"{reason}  What it had written by then stays."))
+            return QueryAborted(ReqlOpIndeterminateError(f"{reason}  Its earlier writes remain applied."))
         return QueryAborted(ReqlResourceLimitError(reason))
 
     def _attribute_usage(self, fiber: Fiber, grown: int) -> None:
@@ -123,11 +123,12 @@ class QueryGuard:
             if fiber.wait is not None and self._has_written(fiber):
                 return  # the log holds its writes; the memory is freed once they are applied
             log.warning(
-                "ended a query that took %d MB of memory, as the server has %d MB and may have %d: %s",
+                "aborted a query that allocated %d MB (process uses %d MB, limit %d MB): %s",
                 taken >> 20, used >> 20, self._memory.max_bytes >> 20, name,
             )  # fmt: skip
             ended = self._abort_error(
-                fiber, "The query was ended because the server's memory is used up (setting `limits.memory_bytes`)."
+                fiber,
+                "The query was aborted because the server reached its memory limit (setting `limits.memory_bytes`).",
             )
             if fiber is current:
                 raise ended

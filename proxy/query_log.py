@@ -13,7 +13,7 @@ import re
 from typing import Any, Final
 
 from rewinddb.model.errors import ReqlError
-from rewinddb.reql import terms as _terms  # noqa: F401  (fills the registry
+from rewinddb.reql import terms as _terms  # noqa: F401  (fills the term registry)
 from rewinddb.reql.ids import Term
 from rewinddb.reql.permissions import SYSTEM_DB
 from rewinddb.reql.query_parser import parse_query

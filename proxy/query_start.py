@@ -76,12 +76,12 @@ class QueryEntryPoint:
 
     def _adopt(self, token: int, body: bytes, context: QueryContext) -> Any:
         """Registers the query so that it can be listed and cancelled. Returns the fiber's work item."""
-        raise AssertionError("a child says how")
+        raise NotImplementedError
 
     def _evaluate(self, query: Any) -> Response | DeferredResponse:
         """Evaluates it in a fiber; raises ReqlError."""
-        raise AssertionError("a child says how")
+        raise NotImplementedError
 
     def _answered(self, query: Any, answer: Response | None, error: ReqlError | Interrupted | None) -> None:
         """Called with its first answer, or its error."""
-        raise AssertionError("a child says how")
+        raise NotImplementedError

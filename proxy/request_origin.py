@@ -41,7 +41,7 @@ class RequestOrigin:
 
     Attributes:
         has_own_name: It was certainly addressed to this server.
-        is_passed_on: It shows signs of having been forwarded by a proxy.
+        is_proxied: It shows signs of having been forwarded by a proxy.
         is_direct: It was addressed directly to this port.
         is_secure: The browser uses TLS, to this server or to a proxy.
         address: The client's address, as far as it is known.
@@ -65,13 +65,13 @@ def request_origin(request: Any, own_names: Collection[str], configured_names: C
 
     Args:
         own_names: This machine's host names, in lower case.
-        settings_names: The names in the `http.hosts` setting, which may be those of a proxy.
+        configured_names: The names in the `http.hosts` setting, which may be those of a proxy.
     """
     is_http_1_0 = request.clientproto == b"HTTP/1.0"
     # The header is optional in HTTP/1.0. Browsers and proxies always send it.
     hosts = request.requestHeaders.getRawHeaders(b"host") or [b"localhost" if is_http_1_0 else b""]
     if len(hosts) > 1:
-        raise BadHost("The request names several hosts.")
+        raise BadHost("The request has more than one Host header.")
     name, port = split_host(hosts[0].decode("latin-1"))
     own = request.getHost()
     own_port, peer = str(getattr(own, "port", "")), str(getattr(request.getClientAddress(), "host", ""))
@@ -100,7 +100,7 @@ def split_host(host: str) -> tuple[str, str]:
     """Splits a Host header into (lower-case name, port or ""). Raises BadHost."""
     found = _HOST.fullmatch(host.strip())
     if found is None:
-        raise BadHost("The request names no host." if not host else "The request names a host that cannot be one.")
+        raise BadHost("The Host header is missing." if not host else "The Host header is invalid.")
     return (found[1] or found[2].removesuffix(".")).lower(), found[3] or ""
 
 
@@ -123,12 +123,12 @@ def _check_origin(
                     return scheme
     except BadHost:
         pass
-    raise CrossSiteRequest("Pages of other sites may not ask this server.")
+    raise CrossSiteRequest("Cross-site requests are not allowed.")
 
 
 def _matches(name: str, known: Collection[str]) -> bool:
     """Whether a name is among the known ones, where `*.example.org` matches all subdomains."""
-    return name in known or any(one.startswith("*.") and name.endswith(one[1:]) for one in known)
+    return name in known or any(pattern.startswith("*.") and name.endswith(pattern[1:]) for pattern in known)
 
 
 def is_loopback(host: str) -> bool:

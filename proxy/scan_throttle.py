@@ -32,7 +32,7 @@ class ScanThrottle:
     """Decides whether long reads are throttled. One per process.
 
     Args:
-        asked: Returns the total of queries and CONTINUEs, including those of long reads.
+        query_count: Returns the total of queries and CONTINUEs, including those of long reads.
         waited_s: Returns the seconds that this thread has waited for a CPU; constant if the OS does not report it.
     """
 

@@ -123,7 +123,7 @@ class Session:
 
     Args:
         context: The context that its queries run with.
-        is_elsewhere: Called with the (token, body) of a CONTINUE or STOP for a stream that is not open here. Returns
+        relay_upstream: Called with the (token, body) of a CONTINUE or STOP for a stream that is not open here. Returns
             True if it handled the frame.
     """
 

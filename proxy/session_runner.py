@@ -53,7 +53,7 @@ def close_cursor(cursor: Cursor) -> None:
     try:
         cursor.close()
     except Exception:
-        log.exception("a cursor could not be closed")
+        log.exception("cannot close cursor")
 
 
 class ChangefeedResponder:
@@ -148,7 +148,7 @@ class SessionRunner(QueryEntryPoint):
         return self.session
 
     def _upstream_stream_relay(self) -> Callable[[int, bytes], bool]:
-        """Returns the `is_elsewhere` of `Session`. The default is a plain function, to avoid a reference cycle."""
+        """Returns the `relay_upstream` of `Session`. The default is a plain function, to avoid a reference cycle."""
         return no_upstream_streams
 
     def _competes_for_cpu(self) -> bool:
@@ -161,7 +161,7 @@ class SessionRunner(QueryEntryPoint):
 
     def _send(self, data: bytes) -> None:
         """Sends a response frame."""
-        raise AssertionError("a child says where to")
+        raise NotImplementedError
 
     def _send_body(self, token: int, body: bytes) -> None:
         """Sends a response whose body is shared with other connections."""
@@ -181,7 +181,7 @@ class SessionRunner(QueryEntryPoint):
 
     def _disconnect(self) -> None:
         """Closes the connection once everything is sent."""
-        raise AssertionError("a child says how")
+        raise NotImplementedError
 
     def _resume(self) -> None:
         """Resumes processing held frames, if possible."""

@@ -53,12 +53,12 @@ class UserConnections:
     """The per-user accounting of `clients.Clients`."""
 
     def __init__(self, clients: Any, limits_of: UserLimitsLookup) -> None:
-        most = clients.limits.max_connections
+        maximum = clients.limits.max_connections
         self._clients = clients
         self._limits_of = limits_of
-        self._slots = UserSlots(most, min(RESERVED_FOR_ADMIN, most // 50), FAIR_SHARE_FACTOR)
+        self._slots = UserSlots(maximum, min(RESERVED_FOR_ADMIN, maximum // 50), FAIR_SHARE_FACTOR)
         self.on_next_login: Callable[[], object] | None = None  # called once, before any query of that connection
-        self._is_short_of_files = open_files.limit() < 2 * most
+        self._is_short_of_files = open_files.limit() < 2 * maximum
 
     @property
     def counts(self) -> Counter[str]:
@@ -70,12 +70,10 @@ class UserConnections:
         other_processes = self._clients.others.users
         limit = self._limits_of(user).get(MAX_CONNECTIONS)
         if limit is not None and self.counts[user] + other_processes.get(user, 0) >= limit:
-            return (
-                f"The user `{user}` has {limit} connections already, and may have no more (field `{MAX_CONNECTIONS}`)."
-            )
+            return f"User `{user}` has reached the limit of {limit} connections (field `{MAX_CONNECTIONS}`)."
         max_free = open_files.DESCRIPTORS.free() if self._is_short_of_files else None
         if not self._slots.can_acquire(user, other_processes, max_free):
-            return f"Too many connections: those that are left are for others than `{user}` (`limits.connections`)."
+            return f"Too many connections: the rest are reserved for users other than `{user}` (`limits.connections`)."
         return None
 
     def entered(self, user: str) -> None:
@@ -118,21 +116,23 @@ class UserConnections:
     def pick_largest_receiver(self, receiving: Any) -> Any:
         """Picks the connection to close when partially received queries exceed their memory limit.
 
-        It is the one with the largest partial query of the user with the highest total. `receiving`, the connection
+        It is the other with the largest partial query of the user with the highest total. `receiving`, the connection
         that received last, is picked if its user has that total.
         """
-        parts = {one: one.partial_query_bytes for one in self._logged_in() if hasattr(one, "partial_query_bytes")}
+        parts = {
+            other: other.partial_query_bytes for other in self._logged_in() if hasattr(other, "partial_query_bytes")
+        }
         bytes_by_user: Counter[str] = Counter()
         for connection, size in parts.items():
             bytes_by_user[connection.user] += size
-        [(user, most)] = bytes_by_user.most_common(1)
-        if bytes_by_user[receiving.user] == most:
+        [(user, maximum)] = bytes_by_user.most_common(1)
+        if bytes_by_user[receiving.user] == maximum:
             return receiving
-        return max((one for one in parts if one.user == user), key=parts.__getitem__)
+        return max((other for other in parts if other.user == user), key=parts.__getitem__)
 
     def close_user_connections(self, user: str) -> None:
         """Closes the connections of a deleted user, so that a new user of the same name does not inherit them."""
-        ended = [one for one in self._logged_in() if one.user == user and one.is_local_user]
+        ended = [other for other in self._logged_in() if other.user == user and other.is_local_user]
         for connection in ended:
             self._close(connection, f"The user `{user}` was deleted.")
         if ended:
@@ -157,11 +157,11 @@ class UserConnections:
                 start_s = query.resumed_s or query.started_s
                 if query.is_running and not query.is_feed and query.killed is None and now_s - start_s >= limit_s:
                     name = self._clients.query_log.name(connection.user, connection.address, query.body)
-                    log.warning("ended a query after %g s, which is all that its user has: %s", limit_s, name)
+                    log.warning("cancelled a query after its user's time limit of %g s: %s", limit_s, name)
                     connection.kill(
                         query,
-                        f"The query was ended after {limit_s:g} seconds, the most that queries of the user "
-                        f"`{connection.user}` may take (field `{MAX_QUERY_SECONDS}`).",
+                        f"The query was cancelled after {limit_s:g} seconds, the time limit of user "
+                        f"`{connection.user}` (field `{MAX_QUERY_SECONDS}`).",
                     )
 
     def _logged_in(self) -> Iterator[Any]:

@@ -34,8 +34,8 @@ class UserSlots:
         """Whether a user may take another slot.
 
         Args:
-            elsewhere: Slots held in other processes, by user.
-            room: An additional upper bound on the free slots.
+            other_processes: Slots held in other processes, by user.
+            max_free: An additional upper bound on the free slots.
         """
         free = self.count - self.taken - sum(other_processes.values())
         if max_free is not None:

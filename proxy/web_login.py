@@ -116,7 +116,7 @@ class WebLogin:
     Args:
         own_names: This machine's host names besides `localhost`, in lower case.
         is_public: Whether the port is open to other machines.
-        settings_names: The names in the `http.hosts` setting, in lower case.
+        configured_names: The names in the `http.hosts` setting, in lower case.
     """
 
     def __init__(
@@ -151,7 +151,7 @@ class WebLogin:
         session = None if request.authorization is not None else self.sessions.find(request.session_key)
         if session is not None:
             if request.may_change and not hmac.compare_digest(session.token.encode(), (request.token or "").encode()):
-                raise HttpError(403, "The request lacks the token of its session: load the page again.")
+                raise HttpError(403, "The request lacks its session's CSRF token. Reload the page.")
             return session.user
         if not self.needs_login(request.origin):
             return ADMIN
@@ -165,7 +165,7 @@ class WebLogin:
             if not origin.has_own_name:
                 raise _unknown_host_error()
             if origin.is_proxied and user == ADMIN:
-                raise HttpError(403, "Nobody is `admin` through a proxy without a password: give `admin` one first.")
+                raise HttpError(403, "Set a password for `admin` before logging in through a proxy.")
         address = origin.address
         refusal = self._login.refusal(address, user, MAX_LOGIN_DELAY_S)
         if refusal is not None:
@@ -191,9 +191,7 @@ class WebLogin:
 
 
 def _unknown_host_error() -> HttpError:
-    return HttpError(
-        421, "This server is not known by that name: add it to the setting `http.hosts`, or give `admin` a password."
-    )
+    return HttpError(421, "Unknown host name. Add it to the setting `http.hosts`, or set a password for `admin`.")
 
 
 def _parse_basic_auth(authorization: str | None) -> tuple[str, bytes]:

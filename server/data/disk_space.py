@@ -89,7 +89,7 @@ class RetryOnFullDisk:
             if not self.is_retry_enabled:
                 raise
             if not self.is_waiting:
-                log.error("rows wait for free space on the disk: %s", error.message)
+                log.error("applying the log is paused until disk space is free: %s", error.message)
             self.is_waiting = True
             self.failures += 1
             raise Overloaded(error.message) from error
@@ -165,7 +165,7 @@ class DiskSpaceMonitor:
         if self.is_short:
             self._handle_shortage(is_waiting, was_short)
         elif was_short:
-            log.warning("the disk has free space again (%d MB): rows are written again", self.free_bytes // 1_000_000)
+            log.warning("disk has free space again (%d MB); accepting writes", self.free_bytes // 1_000_000)
             self._replica.shortage = ""
 
     def _is_about_to_recover(self, reserved: int) -> bool:
@@ -182,7 +182,7 @@ class DiskSpaceMonitor:
                 DiskFull(
                     f"The storage engine in {self._path} found the disk full, and has not written since, although "
                     f"{self.free_bytes // 1_000_000} MB are free.",
-                    "Start the server again. Nothing that was acknowledged is lost: the log has it.",
+                    "Restart the server. All acknowledged writes are safe in the log.",
                 )
             )
 
@@ -197,7 +197,7 @@ class DiskSpaceMonitor:
         self._replica.may_delete = not is_waiting
         self._replica.shortage = (
             f"{self._disk_name} is full ({self.free_bytes // 1_000_000} MB are free): rows can be {allowed} until "
-            f"there is more space. The data folder is {self._path}."
+            f"there is more space. The data directory is {self._path}."
         )
         if not was_short:
             log.error("%s", self._replica.shortage)

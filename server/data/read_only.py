@@ -16,8 +16,8 @@ class WriteRestrictions:
     """The current write restrictions.
 
     Attributes:
-        why: The error message, by table ID or database UUID.
-        keeper: The fiber that is exempt.
+        reasons: The error message, by table ID or database UUID.
+        exempt_fiber: The fiber that is exempt.
     """
 
     def __init__(self) -> None:
@@ -29,6 +29,6 @@ class WriteRestrictions:
         if self.exempt_fiber is not None and fiber is self.exempt_fiber:
             return
         for effect in effects:
-            why = self.reasons.get(effect[1])
-            if why is not None:
-                raise ReqlOpFailedError(why)
+            reason = self.reasons.get(effect[1])
+            if reason is not None:
+                raise ReqlOpFailedError(reason)

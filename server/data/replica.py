@@ -453,4 +453,4 @@ class Replica:
 
 
 def _not_leader_error() -> NotLeader:
-    return NotLeader("this server does not lead, or has not caught up yet", "Try again in a moment.")
+    return NotLeader("this server is not the leader, or has not caught up yet", "Try again shortly.")

@@ -48,7 +48,7 @@ PRELUDE = r"""
   const oldest = () => functions.keys().next().value, count = () => functions.size;
   let arrayLimit = 0;
 
-  const answer = (kind, said) => '["' + kind + '",' + quote(said) + "]";
+  const answer = (kind, payload) => '["' + kind + '",' + quote(payload) + "]";
   class Refusal { constructor(kind, message) { this.answer = answer(kind, message); } }
   const refuse = (message) => { throw new Refusal("error", message); };
   const string = (value) => quote(apply(wellFormed, value, []));

@@ -42,7 +42,7 @@ class HeapTrimmer:
 
     Args:
         used_bytes: Returns the process's memory use.
-        worked_s: Returns the time that the server's thread has spent running or waiting for a CPU.
+        cpu_time_s: Returns the time that the server's thread has spent running or waiting for a CPU.
     """
 
     def __init__(

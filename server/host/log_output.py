@@ -73,7 +73,7 @@ def read_logging_config(path: str) -> dict[str, Any]:
     except (OSError, ValueError, yaml.YAMLError, BadSetting) as error:
         raise BadSetting(f"logging.config_file: {path} cannot be used: {error}") from error
     if not isinstance(config, dict):
-        raise BadSetting(f"logging.config_file: {path} cannot be used: it holds no settings")
+        raise BadSetting(f"logging.config_file: {path} cannot be used: expected a YAML mapping")
     # Otherwise the loggers of all modules imported so far would be disabled.
     return {"disable_existing_loggers": False, **config}
 
@@ -111,14 +111,12 @@ def reopen() -> None:
         try:
             stream = handler._open()
         except OSError as error:
-            _log.error(
-                "the log file %s cannot be opened again, so the old one is used: %s", handler.baseFilename, error
-            )
+            _log.error("cannot reopen log file %s; keeping the old file: %s", handler.baseFilename, error)
             continue
         before = handler.setStream(stream)
         if before is not None:
             before.close()
-    _log.info("log files are open again")
+    _log.info("reopened log files")
 
 
 def capture_python_errors() -> None:
@@ -126,7 +124,7 @@ def capture_python_errors() -> None:
 
     def log(error: BaseException | None, trace: TracebackType | None, where: object) -> None:
         if error is not None:
-            _log.error("an error that nobody waited for, in %s", where, exc_info=(type(error), error, trace))
+            _log.error("unhandled exception in %s", where, exc_info=(type(error), error, trace))
 
     threading.excepthook = lambda args: log(args.exc_value, args.exc_traceback, args.thread)
     sys.unraisablehook = lambda args: log(args.exc_value, args.exc_traceback, args.object)

@@ -31,7 +31,7 @@ class LoopLag:
         self._reactor = reactor
         self._cpu_time_s = cpu_time_s
         self._worst: deque[tuple[int, float]] = deque()  # (second, longest stall that ended in it)
-        self.long_stall_count = 0  # stalls longer than TOO_LONG_S so far
+        self.long_stall_count = 0  # stalls longer than LONG_STALL_S so far
         self._due = 0.0
         self._interval_s = BUSY_INTERVAL_S
         self._last_cpu_time_s = 0.0

@@ -33,10 +33,10 @@ def cache_size(setting: int | str) -> int:
     available = available_bytes()
     size = setting if isinstance(setting, int) else max(MIN_CACHE_BYTES, (available - RESERVED_BYTES) // 2)
     if size > available:
-        log.warning("The cache may grow to %d MB; only %d MB of memory are available", size >> 20, available >> 20)
+        log.warning("cache may grow to %d MB, but only %d MB of memory are available", size >> 20, available >> 20)
     elif size + RESERVED_BYTES > available:
         log.warning(
-            "A cache of %d MB leaves little memory for the server and its queries (available: %d MB)",
+            "cache of %d MB leaves little memory for the server and its queries (available: %d MB)",
             size >> 20,
             available >> 20,
         )

@@ -34,7 +34,8 @@ class PeriodicTasks:
                 task()
             except Exception as error:
                 if self._failures.get(number) != repr(error):  # logged once, not each second
-                    log.exception("a chore of this server failed, and is tried again each second")
+                    name = getattr(task, "__qualname__", task)
+                    log.exception("periodic task %s failed; retrying at its next interval", name)
                 self._failures[number] = repr(error)
             else:
                 self._failures.pop(number, None)

@@ -16,7 +16,7 @@ def cannot_listen(clients: str, section: str, address: str, port: int, error: OS
     """Builds the error for a port that cannot be bound.
 
     Args:
-        whom: Who connects to this port.
+        clients: Who connects to this port.
         section: Its section of the settings.
         advice: An additional remedy, ending with a comma.
     """

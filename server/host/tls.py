@@ -56,7 +56,7 @@ class FileCertificate(CertificateOptions):
                 trustRoot=trust,
                 raiseMinimumTo=TLSVersion.TLSv1_2,
             )
-            self.expires_s = min(one.not_valid_after_utc.timestamp() for one in chain)
+            self.expires_s = min(link.not_valid_after_utc.timestamp() for link in chain)
             current_file = f"{certificate_file} with {key_file}"
             self.getContext()  # fail now, not when the first peer connects
         except (OSError, ValueError, TypeError) as error:
@@ -87,7 +87,7 @@ def _verification_error(chain: list[Any], authorities: list[Any]) -> str:
     try:
         crypto.X509StoreContext(store, own, others).verify_certificate()
     except crypto.X509StoreContextError as error:
-        return f"other servers refuse it: {error}"
+        return f"other servers would reject it: {error}"
     return ""
 
 
@@ -110,7 +110,7 @@ def load_certificate(
         return None
     options = FileCertificate(certificate_file, key_file, ca_file, is_mutual)
     if options.problem:
-        log.error("the certificate %s does not fit: %s", certificate_file, options.problem)
+        log.error("certificate %s is unusable: %s", certificate_file, options.problem)
     _LOADED.add(options)
     return options
 
@@ -121,9 +121,9 @@ def reload_certificates() -> None:
         try:
             options.reload()
         except BadSetting as error:
-            log.error("a certificate stays the old one: %s", error)
+            log.error("cannot reload certificate; keeping the old one: %s", error)
         else:
-            log.info("a certificate was read again: %s", options.files[0])
+            log.info("reloaded certificate %s", options.files[0])
 
 
 def certificate_issues(now_s: float | None = None) -> Iterator[Issue]:
@@ -132,7 +132,7 @@ def certificate_issues(now_s: float | None = None) -> Iterator[Issue]:
     for options in sorted({options.files: options for options in _LOADED}.values(), key=lambda options: options.files):
         name = options.files[0]
         if options.problem:
-            text = f"A certificate does not fit: {options.problem}. Replace the file, then send SIGHUP."
+            text = f"A certificate is unusable: {options.problem}. Replace the file, then send SIGHUP."
             yield Issue("certificate_unusable", name, True, text, {"file": name, "error": options.problem})
         left_s = options.expires_s - now_s
         if left_s < EXPIRES_SOON_S:

@@ -24,13 +24,13 @@ class MessageKind(IntEnum):
     """The message types. Bodies are MessagePack."""
 
     # from the server
-    SETUP = 0  # `messages.Setup`; always the first message
-    TERMS = 1  # `messages.Terms`
+    SETUP = 0  # `messages.ReaderSetup`; always the first message
+    TERMS = 1  # `messages.RaftTerms`
     DELIVER = 2  # log index: deliver it to the changefeeds, since a write response is waiting
     WATCHED = 3  # acknowledges one WATCH
     CHECKPOINT = 4  # directory of a newer checkpoint to switch to
     FAIL_FEEDS = 5  # whether the server is stopping: it can no longer provide changes
-    REQUEST = 6  # [number, subject, about]
+    REQUEST = 6  # [number, subject, argument]
     DRAIN = 7  # seconds: stop accepting queries, and send DRAINED when all connections are closed
     REOPEN = 8  # reopen log files and reload certificates
     INDEX_READY = 9  # another index is ready in checkpoints taken from now on
@@ -47,7 +47,7 @@ class MessageKind(IntEnum):
     LOGGED = 28  # [level, message]: a record that it has logged
     # both directions
     QUERY = 40  # a message of proxy/forward.py
-    PART = 41  # a message of `partner`
+    PART = 41  # a message of `scan_peer`
 
 
 MessageHandler = Callable[[MessageKind, Any], None]

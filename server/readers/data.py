@@ -35,8 +35,8 @@ class ReaderData(ReadOnlyData):
     """Implements the evaluator's `Data` interface in a reader.
 
     Args:
-        numbers: The slots of the shared page.
-        lost: Called when the next log entry is no longer available.
+        slots: The slots of the shared page.
+        on_log_gap: Called when the next log entry is no longer available.
     """
 
     def __init__(
@@ -121,7 +121,7 @@ class ReaderData(ReadOnlyData):
             return self._follower.follow(up_to, max_bytes)
         except EntriesGone as error:
             if not self.is_behind:
-                log.warning("this reader needs a newer state: %s", error.message)
+                log.warning("reader needs a new checkpoint: %s", error.message)
                 self.is_behind = True
                 self._on_log_gap()
             return False

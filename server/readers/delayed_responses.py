@@ -39,8 +39,8 @@ class DelayedResponses:
     """Sits between the state machine and the server's own feeds. Readers are identified by any hashable value.
 
     Args:
-        own_untold: The equivalent of `pending_delivery` for the server's own feeds (`FeedHub.when_delivered`).
-        tell: Requests that a reader deliver the log to its feeds, up to an entry.
+        server_pending_delivery: `pending_delivery` for the server's own feeds (`FeedHub.when_delivered`).
+        request_delivery: Requests that a reader deliver the log to its feeds, up to an entry.
         before: Called with a log index before any reader can have applied it.
     """
 
@@ -86,7 +86,7 @@ class DelayedResponses:
             own.append(lambda: self._acknowledge(SERVER_FEEDS, log_index))
 
     def pending_delivery(self, log_index: int) -> Callbacks | None:
-        """See `consensus.waiters.Held`."""
+        """See `consensus.waiters.DelayHook`."""
         entry = self._pending.get(log_index)
         return self._server_pending_delivery(log_index) if entry is None else entry[1]
 

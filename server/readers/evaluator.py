@@ -32,9 +32,9 @@ class ReaderEvaluator(ScanningEvaluator):
     preserve their order.
 
     Args:
-        settle: Waits, in a fiber, until the server knows which tables have changefeeds here.
-        gives_scans: Whether another reader is dedicated to long scans.
-        partners: Returns the server, if it may have capacity for parts of a scan.
+        wait_for_watch_ack: Waits, in a fiber, until the server knows which tables have changefeeds here.
+        forwards_scans: Whether another reader is dedicated to long scans.
+        peers: Returns the server, if it may have capacity for parts of a scan.
     """
 
     def __init__(
@@ -55,7 +55,7 @@ class ReaderEvaluator(ScanningEvaluator):
 
     def forward_long_scan(self, body: bytes) -> None:
         if self.forwards_scans:
-            raise forward_to_server("another reader is kept for long scans")
+            raise forward_to_server("long scans run in the scan reader")
 
     def run_part(self, part: ScanPartRequest, fibers: Any) -> ScanPartResult:
         with self.scanning():

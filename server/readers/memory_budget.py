@@ -15,8 +15,8 @@ class SharedMemoryBudget:
 
     Args:
         own: Measures this process's memory.
-        place: This process's slot number; the server has 0.
-        all_bytes: The limit for all `count` processes together.
+        slot: This process's slot number; the server has 0.
+        total_bytes: The limit for all `count` processes together.
     """
 
     def __init__(self, own: MemoryUsage, page: SharedPage, slot: int, count: int, total_bytes: int) -> None:

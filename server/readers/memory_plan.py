@@ -23,8 +23,8 @@ class MemoryPlan:
         if settings.driver.upstream.servers:
             if setting != "auto" and setting:
                 log.warning(
-                    "no readers are started (server.readers: %s): this server passes drivers on to the servers of "
-                    "driver.upstream, which answer their reads",
+                    "ignoring server.readers: %s, because this server relays connections to the servers in "
+                    "driver.upstream",
                     setting,
                 )
         elif setting:

@@ -15,7 +15,7 @@ from rewinddb.server.system_tables.server_info import ServerInfo
 READER: Final = 0  # the member IDs of the two in `proxy/forward.py`
 SERVER: Final = 1
 
-RUNNING: Final = "running"  # subjects of Kind.ASK
+RUNNING: Final = "running"  # subjects of MessageKind.REQUEST
 KILL: Final = "kill"
 CONNECTIONS: Final = "connections"
 CLOSE: Final = "close"
@@ -35,8 +35,8 @@ class ReaderSetup(msgspec.Struct, frozen=True):
         rows: The directory of the initial checkpoint.
         log: The directory of the server's WAL.
         memory_bytes: The limit for all `processes` together.
-        place: This process's slot number among them.
-        gives_scans: Whether another reader is dedicated to long scans.
+        slot: This process's slot number among them.
+        forwards_scans: Whether another reader is dedicated to long scans.
     """
 
     settings: dict[str, Any]
@@ -57,11 +57,11 @@ class ReaderStatus(msgspec.Struct, frozen=True):
     """A reader's periodic status report.
 
     Attributes:
-        taken: Total connections received from the server.
+        connections_received: Total connections received from the server.
         read: Rows read since the previous report, by table ID.
         opened: Connections opened since the previous report.
-        durations: Query latencies since the previous report; see `Latencies.take`.
-        is_calm: No long scan has run recently.
+        durations: Query latencies since the previous report; see `LatencyHistogram.take`.
+        is_scan_free: No long scan has run recently.
         users: The number of connections per user.
     """
 
@@ -79,7 +79,7 @@ class ReaderStatus(msgspec.Struct, frozen=True):
 
 
 class ScanPartRequest(msgspec.Struct, frozen=True, array_like=True):
-    """A part of a query's scan: the rows in a range of keys. See `proxy.reql.parts.Part`."""
+    """A part of a query's scan: the rows in a range of keys. See `reql.parallel_scan.PartScan`."""
 
     body: bytes
     user: str

@@ -81,7 +81,7 @@ class ScanHost(Protocol):
 
 
 class ScanSplitter:
-    """Controls the scans of one query; implements `proxy.reql.parts.Parts`."""
+    """Controls the scans of one query; implements `reql.parallel_scan.ScanStrategy`."""
 
     __slots__ = (
         "_body",
@@ -111,7 +111,7 @@ class ScanSplitter:
         self._is_reading = False
 
     def read(self, env: Env, stream: Any, reading: StreamConsumer) -> None:
-        """See `proxy.reql.parts.Parts`."""
+        """See `reql.parallel_scan.ScanStrategy`."""
         if self._is_reading:
             reading.read(env, stream)
             return
@@ -202,8 +202,8 @@ class ParallelScan:
         """Performs the next step. Returns False when there is none."""
         self._assign_ranges()
         if self._next in self._results:
-            self._next, kept = self._results.pop(self._next)
-            self._reading.add(self._env, kept)
+            self._next, result = self._results.pop(self._next)
+            self._reading.add(self._env, result)
         elif self._is_abandoned or self._reading.is_full:
             return False
         elif self._unassigned and self._process.has_capacity():
@@ -246,16 +246,16 @@ class ParallelScan:
             elif peer in self._in_flight:
                 self._in_flight[peer] = number
 
-    def _on_result(self, peer: ScanWorker, keys: Range, kept: ScanPartResult | None) -> None:
+    def _on_result(self, peer: ScanWorker, keys: Range, result: ScanPartResult | None) -> None:
         if peer not in self._in_flight:
             return  # the part was cancelled
-        if kept is None:
+        if result is None:
             self._on_declined(peer, keys)
         else:
             del self._in_flight[peer]
-            self._is_abandoned |= kept.state is None or len(kept.state) > MAX_PART_RESULT_BYTES
-            if kept.state is not None:
-                self._store_result(keys, msgspec.msgpack.decode(kept.state), kept.rest)
+            self._is_abandoned |= result.state is None or len(result.state) > MAX_PART_RESULT_BYTES
+            if result.state is not None:
+                self._store_result(keys, msgspec.msgpack.decode(result.state), result.rest)
             self._assign_ranges()
         wake, self._wake = self._wake, None
         if wake is not None:
@@ -265,9 +265,9 @@ class ParallelScan:
         del self._in_flight[peer]
         self._add_unassigned([keys])
 
-    def _store_result(self, keys: Range, kept: Any, rest: Range | None) -> None:
+    def _store_result(self, keys: Range, result: Any, rest: Range | None) -> None:
         end = keys[not self._scan.is_reverse] if rest is None else self._start_key(rest)
-        self._results[self._start_key(keys)] = end, kept
+        self._results[self._start_key(keys)] = end, result
         if rest is not None:
             workers = len(self._peers) + 1
             is_enough = len(self._unassigned) >= workers

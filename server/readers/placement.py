@@ -141,7 +141,7 @@ class ServerPlacement:
 
     Args:
         scanner: Returns the reader that runs long scans, if any.
-        worked_s: Returns the time that the server's thread has spent running or waiting for a CPU.
+        cpu_time_s: Returns the time that the server's thread has spent running or waiting for a CPU.
     """
 
     def __init__(

@@ -32,7 +32,7 @@ from rewinddb.server.readers.shared_page import (
 
 
 class PublishedServer(Protocol):
-    """The required parts of `process.assemble.Assembly`, which are created after the publisher."""
+    """The required parts of `app.assembly.Assembly`, which are created after the publisher."""
 
     @property
     def node(self) -> Node: ...
@@ -126,9 +126,9 @@ def _request_delivery(reader: ReaderHandle, log_index: int) -> None:
 class PublishingMachine:
     """A state machine wrapper that publishes the applied index, even if `apply` stops partway."""
 
-    def __init__(self, machine: StateMachine, tell: Callable[[int], None]) -> None:
+    def __init__(self, machine: StateMachine, publish: Callable[[int], None]) -> None:
         self._machine = machine
-        self._publish = tell
+        self._publish = publish
         self.flush = machine.flush
 
     @property
@@ -145,9 +145,9 @@ class PublishingMachine:
 class PublishingTransport:
     """A transport wrapper that publishes the lease before sending, since a message may give it up."""
 
-    def __init__(self, transport: Transport, tell: Callable[[], None]) -> None:
+    def __init__(self, transport: Transport, publish: Callable[[], None]) -> None:
         self._transport = transport
-        self._publish = tell
+        self._publish = publish
 
     def send(self, messages: Sequence[Any]) -> None:
         self._publish()

@@ -22,7 +22,7 @@ class ReadLoadDetector:
     """Detects sustained read load.
 
     Args:
-        worked_s: Returns the CPU time of the server's thread.
+        cpu_time_s: Returns the CPU time of the server's thread.
         waited_s: Returns how long it has waited for a CPU. That does not count as load, so a small server on a busy
             machine starts no readers.
     """

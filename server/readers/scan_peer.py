@@ -1,12 +1,12 @@
-"""The protocol by which two processes run parts of each other's parallel scans (see `split`).
+"""The protocol by which two processes run parts of each other's parallel scans (see `parallel_scan`).
 
 A process accepts parts from others only while its own clients are nearly idle.
 
 Messages flow in both directions. The requester assigns each part a `number`:
 
-    [ASK, number, PartOfScan]
+    [REQUEST, number, ScanPartRequest]
     [STOP, number]                  the part is no longer needed
-    [DONE, number, Kept or null]    null: the part was declined
+    [DONE, number, ScanPartResult or null]    null: the part was declined
 """
 
 from __future__ import annotations
@@ -118,7 +118,7 @@ class ScanPeer:
         for on_result in asked.values():
             on_result(None)
         for work in list(self._running.values()):
-            self._fibers.interrupt(work, "The process that asked for it is gone.")
+            self._fibers.interrupt(work, "The requesting process has exited.")
 
     # -- messages
 
@@ -129,7 +129,7 @@ class ScanPeer:
             self._begin(ScanPartWork(number, msgspec.convert(message[2], ScanPartRequest)))
         elif kind == STOP:
             if number in self._running:
-                self._fibers.interrupt(self._running[number], "It is not needed any more.")
+                self._fibers.interrupt(self._running[number], "The requesting process cancelled the part.")
         elif on_result := self._asked.pop(number, None):
             if message[2] is None:
                 self._backoff_until_s = self._fibers.seconds() + DECLINE_BACKOFF_S

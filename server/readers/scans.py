@@ -43,7 +43,7 @@ class ScanningEvaluator(ReqlEvaluator):
     """Splits long scans between this process and others; implements `split.Process`.
 
     Args:
-        short_queries: Returns this process's count of point reads, which a scan would delay.
+        point_read_count: Returns this process's count of point reads, which a scan would delay.
         scanning: A context entered while a long scan runs.
         on_long_scan: Called with the connection ID of a query that had a long scan.
     """
@@ -125,8 +125,8 @@ class ServerEvaluator(ScanningEvaluator):
 
     Args:
         scanner: Returns the scan reader, if any.
-        partners: Returns the readers that may have capacity for parts of a scan.
-        has_spare_time: Returns whether the server has capacity. Without a scan reader it runs parts regardless.
+        peers: Returns the readers that may have capacity for parts of a scan.
+        has_spare_capacity: Returns whether the server has capacity. Without a scan reader it runs parts regardless.
     """
 
     def __init__(
@@ -147,7 +147,7 @@ class ServerEvaluator(ScanningEvaluator):
 
     def forward_long_scan(self, body: bytes) -> None:
         if self._scanner() is not None and not needs_server(*_terms(body)):
-            raise LongScan("the reader for scans runs it")
+            raise LongScan("long scans run in the scan reader")
 
     def start(self, body: bytes, context: QueryContext) -> Response | DeferredResponse:
         try:

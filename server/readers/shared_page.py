@@ -18,7 +18,7 @@ APPLIED, TERM, SOFT, LEASE, TERMS_VERSION, TIME = range(6)
 APPLIED, TERM: The last entry visible to the server's own reads, and its raft_term.
 SOFT: The last acknowledged soft write.
 LEASE: The lease expiry (`os_calls.boot_ns`), before which no other server can have acknowledged a write.
-TERMS_TOLD: The number of term updates sent. A reader must have received all of them before it reads further in the log.
+TERMS_VERSION: The number of term updates sent. A reader must have received all before it reads further in the log.
 TIME: The offset from `os_calls.boot_ns` to the log clock.
 """
 

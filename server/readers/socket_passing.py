@@ -50,6 +50,6 @@ class SocketPassing:
         if not message:
             raise EOFError
         if not fds:
-            log.error("a driver's connection is lost: this process has too many open files")
+            log.error("lost a client connection during handoff: too many open files")
             return None
         return socket.socket(fileno=fds[0]), msgspec.msgpack.decode(message, type=SocketState)

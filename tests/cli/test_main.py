@@ -71,7 +71,7 @@ def test_settings_with_which_no_server_would_start_are_not_fine(tmp_path):
     ("setting", "said"),
     [
         ("logging: {file: ABSENT/log}", "logging.file: found"),
-        ("logging: {config_file: LIST}", "it holds no settings"),
+        ("logging: {config_file: LIST}", "expected a YAML mapping"),
         ("server: {data_dir: LIST}", "has to be a folder that can be written"),
         ("server: {expect_data: true, data_dir: ABSENT}", "server.expect_data says"),
         ("driver: {port: TAKEN}", "Cannot listen for drivers"),

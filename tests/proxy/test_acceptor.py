@@ -110,7 +110,7 @@ def test_stalled_loop_server_falls_back_to_explicit_accepts(caplog):
         port.acceptor._check_for_stall()
         assert not caplog.records, "a connection may have come just now"
         port.acceptor._check_for_stall()
-        assert "goes on without it" in caplog.text
+        assert [record.levelname for record in caplog.records] == ["WARNING"]
         assert port.call() == "one by one"
         assert waiting.recv(100) == b"one by one"
         waiting.close()

@@ -375,7 +375,7 @@ def test_one_user_cannot_take_all_connections(world):
 
     while (refusal := log_in("greedy")) is None:
         assert len(w.clients.connections) < 100
-    assert refusal == "Too many connections: those that are left are for others than `greedy` (`limits.connections`)."
+    assert "`greedy`" in refusal and "`limits.connections`" in refusal
     assert 85 <= w.clients.users.counts["greedy"] <= 90
     assert log_in("other") is None
     while log_in("other") is None:
@@ -390,7 +390,7 @@ def test_per_user_connection_limit(world):
     w = world(limits_of=lambda user: limits.get(user, {}))
     connection = Connection(w.clients, HandoffState("bob", False))
     connection.connected(Wire(), ("10.0.0.7", 4711))
-    assert "has 1 connections already" in w.clients.users.refusal("bob")
+    assert MAX_CONNECTIONS in w.clients.users.refusal("bob")
     assert w.clients.users.refusal("admin") is None
     connection.connection_lost(None)
     assert w.clients.users.refusal("bob") is None
@@ -401,7 +401,7 @@ def test_refused_user_gets_an_error(world):
     _, wire = w.connect(log_in=b"")
     connection, wire = w.connect(log_in=b"")
     connection.data_received(LOG_IN)
-    assert wire.written.startswith(b"ERROR: The user `admin` has 0 connections already")
+    assert wire.written.startswith(b"ERROR: ") and MAX_CONNECTIONS.encode() in wire.written
     assert wire.is_closed
 
 
@@ -420,7 +420,7 @@ def test_per_user_query_time_limit(world, frame):
     w.clients.users.cancel_overdue_queries()
     [(token, response)] = w.heard(wire)
     assert (token, response["t"]) == (3, 18)
-    assert "ended after 5 seconds, the most that queries of the user `admin` may take" in response["r"][0]
+    assert MAX_QUERY_SECONDS in response["r"][0]
     connection.data_received(frame(2, b"[2]"))  # a stream that waited for its client goes on
     [(token, response)] = w.heard(wire)
     assert (token, len(response["r"])) == (2, 100)

@@ -492,7 +492,7 @@ def test_promise_callback_error_is_logged(bench, caplog):
     begun = []
     bench.pool.promise(Item(), DeferredResponse(Response("atom", [b"5"]), begun.append), lambda *outcome: 1 / 0)
     begun[0](None)
-    assert "the end of a query could not be told" in caplog.text
+    assert [record.exc_info[0] for record in caplog.records] == [ZeroDivisionError]
 
 
 def test_waker_can_check_whether_the_fiber_is_busy(bench):

@@ -276,7 +276,7 @@ def test_wrong_authorization_key():
         (b"\0\0\0\0", WRONG_PORT),
         (
             b"\x16\x03\x01\x02\0\x01",  # how a client begins that wants TLS
-            b"ERROR: This port speaks no TLS, the driver does. The settings at driver.tls switch it on.\n\0",
+            b"ERROR: The driver uses TLS, but this port does not. Enable it with `driver.tls`.\n\0",
         ),
         (
             number(MAGIC_V0_4) + number(2049),

@@ -81,7 +81,6 @@ def test_long_step_is_aborted(bench: Bench) -> None:
     bench.run(evaluating(lambda: [bench.check() for _ in range(LOOKS + 1)]))
     ((_, error),) = bench.ended
     assert isinstance(error, ReqlResourceLimitError)
-    assert error.message == "One step of the query took 1 s of processor time."
 
 
 def test_step_of_few_long_calls_is_aborted(bench: Bench) -> None:

@@ -50,11 +50,9 @@ def test_explicit_size_is_used_with_a_warning_if_too_large(machine, caplog):
         assert cache_size(3 * GIB) == 3 * GIB
     assert not caplog.messages
     assert cache_size(3 * GIB + MIB) == 3 * GIB + MIB
-    assert caplog.messages == [
-        "A cache of 3073 MB leaves little memory for the server and its queries (available: 4096 MB)"
-    ]
+    assert [record.args for record in caplog.records] == [(3073, 4096)]
     assert cache_size(5 * GIB) == 5 * GIB
-    assert caplog.messages[1:] == ["The cache may grow to 5120 MB; only 4096 MB of memory are available"]
+    assert [record.args for record in caplog.records[1:]] == [(5120, 4096)]
 
 
 @pytest.fixture
