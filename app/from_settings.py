@@ -13,8 +13,8 @@ from rewinddb.server import VERSION
 from rewinddb.server.cluster.join import server_name
 from rewinddb.server.cluster.join_protocol import TOKEN_PREFIX
 from rewinddb.server.cluster.members import split_address
-from rewinddb.server.host.addresses import reachable_addresses
 from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.server.host.ports import reachable_addresses
 from rewinddb.server.readers.driver_service import RETHINKDB_VERSION
 from rewinddb.server.system_tables import ServerInfo
 

@@ -159,13 +159,13 @@ def test_a_folder_that_can_only_be_read_is_refused(start, small_disk):
     where = {"data_dir": small_disk.folder / "data", "command": small_disk.server}
     assert start("--cache-bytes", "8388608", **where).stop() == 0
     small_disk.run("mount", "-o", "remount,ro", str(small_disk.folder))
-    with pytest.raises(StartupFailed, match=r"Cannot use the data folder .*: Read-only file system"):
+    with pytest.raises(StartupFailed, match=r"Cannot use the data directory .*: Read-only file system"):
         start("--cache-bytes", "8388608", **where)
 
 
 def test_a_folder_that_cannot_be_made_is_refused(start, tmp_path):
     (tmp_path / "file").write_text("")
-    with pytest.raises(StartupFailed, match="Cannot use the data folder"):
+    with pytest.raises(StartupFailed, match="Cannot use the data directory"):
         start(data_dir=tmp_path / "file" / "data")
 
 

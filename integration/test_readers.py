@@ -181,7 +181,7 @@ def test_reader_switches_checkpoint_when_an_index_is_ready(start):
         ROWS.index_create("n").run(conn)
         ROWS.index_wait().run(conn)
         until = time.monotonic() + DEADLINE_S
-        while server.output.count("newer state") < 2:
+        while server.output.count("requested a new checkpoint") < 2:
             assert time.monotonic() < until, server.output
             time.sleep(0.1)
         for number in range(300):  # over the change of states
@@ -227,7 +227,7 @@ def test_readers_start_under_read_load(start):
             for _ in range(20):
                 assert ROWS.filter(r.row["n"] > 0).count().run(conn) == 18_000
     assert server.stop() == 0
-    assert server.output.count("reads keep this server busy") == 1
+    assert server.output.count("sustained read load") == 1
 
 
 @pytest.mark.own_placement

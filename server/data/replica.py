@@ -25,7 +25,6 @@ from rewinddb.server.data.catalog_lock import CatalogLock
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows, ReplicatedLog, RetainedEntries, SnapshotRows
 from rewinddb.server.data.read_only import WriteRestrictions
 from rewinddb.server.data.snapshot_reads import SnapshotReadData
-from rewinddb.server.data.write_batch import WriteBatch
 
 MAX_SOFT_UNAPPLIED_BYTES: Final = 32 << 20  # with more unapplied bytes, a soft write waits like a hard one
 
@@ -35,6 +34,54 @@ GROWING_EFFECTS: Final = (PUT_ROW, PUT_ROWS, Kind.CREATE_INDEX)
 NOTHING_PROPOSED: Final = (0, 0)
 
 NORMAL_ENTRY: Final = 0  # consensus.messages.EntryKind.NORMAL
+
+MAX_BATCH_ROWS: Final = 64  # limited because an entry is applied without yielding
+MAX_BATCH_BYTES: Final = 256 << 10
+EFFECT_BYTES: Final = 64  # the size of an effect, excluding its row
+
+Subscribe = Callable[[DoneCallback], object]
+"""Arranges for `done` to be called once the writes are applied, or with the error."""
+
+
+class WriteBatch:
+    """The single-row writes of one reactor iteration, which share a log entry, and the callbacks that wait for it.
+
+    A batched write has no log index yet. Either all writes of a batch are proposed, or all fail with the same error.
+    The fixed cost of an entry (Raft core, WAL record, apply) is as large as a single-row write's share of the disk
+    time, and a few more rows add nothing to it.
+    """
+
+    __slots__ = ("_size", "_subscribe", "_waiting", "continuing_queries", "effects", "writers")
+
+    def __init__(self) -> None:
+        self.effects: list[Effect] = []
+        self.continuing_queries: list[
+            tuple[WritingQuery, int]
+        ] = []  # queries that may write more, with their effect's position
+        self.writers: list[Any] = []  # fibers whose first write this is
+        self._size = 0
+        self._waiting: list[DoneCallback] = []
+        self._subscribe: Subscribe | None = None  # set when the batch is closed
+
+    def add(self, effect: Effect, row: bytes | None) -> bool:
+        """Adds a write that leaves its row as `row`. Returns whether the batch is now full."""
+        effects = self.effects
+        effects.append(effect)
+        self._size += EFFECT_BYTES if row is None else EFFECT_BYTES + len(row)
+        return self._size >= MAX_BATCH_BYTES or len(effects) >= MAX_BATCH_ROWS
+
+    def wait(self, done: DoneCallback) -> None:
+        """Calls `done()` once the writes are applied, or with their error."""
+        if self._subscribe is None:
+            self._waiting.append(done)
+        else:
+            self._subscribe(done)
+
+    def close(self, subscribe: Subscribe) -> None:
+        """Closes the batch after it was proposed or rejected, and passes all waiters to `subscribe`."""
+        self._subscribe = subscribe
+        for done in self._waiting:
+            subscribe(done)
 
 
 class CommitOutcome:
@@ -165,7 +212,7 @@ class Replica:
         return self.newest_soft[0] <= self._log.applied_index
 
     def can_write(self) -> bool:
-        """Whether a write would currently be accepted. It may still be rejected when it is made."""
+        """Whether a write would currently be accepted. It may still be rejected when it is unpacked."""
         return not self.refusal and self._log.can_serve
 
     @property
@@ -236,14 +283,14 @@ class Replica:
         return partial(self._log.when_applied, *position)
 
     def commit_later(
-        self, effects: list[Effect], query: WritingQuery | None = None, made: list[Effect] | None = None
+        self, effects: list[Effect], query: WritingQuery | None = None, unpacked: list[Effect] | None = None
     ) -> Callable[[], None]:
         """Starts a hard commit. Returns a function that waits for it and raises any error.
 
-        `made` is the same effects with their rows unpacked for applying (`model.effect.with_rows`).
+        `unpacked` is the same effects with their rows unpacked for applying (`model.effect.with_rows`).
         """
         settled = CommitOutcome()
-        self._log.when_applied(*self._propose(effects, query, made=made), settled.done)
+        self._log.when_applied(*self._propose(effects, query, unpacked=unpacked), settled.done)
         return lambda: self._fibers.wait_for(settled.when_done)
 
     def confirm(self) -> None:
@@ -331,7 +378,7 @@ class Replica:
         new: int = 0,
         may_write_more: bool = True,
         are_rows: bool = True,
-        made: list[Effect] | None = None,
+        unpacked: list[Effect] | None = None,
     ) -> tuple[int, int]:
         if self.refusal or not self._log.can_serve:
             raise self._refusal()
@@ -343,13 +390,13 @@ class Replica:
             raise _not_leader_error()
         self._close_batch()
         if query is None:
-            position = self._append(effects, are_rows, made)
+            position = self._append(effects, are_rows, unpacked)
         else:
             if not are_rows:
                 effects = [catalog_mark(query), *effects]
             elif effects[0][0] != PUT_ROWS:  # readers of packed rows reject an origin mark
                 effects = [(*effects[0], self._marks.mark(query, new)), *effects[1:]]
-            position = self._append(effects, are_rows, made)
+            position = self._append(effects, are_rows, unpacked)
             if may_write_more:
                 query.began(position[0], 0)
         if self._fibers.current is not None:
@@ -421,7 +468,7 @@ class Replica:
         batch.close(lambda done: done(error))
 
     def _append(
-        self, effects: list[Effect], are_rows: bool = True, made: list[Effect] | None = None
+        self, effects: list[Effect], are_rows: bool = True, unpacked: list[Effect] | None = None
     ) -> tuple[int, int]:
         time_ms = self._now_ms()
         payload = encode(effects, time_ms)
@@ -434,7 +481,7 @@ class Replica:
         self._marks.count_entry(size)
         self._pending.stage(log_index, effects)
         if are_rows and self._on_proposed is not None:  # catalog effects hold documents that others could mutate
-            self._on_proposed(log_index, payload, (time_ms, effects if made is None else made))
+            self._on_proposed(log_index, payload, (time_ms, effects if unpacked is None else unpacked))
         self._unapplied.append((log_index, payload))
         self._unapplied_bytes += size
         return position

@@ -132,7 +132,7 @@ class Views:
         """The data of a view. Raises ReqlOpFailedError if there is none with this id."""
         view = self._views.get(view_id)
         if view is None:
-            raise ReqlOpFailedError(f"View `{view_id}` does not exist (any more).")
+            raise ReqlOpFailedError(f"View `{view_id}` does not exist.")
         view.used_s = self._now_s()
         return view.data
 
@@ -167,7 +167,7 @@ def views_table(views: Views) -> SystemTable:
         if change.new is None:
             views.close(change.key)
         elif change.old is not None or change.new != {"id": change.key}:
-            raise ReqlQueryLogicError("A row of `rethinkdb.views` has an `id` and nothing else that could be written.")
+            raise ReqlQueryLogicError("Rows of `rethinkdb.views` can only be inserted with just an `id`, or deleted.")
         else:
             change.env.prepare_read()
             views.open(change.key, change.env.user)

@@ -3,9 +3,9 @@
     event_loop  loop_timers  periodic_tasks  loop_lag           the event loop, its timers and its lag
     log_time                                                    the log clock, from the local and members' clocks
     memory  heap                                                measuring and releasing memory
-    cpu_slice  cpu_wait  cpu_alarm  work_threads  subprocesses  CPU scheduling, threads and child processes
-    data_folder  log_output                                     the data directory and log files
-    ports  addresses  tls                                       network endpoints
+    cpu_slice  cpu_wait  cpu_timer  work_threads                CPU scheduling and threads
+    data_directory  log_output                                  the data directory and log files
+    ports  tls                                                  network endpoints
 
 This package contains no database logic.
 """

@@ -116,7 +116,7 @@ class DataDirectory:
             yield
         except OSError as error:
             raise DiskFull(
-                f"Cannot use the data folder {self.path}: {error.strerror}.", "It has to be writable and have space."
+                f"Cannot use the data directory {self.path}: {error.strerror}.", "It must be writable and have space."
             ) from error
 
     def adopt_staged(self) -> None:
@@ -268,8 +268,8 @@ class DataDirectory:
             is_same = (self.path / "identity.json").exists()
         if not is_same:
             raise FolderGone(
-                f"The data folder {self.path} is gone: its volume is not mounted any more, or it was moved or removed.",
-                "Bring it back, then start the server again.",
+                f"The data directory {self.path} is gone: its volume was unmounted, or it was moved or removed.",
+                "Restore it, then restart the server.",
             )
 
     def close(self) -> None:
@@ -286,8 +286,8 @@ class DataDirectory:
                 continue
             os.close(lock)
             raise FolderInUse(
-                f"The data folder {self.path} is in use by process {holder or 'unknown'}.",
-                "Stop that server, or give this one a folder of its own with --data-dir.",
+                f"The data directory {self.path} is in use by process {holder or 'unknown'}.",
+                "Stop that server, or give this one its own directory with --data-dir.",
             )
         # overwrite in place, which works on a full disk
         os.pwrite(lock, f"{os.getpid()}\n".encode().rjust(PID_BYTES), 0)
@@ -319,8 +319,8 @@ class DataDirectory:
         name = path.read_text(encoding="utf-8").strip()
         if not (self.path / name).is_dir() or Path(name).name != name:
             raise Corrupt(
-                f"{path} says that the rows are in {name!r}, but there is no such folder.",
-                "Put it back, or remove this member and let a server with an empty folder join in its place.",
+                f"{path} says that the rows are in {name!r}, but that directory does not exist.",
+                "Restore it, or remove this member and join a server with an empty data directory instead.",
             )
         return name
 
@@ -331,7 +331,7 @@ class DataDirectory:
             document.pop("asked_name", None)  # stored here by some unreleased builds
             identity = Identity(**document)
         except (OSError, ValueError, TypeError) as error:
-            raise Corrupt(f"{path} cannot be read: {error}", "Put it back from a copy of this folder.") from error
+            raise Corrupt(f"{path} cannot be read: {error}", "Restore it from a copy of this directory.") from error
         if identity.format != FORMAT:
             raise Corrupt(
                 f"{path} says format {identity.format}; this version reads {FORMAT}.",
@@ -365,7 +365,7 @@ def check_data_directory(path: Path) -> None:
     path = path.absolute()
     ancestor = next(ancestor for ancestor in (path, *path.parents) if ancestor.exists())
     if not ancestor.is_dir() or not os.access(ancestor, os.W_OK | os.X_OK):
-        raise DiskFull(f"Cannot use the data folder {path}.", f"{ancestor} has to be a folder that can be written.")
+        raise DiskFull(f"Cannot use the data directory {path}.", f"{ancestor} must be a writable directory.")
     if ancestor != path:
         return
     if not (path / "identity.json").exists():
@@ -374,7 +374,7 @@ def check_data_directory(path: Path) -> None:
         lock = os.open(path / "lock", os.O_RDWR | os.O_CLOEXEC)
         try:
             if not _lock_file(lock):
-                raise FolderInUse(f"The data folder {path} is in use.")
+                raise FolderInUse(f"The data directory {path} is in use.")
         finally:
             os.close(lock)
 
@@ -384,18 +384,18 @@ def _refuse_foreign_files(path: Path) -> None:
     if (path / _OUTGOING).is_dir() and (path / "lock").exists():
         return
     foreign = sorted(
-        one.name for one in path.iterdir() if one.name not in known and not one.name.startswith(_SUPERSEDED)
+        entry.name for entry in path.iterdir() if entry.name not in known and not entry.name.startswith(_SUPERSEDED)
     )
     if {"metadata", "log_file"} <= set(foreign):
         raise Corrupt(
-            f"The folder {path} is RethinkDB's, whose files RewindDB does not read.",
-            "Start RethinkDB there again, and RewindDB with an empty folder (--data-dir). Then `rewinddb follow "
+            f"{path} is a RethinkDB data directory, which RewindDB cannot read.",
+            "Start RethinkDB there again, and RewindDB with an empty directory (--data-dir). Then `rewinddb follow "
             "rethinkdb://HOST` copies the data while both run.",
         )
     has_log = any((path / "log").iterdir()) if (path / "log").exists() else False
     if foreign or has_log:
         found = foreign[0] if foreign else "log"
         raise Corrupt(
-            f"The folder {path} holds {found} but no identity.json, so it is not a data folder of RewindDB.",
-            "Give an empty folder, or put identity.json back from where this folder was copied.",
+            f"{path} holds {found} but no identity.json, so it is not a RewindDB data directory.",
+            "Use an empty directory, or restore identity.json from the directory that this one was copied from.",
         )

@@ -145,8 +145,8 @@ class LogTime:
         if since_ms - SECOND // MS <= time_ms - doubt.skew // MS <= self.clock.now_ms(now):
             raise BadSetting(
                 f"The system clock was set back by {-doubt.skew // SECOND} seconds at {format_time(since_ms)}, and "
-                f"nobody has confirmed it yet: {format_time(time_ms)} may be before or after that.",
-                f"Give index:N, or {format_time(time_ms - doubt.skew // MS)} for what came after it.",
+                f"the change is not confirmed yet: {format_time(time_ms)} may be before or after it.",
+                f"Use index:N, or {format_time(time_ms - doubt.skew // MS)} for the time after the change.",
             )
 
     # -- maintaining the clock
@@ -158,14 +158,16 @@ class LogTime:
 
     def tick(self) -> None:
         """Follows the leader's clock or checks the system clocks. Call every second."""
-        told = self._statuses.all_of(CLOCKS)
-        leader = told.get(self._node.leader_id or 0)
+        clocks = self._statuses.all_of(CLOCKS)
+        leader = clocks.get(self._node.leader_id or 0)
         if not self._node.is_leader and leader is not None:
             age_s, (log_ms, _) = leader
             if self.clock.sync_to_leader(self._uptime(), log_ms * MS + round(age_s * 1e9), self._system()):
                 self._settings = [_ClockSetting(self._node.last_index + 1, log_ms, 0)]
         else:
-            self._check_system_clocks([system_ms * MS + round(age_s * 1e9) for age_s, (_, system_ms) in told.values()])
+            self._check_system_clocks(
+                [system_ms * MS + round(age_s * 1e9) for age_s, (_, system_ms) in clocks.values()]
+            )
         self._report()
         self._publish(self.clock.offset)
         self._persist()
@@ -176,7 +178,7 @@ class LogTime:
         step = self.clock.check(self._uptime(), self._system(), others)
         if step is not None:
             by_ms = step.after_ms - step.before_ms
-            log.warning("the log's time was set by %.1f s: it follows the system clock", by_ms / 1000)
+            log.warning("log clock stepped by %.1f s to follow the system clock", by_ms / 1000)
             if self._node.is_leader:
                 self._queue_step(next_index - 1, by_ms)
             self._settings = [_ClockSetting(next_index, step.after_ms, 0)]
@@ -190,8 +192,8 @@ class LogTime:
             began.pop()
         first = began[-1].first_index
         if not began[-1].before_ms:  # another leader stepped it, perhaps a few entries before this server noticed
-            told = [step.last_index + 1 for step in parse_steps(self._documents(CLOCK_STEPS).values())]
-            first = max((index for index in told if index <= first), default=first)
+            recorded = [step.last_index + 1 for step in parse_steps(self._documents(CLOCK_STEPS).values())]
+            first = max((index for index in recorded if index <= first), default=first)
         if first <= last_index:
             doubted = min(max(first, self._doubted_index), last_index)
             self._unrecorded_steps.append(ClockStep(first, doubted, last_index, by_ms))
@@ -203,24 +205,24 @@ class LogTime:
         step = self._unrecorded_steps[0]
         effects = [*step_effects(self._documents(CLOCK_STEPS), step), *self._on_step(step.by_ms)]
 
-        def told(result: object) -> None:
+        def on_result(result: object) -> None:
             self._is_proposing = False
             if result is None:
                 del self._unrecorded_steps[0]
             else:
-                log.warning("the log does not tell yet that its time was set: %s", getattr(result, "value", result))
+                log.warning("cannot record the clock step in the log yet: %s", getattr(result, "value", result))
 
         self._is_proposing = True
         try:
-            self._propose(effects).addBoth(told)
+            self._propose(effects).addBoth(on_result)
         except RewindError as error:
-            told(error)
+            on_result(error)
 
     def _report(self) -> None:
         apart_s = self.clock.local_skew / 1e9
         is_apart = abs(self.clock.local_skew) > TOLERANCE
         if is_apart and not self._is_reported:
-            log.warning("the system clock leapt by %.1f s: the server does not follow it at once", apart_s)
+            log.warning("system clock jumped by %.1f s; the log clock does not follow it yet", apart_s)
         self._is_reported = is_apart
 
     def issues(self) -> Iterator[Issue]:
@@ -229,7 +231,7 @@ class LogTime:
         if abs(self.clock.local_skew) > TOLERANCE:
             text = (
                 f"Its system clock is {abs(apart_s):.0f} seconds {'ahead of' if apart_s > 0 else 'behind'} the log's "
-                "time, by which moments, schedules and retention go. Check the clock (`timedatectl`)."
+                "time, which governs recovery targets, schedules and retention. Check the clock (`timedatectl`)."
             )
             yield Issue("clock_leap", "", False, text, {"ahead": round(apart_s, 1)})
 
@@ -245,7 +247,7 @@ class LogTime:
         try:
             self._write_file(self._file, msgspec.json.encode(saved))
         except OSError as error:
-            log.warning("the log's time cannot be kept for the next start: %s", error)
+            log.warning("cannot persist the log clock: %s", error)
 
 
 def _read(file: Path) -> _PersistedClock | None:

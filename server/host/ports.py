@@ -1,15 +1,18 @@
-"""Checks that the server's ports are free before it creates its data directory.
-
-Errors name the setting to change.
-"""
+"""The server's listening ports: checks that they are free, and lists the addresses at which they are reachable."""
 
 from __future__ import annotations
 
 import os
 import socket
+from typing import Final
+
+import psutil
 
 from rewinddb.conf.settings import Settings
 from rewinddb.model.errors import RewindError
+
+_WILDCARDS: Final = frozenset({"", "0.0.0.0", "::", "all"})
+_LOOPBACK: Final = "127.0.0.1"
 
 
 def cannot_listen(clients: str, section: str, address: str, port: int, error: OSError, advice: str = "") -> RewindError:
@@ -30,7 +33,7 @@ def cannot_listen(clients: str, section: str, address: str, port: int, error: OS
 
 
 def check_ports_free(settings: Settings) -> None:
-    """Raises RewindError if one of the server's ports cannot be bound."""
+    """Raises RewindError if one of the server's ports cannot be bound. Call before creating the data directory."""
     driver, cluster, http = settings.driver, settings.cluster, settings.http
     _check_port_free("drivers", "driver", driver.address, driver.port)
     if cluster.enabled:
@@ -50,3 +53,25 @@ def _check_port_free(clients: str, section: str, address: str, port: int) -> Non
             probe.bind(socket_address)
     except OSError as error:
         raise cannot_listen(clients, section, address, port, error) from error
+
+
+def reachable_addresses(address: str) -> tuple[str, ...]:
+    """The addresses under which a port bound to `address` is reachable, for `server_status`.
+
+    No name is resolved, because an unresponsive DNS server must not block startup.
+    """
+    if address == "localhost":
+        return ("localhost", _LOOPBACK)
+    if address not in _WILDCARDS:
+        return (address,)
+    return (socket.gethostname(), *dict.fromkeys((_LOOPBACK, *_interfaces())))
+
+
+def _interfaces() -> list[str]:
+    """The IPv4 address of each network interface that has one."""
+    return [
+        address.address
+        for addresses in psutil.net_if_addrs().values()
+        for address in addresses
+        if address.family == socket.AF_INET
+    ]

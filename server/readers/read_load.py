@@ -1,4 +1,4 @@
-"""Decides when to start the readers under `server.readers: auto`: after sustained read load.
+"""Detects the loads that need readers: sustained reads, for `server.readers: auto`, and connection bursts.
 
 A server that is idle, mostly writes, or serves point reads to a single connection stays one process.
 """
@@ -6,7 +6,7 @@ A server that is idle, mostly writes, or serves point reads to a single connecti
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final
 from weakref import WeakKeyDictionary
 
@@ -14,8 +14,11 @@ from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.connection import Connection
 from rewinddb.server.host.cpu_wait import cpu_wait_s
 from rewinddb.server.readers.placement import BUSY_UTILIZATION, driver_connections
+from rewinddb.server.readers.reader_handle import ReaderHandle
 
 SUSTAINED_S: Final = 5  # required excess of busy seconds over other seconds
+
+BURST_CONNECTIONS_PER_S: Final = 500  # new connections per second, which take a tenth of a core
 
 
 class ReadLoadDetector:
@@ -70,3 +73,34 @@ class ReadLoadDetector:
             self._last_counts[connection] = now
             count += now[0] - queries > 2 * (now[1] - writes)
         return count
+
+
+class ConnectionBurstDetector:
+    """Detects connection bursts, during which readers also accept connections directly from the listening socket.
+
+    A login costs more than most queries. Outside a burst only the server accepts, because it knows which process has
+    the fewest connections. `listening` returns the file descriptors of the listening sockets.
+    """
+
+    def __init__(self, clients: Clients, listening: Callable[[], Iterable[int]]) -> None:
+        self._clients = clients
+        self._listening = listening
+        self._last_total = 0
+        self.is_active = False
+
+    def update(self) -> None:
+        """Updates `is_active` from the number of new connections. Call every second."""
+        total = self._clients.connections_total
+        opened, self._last_total = total - self._last_total, total
+        self.is_active = opened >= (BURST_CONNECTIONS_PER_S // 2 if self.is_active else BURST_CONNECTIONS_PER_S)
+
+    def share_listening_sockets(self, readers: Iterable[ReaderHandle], may_share: bool) -> None:
+        """Starts or stops accepting in `readers`. `may_share` says whether readers may get new connections at all."""
+        should_accept = (
+            may_share and self.is_active and self._clients.connection_count * 2 < self._clients.limits.max_connections
+        )
+        for reader in readers:
+            if should_accept and reader.is_available and not reader.is_scanner and not reader.is_accepting:
+                reader.accept(self._listening())
+            elif reader.is_accepting and not should_accept:
+                reader.stop_accepting()

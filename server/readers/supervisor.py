@@ -27,12 +27,11 @@ from rewinddb.reql.responses import WaitTimeout
 from rewinddb.reql.traffic import TableCounters
 from rewinddb.server.data.log_retention import LogRetention
 from rewinddb.server.readers.channel import MessageKind
-from rewinddb.server.readers.connection_bursts import ConnectionBurstDetector
 from rewinddb.server.readers.memory_plan import MemoryPlan
 from rewinddb.server.readers.messages import ReaderStatus
 from rewinddb.server.readers.placement import ServerPlacement, rebalance
 from rewinddb.server.readers.publishing import StatePublisher
-from rewinddb.server.readers.read_load import ReadLoadDetector
+from rewinddb.server.readers.read_load import ConnectionBurstDetector, ReadLoadDetector
 from rewinddb.server.readers.reader_handle import ReaderHandle
 from rewinddb.server.readers.scan_peer import ScanPeer
 from rewinddb.server.readers.setup_factory import ReaderSetupFactory
@@ -55,16 +54,16 @@ BACKOFF_RESET_TICKS: Final = 60  # seconds without a failure after which the bac
 
 
 class ReaderSupervisor:
-    """The reader supervisor.
+    """Keeps the planned number of readers running.
 
     Args:
         plan: Determines the number of readers.
-        folder: Where checkpoints are created. The server removes leftovers at startup.
-        kept: The log retained for other consumers.
+        directory: Where checkpoints are created. The server removes leftovers at startup.
+        retained_log: The log retained for other consumers.
         clients, listener: Those of the server's own driver connections.
-        logged: Receives the level and message of each record that a reader logs.
+        on_log_record: Receives the level and message of each record that a reader logs.
         traffic: Returns a table's traffic counters.
-        make_room: Shrinks the server's cache to its share.
+        shrink_cache: Shrinks the server's cache to its share.
     """
 
     def __init__(
@@ -74,7 +73,7 @@ class ReaderSupervisor:
         machine: Machine,
         retained_log: LogRetention,
         publisher: StatePublisher,
-        template: ReaderSetupFactory,
+        setup_factory: ReaderSetupFactory,
         clients: Clients,
         listener: Callable[[], DriverListener],
         on_log_record: Callable[[str, str], None],
@@ -92,7 +91,7 @@ class ReaderSupervisor:
         self._machine = machine
         self._retained_log = retained_log
         self._publisher = publisher
-        self._template = template
+        self._setup_factory = setup_factory
         self._listener = listener
         self._on_log_record = on_log_record
         self._traffic = traffic
@@ -129,16 +128,15 @@ class ReaderSupervisor:
         has_lease = self._slots[LEASE] > 0
         self._bursts.update()
         if self.read_load is not None:
-            if not self.read_load.is_sustained(has_lease, self._bursts.is_active) or not has_hard_links(
-                self._directory
-            ):
+            is_needed = self.read_load.is_sustained(has_lease, self._bursts.is_active)
+            if not is_needed or not has_hard_links(self._directory):
                 return
             count = self._plan.fit_to_available_memory()
             if not count:
                 return
             self.count = count
             self.read_load = None
-            log.info("reads keep this server busy: it starts processes that answer them, too (readers: %d)", self.count)
+            log.info("sustained read load: starting %d reader processes", self.count)
             self._shrink_cache()
             self._schedule_maintenance()
         self._rebalance()
@@ -151,14 +149,10 @@ class ReaderSupervisor:
         for reader in self.running:
             silent_s = reader.tick()
             if silent_s > (HANG_TIMEOUT_S if reader.is_ready else STARTUP_TIMEOUT_S):
-                log.error(
-                    "the reader process %d has not answered for %d s and is ended", reader.pid, reader.silent_ticks
-                )
+                log.error("killing reader %d: no status report for %d s", reader.pid, reader.silent_ticks)
                 reader.end()
             elif silent_s > FEED_ACK_TIMEOUT_S:
-                self._delayed_responses.on_delivered(
-                    reader, self._slots[APPLIED]
-                )  # stop delaying write responses for it
+                self._delayed_responses.on_delivered(reader, self._slots[APPLIED])
 
     def restart(self) -> None:
         """Restarts all readers after the whole state was replaced."""
@@ -195,7 +189,7 @@ class ReaderSupervisor:
             reader.wait(EXIT_TIMEOUT_S)
 
     def keep_from(self) -> int | None:
-        """The first log entry that the readers still need, limited to LAG_BYTES of log."""
+        """The first log entry that the readers still need, limited to MAX_LAG_BYTES of log."""
         needed = [reader.status.applied_index + 1 for reader in self.running if reader.status.applied_index]
         if self._checkpoint_index is not None:
             needed.append(self._checkpoint_index + 1)
@@ -213,7 +207,7 @@ class ReaderSupervisor:
         self._maintenance_timer = None
         error = None if task.cancelled() else task.exception()
         if error is not None:
-            log.error("readers cannot be looked after: %s", error, exc_info=error)
+            log.error("reader maintenance failed: %s", error, exc_info=error)
         retry_s = MAX_BACKOFF_S if error is not None or task.cancelled() else task.result()
         if retry_s is not None:
             self._schedule_maintenance(retry_s)
@@ -227,7 +221,7 @@ class ReaderSupervisor:
         try:
             directory = await self._checkpoint()
         except (RewindError, OSError) as error:
-            log.info("a checkpoint for a reader could not be made: %s", error)
+            log.info("cannot create a checkpoint for a reader: %s", error)
             if requester is not None and not requester.has_exited:
                 self._awaiting_checkpoint.append(requester)
             return self._next_backoff_s()
@@ -258,18 +252,18 @@ class ReaderSupervisor:
         return directory
 
     async def _start(self, directory: Path) -> None:
-        template = self._template
+        setup_factory = self._setup_factory
         is_scanner = self.count > 1 and not any(reader.is_scanner for reader in self.running)
         slot = min(set(range(1, self.count + 1)) - {reader.slot for reader in self.running})
-        makers = template.make_forwarder, template.make_peer
+        makers = setup_factory.make_forwarder, setup_factory.make_peer
         reader = ReaderHandle(directory, self._handle_message, self._on_exit, *makers, self._adopt, is_scanner, slot)
         reader.status = ReaderStatus(self._machine.applied_index)
         self.running.add(reader)
         try:
-            setup = template.setup(directory, self._publisher.terms(), self.count > 1 and not is_scanner, slot)
-            await reader.start(self._loop, setup, self._publisher.page.fd, template.lock)
+            setup = setup_factory.setup(directory, self._publisher.terms(), self.count > 1 and not is_scanner, slot)
+            await reader.start(self._loop, setup, self._publisher.page.fd, setup_factory.lock)
         except OSError as error:
-            log.error("a reader could not be started: %s", error)
+            log.error("cannot start a reader: %s", error)
             reader.end()
 
     def _on_exit(self, reader: ReaderHandle) -> None:
@@ -284,7 +278,7 @@ class ReaderSupervisor:
         shutil.rmtree(reader.directory, ignore_errors=True)
         if not self._is_stopping:
             retry_s = self._next_backoff_s()
-            log.warning("the reader process %d has ended; another one starts in %g s", reader.pid, retry_s)
+            log.warning("reader %d exited; starting a replacement in %g s", reader.pid, retry_s)
             self._schedule_maintenance(retry_s)
 
     def _next_backoff_s(self) -> float:
@@ -302,7 +296,7 @@ class ReaderSupervisor:
             self._on_log_record(*body)
         elif kind == MessageKind.READY:
             reader.is_ready = True
-            log.info("the reader process %d answers drivers", reader.pid)
+            log.info("reader %d is ready", reader.pid)
             self._update_handoff()
         elif kind == MessageKind.WATCH:
             self._delayed_responses.watch(reader, body)
@@ -310,7 +304,7 @@ class ReaderSupervisor:
         elif kind == MessageKind.DELIVERED:
             self._delayed_responses.on_delivered(reader, body)
         elif kind == MessageKind.REQUEST_CHECKPOINT:
-            log.info("the reader process %d gets a newer state: %s", reader.pid, body)
+            log.info("reader %d requested a new checkpoint: %s", reader.pid, body)
             self._awaiting_checkpoint.append(reader)
             self._schedule_maintenance(INITIAL_BACKOFF_S)
         elif kind == MessageKind.RESPONSE:
@@ -364,8 +358,8 @@ class ReaderSupervisor:
             return None
         if self.count == 1 and not self.placement.has_recent_point_reads():
             return None
-        able = (reader for reader in self.running if reader.is_available)
-        return next((reader for reader in able if reader.is_scanner or self.count == 1), None)
+        available = (reader for reader in self.running if reader.is_available)
+        return next((reader for reader in available if reader.is_scanner or self.count == 1), None)
 
     def _rebalance(self) -> None:
         """Moves the server's surplus connections to readers."""
@@ -377,12 +371,12 @@ class ReaderSupervisor:
 
     def _send_user_counts(self) -> None:
         """Sends each reader the per-user connection counts of the other processes, if they have changed."""
-        everywhere = self.clients.users.counts + self.running.users
+        total = self.clients.users.counts + self.running.users
         for reader in self.running:
-            elsewhere = dict(everywhere - Counter(reader.status.users))
-            if reader.is_ready and elsewhere != reader.last_sent_users:
-                reader.last_sent_users = elsewhere
-                reader.channel.send(MessageKind.USERS, elsewhere)
+            others = dict(total - Counter(reader.status.users))
+            if reader.is_ready and others != reader.last_sent_users:
+                reader.last_sent_users = others
+                reader.channel.send(MessageKind.USERS, others)
 
     # -- requests to readers
 

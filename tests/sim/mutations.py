@@ -16,8 +16,7 @@ from rewinddb.consensus.messages import NO_MEMBER, Entry, HardState, Kind, Messa
 from rewinddb.consensus.raftlog import RaftLog
 from rewinddb.consensus.state import RaftState, Role
 from rewinddb.consensus.tracker import Tracker
-from rewinddb.server.data.replica import Replica
-from rewinddb.server.data.write_batch import WriteBatch
+from rewinddb.server.data.replica import Replica, WriteBatch
 from rewinddb.storage.pending_writes import PendingWrites
 from rewinddb.wal import reader as log_reader
 from rewinddb.wal.commands import WrittenGroup

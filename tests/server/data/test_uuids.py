@@ -3,7 +3,7 @@
 import os
 import uuid
 
-from rewinddb.server.data.uuids import RandomUuids
+from rewinddb.server.data.world import RandomUuids
 
 
 def test_uuids_are_valid_and_unique():

@@ -4,7 +4,7 @@ import pytest
 
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, decode
 from rewinddb.model.errors import NotLeader, Overloaded
-from rewinddb.server.data.write_batch import MAX_BYTES, MAX_ROWS
+from rewinddb.server.data.replica import MAX_BATCH_BYTES, MAX_BATCH_ROWS
 from tests.server.data.replica_fakes import ROW, Run, create, make_fake_replica
 
 
@@ -156,7 +156,7 @@ def test_batch_is_rejected_after_losing_leadership(world):
     assert log.entries == []
 
 
-@pytest.mark.parametrize(("row", "count"), [(b"{}", MAX_ROWS), (bytes(MAX_BYTES // 2), 2)])
+@pytest.mark.parametrize(("row", "count"), [(b"{}", MAX_BATCH_ROWS), (bytes(MAX_BATCH_BYTES // 2), 2)])
 def test_full_batch_is_proposed_immediately(world, row, count):
     log, _, replica = world
     queries = [Run(replica.commit, [put(b"%d" % n, row)], "hard") for n in range(count + 1)]

@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from rewinddb.server.host.addresses import reachable_addresses
+from rewinddb.server.host.ports import reachable_addresses
 
 
 def test_specific_address() -> None:

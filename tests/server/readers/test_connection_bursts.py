@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from rewinddb.server.readers.connection_bursts import BURST_CONNECTIONS_PER_S, ConnectionBurstDetector
+from rewinddb.server.readers.read_load import BURST_CONNECTIONS_PER_S, ConnectionBurstDetector
 
 
 class Reader:
