@@ -81,13 +81,11 @@ from rewinddb.server.monitoring.recent_log import RecentLog
 from rewinddb.server.monitoring.service import add_monitoring, disk_issues
 from rewinddb.server.readers.delayed_responses import WatchedTables
 from rewinddb.server.readers.driver_service import DriverService, defaults_of
-from rewinddb.server.readers.memory_plan import MemoryPlan
-from rewinddb.server.readers.process_rows import process_rows
 from rewinddb.server.readers.publishing import StatePublisher
-from rewinddb.server.readers.reader_queries import ReaderQueries
-from rewinddb.server.readers.setup_factory import ReaderSetupFactory
+from rewinddb.server.readers.reader_queries import ReaderQueries, process_rows
 from rewinddb.server.readers.shared_scans import SharedScans, forwarder_factory
-from rewinddb.server.readers.supervisor import ReaderSupervisor
+from rewinddb.server.readers.sizing import MemoryPlan
+from rewinddb.server.readers.supervisor import ReaderSetupFactory, ReaderSupervisor
 from rewinddb.server.system_tables import SystemTables
 from rewinddb.server.system_tables.users import derive_in_thread
 from rewinddb.storage.machine import MachineListeners
@@ -220,7 +218,7 @@ class Assembly:
             PendingWrites(machine.store),
             self.fibers,
             self.log_time.now_ms,
-            machine.note_proposed,
+            on_proposed=machine.note_proposed,
             past=self.store,
             on_catalog_changed=self.feeds.written,
             on_soft_write=None if self.publisher is None else self.publisher.soft_written,
@@ -285,16 +283,16 @@ class Assembly:
         self.system_tables.add(views_table(self.views), *self.cluster_service.tables())
         self.drivers = DriverService(
             settings,
-            lambda: self.system_tables.site,
-            self.directory.identity.login_secret,
-            self.evaluator,
-            self.feeds,
-            self.fibers,
-            self.timers,
-            catalog,
-            lambda: catalog,
-            NO_PEER_PROCESSES if self.publisher is None else self.publisher.running,
-            self.memory_plan.process,
+            site=lambda: self.system_tables.site,
+            login_secret=self.directory.identity.login_secret,
+            evaluator=self.evaluator,
+            feeds=self.feeds,
+            fibers=self.fibers,
+            timers=self.timers,
+            catalog=catalog,
+            latest_catalog=lambda: catalog,
+            others=NO_PEER_PROCESSES if self.publisher is None else self.publisher.running,
+            memory=self.memory_plan.process,
             auth_servers=SourceLogins(lambda: self.machine.catalog),
         )
         self.clients: Clients = self.drivers.clients
@@ -307,15 +305,15 @@ class Assembly:
             self.replica,
             self.system_tables,
             self.feeds,
-            lambda run, view: self.views.data(view),
-            lambda run, at: self.time_travel.data(run, at),
-            self.traffic.traffic,
-            defaults_of(self.settings),
-            self.directory.identity.cluster_id,
-            self.log_time.now_s,
-            self.threads,
-            self.http_client,
-            self.javascript,
+            data_at=lambda run, view: self.views.data(view),
+            past_data=lambda run, at: self.time_travel.data(run, at),
+            traffic=self.traffic.traffic,
+            defaults=defaults_of(self.settings),
+            lineage=self.directory.identity.cluster_id,
+            now_s=self.log_time.now_s,
+            threads=self.threads,
+            http=self.http_client,
+            javascript=self.javascript,
         )
 
     def _create_context(self) -> ServerContext:
@@ -362,17 +360,17 @@ class Assembly:
         )
         readers = ReaderSupervisor(
             self.memory_plan,
-            self.directory.path / "snapshots",
-            self.machine,
-            self.log_retention,
-            self.publisher,
-            setup,
-            self.clients,
-            lambda: self.listener,
-            self.recent_log.logged,
-            self.traffic.traffic,
-            self._shrink_cache,
-            self._loop,
+            directory=self.directory.path / "snapshots",
+            machine=self.machine,
+            retained_log=self.log_retention,
+            publisher=self.publisher,
+            setup_factory=setup,
+            clients=self.clients,
+            listener=lambda: self.listener,
+            on_log_record=self.recent_log.logged,
+            traffic=self.traffic.traffic,
+            shrink_cache=self._shrink_cache,
+            loop=self._loop,
         )
         self.log_retention.needs.append(readers.keep_from)
         return readers
@@ -480,7 +478,7 @@ class Assembly:
         )
 
     def _add_monitoring(self, context: ServerContext) -> JobsTable:
-        in_readers = [] if self.readers is None else [ReaderQueries(self.readers, self.fibers)]
+        in_readers = [] if self.readers is None else [ReaderQueries(self.readers.running, self.fibers)]
         readers = () if self.publisher is None else self.publisher.running
         return add_monitoring(
             context,
@@ -527,7 +525,13 @@ class Assembly:
         tls = load_certificate(driver.tls.certificate_file, driver.tls.key_file, driver.tls.ca_file)
         hand_off = None if self.readers is None else self.readers.hand_off
         return DriverListener(
-            self.cutover.connection, self.reactor, driver.address, driver.port, tls, hand_off, self._inherited.sockets
+            self.cutover.connection,
+            self.reactor,
+            driver.address,
+            driver.port,
+            tls=tls,
+            hand_off=hand_off,
+            sockets=self._inherited.sockets,
         )
 
     def _create_http_listener(self, http: Http) -> HttpListener:
@@ -541,7 +545,9 @@ class Assembly:
         pages = monitoring_pages(self.context, BackupCollector(self.backups), ReplicationCollector(self.replication))
         pages = replace(pages, environment=http.environment, state=self._state)
         path = "".join(f"/{part}" for part in http.path.split("/") if part)
-        return HttpListener(self.clients, pages, self.reactor, http.address, http.port, tls, http.hosts, path)
+        return HttpListener(
+            self.clients, pages, self.reactor, http.address, http.port, tls=tls, hosts=http.hosts, path=path
+        )
 
     def _state(self) -> ServerState:
         if self.is_stopping:

@@ -20,7 +20,7 @@ from rewinddb.app.reset_password import reset_password
 from rewinddb.app.storage_files import close_storage
 from rewinddb.model.errors import LeadershipLost, NotLeader
 from rewinddb.server.cluster.discovery_state import read_discovery_state
-from rewinddb.server.host.cpu_timer import stop_cpu_timer
+from rewinddb.server.host.cpu import stop_cpu_timer
 from rewinddb.server.host.ports import cannot_listen
 
 

@@ -69,7 +69,7 @@ def test_plain_driver_is_refused_on_a_tls_port(start, tmp_path, files):
     with pytest.raises(errors.ReqlDriverError):
         server.connect(timeout=5)
     assert server.stop() == 0
-    assert "refused: this port speaks TLS, and that failed: wrong version number" in server.output
+    assert "refused: TLS handshake failed: wrong version number" in server.output
 
 
 def test_tls_driver_is_refused_on_a_plain_port(start, files):

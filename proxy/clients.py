@@ -121,6 +121,7 @@ class Clients:
         server_id: str,
         server_name: str,
         limits: ClientLimits | None = None,
+        *,
         server_version: str = "2.4.4",
         random_bytes: Callable[[int], bytes] = os.urandom,
         seconds: Callable[[], float] = time.monotonic,

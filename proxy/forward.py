@@ -94,6 +94,7 @@ class Forwarder:
         self,
         local: Evaluator,
         channel: MemberChannel,
+        *,
         own_id: int,
         leader: Callable[[], int | None],
         silent_ms: Callable[[], int],

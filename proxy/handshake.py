@@ -143,6 +143,7 @@ class Handshake:
         authenticator: Authenticator,
         random_bytes: Callable[[int], bytes],
         address: str,
+        *,
         server_version: str = "2.4.4",
         refusal: Callable[[str], str | None] = lambda user: None,
         is_upstream_user: Callable[[str], bool] = lambda user: False,

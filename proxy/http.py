@@ -324,6 +324,7 @@ class HttpListener:
         reactor: Any,
         address: str,
         port: int,
+        *,
         tls: ssl.CertificateOptions | None = None,
         hosts: Iterable[str] = (),
         path: str = "",

@@ -58,6 +58,7 @@ class DriverListener:
         reactor: Any,
         address: str,
         port: int,
+        *,
         tls: ssl.CertificateOptions | None = None,
         hand_off: HandOffSocket | None = None,
         sockets: Sequence[socket.socket] = (),
@@ -69,7 +70,7 @@ class DriverListener:
             address: A host name or IP address; "" for all interfaces.
             port: 0 for any free port.
             tls: The server's certificate.
-            give_away: Passes connections on, if the port is shared with other processes.
+            hand_off: Passes connections on, if the port is shared with other processes.
             sockets: Sockets from `open_sockets`, used instead of address and port.
         """
         self._make = make
@@ -148,7 +149,7 @@ class DriverListener:
         self.adopting -= 1
         error = None if adopting.cancelled() else adopting.exception()
         if error is not None:
-            log.info("a connection was over before it could be served: %s", error)
+            log.info("connection closed before it could be served: %s", error)
 
     async def _start_native(self, loop: asyncio.AbstractEventLoop) -> None:
         opened = self._inherited_sockets or await open_sockets(loop, self._address, self._requested_port)
@@ -215,7 +216,7 @@ class TwistedAdapter(protocol.Protocol):
             # a driver only learns that the connection was closed
             details = ", ".join(text for *_, text in reason.value.args[0]) if reason.value.args else repr(reason.value)
             log.info(
-                "connection from %s:%d refused: this port speaks TLS, and that failed: %s",
+                "connection from %s:%d refused: TLS handshake failed: %s",
                 *self._connection.address,
                 details,
             )

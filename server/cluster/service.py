@@ -204,7 +204,12 @@ class ClusterService:
         identity = self._directory.identity
         channel = LinkChannel(self.links)
         self._forwarder = forwarder = Forwarder(
-            local_evaluator, channel, identity.member_id, lambda: node.leader_id, lambda: node.silent_ms, fibers
+            local_evaluator,
+            channel,
+            own_id=identity.member_id,
+            leader=lambda: node.leader_id,
+            silent_ms=lambda: node.silent_ms,
+            pool=fibers,
         )
         self._linked_node = LinkedNode(
             node, self._machine, self.links, forwarder, lambda: query_count() + self._received_count

@@ -116,6 +116,7 @@ class Replica:
         pending: PendingRows,
         fibers: FiberWaiter,
         now_ms: Callable[[], int],
+        *,
         on_proposed: Callable[[int, bytes, tuple[int, list[Effect]]], None] | None = None,
         past: RetainedEntries | None = None,
         on_catalog_changed: Callable[[], None] | None = None,

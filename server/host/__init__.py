@@ -3,7 +3,7 @@
     event_loop  loop_timers  periodic_tasks  loop_lag           the event loop, its timers and its lag
     log_time                                                    the log clock, from the local and members' clocks
     memory  heap                                                measuring and releasing memory
-    cpu_slice  cpu_wait  cpu_timer  work_threads                CPU scheduling and threads
+    cpu  work_threads                                           CPU scheduling and threads
     data_directory  log_output                                  the data directory and log files
     ports  tls                                                  network endpoints
 

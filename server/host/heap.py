@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-from rewinddb.server.host.cpu_wait import cpu_wait_s
+from rewinddb.server.host.cpu import cpu_wait_s
 
 IDLE_UTILIZATION: Final = 0.2  # below this CPU utilization the process counts as idle
 CHANGED_BYTES: Final = 8 << 20  # a change in memory use that triggers a release once idle

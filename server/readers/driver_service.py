@@ -28,9 +28,7 @@ from rewinddb.reql.large_trees import free_nodes
 from rewinddb.reql.permissions import USERS, affects_permissions
 from rewinddb.reql.responses import Evaluator
 from rewinddb.server.data.world import QueryDefaults
-from rewinddb.server.host.cpu_slice import TimeSliceTuner
-from rewinddb.server.host.cpu_timer import start_cpu_timer
-from rewinddb.server.host.cpu_wait import cpu_wait_s
+from rewinddb.server.host.cpu import TimeSliceTuner, cpu_wait_s, start_cpu_timer
 from rewinddb.server.host.heap import HeapTrimmer
 from rewinddb.server.host.memory import ProcessMemory
 from rewinddb.server.readers.scan_peer import describe_work_item
@@ -69,14 +67,15 @@ class DriverService:
     Args:
         site: Returns this server's `ServerInfo`.
         catalog: The catalog as applied in this process.
-        newest: Returns the same catalog, brought up to date for a login.
+        latest_catalog: Returns the same catalog, brought up to date for a login.
         others: The connections of the other processes.
-        feeds_go: See `Clients`.
+        feed_target: See `Clients`.
     """
 
     def __init__(
         self,
         settings: Settings,
+        *,
         site: Callable[[], ServerInfo],
         login_secret: str,
         evaluator: Evaluator,
@@ -88,7 +87,6 @@ class DriverService:
         others: PeerProcessClients,
         memory: ProcessMemory,
         feed_target: Callable[[], SendConnection | None] | None = None,
-        *,
         auth_servers: AuthServers = NO_AUTH_SERVERS,
     ) -> None:
         self._site = site
@@ -104,7 +102,7 @@ class DriverService:
             site().server_id,
             site().name,
             limits_of(settings),
-            RETHINKDB_VERSION,
+            server_version=RETHINKDB_VERSION,
             waited_s=cpu_wait_s,
             query_log=query_log_of(settings),
             limits_of=lambda user: catalog.documents(USERS).get(user, {}),
@@ -129,7 +127,7 @@ class DriverService:
     def guard_queries(
         self, memory: MemoryUsage, on_long_step: Callable[[Any], object], has_written: Callable[[Fiber], bool]
     ) -> None:
-        """Starts the watchdog that aborts queries using too much memory and lets other queries run."""
+        """Starts the watchdog that aborts queries which use too much memory or never yield."""
         name = partial(describe_work_item, self.clients)
         guard = QueryGuard(self.clients.fibers, memory, name, on_long_step=on_long_step, has_written=has_written)
         start_cpu_timer(CHECK_INTERVAL_S, guard.check)

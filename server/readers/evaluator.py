@@ -1,6 +1,7 @@
 """The query evaluator of a reader, which forwards to the server whatever it cannot answer itself.
 
-Invariant: a query's names, permissions and rows are looked up only after all earlier acknowledged writes are applied.
+Invariants: a query's names, permissions and rows are looked up only after all earlier acknowledged writes are applied,
+and the server receives a connection's queries in the order in which the reader received them.
 """
 
 from __future__ import annotations
@@ -9,6 +10,8 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Final, NoReturn
 
+from rewinddb.proxy.fibers import FiberPool
+from rewinddb.proxy.forward import Forwarder
 from rewinddb.proxy.query_analysis import accepts_outdated
 from rewinddb.reql.compiler import Compiler
 from rewinddb.reql.env import Env, World
@@ -16,8 +19,9 @@ from rewinddb.reql.evaluator import CompiledQuery
 from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import Node
 from rewinddb.reql.responses import DeferredResponse, QueryContext, Response
+from rewinddb.server.readers.channel import QueryChannel, ReaderChannel
 from rewinddb.server.readers.data import ReaderData, forward_to_server
-from rewinddb.server.readers.messages import ScanPartRequest, ScanPartResult
+from rewinddb.server.readers.messages import READER, SERVER, ScanPartRequest, ScanPartResult
 from rewinddb.server.readers.parallel_scan import ScanWorker
 from rewinddb.server.readers.query_routing import needs_server, root_needs_server
 from rewinddb.server.readers.scans import ScanningEvaluator
@@ -87,3 +91,33 @@ class ReaderEvaluator(ScanningEvaluator):
 
 def _raise_forward_to_server(env: Env) -> NoReturn:
     raise forward_to_server()
+
+
+class ReaderForwarder(Forwarder):
+    """The `Evaluator` for a reader's connections, which treats the server as the leader.
+
+    `on_forwarded` is called with the connection ID after the server has answered a forwarded query.
+    """
+
+    def __init__(
+        self, evaluator: ReaderEvaluator, channel: ReaderChannel, pool: FiberPool, on_forwarded: Callable[[int], None]
+    ) -> None:
+        super().__init__(
+            evaluator, QueryChannel(channel), own_id=READER, leader=lambda: SERVER, silent_ms=lambda: 0, pool=pool
+        )
+        self._noreply_in_flight = evaluator.noreply_in_flight
+        self._on_forwarded = on_forwarded
+
+    def forward(self, leader: int, body: bytes, context: QueryContext) -> Response:
+        if not context.noreply:
+            answer = super().forward(leader, body, context)
+            self._on_forwarded(context.connection_id)
+            return answer
+        noreply_in_flight, connection = self._noreply_in_flight, context.connection_id
+        noreply_in_flight[connection] = noreply_in_flight.get(connection, 0) + 1
+        try:
+            return super().forward(leader, body, context)
+        finally:
+            noreply_in_flight[connection] -= 1
+            if not noreply_in_flight[connection]:
+                del noreply_in_flight[connection]

@@ -34,6 +34,7 @@ class ReaderFeeds:
         watched: set[int],
         channel: ReaderChannel,
         fibers: FiberPool,
+        *,
         soon: Callable[[Callable[[], object]], object],
         later: Callable[[float, Callable[[], None]], object],
         seconds: Callable[[], float],

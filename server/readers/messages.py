@@ -25,7 +25,7 @@ RaftTerms = tuple[int, list[tuple[int, int]]]
 """(number of term updates sent to readers, [(first entry, raft_term), ...])"""
 
 
-class ReaderSetup(msgspec.Struct, frozen=True):
+class ReaderSetup(msgspec.Struct, frozen=True, kw_only=True):
     """The startup configuration of a reader.
 
     Attributes:
@@ -53,7 +53,7 @@ class ReaderSetup(msgspec.Struct, frozen=True):
     forwards_scans: bool
 
 
-class ReaderStatus(msgspec.Struct, frozen=True):
+class ReaderStatus(msgspec.Struct, frozen=True, kw_only=True):
     """A reader's periodic status report.
 
     Attributes:

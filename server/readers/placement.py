@@ -17,7 +17,7 @@ from weakref import WeakKeyDictionary
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.connection import Connection, SendConnection
 from rewinddb.proxy.fibers import Timers
-from rewinddb.server.host.cpu_wait import cpu_wait_s
+from rewinddb.server.host.cpu import cpu_wait_s
 from rewinddb.server.readers.reader_handle import ReaderHandle
 
 SAMPLE_QUERIES: Final = 16  # queries sampled to classify a connection

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("rewinddb.readers")
 
 PR_SET_PDEATHSIG: Final = 1
-EXIT_SERVER_GONE: Final = 3  # exit code: the server is gone
+EXIT_SERVER_GONE: Final = 3
 
 
 def exit_with_parent(parent: int) -> None:
@@ -75,15 +75,14 @@ class ReaderProcess:
             elif self._reader is not None:
                 self._reader.handle_message(kind, body)
         except Exception:
-            log.exception("this reader cannot go on")  # the server starts another one
+            log.exception("fatal error in reader")  # the server starts another one
             logging.shutdown()
             os._exit(1)
 
     def _begin(self, body: Any) -> None:
         import msgspec
 
-        from rewinddb.server.readers.log_forwarding import LogForwarder
-        from rewinddb.server.readers.reader import Reader
+        from rewinddb.server.readers.reader import LogForwarder, Reader
 
         setup = msgspec.convert(body, ReaderSetup, strict=False)
         settings = build(Settings, setup.settings)
@@ -108,7 +107,7 @@ class ReaderProcess:
         except EOFError:
             os._exit(EXIT_SERVER_GONE)
         if received is not None:
-            self._reader.take(*received)
+            self._reader.adopt(*received)
 
 
 def main(auth_servers: AuthServersFactory) -> None:

@@ -16,8 +16,7 @@ from rewinddb.server.data.replica import Replica
 from rewinddb.server.readers.channel import MessageKind
 from rewinddb.server.readers.delayed_responses import DelayedResponses, WatchedTables
 from rewinddb.server.readers.messages import RaftTerms
-from rewinddb.server.readers.reader_handle import ReaderHandle
-from rewinddb.server.readers.reader_set import ReaderSet
+from rewinddb.server.readers.reader_handle import ReaderHandle, ReaderSet
 from rewinddb.server.readers.shared_page import (
     APPLIED,
     LEASE,

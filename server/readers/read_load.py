@@ -12,7 +12,7 @@ from weakref import WeakKeyDictionary
 
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.connection import Connection
-from rewinddb.server.host.cpu_wait import cpu_wait_s
+from rewinddb.server.host.cpu import cpu_wait_s
 from rewinddb.server.readers.placement import BUSY_UTILIZATION, driver_connections
 from rewinddb.server.readers.reader_handle import ReaderHandle
 

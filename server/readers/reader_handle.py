@@ -1,6 +1,6 @@
-"""The server's handle for one reader process.
+"""The server's handles for its reader processes.
 
-If the process exits or its channel closes, both are torn down, exactly once.
+If a process exits or its channel closes, both are torn down, exactly once.
 """
 
 from __future__ import annotations
@@ -12,7 +12,9 @@ import socket
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Iterable
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
@@ -20,7 +22,7 @@ import msgspec
 
 from rewinddb.proxy.connection import HandoffState
 from rewinddb.proxy.forward import Forwarder
-from rewinddb.server.host.cpu_wait import cpu_wait_s, schedstat_of
+from rewinddb.server.host.cpu import cpu_wait_s, schedstat_of
 from rewinddb.server.readers.channel import MessageKind, QueryChannel, ReaderChannel
 from rewinddb.server.readers.messages import READER, ReaderSetup, ReaderStatus
 from rewinddb.server.readers.scan_peer import ScanPeer
@@ -38,18 +40,19 @@ class ReaderHandle:
     """Starts, monitors and communicates with one reader.
 
     Args:
-        hear: Called with (this reader, kind, body) for each message other than QUERY and PART.
-        ended: Called when the reader has been ended.
+        handle_message: Called with (this reader, kind, body) for each message other than QUERY, PART and RESPONSE.
+        on_exit: Called once the reader has exited or been killed.
         make_forwarder: Creates the object that runs the queries forwarded by the reader.
-        make_partner: Creates the object that shares scans with it.
-        take: Receives connections that the server is to serve.
+        make_peer: Creates the object that shares scans with it.
+        adopt: Receives connections that the server is to serve.
         is_scanner: Whether the reader is dedicated to long scans.
-        place: Its slot number; see `shared_memory`.
+        slot: Its slot number; see `sizing.SharedMemoryBudget`.
     """
 
     def __init__(
         self,
         directory: Path,
+        *,
         handle_message: Callable[[ReaderHandle, MessageKind, Any], None],
         on_exit: Callable[[ReaderHandle], None],
         make_forwarder: ForwarderFactory,
@@ -70,6 +73,8 @@ class ReaderHandle:
         self.is_accepting = False
         self._accept_round = 0  # the number of `accept` calls
         self.last_sent_users: dict[str, int] = {}  # the last USERS message sent
+        self.pending_requests: dict[int, Callable[[Any], object]] = {}  # response callbacks by request ID
+        self._last_request_id = 0
         self._handle_message = handle_message
         self._on_exit = on_exit
         self.channel = ReaderChannel(self._on_message, self.end)
@@ -106,10 +111,10 @@ class ReaderHandle:
     async def start(self, loop: asyncio.AbstractEventLoop, setup: ReaderSetup, page: int, lock: int) -> None:
         """Starts the process, which inherits the descriptors `page` and `lock`. Raises OSError."""
         ours, theirs = socket.socketpair()
-        kept, connections_received = socket.socketpair()
-        self._passing, self._reader_end = SocketPassing(kept), SocketPassing(connections_received)
+        server_end, reader_end = socket.socketpair()
+        self._passing, self._reader_end = SocketPassing(server_end), SocketPassing(reader_end)
         try:
-            fds = (theirs.fileno(), connections_received.fileno(), page)
+            fds = (theirs.fileno(), reader_end.fileno(), page)
             self._process = subprocess.Popen(
                 [*COMMAND, str(os.getpid()), *map(str, fds)], pass_fds=(*fds, lock), stdin=subprocess.DEVNULL
             )
@@ -142,6 +147,17 @@ class ReaderHandle:
         self.is_accepting = False
         self.channel.send(MessageKind.STOP_ACCEPTING, self._accept_round)
 
+    @contextmanager
+    def request(self, subject: str, argument: str, on_response: Callable[[Any], object]) -> Iterator[None]:
+        """Sends a request. `on_response` is called only if the response arrives within the context."""
+        self._last_request_id = request_id = self._last_request_id + 1
+        self.pending_requests[request_id] = on_response
+        try:
+            self.channel.send(MessageKind.REQUEST, (request_id, subject, argument))
+            yield
+        finally:
+            self.pending_requests.pop(request_id, None)
+
     def _receive(self, passing: SocketPassing) -> None:
         """Receives a connection that the reader passes back."""
         try:
@@ -166,7 +182,7 @@ class ReaderHandle:
         self.is_ready = False
         if self._process is not None:
             self._process.kill()
-            threading.Thread(target=self._process.wait, name="reader's end", daemon=True).start()
+            threading.Thread(target=self._process.wait, name="reader reaper", daemon=True).start()
         if self._passing is not None and self._reader_end is not None:
             if self._loop is not None:
                 self._loop.remove_reader(self._passing.fileno())
@@ -185,16 +201,63 @@ class ReaderHandle:
             try:
                 self._process.wait(seconds)
             except subprocess.TimeoutExpired:
-                log.error("the reader process %d does not end: a disk may not answer", self.pid)
+                log.error("reader %d does not exit; it may be blocked on disk I/O", self.pid)
 
     def _on_message(self, kind: MessageKind, body: Any) -> None:
         if kind == MessageKind.QUERY:
             self.forwarder.on_message(READER, body)
         elif kind == MessageKind.PART:
             self.peer.handle_message(body)
+        elif kind == MessageKind.RESPONSE:
+            if on_response := self.pending_requests.pop(body[0], None):
+                on_response(body[1])
         elif kind == MessageKind.STATUS:
             self.silent_ticks = 0
             self.status = msgspec.convert(body, ReaderStatus, strict=False)
             self._handle_message(self, kind, self.status)
         else:
             self._handle_message(self, kind, body)
+
+
+class ReaderSet:
+    """The readers in start order. Implements `PeerProcessClients` for the server's `Clients`."""
+
+    def __init__(self) -> None:
+        self._readers: list[ReaderHandle] = []
+        self._exited_queries_total = 0  # total of readers that have exited
+
+    def __iter__(self) -> Iterator[ReaderHandle]:
+        return iter(self._readers.copy())
+
+    def __len__(self) -> int:
+        return len(self._readers)
+
+    def add(self, reader: ReaderHandle) -> None:
+        self._readers.append(reader)
+
+    def remove(self, reader: ReaderHandle) -> None:
+        """Removes a reader that has ended, keeping its query count."""
+        self._readers.remove(reader)
+        self._exited_queries_total += reader.status.queries_total
+
+    def broadcast(self, kind: MessageKind, body: Any) -> None:
+        """Broadcasts a message to all readers."""
+        for reader in self._readers:
+            reader.channel.send(kind, body)
+
+    @property
+    def connection_count(self) -> int:
+        return sum(reader.connection_count for reader in self._readers)
+
+    @property
+    def active(self) -> int:
+        return sum(reader.status.active for reader in self._readers)
+
+    @property
+    def queries_total(self) -> int:
+        return self._exited_queries_total + sum(reader.status.queries_total for reader in self._readers)
+
+    @property
+    def users(self) -> Counter[str]:
+        """How many connections each user has in readers."""
+        return sum((Counter(reader.status.users) for reader in self._readers), Counter())

@@ -1,42 +1,96 @@
-"""Lists and terminates the readers' connections and queries, for the `connections` and `jobs` system tables.
-
-The readers are queried on each call; one that does not answer in time is omitted.
-"""
+"""The readers' rows in the `processes`, `connections` and `jobs` system tables."""
 
 from __future__ import annotations
 
-from rewinddb.proxy.clients import RunningQuery
+from collections.abc import Iterable
+from contextlib import ExitStack, suppress
+from typing import Any, Final
+
+import msgspec
+
+from rewinddb.proxy.clients import Clients, RunningQuery
 from rewinddb.proxy.fibers import FiberPool
+from rewinddb.proxy.query_guard import MemoryUsage
 from rewinddb.proxy.user_connections import OpenConnection
+from rewinddb.reql.responses import DoneCallback, WaitTimeout
 from rewinddb.server.readers.messages import CLOSE, CONNECTIONS, KILL, RUNNING
-from rewinddb.server.readers.supervisor import ReaderSupervisor
+from rewinddb.server.readers.reader_handle import ReaderHandle
+from rewinddb.server.system_tables import Row
+
+REQUEST_TIMEOUT_S: Final = 2.0
+
+SERVER: Final = "server"
+READER: Final = "reader"
+SCANNER: Final = "reader for scans"
 
 
 class ReaderQueries:
-    def __init__(self, readers: ReaderSupervisor, fibers: FiberPool) -> None:
+    """Lists and terminates the readers' queries and connections. A reader that does not respond in time is omitted."""
+
+    def __init__(self, readers: Iterable[ReaderHandle], fibers: FiberPool) -> None:
         self._readers = readers
         self._fibers = fibers
 
     def running(self) -> list[RunningQuery]:
         """The running queries and open streams of all readers."""
-        responses = self._readers.request_all(self._fibers, RUNNING)
-        return [
-            RunningQuery(query_id, connection, user, (address[0], address[1]), elapsed_s, body)
-            for queries in responses
-            for query_id, connection, user, address, elapsed_s, body in queries
-        ]
+        return [msgspec.convert(query, RunningQuery) for queries in self._request_all(RUNNING) for query in queries]
 
     def connections(self) -> list[OpenConnection]:
-        return [
-            OpenConnection(connection_id, user, (address[0], address[1]), *counters)
-            for connections in self._readers.request_all(self._fibers, CONNECTIONS)
-            for connection_id, user, address, *counters in connections
-        ]
+        return [msgspec.convert(row, OpenConnection) for rows in self._request_all(CONNECTIONS) for row in rows]
 
     def close(self, connection_id: str) -> bool:
         """Closes a reader's connection. Returns False if none has this ID."""
-        return any(self._readers.request_all(self._fibers, CLOSE, connection_id))
+        return any(self._request_all(CLOSE, connection_id))
 
     def kill(self, query_id: str) -> bool:
         """Kills a reader's query. Returns False if none has this ID."""
-        return any(self._readers.request_all(self._fibers, KILL, query_id))
+        return any(self._request_all(KILL, query_id))
+
+    def _request_all(self, subject: str, argument: str = "") -> list[Any]:
+        """Sends a request to all ready readers and returns the timely responses. Must run in a fiber."""
+        readers = [reader for reader in self._readers if reader.is_ready]
+        responses: list[Any] = []
+
+        def send(done: DoneCallback) -> None:
+            def on_response(response: Any) -> None:
+                responses.append(response)
+                if len(responses) == len(readers):
+                    done(None)
+
+            for reader in readers:
+                requests.enter_context(reader.request(subject, argument, on_response))
+
+        with ExitStack() as requests, suppress(WaitTimeout):
+            if readers:
+                self._fibers.wait_for(send, REQUEST_TIMEOUT_S)
+        return responses
+
+
+def process_rows(
+    pid: int, clients: Clients, memory: MemoryUsage, applied_index: int, readers: Iterable[ReaderHandle]
+) -> list[Row]:
+    """The rows for one server, without the server name."""
+    server = {
+        "pid": pid,
+        "kind": SERVER,
+        "is_ready": True,
+        "connections": len(clients.connections),
+        "queries_total": clients.queries_total,
+        "log_position": applied_index,
+        "memory_bytes": memory.used_bytes(),
+    }
+    return [
+        server,
+        *(
+            {
+                "pid": reader.pid,
+                "kind": SCANNER if reader.is_scanner else READER,
+                "is_ready": reader.is_ready,
+                "connections": reader.connection_count,
+                "queries_total": reader.status.queries_total,
+                "log_position": reader.status.applied_index,
+                "memory_bytes": reader.status.memory_bytes,
+            }
+            for reader in readers
+        ),
+    ]

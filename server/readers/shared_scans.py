@@ -56,12 +56,6 @@ class SharedScans:
 
 def forwarder_factory(evaluator: Evaluator, fibers: FiberPool) -> ForwarderFactory:
     """Returns a factory of the objects that run queries forwarded by a reader."""
-    return lambda channel: Forwarder(evaluator, channel, SERVER, _nobody, _never, fibers)
-
-
-def _nobody() -> None:
-    return None
-
-
-def _never() -> int:
-    return 0
+    return lambda channel: Forwarder(
+        evaluator, channel, own_id=SERVER, leader=lambda: None, silent_ms=lambda: 0, pool=fibers
+    )

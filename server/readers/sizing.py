@@ -1,4 +1,4 @@
-"""Sizing rules for readers: how many fit on the machine, and how much disk space each may hold.
+"""Sizing of readers: how many fit on the machine, and how much memory and disk space each may use.
 
 The server and its readers share the resources that the server would have had alone. If the shares would be too small,
 there are fewer readers.
@@ -6,6 +6,7 @@ there are fewer readers.
 
 from __future__ import annotations
 
+import logging
 import os
 import stat
 import tempfile
@@ -14,12 +15,20 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from rewinddb.conf.settings import Settings
+from rewinddb.control_groups import core_count
+from rewinddb.proxy.query_guard import MemoryUsage
+from rewinddb.server.host.memory import ProcessMemory, available_bytes, cache_size
+from rewinddb.server.readers.shared_page import MEMORY, SharedPage
+
 MAX_AUTO_READERS: Final = 7  # maximum for "auto", since each reader also applies all writes
 MIN_CACHE_BYTES: Final = 100 << 20
 READER_OVERHEAD_BYTES: Final = 256 << 20  # a reader's memory besides its cache, with a few queries running
 UNSHARED_FILES_BYTES: Final = 256 << 20  # a reader keeps its checkpoint while its unshared files are smaller than this,
 UNSHARED_FILES_DIVISOR: Final = 4  # or than 1/N of its files; but at most 1/N of the free space
 MIN_UNSHARED_FILES_BYTES: Final = 16 << 20  # the minimum allowance, on a full disk
+
+log = logging.getLogger("rewinddb.readers")
 
 
 def unshared_and_total_bytes(entries: Iterable[os.DirEntry[str]]) -> tuple[int, int]:
@@ -64,3 +73,74 @@ def has_hard_links(directory: Path) -> bool:
     except OSError:
         return False
     return True
+
+
+class SharedMemoryBudget:
+    """One process's view of the memory limit that a server and its readers share (`limits.memory_bytes`).
+
+    Each process is guaranteed an equal share. It may use what the others leave free until they need it.
+
+    Args:
+        own: Measures this process's memory.
+        slot: This process's slot number; the server has 0.
+        total_bytes: The limit for all `count` processes together.
+    """
+
+    def __init__(self, own: MemoryUsage, page: SharedPage, slot: int, count: int, total_bytes: int) -> None:
+        self._measure = own.used_bytes
+        self._slots = page.slots
+        self._slot = MEMORY + slot
+        self._end = MEMORY + count
+        self._total_bytes = total_bytes
+        self._share_bytes = total_bytes // count
+
+    def used_bytes(self) -> int:
+        """Measures this process's memory use and publishes it to the others."""
+        used = self._slots[self._slot] = self._measure()
+        return used
+
+    @property
+    def max_bytes(self) -> int:
+        """This process's current limit."""
+        slots = self._slots
+        others = sum(slots[MEMORY : self._end]) - slots[self._slot]
+        return max(self._share_bytes, self._total_bytes - others)
+
+
+class MemoryPlan:
+    """Plans the number of readers and divides the memory budget between them and the server."""
+
+    def __init__(self, settings: Settings) -> None:
+        self.cache_bytes = cache_size(settings.storage.cache_bytes)  # total for all processes
+        self.process = ProcessMemory(settings.limits.memory_bytes)
+        self.readers = 0
+        setting = settings.server.readers
+        if settings.driver.upstream.servers:
+            if setting != "auto" and setting:
+                log.warning(
+                    "ignoring server.readers: %s, because this server relays connections to the servers in "
+                    "driver.upstream",
+                    setting,
+                )
+        elif setting:
+            self.readers = reader_count(setting, self.cache_bytes, available_bytes(), core_count())
+        self.starts_on_demand = setting == "auto"  # readers start only when needed
+        self.own_cache_bytes = (
+            self.cache_bytes if self.starts_on_demand else self.cache_share_bytes
+        )  # the server's cache at startup
+
+    @property
+    def cache_share_bytes(self) -> int:
+        """Each process's share of the cache."""
+        return self.cache_bytes // (self.readers + 1)
+
+    def fit_to_available_memory(self) -> int:
+        """How many readers can start now. Other programs may have taken memory since the server started."""
+        count = count_that_fits(self.readers, available_bytes())
+        if count:
+            self.readers = count
+        return count
+
+    def shared(self, page: SharedPage) -> SharedMemoryBudget:
+        """The memory accounting of the server process, when it has readers."""
+        return SharedMemoryBudget(self.process, page, 0, self.readers + 1, self.process.max_bytes)

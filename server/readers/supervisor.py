@@ -11,32 +11,31 @@ import shutil
 import socket
 from collections import Counter
 from collections.abc import Callable
-from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
+import msgspec
 from twisted.internet.defer import Deferred, DeferredList
 
+from rewinddb.conf.settings import Settings
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.errors import RewindError
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.connection import Connection, HandoffState
-from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.listener import DriverListener
-from rewinddb.reql.responses import WaitTimeout
 from rewinddb.reql.traffic import TableCounters
 from rewinddb.server.data.log_retention import LogRetention
-from rewinddb.server.readers.channel import MessageKind
-from rewinddb.server.readers.memory_plan import MemoryPlan
-from rewinddb.server.readers.messages import ReaderStatus
+from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.server.readers.channel import MessageKind, ReaderChannel
+from rewinddb.server.readers.messages import RaftTerms, ReaderSetup, ReaderStatus
 from rewinddb.server.readers.placement import ServerPlacement, rebalance
 from rewinddb.server.readers.publishing import StatePublisher
 from rewinddb.server.readers.read_load import ConnectionBurstDetector, ReadLoadDetector
-from rewinddb.server.readers.reader_handle import ReaderHandle
+from rewinddb.server.readers.reader_handle import ForwarderFactory, ReaderHandle
 from rewinddb.server.readers.scan_peer import ScanPeer
-from rewinddb.server.readers.setup_factory import ReaderSetupFactory
 from rewinddb.server.readers.shared_page import APPLIED, LEASE, MEMORY
-from rewinddb.server.readers.sizing import has_hard_links
+from rewinddb.server.readers.sizing import MemoryPlan, has_hard_links
+from rewinddb.server.system_tables import ServerInfo
 from rewinddb.storage.machine import Machine
 
 log = logging.getLogger("rewinddb.readers")
@@ -48,9 +47,47 @@ INITIAL_BACKOFF_S: Final = 1.0  # initial backoff after a failure; doubles each 
 MAX_BACKOFF_S: Final = 60.0
 CHECKPOINT_INTERVAL_S: Final = 5.0  # pause between two checkpoints
 MAX_LAG_BYTES: Final = 256 << 20  # log retained for a reader; one that lags further gets a new checkpoint
-REQUEST_TIMEOUT_S: Final = 2.0
 EXIT_TIMEOUT_S: Final = 10.0
 BACKOFF_RESET_TICKS: Final = 60  # seconds without a failure after which the backoff resets
+
+
+class ReaderSetupFactory:
+    """Builds each reader's `ReaderSetup`. For `make_forwarder` and `make_peer`, see `ReaderHandle`."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        memory: MemoryPlan,
+        data_directory: DataDirectory,
+        site: Callable[[], ServerInfo],
+        make_forwarder: ForwarderFactory,
+        make_peer: Callable[[ReaderChannel], ScanPeer],
+    ) -> None:
+        self._settings: dict[str, Any] = msgspec.to_builtins(settings)
+        self._memory = memory
+        self._data_directory = data_directory
+        self._site = site
+        self.lock = data_directory.lock  # descriptor of the data directory's lock
+        self.make_forwarder = make_forwarder
+        self.make_peer = make_peer
+
+    def setup(self, rows: Path, terms: RaftTerms, forwards_scans: bool, slot: int) -> ReaderSetup:
+        """The `ReaderSetup` for a reader that starts from the checkpoint `rows`."""
+        identity = self._data_directory.identity
+        return ReaderSetup(
+            settings=self._settings,
+            site=self._site(),
+            lineage=identity.cluster_id,
+            login_secret=identity.login_secret,
+            rows=str(rows),
+            log=str(self._data_directory.log),
+            terms=terms,
+            cache_bytes=self._memory.cache_share_bytes,
+            memory_bytes=self._memory.process.max_bytes,
+            processes=self._memory.readers + 1,
+            slot=slot,
+            forwards_scans=forwards_scans,
+        )
 
 
 class ReaderSupervisor:
@@ -69,6 +106,7 @@ class ReaderSupervisor:
     def __init__(
         self,
         plan: MemoryPlan,
+        *,
         directory: Path,
         machine: Machine,
         retained_log: LogRetention,
@@ -105,8 +143,6 @@ class ReaderSupervisor:
         self._backoff = Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S)
         self._ticks_since_failure = 0
         self._is_started = self._is_stopping = False
-        self._pending_requests: dict[int, Callable[[Any], None]] = {}
-        self._last_request_id = 0
         self._draining: dict[ReaderHandle, Deferred[None]] = {}
         self._awaiting_checkpoint: list[ReaderHandle] = []
         self._maintenance_timer: Any = None
@@ -255,9 +291,17 @@ class ReaderSupervisor:
         setup_factory = self._setup_factory
         is_scanner = self.count > 1 and not any(reader.is_scanner for reader in self.running)
         slot = min(set(range(1, self.count + 1)) - {reader.slot for reader in self.running})
-        makers = setup_factory.make_forwarder, setup_factory.make_peer
-        reader = ReaderHandle(directory, self._handle_message, self._on_exit, *makers, self._adopt, is_scanner, slot)
-        reader.status = ReaderStatus(self._machine.applied_index)
+        reader = ReaderHandle(
+            directory,
+            handle_message=self._handle_message,
+            on_exit=self._on_exit,
+            make_forwarder=setup_factory.make_forwarder,
+            make_peer=setup_factory.make_peer,
+            adopt=self._adopt,
+            is_scanner=is_scanner,
+            slot=slot,
+        )
+        reader.status = ReaderStatus(applied_index=self._machine.applied_index)
         self.running.add(reader)
         try:
             setup = setup_factory.setup(directory, self._publisher.terms(), self.count > 1 and not is_scanner, slot)
@@ -307,9 +351,6 @@ class ReaderSupervisor:
             log.info("reader %d requested a new checkpoint: %s", reader.pid, body)
             self._awaiting_checkpoint.append(reader)
             self._schedule_maintenance(INITIAL_BACKOFF_S)
-        elif kind == MessageKind.RESPONSE:
-            if answered := self._pending_requests.pop(body[0], None):
-                answered(body[1])
         elif kind == MessageKind.DRAINED and (draining := self._draining.pop(reader, None)):
             draining.callback(None)
 
@@ -377,31 +418,3 @@ class ReaderSupervisor:
             if reader.is_ready and others != reader.last_sent_users:
                 reader.last_sent_users = others
                 reader.channel.send(MessageKind.USERS, others)
-
-    # -- requests to readers
-
-    def request_all(self, fibers: FiberPool, subject: str, argument: str = "") -> list[Any]:
-        """Sends a request to all ready readers and returns the timely replies. Must run in a fiber."""
-        found: list[Any] = []
-        asked = [reader for reader in self.running if reader.is_ready]
-
-        def begin(done: Callable[..., None]) -> None:
-            silent = set(asked)
-
-            def handle_message(reader: ReaderHandle, answer: Any) -> None:
-                found.append(answer)
-                silent.discard(reader)
-                if not silent:
-                    done(None)
-
-            for reader in asked:
-                self._last_request_id += 1
-                self._pending_requests[self._last_request_id] = lambda answer, reader=reader: handle_message(
-                    reader, answer
-                )  # type: ignore[misc]
-                reader.channel.send(MessageKind.REQUEST, (self._last_request_id, subject, argument))
-
-        if asked:
-            with suppress(WaitTimeout):
-                fibers.wait_for(begin, REQUEST_TIMEOUT_S)
-        return found

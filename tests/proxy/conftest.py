@@ -14,7 +14,7 @@ from twisted.internet import defer
 
 from rewinddb.model.errors import ReqlUserError
 from rewinddb.proxy.auth import UserDirectory, make_credential, passwordless_admin
-from rewinddb.proxy.clients import ClientLimits, Clients
+from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.connection import Connection
 from rewinddb.proxy.delegated_login import NO_AUTH_SERVERS
 from rewinddb.proxy.fibers import FiberPool
@@ -111,9 +111,10 @@ class Server:
         self.evaluator = FakeEvaluator()
         self.fibers = FiberPool(reactor)
         login = UserDirectory(self.users.get, b"a secret of this server")
-        about = ("an id", "a_name", limits or ClientLimits())
-        self.clients = Clients(self.evaluator, login, self.fibers, reactor, *about, other_servers=other_servers)
-        self.listener = DriverListener(lambda: Connection(self.clients), reactor, "127.0.0.1", 0, tls)
+        self.clients = Clients(
+            self.evaluator, login, self.fibers, reactor, "an id", "a_name", limits, other_servers=other_servers
+        )
+        self.listener = DriverListener(lambda: Connection(self.clients), reactor, "127.0.0.1", 0, tls=tls)
 
     @property
     def port(self):

@@ -83,7 +83,13 @@ class Pair:
                 return self.linked
 
         return Forwarder(
-            self.locals[me], Link(), me, lambda: self.leader, lambda: self.silent_ms, self.pool, self.clock.seconds
+            self.locals[me],
+            Link(),
+            own_id=me,
+            leader=lambda: self.leader,
+            silent_ms=lambda: self.silent_ms,
+            pool=self.pool,
+            seconds=self.clock.seconds,
         )
 
     def deliver(self) -> None:

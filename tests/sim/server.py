@@ -273,7 +273,7 @@ class SimServer:
             self.pending,
             self.fibers,
             lambda: self.time.now_ms(),
-            self.machine.note_proposed,
+            on_proposed=self.machine.note_proposed,
         )
 
     def _keep_time(self) -> None:

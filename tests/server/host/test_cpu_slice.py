@@ -6,7 +6,7 @@ from threading import Thread
 
 from twisted.internet.task import Clock
 
-from rewinddb.server.host.cpu_slice import DEFAULT_S, LONG_S, SHORT_S, TimeSliceTuner, set_slice
+from rewinddb.server.host.cpu import DEFAULT_SLICE_S, LONG_SLICE_S, SHORT_SLICE_S, TimeSliceTuner, set_slice
 
 
 def test_slice_follows_load_and_scans():
@@ -16,19 +16,19 @@ def test_slice_follows_load_and_scans():
         clock.advance(1)
         worked[0] += work_s
         slices.update()
-    assert used == [SHORT_S, DEFAULT_S, SHORT_S]
+    assert used == [SHORT_SLICE_S, DEFAULT_SLICE_S, SHORT_SLICE_S]
     with slices.scanning(), slices.scanning():
         clock.advance(1)
         worked[0] += 1
         slices.update()
-    assert used[3:] == [LONG_S, DEFAULT_S]
+    assert used[3:] == [LONG_SLICE_S, DEFAULT_SLICE_S]
 
 
 def test_set_slice_applies_to_the_thread():
     found = []
 
     def ask():
-        taken = set_slice(LONG_S)
+        taken = set_slice(LONG_SLICE_S)
         lines = Path("/proc/thread-self/sched").read_text().splitlines() if taken else []
         found.append((taken, [int(line.split()[-1]) for line in lines if line.startswith("se.slice")]))
 
@@ -39,4 +39,4 @@ def test_set_slice_applies_to_the_thread():
     is_known = platform.system() == "Linux" and platform.machine() in ("x86_64", "aarch64")
     assert taken is is_known
     takes_effect = tuple(map(int, platform.release().split(".")[:2])) >= (6, 12)
-    assert not (takes_effect and slices) or slices == [LONG_S * 1e9]
+    assert not (takes_effect and slices) or slices == [LONG_SLICE_S * 1e9]

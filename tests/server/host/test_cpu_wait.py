@@ -5,7 +5,7 @@ import subprocess
 import sys
 import threading
 
-from rewinddb.server.host.cpu_wait import cpu_wait_s
+from rewinddb.server.host.cpu import cpu_wait_s
 
 
 def test_wait_is_in_seconds(tmp_path):

@@ -32,16 +32,16 @@ class Served(SmallWorld):
         self.feeds = FeedHub(watched.add, watched.discard, lambda wake: wake())
         self.service = DriverService(
             Settings(),
-            lambda: self.system.site,
-            "aa",
-            self.evaluator,
-            self.feeds,
-            FiberPool(clock, clock.seconds),
-            clock,
-            catalog,
-            lambda: catalog,
-            NO_PEER_PROCESSES,
-            ProcessMemory(1 << 30),
+            site=lambda: self.system.site,
+            login_secret="aa",
+            evaluator=self.evaluator,
+            feeds=self.feeds,
+            fibers=FiberPool(clock, clock.seconds),
+            timers=clock,
+            catalog=catalog,
+            latest_catalog=lambda: catalog,
+            others=NO_PEER_PROCESSES,
+            memory=ProcessMemory(1 << 30),
         )
         self.machine.on_changes = self.feeds.on_changes
         self.machine.on_catalog = self.service.catalog_changed

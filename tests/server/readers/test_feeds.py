@@ -13,10 +13,10 @@ class World:
             self.watched,
             SimpleNamespace(send=lambda kind, body: self.sent.append((kind, body))),
             SimpleNamespace(wait_for=lambda begin: begin(self.starts_on_demand.append)),
-            self.turns.append,
-            lambda delay, call: self.turns.append(call),
-            lambda: 0.0,
-            lambda up_to: self.follow(up_to),
+            soon=self.turns.append,
+            later=lambda delay, call: self.turns.append(call),
+            seconds=lambda: 0.0,
+            follow=lambda up_to: self.follow(up_to),
         )
         self.left = 0  # turns that following takes
 

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from rewinddb.server.readers.memory_budget import SharedMemoryBudget
 from rewinddb.server.readers.shared_page import MEMORY, SHARED_RING_SLOTS, SharedPage, new_page
+from rewinddb.server.readers.sizing import SharedMemoryBudget
 
 
 @pytest.fixture

@@ -1,31 +1,66 @@
-"""Adjusts the thread's scheduler time slice to reduce wake-up latency on a busy machine.
+"""CPU scheduling of a server thread: its run queue wait, its scheduler time slice, and a CPU-time timer.
 
 From Linux 6.12, a waking thread immediately preempts one with a longer slice (sched_setattr(2), `sched_runtime`). With
-equal slices it may wait for one scheduler tick, 4 ms.
-
-Slices affect latency only, not CPU shares. On other systems this module does nothing.
+equal slices it may wait for one scheduler tick, 4 ms. Slices affect latency only, not CPU shares. Other systems have
+neither slices nor wait times.
 """
 
 from __future__ import annotations
 
+import atexit
 import ctypes
 import os
+import signal
 import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cache, partial
+from pathlib import Path
+from types import FrameType
 from typing import Final
 
-SHORT_S: Final = 0.0001  # for a thread that mostly waits for queries
-LONG_S: Final = 0.01  # for long scans; a longer slice would delay threads that run for a few milliseconds
-DEFAULT_S: Final = 0.0  # the system default, for a busy thread, which then handles more queries per slice
+SCHEDSTAT: Final = Path("/proc/thread-self/schedstat")
+
+SHORT_SLICE_S: Final = 0.0001  # for a thread that mostly waits for queries
+LONG_SLICE_S: Final = 0.01  # for long scans; a longer slice would delay threads that run for a few milliseconds
+DEFAULT_SLICE_S: Final = 0.0  # the system default, for a busy thread, which then handles more queries per slice
 BUSY_UTILIZATION: Final = 0.5  # utilization from which a thread counts as busy
 
 _SYSCALL_NUMBERS: Final = {"x86_64": (314, 315), "aarch64": (274, 275)}
 """The system call numbers of sched_setattr and sched_getattr, which glibc wraps only from version 2.41."""
 
 _THIS_THREAD: Final = 0
+
+
+def schedstat_of(pid: int) -> Path:
+    """The schedstat file of another process's main thread."""
+    return Path(f"/proc/{pid}/schedstat")
+
+
+def cpu_wait_s(schedstat: Path = SCHEDSTAT) -> float:
+    """The seconds that a thread, by default the calling one, has waited for a CPU while runnable. 0 if unknown."""
+    try:
+        _, waited_ns, _ = schedstat.read_bytes().split()
+    except (OSError, ValueError):
+        return 0.0
+    return int(waited_ns) / 1e9
+
+
+def start_cpu_timer(interval_s: float, handler: Callable[[int, FrameType | None], None]) -> None:
+    """Calls `handler` as a signal handler, on the main thread, after every `interval_s` of CPU time.
+
+    The timer interrupts whatever the process is running, and never wakes an idle process.
+    """
+    signal.signal(signal.SIGVTALRM, handler)
+    signal.siginterrupt(signal.SIGVTALRM, False)  # restart the storage engine's system calls
+    signal.setitimer(signal.ITIMER_VIRTUAL, interval_s, interval_s)
+    atexit.register(stop_cpu_timer)  # without a handler, the signal would kill the process
+
+
+def stop_cpu_timer() -> None:
+    """Stops the timer."""
+    signal.setitimer(signal.ITIMER_VIRTUAL, 0)
 
 
 class _SchedAttr(ctypes.Structure):
@@ -80,7 +115,7 @@ class TimeSliceTuner:
         self._use = use
         self._last_sample = seconds(), cpu_time_s()
         self._scans = 0
-        self._base_s = SHORT_S  # the slice while no long scan runs
+        self._base_s = SHORT_SLICE_S  # the slice while no long scan runs
         self._current_s = -1.0
 
     def update(self) -> None:
@@ -88,7 +123,9 @@ class TimeSliceTuner:
         now_s, cpu_time_s = self._seconds(), self._cpu_time_s()
         sampled_s, cpu_before_s = self._last_sample
         self._last_sample = now_s, cpu_time_s
-        self._base_s = DEFAULT_S if cpu_time_s - cpu_before_s >= BUSY_UTILIZATION * (now_s - sampled_s) else SHORT_S
+        self._base_s = (
+            DEFAULT_SLICE_S if cpu_time_s - cpu_before_s >= BUSY_UTILIZATION * (now_s - sampled_s) else SHORT_SLICE_S
+        )
         self._apply()
 
     @contextmanager
@@ -103,7 +140,7 @@ class TimeSliceTuner:
             self._apply()
 
     def _apply(self) -> None:
-        slice_s = LONG_S if self._scans else self._base_s
+        slice_s = LONG_SLICE_S if self._scans else self._base_s
         if slice_s != self._current_s:
             self._current_s = slice_s
             self._use(slice_s)
