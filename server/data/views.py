@@ -69,7 +69,7 @@ class ViewData(ReadOnlyData):
 
     def unsupported_error(self) -> ReqlOpFailedError:
         return ReqlOpFailedError(
-            "Data read with the run option `at` or `view` is a read-only snapshot. Run this query without the option."
+            "A snapshot of the past cannot be written to and has no changes. Run this query without `at` and `view`."
         )
 
 

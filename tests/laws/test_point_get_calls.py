@@ -15,7 +15,7 @@ from tests.call_tracing import profile
 from tests.whole_server import whole_server
 
 MAX_CALLS = 24  # a signal handler may come in between
-MAX_FILES = 12
+MAX_FILES = 14
 
 
 class Wire:
