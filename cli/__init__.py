@@ -1,9 +1,15 @@
-"""What the command `rewinddb` does beside serving: one module per family of verbs.
+"""The `rewinddb` command line. It parses arguments and prints results; the work is done by a server or a lower package.
 
-    backup  vault  restore  past  members      the verbs
-    catalog     what vaults hold, for people and scripts
-    jobs        asks a server for a job and follows it
-    output      flags, lines and exit codes that they have in common
-
-One rule: here is what people and scripts see; what a verb does is in `backup/`, or asked of a server over its port.
+main                                    the entry point and the list of subcommands
+serve, rethinkdb_options                starting a server
+members, alerts                         cluster status, membership, notification targets
+vault, backup, vault_listing            vaults, schedules and backups
+restore, restore_into, undo             recovery
+history, writes, at                     reading the past
+branch, branch_run, prepare_file        branches
+replicate, cutover                      migration from RethinkDB
+dump                                    RethinkDB's dump, restore, export, import and index-rebuild
+options, vault_arguments, click_classes shared options and the layout of help pages
+output, admin_client, row_commands      printing, exit codes, and access to system tables
+demo, local_cluster, compatibility      the programs behind `make demo`, `make cluster` and `make docs`
 """

@@ -1,6 +1,6 @@
-"""`rewinddb alerts ...`: who is told of alarms.
+"""`rewinddb alerts`: manages the targets that are notified of issues.
 
-One rule: a secret is never an argument. Flags name files: the password's on the servers, all others here.
+Secrets are read from files, never from arguments. The mail password file is on the servers; the others are local.
 """
 
 from __future__ import annotations
@@ -9,9 +9,9 @@ from typing import Any
 
 import click
 
-from rewinddb.cli.admin_client import AdminClient
-from rewinddb.cli.click_classes import PathArgument, SectionedGroup
-from rewinddb.cli.options import client_options, pop_connection_params
+from rewinddb.cli.admin_client import AdminClient, Row, without_none
+from rewinddb.cli.click_classes import SectionedGroup
+from rewinddb.cli.options import client_options, file_option, pop_connection_params
 from rewinddb.cli.output import EXIT_CODES, Output
 from rewinddb.cli.row_commands import add_remove_command, add_update_command
 from rewinddb.model.errors import BadSetting
@@ -22,78 +22,52 @@ from rewinddb.server.system_tables.alert_documents import TARGETS
 
 @click.group("alerts", cls=SectionedGroup, epilog=EXIT_CODES)
 def alerts() -> None:
-    """Who is told when something is wrong, and when it is over."""
+    """Manage the targets that are notified when an issue begins or is resolved."""
 
 
 @alerts.command("add", epilog=EXIT_CODES)
 @click.argument("name")
 @click.argument("url", required=False)
-@click.option("--kind", type=click.Choice(KINDS), help="What it takes. [mail for smtp://, else webhook: plain JSON]")
-@click.option("--url-file", type=PathArgument(), metavar="FILE", help="Holds the URL, where that is a secret.")
-@click.option(
-    "--routing-key-file", type=PathArgument(), metavar="FILE", help="Holds the key of PagerDuty's integration."
-)
-@click.option("--to", multiple=True, metavar="ADDRESS", help="For mail; may be repeated.")
-@click.option("--from", "sender", metavar="ADDRESS", help="For mail. [rewinddb@ the mail server]")
-@click.option(
-    "--mail-password-file",
-    type=PathArgument(),
-    metavar="FILE",
-    help="On the servers: the password for the mail server.",
-)
-@click.option(
-    "--tls-ca-file",
-    type=PathArgument(),
-    metavar="FILE",
-    help="On the servers: the certificates to trust. [the usual ones]",
-)
+@click.option("--kind", type=click.Choice(KINDS), help="Message format. [mail for smtp://, else webhook: plain JSON]")
+@file_option("--url-file", help="Read the URL from this file, if it is a secret.")
+@file_option("--routing-key-file", help="Read PagerDuty's integration key from this file.")
+@click.option("--to", multiple=True, metavar="ADDRESS", help="Mail recipient; may be repeated.")
+@click.option("--from", "sender", metavar="ADDRESS", help="Mail sender. [rewinddb@ the mail server]")
+@file_option("--mail-password-file", help="File on the servers with the SMTP password.")
+@file_option("--tls-ca-file", help="File on the servers with trusted certificates. [the system's]")
 @click.option("--no-starttls", is_flag=True, help="For mail without a login: do not encrypt the connection.")
 @click.option("--proxy", metavar="URL|none", help="HTTP or SOCKS proxy. [https_proxy or http_proxy of the servers]")
-@click.option("--critical-only", is_flag=True, help="Tell it of critical alarms only.")
+@click.option("--critical-only", is_flag=True, help="Send only critical issues.")
 @client_options
-def add(
-    name: str,
-    url: str | None,
-    kind: str | None,
-    url_file: str | None,
-    routing_key_file: str | None,
-    to: tuple[str, ...],
-    sender: str | None,
-    mail_password_file: str | None,
-    tls_ca_file: str | None,
-    no_starttls: bool,
-    proxy: str | None,
-    critical_only: bool,
-    **flags: Any,
-) -> None:
-    """Tell somebody of alarms from now on.
+def add(name: str, url: str | None, url_file: str | None, routing_key_file: str | None, **flags: Any) -> None:
+    """Add a notification target.
 
-    URL is that of a webhook, or of a mail server, such as smtp://user@mail.example.com.
+    URL is a webhook, or a mail server such as smtp://user@mail.example.com.
     """
     output = Output(flags)
     with output.errors(), AdminClient(pop_connection_params(flags)) as client:
         if url and url_file:
             raise BadSetting("Give the URL or --url-file, not both.")
-        given = {
-            "kind": kind,
+        row = {
+            "name": name,
+            "kind": flags["kind"],
             "url": _read_secret(url_file) if url_file else url,
             "routing_key": _read_secret(routing_key_file) if routing_key_file else None,
-            "to": list(to) or None,
-            "from": sender,
-            "password_file": mail_password_file,
-            "tls_ca_file": tls_ca_file,
-            "starttls": False if no_starttls else None,
-            "proxy": proxy,
-            "critical_only": critical_only or None,
+            "to": list(flags["to"]) or None,
+            "from": flags["sender"],
+            "password_file": flags["mail_password_file"],
+            "tls_ca_file": flags["tls_ca_file"],
+            "starttls": False if flags["no_starttls"] else None,
+            "proxy": flags["proxy"],
+            "critical_only": flags["critical_only"] or None,
         }
-        client.insert(TARGETS, {"name": name, **{field: value for field, value in given.items() if value is not None}})
-        output.done(
-            [f"{name} is told of alarms. `rewinddb alerts test {name}` sends a test"], client.row_by_name(TARGETS, name)
-        )
+        client.insert(TARGETS, without_none(row))
+        added = f"alert target {name} added; `rewinddb alerts test {name}` sends a test message"
+        output.done([added], client.row_by_name(TARGETS, name))
 
 
 def _read_secret(file: str) -> str:
-    """The first line of a file. Raises BadSetting."""
+    """Returns the first line of a file. Raises BadSetting."""
     try:
         return "".join(read_text(file).splitlines()[:1]).strip()
     except OSError as error:
@@ -103,36 +77,32 @@ def _read_secret(file: str) -> str:
 @alerts.command("list", epilog=EXIT_CODES)
 @client_options
 def list_targets(**flags: Any) -> None:
-    """List who is told, and whether the alerts arrive."""
+    """List the targets and their delivery status."""
     output = Output(flags)
     with output.errors(), AdminClient(pop_connection_params(flags)) as client:
         rows = client.rows(TARGETS)
-        output.done([_format_target(row) for row in rows] or ["Nobody is told of alarms."], {"targets": rows})
+        output.done(list(map(_format_target, rows)) or ["There are no alert targets."], {"targets": rows})
 
 
-def _format_target(row: dict[str, Any]) -> str:
-    wanted = "critical alarms" if row["critical_only"] else "all alarms"
-    whom = f" to {', '.join(row['to'])}" if row["to"] else ""
-    why = f": {row['error']}" if row["error"] else ""
-    return f"{row['name']}: {wanted} by {row['kind']}{whom}, {row['state']}{why}"
+def _format_target(row: Row) -> str:
+    issues = "critical issues" if row["critical_only"] else "all issues"
+    recipients = f" to {', '.join(row['to'])}" if row["to"] else ""
+    error = f": {row['error']}" if row["error"] else ""
+    return f"{row['name']}: {issues} by {row['kind']}{recipients}, {row['state']}{error}"
 
 
 @alerts.command("test", epilog=EXIT_CODES)
 @click.argument("name")
 @client_options
 def test(name: str, **flags: Any) -> None:
-    """Send a message to a target, and say whether it was taken."""
+    """Send a test message to a target and report whether it was accepted."""
     output = Output(flags)
     with output.errors(), AdminClient(pop_connection_params(flags)) as client:
         client.row_by_name(TARGETS, name)
         client.update(TARGETS, name, {"test": True})
-        output.done([f"{name} has taken the test"], client.row_by_name(TARGETS, name))
+        output.done([f"{name} accepted the test message"], client.row_by_name(TARGETS, name))
 
 
-add_update_command(
-    alerts, "pause", TARGETS, {"enabled": False}, "is told nothing", "Tell a target nothing for a while."
-)
-add_update_command(
-    alerts, "resume", TARGETS, {"enabled": True}, "is told of alarms again", "Tell a paused target again."
-)
+add_update_command(alerts, "pause", TARGETS, {"enabled": False}, "is paused", "Pause notifications to a target.")
+add_update_command(alerts, "resume", TARGETS, {"enabled": True}, "is resumed", "Resume notifications to a target.")
 add_remove_command(alerts, TARGETS, "Remove a target.")

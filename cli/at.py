@@ -1,54 +1,51 @@
-"""`rewinddb at`: serves a moment of the past to drivers, until it is stopped.
+"""`rewinddb at`: serves a past state to drivers, read-only, until it is stopped.
 
-One rule: nothing of it is left. From a vault the moment is rebuilt here. A running server makes a branch of it, from
-what it keeps itself and from its vaults.
+With --vault the state is restored in this process; otherwise a running server creates a temporary branch. Either copy
+is deleted at the end.
 """
 
 from __future__ import annotations
 
-import re
 import signal
 import threading
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 from click.core import ParameterSource
 
-from rewinddb.backup.vaults.recovery_target import format_time, parse_recovery_target
+from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.replication_gaps import format_gap_lines, gaps_field
-from rewinddb.cli.click_classes import PathArgument, SectionedCommand
-from rewinddb.cli.options import connection_options, pop_connection_params
-from rewinddb.cli.output import (
-    EXIT_CODES,
-    Output,
-    RestoreProgressBar,
-    VaultArguments,
-    now_ms,
-    output_options,
-    parse_target_in_vault,
-    vault_options,
-)
-from rewinddb.dump.progress import ProgressBar, plural
+from rewinddb.cli.branch_run import local_client, renew_until, temporary_branch
+from rewinddb.cli.click_classes import SectionedCommand
+from rewinddb.cli.options import DIRECTORY, RECOVERY_TARGETS, connection_options, output_options, pop_connection_params
+from rewinddb.cli.output import EXIT_CODES, Output, RestoreProgressBar
+from rewinddb.cli.vault_arguments import VaultArguments, image_option, now_ms, parse_target_in_vault, vault_options
 from rewinddb.model.errors import BadSetting
+from rewinddb.model.formatting import format_time, parse_duration_ms, plural
+
+if TYPE_CHECKING:
+    from rewinddb.app.new_cluster.restore_directory import NewCluster
+    from rewinddb.backup.recovery.partial_restore import PartialRestorePlan
+    from rewinddb.backup.recovery.restore_plan import RestorePlan
 
 DEFAULT_PORT: Final = 28016
-VAULT_ONLY_OPTIONS: Final = ("image", "driver_port", "bind", "temp_dir", "dry_run")  # flags
-_RELATIVE_TIME: Final = re.compile(r"-(\d+[smhdw])+\Z")
+VAULT_ONLY_OPTIONS: Final = ("image", "driver_port", "bind", "temp_dir", "dry_run")
 
 
 class RecoveryTargetCommand(SectionedCommand):
-    """A command with a moment as an argument: `-10m` is one, and no flag."""
+    """A command whose argument may be a relative time such as `-10m`, which click would parse as options."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        return super().parse_args(ctx, [f"now{arg}" if _RELATIVE_TIME.match(arg) else arg for arg in args])
+        relative = {arg for arg in args if arg.startswith("-") and parse_duration_ms(arg[1:]) is not None}
+        return super().parse_args(ctx, [f"now{arg}" if arg in relative else arg for arg in args])
 
 
-@click.command("at", cls=RecoveryTargetCommand, epilog=EXIT_CODES)
-@click.argument("moment")
+@click.command("at", cls=RecoveryTargetCommand, epilog=f"TARGET is one of: {RECOVERY_TARGETS}\n\n{EXIT_CODES}")
+@click.argument("target")
 @vault_options
-@click.option("--image", metavar="NAME", help="Begin with this image. [the newest that leads to the moment]")
+@image_option
 @click.option(
     "--driver-port",
     type=click.IntRange(0, 65535),
@@ -59,91 +56,82 @@ class RecoveryTargetCommand(SectionedCommand):
     "--bind",
     metavar="ADDRESS",
     default="127.0.0.1",
-    help="With --vault: listen here; `all` is every network. [127.0.0.1]",
+    help="With --vault: address to listen on; `all` for every interface. [127.0.0.1]",
 )
-@click.option(
-    "--temp-dir", type=PathArgument(exists=True, file_okay=False, path_type=Path), help="Folder for the copy."
-)
-@click.option("--dry-run", is_flag=True, help="With --vault: only say what would be read.")
+@click.option("--temp-dir", type=DIRECTORY, help="With --vault: directory for the copy.")
+@click.option("--dry-run", is_flag=True, help="With --vault: only show what would be read.")
 @output_options
 @connection_options("--server-port")
 @click.pass_context
-def at(ctx: click.Context, /, moment: str, **flags: Any) -> None:
-    """Serve a moment of the past, read-only, over the driver protocol, until stopped.
+def at(ctx: click.Context, /, target: str, **flags: Any) -> None:
+    """Serve a past state to drivers, read-only, until stopped.
 
-    A running server (-c) makes a copy that shares its files, at a port of its own. With --vault, the moment is rebuilt
-    here, and no server is needed. Users and passwords are those of that moment. The copy is deleted at the end.
+    A running server (-c) serves a copy that shares its files, on a separate port. With --vault, the state is restored
+    locally and no server is needed. Users and passwords are those of that time. The copy is deleted at the end.
     """
-    output, vault_given = Output(flags), VaultArguments.pop_from(flags)
-    given = {name: flags.pop(name) for name in VAULT_ONLY_OPTIONS}
+    output, vault_args = Output(flags), VaultArguments.pop_from(flags)
+    local_options = {name: flags.pop(name) for name in VAULT_ONLY_OPTIONS}
     with output.errors():
-        parse_recovery_target(moment, now_ms())
-        if vault_given.vault is None:
-            wrong = [
-                name for name in VAULT_ONLY_OPTIONS if ctx.get_parameter_source(name) == ParameterSource.COMMANDLINE
-            ]
-            if wrong:
-                raise BadSetting(f"--{wrong[0].replace('_', '-')} needs a vault: --vault URL.")
-            _serve_branch(output, moment, flags)
-        else:
-            _serve_from_vault(output, vault_given, moment, **given)
+        parse_recovery_target(target, now_ms())
+        if vault_args.vault is not None:
+            raise SystemExit(_serve_from_vault(output, vault_args, target, **local_options))
+        for name in VAULT_ONLY_OPTIONS:
+            if ctx.get_parameter_source(name) == ParameterSource.COMMANDLINE:
+                raise BadSetting(f"--{name.replace('_', '-')} needs a vault: --vault URL.")
+        _serve_branch(output, target, flags)
 
 
-def _serve_branch(output: Output, moment: str, flags: dict[str, Any]) -> None:
-    """Has a server make a branch, and drops it at the end."""
-    from rewinddb.cli.branch import create_branch, local_client
-    from rewinddb.cli.branch_run import renew_until, temporary_branch
-
-    target = pop_connection_params({**flags, "driver_port": flags["server_port"]})
-    content = {"at": moment, "read_only": True, "keep_passwords": True}
+def _serve_branch(output: Output, target: str, flags: dict[str, Any]) -> None:
+    client = local_client(pop_connection_params({**flags, "driver_port": flags["server_port"]}))
     stopped = threading.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: stopped.set())
-    client = local_client(target)
-    with temporary_branch(partial(create_branch, content), client, "at") as made:
-        output.notice(f"The server shows {made['moment']} until this command is stopped.")
-        click.echo(f"Listening for client driver connections on port {made['port']}")  # as a server says it
-        renew_until(stopped.wait, client, made["name"], output)
+    with temporary_branch(client, {"at": target, "read_only": True, "keep_passwords": True}, "at") as branch:
+        output.notice(f"Serving the state as of {branch['moment']} until this command is stopped.")
+        click.echo(f"Listening for client driver connections on port {branch['port']}")  # the same line as `serve`
+        renew_until(stopped.wait, client, branch["name"], output)
 
 
 def _serve_from_vault(
     output: Output,
-    vault_given: VaultArguments,
-    moment: str,
+    vault_args: VaultArguments,
+    target_text: str,
+    *,
     image: str | None,
     driver_port: int,
     bind: str,
     temp_dir: Path | None,
     dry_run: bool,
-) -> None:
-    """Rebuilds the moment from a vault, and serves it in this process."""
+) -> int:
+    """Restores the state and serves it in this process. Returns the exit code."""
     from rewinddb.app.point_in_time_server import PointInTimeOptions, serve_point_in_time
     from rewinddb.backup.recovery.gap_report import gaps_at_restore
     from rewinddb.backup.recovery.partial_restore import plan_full_restore
     from rewinddb.backup.recovery.restore_plan import retry_with_older_image
 
-    vault = vault_given.open()
-    wanted = parse_target_in_vault(vault, moment)
+    vault = vault_args.open()
+    target = parse_target_in_vault(vault, target_text)
 
-    def serve(planned: Any) -> int:
+    def serve(planned: RestorePlan | PartialRestorePlan) -> int:
         if dry_run:
             output.done(planned.describe(), planned.as_plain())
         for line in planned.describe():
             output.notice(line)
-        place = PointInTimeOptions(driver_port, "0.0.0.0" if bind == "all" else bind, temp_dir)
-        return serve_point_in_time(planned, place, RestoreProgressBar(bar), now_ms, partial(ready, planned.base))
+        options = PointInTimeOptions(driver_port, "0.0.0.0" if bind == "all" else bind, temp_dir)
+        return serve_point_in_time(
+            planned, options, RestoreProgressBar(bar), now_ms, partial(report_ready, planned.base)
+        )
 
-    def ready(base: Any, made: Any) -> None:
-        when = format_time(made.rebuilt.time_ms)
-        bar.__exit__(None, None, None)
-        output.notice(f"{plural(made.rebuilt.rows, 'row', 'rows')} as of log index {made.rebuilt.log_index} ({when})")
-        gaps = gaps_at_restore(made.rebuilt, base.source, base.contents.segments)
-        for line in (*(() if made.not_back is None else made.not_back.in_words()), *format_gap_lines(gaps_field(gaps))):
+    def report_ready(base: RestorePlan, cluster: NewCluster) -> None:
+        bar.stop()
+        state = cluster.rebuilt
+        output.notice(f"{plural(state.rows, 'row')} as of log index {state.log_index} ({format_time(state.time_ms)})")
+        gaps = gaps_at_restore(state, base.source, base.contents.segments)
+        for line in (
+            *(() if cluster.not_back is None else cluster.not_back.in_words()),
+            *format_gap_lines(gaps_field(gaps)),
+        ):
             output.warn(line)
 
-    bar = ProgressBar("loading rows", None, output.show_progress)
-    with bar:
-        _, code = retry_with_older_image(
-            lambda without: plan_full_restore(vault, wanted, image, None, without), serve, output.warn
-        )
-    raise SystemExit(code)
+    with output.progress_bar("loading rows") as bar:
+        return retry_with_older_image(partial(plan_full_restore, vault, target, image, None), serve, output.warn)[1]

@@ -1,7 +1,7 @@
-"""`rewinddb branch run`: a command with a branch of its own.
+"""Creates branches, including the temporary ones of `rewinddb branch run` and `rewinddb at`.
 
-One rule: nothing is left, whatever becomes of the command or of this process. The branch expires soon, and as long as
-it is used that is put off again and again.
+A temporary branch has a short expiry time that this process keeps extending, so it is dropped even if the process is
+killed.
 """
 
 from __future__ import annotations
@@ -11,50 +11,62 @@ import shutil
 import subprocess
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from typing import Any, Final
+from typing import Final
 
-from rewinddb.cli.admin_client import AdminClient
+from rewinddb.cli.admin_client import AdminClient, Row, system_table, times_to_iso
 from rewinddb.cli.output import Output
-from rewinddb.dump.driver_client import r
+from rewinddb.dump.driver_client import ConnectionParams, r
 from rewinddb.model.errors import BadSetting, ToolFailed
 
-LEASE_S: Final = 600  # without a sign of this process
+LEASE_S: Final = 600  # how long a temporary branch outlives its last renewal
 RENEW_INTERVAL_S: Final = 120.0
-SIGNAL_EXIT_BASE: Final = 128  # exit codes of shells: this, and the signal's number
+SIGNAL_EXIT_BASE: Final = 128  # as in shells, a command killed by a signal exits with this plus the signal's number
 
-CreateBranch = Callable[..., dict[str, Any]]
-"""Makes a branch: (jobs, name=, expires=) -> its row."""
+
+def local_client(server: ConnectionParams) -> AdminClient:
+    """Returns a client for that server's own tables, not the leader's: each member has its own branches."""
+    return AdminClient(server, read_mode="outdated")
+
+
+def create_branch(client: AdminClient, fields: Row) -> Row:
+    query = system_table("branches").insert(fields, return_changes=True)
+    row: Row = times_to_iso(client.write(f"create the branch {fields['name']}", query)["changes"][0]["new_val"])
+    return row
 
 
 def run_in_branch(
     command: Sequence[str],
-    make: CreateBranch,
-    client: AdminClient,
-    host: str,
+    fields: Row,
+    server: ConnectionParams,
     output: Output,
+    *,
     environment: Mapping[str, str],
-    allow_unused: bool = False,
+    allow_unused: bool,
 ) -> int:
-    """Returns the exit code of the command. Raises BadSetting; ToolFailed if the branch cannot be created, or if the
-    command succeeds without connecting to it, unless `allow_unused` is set.
+    """Runs a command against a temporary branch with the given `fields`, and returns its exit code.
 
-    host: of the server. environment: of the command.
+    Raises:
+        BadSetting: there is no such command.
+        ToolFailed: the branch cannot be created, or the command succeeds without connecting to it and `allow_unused`
+            is not set.
     """
     if shutil.which(command[0], path=environment.get("PATH")) is None:
         raise BadSetting(f"There is no command {command[0]!r}.")
-    with temporary_branch(make, client, "run") as made:
-        output.notice(f"{made['name']} is ready on port {made['port']}")
-        warn_about_branch(made, output)
-        place = {"RETHINKDB_HOSTNAME": host, "RETHINKDB_DRIVER_PORT": str(made["port"])}
-        if made.get("password"):
-            place["RETHINKDB_PASSWORD"] = made["password"]
-        code = _wait_for_exit(subprocess.Popen(command, env={**environment, **place}), client, made["name"], output)
+    client = local_client(server)
+    with temporary_branch(client, fields, "run") as branch:
+        output.notice(f"{branch['name']} is ready on port {branch['port']}")
+        warn_about_branch(branch, output)
+        variables = {"RETHINKDB_HOSTNAME": server.host, "RETHINKDB_DRIVER_PORT": str(branch["port"])}
+        if branch.get("password"):
+            variables["RETHINKDB_PASSWORD"] = branch["password"]
+        process = subprocess.Popen(command, env={**environment, **variables})
+        code = _wait_for_exit(process, client, branch["name"], output)
         if not allow_unused:
-            _check_used(client, made["name"], code, output)
+            _check_used(client, branch["name"], code, output)
         return code
 
 
-def warn_about_branch(branch: Mapping[str, Any], output: Output) -> None:
+def warn_about_branch(branch: Row, output: Output) -> None:
     """Prints the ways in which a new branch may differ from what its user expects."""
     for statement in branch.get("prepared", ()):
         for warning in statement.get("warnings", ()):
@@ -84,35 +96,35 @@ def _check_used(client: AdminClient, name: str, code: int, output: Output) -> No
 
 
 @contextmanager
-def temporary_branch(make: CreateBranch, client: AdminClient, kind: str) -> Iterator[dict[str, Any]]:
-    """A branch for as long as this process uses it; its row. kind: begins its name."""
-    name = f"{kind}-{secrets.token_hex(4)}"
+def temporary_branch(client: AdminClient, fields: Row, name_prefix: str) -> Iterator[Row]:
+    """Creates a branch and yields its row. At the end, drops the branch and closes the client."""
+    name = f"{name_prefix}-{secrets.token_hex(4)}"
     with client:
         try:
-            yield make(client, name=name, expires=r.now().add(LEASE_S))
+            yield create_branch(client, {**fields, "name": name, "expires": r.now().add(LEASE_S)})
         finally:
             client.delete("branches", name)
 
 
-def renew_until(is_over: Callable[[float], bool], client: AdminClient, name: str, output: Output) -> None:
-    """Keeps the branch. is_over: waits so many seconds at most."""
-    while not is_over(RENEW_INTERVAL_S):
+def renew_until(wait: Callable[[float], bool], client: AdminClient, name: str, output: Output) -> None:
+    """Keeps extending a temporary branch's expiry time until `wait(timeout_s)` returns True."""
+    while not wait(RENEW_INTERVAL_S):
         try:
             client.update("branches", name, {"expires": r.now().add(LEASE_S)})
         except ToolFailed as error:
             output.warn(f"The branch may be dropped soon: {error}")
 
 
-def _wait_for_exit(running: subprocess.Popen[bytes], client: AdminClient, name: str, output: Output) -> int:
-    def has_ended(seconds: float) -> bool:
+def _wait_for_exit(process: subprocess.Popen[bytes], client: AdminClient, name: str, output: Output) -> int:
+    def has_exited(timeout_s: float) -> bool:
         with suppress(subprocess.TimeoutExpired):
-            running.wait(seconds)
-        return running.returncode is not None
+            process.wait(timeout_s)
+        return process.returncode is not None
 
     try:
-        renew_until(has_ended, client, name, output)
-    except KeyboardInterrupt:  # which a terminal sends to both
-        running.terminate()
-        running.wait()
+        renew_until(has_exited, client, name, output)
+    except KeyboardInterrupt:
+        process.terminate()
+        process.wait()
         raise
-    return running.returncode if running.returncode >= 0 else SIGNAL_EXIT_BASE - running.returncode
+    return process.returncode if process.returncode >= 0 else SIGNAL_EXIT_BASE - process.returncode

@@ -1,4 +1,4 @@
-"""Prints docs/compatibility.md from the table of terms, so that it cannot say what the code does not do.
+"""Generates docs/compatibility.md from the registry of ReQL terms.
 
 python -m rewinddb.cli.compatibility > docs/compatibility.md
 """
@@ -10,7 +10,7 @@ from typing import Final
 
 import click
 
-from rewinddb.reql import terms as _terms  # noqa: F401  (fills the table
+from rewinddb.reql import terms as _terms  # noqa: F401  (registers the terms)
 from rewinddb.reql.ids import Term
 from rewinddb.reql.registry import ALWAYS, TERMS, TermSpec
 from rewinddb.server.monitoring.listed_tables import listed_system_tables
@@ -20,24 +20,24 @@ NOT_TERMS: Final = frozenset({Term.DATUM})  # how literals are written, not some
 HEADER: Final = """\
 # Compatibility
 
-Printed from the table of terms by `make docs`; do not edit.
+Generated from the registry of terms by `make docs`; do not edit.
 
-RewindDB speaks RethinkDB's driver protocol (handshakes V1_0, V0_4 and V0_3 with JSON) and tells drivers that it is
+RewindDB speaks RethinkDB's driver protocol (handshakes V1_0, V0_4 and V0_3 with JSON) and identifies itself as
 RethinkDB 2.4.4. {done} of {all} terms work. A query with one of the others gets an error that names the term.
 
-*Deterministic* terms may stand in index functions and in `update` without `non_atomic`.
+*Deterministic* terms may be used in index functions and in `update` without `non_atomic`.
 """
 
 
 def lines() -> Iterator[str]:
-    """The page, line by line."""
+    """Yields the lines of the page."""
     known = [term for term in Term if term not in NOT_TERMS]
     done = [TERMS[term] for term in known if int(term) in TERMS]
     yield from HEADER.format(done=len(done), all=len(known)).splitlines()
     missing = [term.name.lower() for term in known if int(term) not in TERMS]
     if missing:
         yield ""
-        yield "## Not there yet"
+        yield "## Not implemented"
         yield ""
         yield ", ".join(f"`{name}`" for name in sorted(missing))
     yield ""

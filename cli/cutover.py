@@ -1,6 +1,6 @@
-"""`rewinddb follow --cut-over`, `--cut-back` and `--finish`: who owns the data, and who answers the clients.
+"""`rewinddb cutover` and `rewinddb rollback`: switch clients from RethinkDB to this cluster, and back.
 
-One rule: nothing is begun before all that would be in its way, or would be harmed, was told with its remedy.
+The server runs its preflight checks first. Each problem is printed with its remedy, before anything changes.
 """
 
 from __future__ import annotations
@@ -8,67 +8,90 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final, NoReturn
 
-from rewinddb.cli.admin_client import AdminClient, JobFailed
-from rewinddb.cli.output import EXIT_FAILED, EXIT_OK, Output
+import click
 
-CUT_OVER: Final = "cut_over"
-CUT_BACK: Final = "cut_back"
+from rewinddb.cli.admin_client import AdminClient, JobFailed, Row, without_none
+from rewinddb.cli.click_classes import SectionedCommand
+from rewinddb.cli.options import Decorator, client_options, combine, pop_connection_params
+from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, EXIT_OK, Output
+
+CUTOVER: Final = "cut_over"  # values of `action` in the system table `cut_overs`
+ROLLBACK: Final = "cut_back"
 FINISH: Final = "finish"
-
-TITLES: Final = {CUT_OVER: "cutting over", CUT_BACK: "cutting back", FINISH: "finishing"}
+TITLES: Final = {CUTOVER: "cutover", ROLLBACK: "rollback", FINISH: "finishing the cutover"}
 SUCCESS_MESSAGES: Final = {
-    CUT_OVER: (
-        "This cluster owns the data now, and answers the clients. They waited for {held_ms} ms.",
-        "Changes are written back to the source: `rewinddb follow --cut-back` lets it take over again, and "
-        "`rewinddb follow --finish` ends that.",
+    CUTOVER: (
+        "Cutover complete: this cluster now serves the clients. They were paused for {held_ms} ms.",
+        "Changes are replicated back to the source. `rewinddb rollback` switches back to it, and "
+        "`rewinddb cutover --finish` ends reverse replication.",
     ),
-    CUT_BACK: (
-        "The source owns the data again, and answers the clients. They waited for {held_ms} ms.",
-        "It is followed as before.",
+    ROLLBACK: (
+        "Rollback complete: the source serves the clients again. They were paused for {held_ms} ms.",
+        "Replication from the source has resumed.",
     ),
     FINISH: (
-        "Nothing is written back any more, and the former source can be stopped.",
-        "Take `driver.upstream` and `sources` out of the settings: they have no effect any more.",
+        "Reverse replication has ended, and the former source can be stopped.",
+        "Remove `driver.upstream` and `sources` from the settings: they no longer have an effect.",
     ),
 }
 
-Row = dict[str, Any]
+
+def cutover_options(*, hidden: bool = False) -> Decorator:
+    return combine(
+        click.option("--dry-run", is_flag=True, hidden=hidden, help="Only run the checks."),
+        click.option("--yes", "accept", is_flag=True, hidden=hidden, help="Proceed despite warnings."),
+        click.option(
+            "--max-pause-ms", type=int, metavar="MS", hidden=hidden, help="Abort if clients wait longer. [10000]"
+        ),
+    )
 
 
-def run_cutover_action(
-    client: AdminClient, output: Output, action: str, is_dry_run: bool, is_accepted: bool, max_pause_ms: int | None
-) -> NoReturn:
-    """Does it, or only says what is in the way."""
-    asked: Row = {"action": action, "dry_run": is_dry_run, "accept": is_accepted}
-    if max_pause_ms is not None:
-        asked["max_pause_ms"] = max_pause_ms
-    try:
-        row = client.run_job("cut_overs", asked, TITLES[action], output.show_progress)
-    except JobFailed as error:
-        if error.row["phase"] != "checking" or not error.row["problems"]:
-            raise
-        row = error.row
-    if is_dry_run or row["error"]:
-        problems = row["problems"]
-        blocking = [problem for problem in problems if problem["fatal"] or not is_accepted]
-        output.done(format_problems(problems, is_accepted), row, EXIT_FAILED if blocking else EXIT_OK)
+@click.command(cls=SectionedCommand, epilog=EXIT_CODES)
+@click.option("--finish", is_flag=True, help="After a cutover: end reverse replication. No rollback is possible then.")
+@cutover_options()
+@client_options
+def cutover(finish: bool, **flags: Any) -> None:
+    """Switch clients from the replicated RethinkDB cluster to this one.
+
+    Changes are then replicated back to RethinkDB, so that `rewinddb rollback` loses nothing.
+    """
+    run_cutover_action(FINISH if finish else CUTOVER, Output(flags), flags)
+
+
+@click.command(cls=SectionedCommand, epilog=EXIT_CODES)
+@cutover_options()
+@client_options
+def rollback(**flags: Any) -> None:
+    """Reverse a cutover: switch clients back to RethinkDB, with all changes made since.
+
+    To revert a query instead, see `rewinddb undo`.
+    """
+    run_cutover_action(ROLLBACK, Output(flags), flags)
+
+
+def run_cutover_action(action: str, output: Output, flags: dict[str, Any]) -> NoReturn:
+    """Runs the action as a job on the server, and exits. `flags` has the cutover and connection options."""
+    request = without_none({"action": action, **{name: flags[name] for name in ("dry_run", "accept", "max_pause_ms")}})
+    with output.errors(), AdminClient(pop_connection_params(flags)) as client:
+        try:
+            row = client.run_job("cut_overs", request, TITLES[action], quiet=output.quiet)
+        except JobFailed as error:
+            if error.row["phase"] != "checking" or not error.row["problems"]:
+                raise
+            row = error.row
+    if request["dry_run"] or row["error"]:
+        is_blocked = any(problem["fatal"] or not request["accept"] for problem in row["problems"])
+        output.done(format_problems(row["problems"], request["accept"]), row, EXIT_FAILED if is_blocked else EXIT_OK)
     output.done([line.format(held_ms=row["held_ms"]) for line in SUCCESS_MESSAGES[action]], row)
 
 
 def format_problems(problems: Sequence[Row], is_accepted: bool) -> list[str]:
-    """The problems, first those that nobody can accept."""
-    fatal = [problem for problem in problems if problem["fatal"]]
-    others = [problem for problem in problems if not problem["fatal"]]
+    warnings = "Warnings, accepted with --yes:" if is_accepted else "Warnings; fix them or accept them with --yes:"
     lines = []
-    if fatal:
-        lines += ["In the way:", *_format_items(fatal)]
-    if others:
-        lines += [
-            "Accepted with --yes:" if is_accepted else "To be looked at, or accepted with --yes:",
-            *_format_items(others),
-        ]
-    return lines or ["Nothing is in the way."]
-
-
-def _format_items(problems: Sequence[Row]) -> list[str]:
-    return [line for problem in problems for line in (f"  - {problem['message']}", f"    {problem['remedy']}")]
+    for heading, is_fatal in (("Blocking problems:", True), (warnings, False)):
+        group = [problem for problem in problems if bool(problem["fatal"]) == is_fatal]
+        if group:
+            lines.append(heading)
+        for problem in group:
+            lines += [f"  - {problem['message']}", f"    {problem['remedy']}"]
+    return lines or ["All checks passed."]

@@ -1,7 +1,7 @@
-"""`make demo`: lose a table and get it back, step by step, against a server of its own.
+"""`make demo`: drops a table and restores it, step by step, on a temporary server.
 
-One rule: it uses what a user has, the official driver with `import rewinddb` and the command `rewinddb`, and checks
-what it shows.
+It uses only public interfaces, the official driver with `import rewinddb` and the `rewinddb` command, and checks each
+result.
 """
 
 from __future__ import annotations
@@ -22,50 +22,50 @@ from rewinddb.app.server_process import ServerProcess
 class Demo:
     """The steps of the example, on one connection to one server."""
 
-    def __init__(self, server: ServerProcess, folder: Path) -> None:
+    def __init__(self, server: ServerProcess, directory: Path) -> None:
         self.server = server
-        self.folder = folder
+        self.directory = directory
         self.conn = server.connect()
         self.table = r.db("mydb").table("mytable")
-        self.count = 0
+        self.step_number = 0
 
     def run(self) -> None:
-        """The whole example; raises if anything is not as it should be."""
-        self.say("Create the database mydb and in it the table mytable")
-        self.ask("r.db_create('mydb')", r.db_create("mydb"))
-        self.ask("r.db('mydb').table_create('mytable')", r.db("mydb").table_create("mytable"))
-        self.say("Insert John and Jane")
+        """Runs all steps. Exits if a result is wrong."""
+        self.step("Create the database mydb and in it the table mytable")
+        self.run_query("r.db_create('mydb')", r.db_create("mydb"))
+        self.run_query("r.db('mydb').table_create('mytable')", r.db("mydb").table_create("mytable"))
+        self.step("Insert John and Jane")
         self.insert({"id": 1, "name": "John"}, {"id": 2, "name": "Jane"})
         self.show(["Jane", "John"])
-        self.say("Keep backups in a folder, and back up")
-        self.command("vault", "add", "main", (self.folder / "backups").as_uri())
-        backup = self.ask("r.db('mydb').backup()", r.db("mydb").backup())
+        self.step("Add a directory as a vault, and take a backup")
+        self.command("vault", "add", "main", (self.directory / "backups").as_uri())
+        backup = self.run_query("r.db('mydb').backup()", r.db("mydb").backup())
         click.echo(f"    backup {backup['state']}: {backup['rows']} rows at log index {backup['log_index']}")
-        self.say("Insert Alice and Bob")
+        self.step("Insert Alice and Bob")
         self.insert({"id": 3, "name": "Alice"}, {"id": 4, "name": "Bob"})
         self.show(["Alice", "Bob", "Jane", "John"])
-        self.say("Lose the table")
-        self.ask("r.db('mydb').table_drop('mytable')", r.db("mydb").table_drop("mytable"))
+        self.step("Drop the table")
+        self.run_query("r.db('mydb').table_drop('mytable')", r.db("mydb").table_drop("mytable"))
         click.echo(f"    tables in mydb: {r.db('mydb').table_list().run(self.conn)}")
-        self.say("Restore")
-        restored = self.ask("r.db('mydb').restore()", r.db("mydb").restore())
+        self.step("Restore")
+        restored = self.run_query("r.db('mydb').restore()", r.db("mydb").restore())
         click.echo(f"    restore {restored['state']}: {', '.join(restored['restored'])}, {restored['rows']} rows")
-        self.say("John and Jane are back, as they were when the backup was made")
+        self.step("John and Jane are back, as they were when the backup was made")
         self.show(["Jane", "John"])
         self.conn.close()
 
-    def say(self, what: str) -> None:
-        self.count += 1
-        click.secho(f"\n{self.count}. {what}", bold=True)
+    def step(self, title: str) -> None:
+        self.step_number += 1
+        click.secho(f"\n{self.step_number}. {title}", bold=True)
 
-    def ask(self, text: str, query: Any) -> Any:
+    def run_query(self, text: str, query: Any) -> Any:
         """Runs a query and shows it."""
         click.echo(f"    {text}")
         return query.run(self.conn)
 
     def insert(self, *rows: dict[str, Any]) -> None:
-        answer = self.ask(f"r.db('mydb').table('mytable').insert({list(rows)})", self.table.insert(list(rows)))
-        click.echo(f"    inserted: {answer['inserted']}, errors: {answer['errors']}")
+        result = self.run_query(f"r.db('mydb').table('mytable').insert({list(rows)})", self.table.insert(list(rows)))
+        click.echo(f"    inserted: {result['inserted']}, errors: {result['errors']}")
 
     def show(self, expected: list[str]) -> None:
         """Shows the rows, and stops the demo if they are not the expected people."""
@@ -76,7 +76,7 @@ class Demo:
             raise SystemExit(f"The demo failed: expected the rows of {', '.join(expected)}.")
 
     def command(self, *arguments: str) -> None:
-        """Runs a verb of `rewinddb` against the demo's server and shows what it prints."""
+        """Runs a subcommand of `rewinddb` against the demo's server and shows what it prints."""
         click.echo(f"    $ rewinddb {' '.join(arguments)} -c 127.0.0.1:{self.server.port}")
         done = subprocess.run(
             [sys.executable, "-m", "rewinddb", *arguments, "-c", f"127.0.0.1:{self.server.port}"],
@@ -92,15 +92,15 @@ class Demo:
 
 def main() -> None:
     with tempfile.TemporaryDirectory(prefix="rewinddb-demo-") as name:
-        folder = Path(name)
-        click.secho("RewindDB demo: lose a table, and get it back.", bold=True)
-        with ServerProcess(folder / "data") as server:
+        directory = Path(name)
+        click.secho("RewindDB demo: drop a table and restore it.", bold=True)
+        with ServerProcess(directory / "data") as server:
             click.echo(f"A server runs on port {server.port} with its data in {server.data_dir}.")
-            Demo(server, folder).run()
+            Demo(server, directory).run()
             code = server.stop()
         if code:
             raise SystemExit(f"The demo failed: the server ended with exit code {code}.")
-    click.secho("\nDone: the server has stopped and its folder is gone.", bold=True)
+    click.secho("\nDone: the server has stopped and its directory is deleted.", bold=True)
 
 
 if __name__ == "__main__":

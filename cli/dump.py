@@ -8,10 +8,7 @@ Exit codes: 0 on success; 1 on failure; 2 for a usage error, or if the rows were
 
 from __future__ import annotations
 
-import json
-import sys
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any, NoReturn
@@ -32,79 +29,29 @@ from rewinddb.cli.options import (
     parse_table_option,
     pop_connection_params,
     pop_load_options,
+    rename_option,
 )
-from rewinddb.model.errors import BadSetting, RewindError
-from rewinddb.model.escaping import escape_indented, escape_line
+from rewinddb.cli.output import EXIT_OK, Output
+from rewinddb.model.errors import BadSetting
 from rewinddb.model.selection import Renames, Selection
 
-DONE, FAILED, WARNED = 0, 1, 2
-_EXIT_CODES = "Exit codes: 0 done, 1 failed, 2 rows are there but something else is not, or wrong flags."
+EXIT_INCOMPLETE = 2
+_EXIT_CODES = "Exit codes: 0 success, 1 failure, 2 usage error, or the rows were copied but something else was not."
 
 
-class _Output:
-    """A command's output: notices and warnings go to standard error, the summary normally to standard output.
-
-    With --json, one JSON document replaces the summary, even on failure.
-    """
-
-    def __init__(self, flags: dict[str, Any], to_stderr: bool = False) -> None:
-        self.quiet = flags.pop("quiet")
-        self.debug = flags.pop("debug")
-        self.as_json = flags.pop("as_json")
-        self.to_stderr = to_stderr
-        self.warnings: list[str] = []
-
-    def notice(self, line: str) -> None:
-        if not self.quiet and not self.as_json:
-            click.echo(escape_line(line), err=True)
-
-    def warn(self, line: str) -> None:
-        self.warnings.append(line)
-        click.echo(f"Warning: {escape_indented(line)}", err=True)
-
-    def summary(self, line: str) -> None:
-        if not self.quiet and not self.as_json:
-            click.echo(escape_line(line), err=self.to_stderr)
-
-    def done(self, lines: Sequence[str], **document: Any) -> NoReturn:
-        """Prints the summary and exits."""
-        for line in lines:
-            self.summary(line)
-        self._document({**document, "warnings": self.warnings})
-        sys.exit(WARNED if self.warnings else DONE)
-
-    @contextmanager
-    def errors(self) -> Iterator[None]:
-        """Turns errors into a message and an exit code. With --debug they propagate."""
-        try:
-            yield
-        except BadSetting as error:
-            raise click.UsageError(escape_indented(str(error))) from error
-        except RewindError as error:
-            if self.debug:
-                raise
-            text = escape_indented(str(error))
-            click.echo(text if text.startswith("Error:") else f"Error: {text}", err=True)
-            self._document({"error": error.message, "hint": error.hint, "warnings": self.warnings})
-            sys.exit(FAILED)
-        except KeyboardInterrupt:
-            click.echo("\nInterrupted", err=True)
-            sys.exit(FAILED)
-
-    def _document(self, document: dict[str, Any]) -> None:
-        if self.as_json:
-            click.echo(json.dumps(document), err=self.to_stderr)
+def _finish(output: Output, lines: Sequence[str], **document: Any) -> NoReturn:
+    output.done(lines, {**document, "warnings": output.warnings}, EXIT_INCOMPLETE if output.warnings else EXIT_OK)
 
 
 @click.command(cls=SectionedCommand, epilog=_EXIT_CODES)
 @archive_options
-@click.option("--temp-dir", type=PathArgument(file_okay=False), help="With -f -: folder for big tables.")
-@clients_option(3, "Tables read at the same time.")
+@click.option("--temp-dir", type=PathArgument(file_okay=False), help="With -f -: buffer directory.")
+@clients_option(3, "Number of tables read in parallel.")
 @outdated_option
 @client_options
 def dump(
     file: str | None,
-    wanted: tuple[str, ...],
+    selected: tuple[str, ...],
     overwrite_file: bool,
     compress: str | None,
     level: int | None,
@@ -114,30 +61,30 @@ def dump(
     read_outdated: bool,
     **flags: Any,
 ) -> None:
-    """Write tables, with indexes and write hooks, and if all are dumped users and permissions, into an archive.
+    """Write tables with their indexes and write hooks to an archive. A full dump includes users and permissions.
 
-    On RewindDB all tables are of one point in time. RethinkDB's restore takes the archive unless it is zst.
+    On RewindDB, all tables are read from one snapshot. `rethinkdb restore` accepts the archive unless it is zst.
     """
     from rewinddb.dump.codec import codec_for_file, get_codec
     from rewinddb.dump.dump import DumpOptions, default_top_directory
-    from rewinddb.dump.dump import dump as make
+    from rewinddb.dump.dump import dump as run
 
     top = default_top_directory()
     codec = compress or codec_for_file(file or "")
     path = None if file == "-" else Path(file or f"{top}.tar{get_codec(codec).suffix}").absolute()
-    output = _Output(flags, to_stderr=path is None)
-    with output.errors():
+    output = Output(flags, to_stderr=path is None)
+    with output.errors(name_options=False):
         if path is not None and path.exists() and not (overwrite_file and path.is_file()):
             raise BadSetting(f"Output file already exists: {path}")
         if temp_dir is not None:
             Path(temp_dir).mkdir(parents=True, exist_ok=True)
         if codec == "gz" and level is not None and level > 9:
-            raise BadSetting("--level of gz is 0 to 9")
+            raise BadSetting("--level must be from 0 to 9 for gz")
         options = DumpOptions(
             target=pop_connection_params(flags),
             file=path,
             top=top,
-            selection=Selection.parse(wanted),
+            selection=Selection.parse(selected),
             clients=clients,
             outdated=read_outdated,
             codec=codec,
@@ -146,24 +93,22 @@ def dump(
             temp_dir=temp_dir,
             show_progress=not output.quiet,
         )
-        summary = make(options, output.notice)
+        summary = run(options, output.notice)
     done = f"Done ({summary.seconds:.2f} seconds): {path or '<stdout>'}"
-    output.done([f"    {summary.line()}", done], file=str(path) if path else None, **asdict(summary))
+    _finish(output, [f"    {summary.line()}", done], file=str(path) if path else None, **asdict(summary))
 
 
 @click.command(cls=SectionedCommand, epilog=_EXIT_CODES)
 @click.argument("file", type=PathArgument(allow_dash=True))
 @import_option
-@click.option("--as", "renames", multiple=True, metavar="FROM=TO", help="Under another name: db=db or db.t=db.t.")
-@click.option("--no-users", is_flag=True, help="Leave users and permissions as they are.")
-@click.option(
-    "--temp-dir", type=PathArgument(exists=True, file_okay=False), help="With FILE -: folder for the archive."
-)
+@rename_option
+@click.option("--no-users", is_flag=True, help="Do not restore users and permissions.")
+@click.option("--temp-dir", type=PathArgument(exists=True, file_okay=False), help="With FILE -: buffer directory.")
 @load_options
 @client_options
 def restore(
     file: str,
-    wanted: tuple[str, ...],
+    selected: tuple[str, ...],
     renames: tuple[str, ...],
     no_users: bool,
     temp_dir: str | None,
@@ -173,17 +118,17 @@ def restore(
     from rewinddb.dump.restore_archive import RestoreOptions
     from rewinddb.dump.restore_archive import restore as load
 
-    output = _Output(flags)
+    output = Output(flags)
     path = None if file == "-" else Path(file)
-    with output.errors():
+    with output.errors(name_options=False):
         if path is not None and path.is_dir():
-            raise BadSetting(f"{file} is a folder.", f"Load it with `rewinddb import -d {file}`.")
+            raise BadSetting(f"{file} is a directory.", f"Load it with `rewinddb import -d {file}`.")
         if path is not None and not path.is_file():
             raise BadSetting(f"Archive file does not exist: {file}")
         options = RestoreOptions(
             target=pop_connection_params(flags),
             file=path,
-            selection=Selection.parse(wanted),
+            selection=Selection.parse(selected),
             renames=Renames.parse(renames),
             with_users=not no_users,
             temp_dir=temp_dir,
@@ -191,24 +136,26 @@ def restore(
             **pop_load_options(flags),
         )
         summary = load(options, output.notice, output.warn)
-    output.done([f"  {summary.line()}"], file=file, **asdict(summary))
+    _finish(output, [f"  {summary.line()}"], file=file, **asdict(summary))
 
 
 @click.command(cls=SectionedCommand, epilog=_EXIT_CODES)
-@click.option("-d", "--directory", type=PathArgument(path_type=Path), help="Folder to make. [rethinkdb_export_DATE]")
+@click.option(
+    "-d", "--directory", type=PathArgument(path_type=Path), help="Directory to create. [rethinkdb_export_DATE]"
+)
 @export_option
 @click.option(
     "--format", "form", type=click.Choice(["json", "csv", "ndjson"]), default="json", help="Format of the files. [json]"
 )
-@click.option("--fields", metavar="FIELD,...", help="Only these fields; needed for csv.")
-@click.option("--delimiter", metavar="CHARACTER", help="Between csv fields; '\\t' is a tab. [,]")
-@click.option("--spreadsheet", is_flag=True, help="The csv is for a spreadsheet: no text in it becomes a formula.")
-@clients_option(3, "Tables read at the same time.")
+@click.option("--fields", metavar="FIELD,...", help="Only these fields; required for CSV.")
+@click.option("--delimiter", metavar="CHARACTER", help="CSV field delimiter; '\\t' is a tab. [,]")
+@click.option("--spreadsheet", is_flag=True, help="Escape CSV values that a spreadsheet would run as formulas.")
+@clients_option(3, "Number of tables read in parallel.")
 @outdated_option
 @client_options
 def export(
     directory: Path | None,
-    wanted: tuple[str, ...],
+    selected: tuple[str, ...],
     form: str,
     fields: str | None,
     delimiter: str | None,
@@ -217,16 +164,16 @@ def export(
     read_outdated: bool,
     **flags: Any,
 ) -> None:
-    """Write tables into a folder of files."""
+    """Write tables to a directory, one file per table."""
     from rewinddb.dump.exports import ExportOptions, default_export_directory
-    from rewinddb.dump.exports import export as make
+    from rewinddb.dump.exports import export as run
 
-    output = _Output(flags)
-    with output.errors():
+    output = Output(flags)
+    with output.errors(name_options=False):
         folder = (directory or default_export_directory()).absolute()
         if folder.exists():
             raise BadSetting(f"--directory value already exists: {folder}")
-        selection = Selection.parse(wanted)
+        selection = Selection.parse(selected)
         if fields and (len(selection.wanted) != 1 or selection.wanted[0].table is None):
             raise BadSetting("The --fields option can only be used when exporting a single table")
         if form == "csv" and not fields:
@@ -247,33 +194,35 @@ def export(
             outdated=read_outdated,
             show_progress=not output.quiet,
         )
-        summary = make(options, output.notice)
+        summary = run(options, output.notice)
     lines = [f"    {summary.line()}", f"  Done ({summary.seconds:.2f} seconds)"]
-    output.done(lines, directory=str(folder), **asdict(summary))
+    _finish(output, lines, directory=str(folder), **asdict(summary))
 
 
 @click.command("import", cls=SectionedCommand, epilog=_EXIT_CODES)
 @click.option(
-    "-d", "--directory", type=PathArgument(exists=True, file_okay=False, path_type=Path), help="Made by `export`."
+    "-d", "--directory", type=PathArgument(exists=True, file_okay=False, path_type=Path), help="Written by `export`."
 )
-@click.option("-f", "--file", type=PathArgument(exists=True, dir_okay=False, path_type=Path), help="For --table.")
-@click.option("--table", metavar="DB.TABLE", help="Where --file goes.")
+@click.option("-f", "--file", type=PathArgument(exists=True, dir_okay=False, path_type=Path), help="File to load.")
+@click.option("--table", metavar="DB.TABLE", help="Table to load --file into.")
 @import_option
-@click.option("--format", "form", type=click.Choice(["json", "csv", "tsv", "ndjson"]), help="Of --file. [by its name]")
+@click.option(
+    "--format", "form", type=click.Choice(["json", "csv", "tsv", "ndjson"]), help="Format of --file. [by name]"
+)
 @click.option("--encoding", metavar="NAME", help="Such as windows-1252, latin-1 or utf-16. [detected]")
 @click.option("--fields", metavar="FIELD,...", help="Only these fields of --file.")
 @click.option("--pkey", metavar="PRIMARY_KEY", help="Primary key of the created table.")
-@click.option("--delimiter", metavar="CHARACTER", help="Between csv fields; '\\t' is a tab. [detected]")
-@click.option("--skip-lines", metavar="COUNT", type=click.IntRange(0), help="Above the csv's field names. [detected]")
-@click.option("--no-header", is_flag=True, help="The csv has no line with field names.")
-@click.option("--custom-header", metavar="FIELD,...", help="Field names to use for the csv.")
+@click.option("--delimiter", metavar="CHARACTER", help="CSV field delimiter; '\\t' is a tab. [detected]")
+@click.option("--skip-lines", metavar="COUNT", type=click.IntRange(0), help="Lines above the CSV header. [detected]")
+@click.option("--no-header", is_flag=True, help="The CSV file has no header line.")
+@click.option("--custom-header", metavar="FIELD,...", help="Field names to use for the CSV file.")
 @load_options
 @client_options
 def import_(
     directory: Path | None,
     file: Path | None,
     table: str | None,
-    wanted: tuple[str, ...],
+    selected: tuple[str, ...],
     form: str | None,
     encoding: str | None,
     fields: str | None,
@@ -284,11 +233,11 @@ def import_(
     custom_header: str | None,
     **flags: Any,
 ) -> None:
-    """Load a folder made by export, or one file into one table."""
+    """Load a directory written by `export`, or one file into one table."""
     from rewinddb.dump.imports import ImportOptions, import_files
     from rewinddb.dump.text_decoder import parse_encoding
 
-    output = _Output(flags)
+    output = Output(flags)
     only_for_file = {
         "--table": table,
         "--format": form,
@@ -298,8 +247,8 @@ def import_(
         "--no-header": no_header,
         "--custom-header": custom_header,
     }
-    with output.errors():
-        _check_import(directory, file, wanted, only_for_file)
+    with output.errors(name_options=False):
+        _check_import(directory, file, selected, only_for_file)
         loading = pop_load_options(flags)
         if pkey:
             loading["create"]["primary_key"] = pkey
@@ -308,7 +257,7 @@ def import_(
             folder=directory,
             file=file,
             table=parse_table_option(table) if table else None,
-            selection=Selection.parse(wanted),
+            selection=Selection.parse(selected),
             form=form,
             fields=parse_field_names(fields),
             encoding=parse_encoding(encoding) if encoding else None,
@@ -320,11 +269,11 @@ def import_(
             **loading,
         )
         summary = import_files(options, output.warn, output.notice)
-    output.done([f"  {summary.line()}", f"  Done ({summary.seconds:.0f} seconds)"], **asdict(summary))
+    _finish(output, [f"  {summary.line()}", f"  Done ({summary.seconds:.0f} seconds)"], **asdict(summary))
 
 
 def _check_import(
-    directory: Path | None, file: Path | None, wanted: tuple[str, ...], only_for_file: dict[str, Any]
+    directory: Path | None, file: Path | None, selected: tuple[str, ...], only_for_file: dict[str, Any]
 ) -> None:
     """Raises BadSetting for conflicting options."""
     if (directory is None) == (file is None):
@@ -333,7 +282,7 @@ def _check_import(
         for flag, value in only_for_file.items():
             if value:
                 raise BadSetting(f"{flag} option is not valid when importing a directory")
-    elif wanted:
+    elif selected:
         raise BadSetting("-i/--import can only be used when importing a directory")
     elif not only_for_file["--table"]:
         raise BadSetting("A value is required for --table when importing from a file")
@@ -345,26 +294,26 @@ def _check_import(
 @click.option(
     "-r",
     "--rebuild",
-    "wanted",
+    "selected",
     multiple=True,
     metavar="DB|DB.TABLE",
     help="Only this database or table; may be repeated.",
 )
-@click.option("-n", "concurrent", type=click.IntRange(1), default=1, help="Indexes built at the same time. [1]")
-@click.option("--force", is_flag=True, help="Also indexes that are not outdated.")
+@click.option("-n", "concurrent", type=click.IntRange(1), default=1, help="Indexes to build in parallel. [1]")
+@click.option("--force", is_flag=True, help="Also rebuild indexes that are not outdated.")
 @client_options
-def index_rebuild(wanted: tuple[str, ...], concurrent: int, force: bool, **flags: Any) -> None:
+def index_rebuild(selected: tuple[str, ...], concurrent: int, force: bool, **flags: Any) -> None:
     """Rebuild outdated indexes. The old index is used until the new one is ready."""
     import time
 
     from rewinddb.dump.index_rebuild import RebuildOptions, rebuild
 
-    output = _Output(flags)
-    began = time.monotonic()
-    with output.errors():
+    output = Output(flags)
+    started_s = time.monotonic()
+    with output.errors(name_options=False):
         options = RebuildOptions(
-            pop_connection_params(flags), Selection.parse(wanted), concurrent, force, show_progress=not output.quiet
+            pop_connection_params(flags), Selection.parse(selected), concurrent, force, show_progress=not output.quiet
         )
-        count = rebuild(options, output.summary)
-    seconds = time.monotonic() - began
-    output.done([f"Done ({seconds:.0f} seconds)"], indexes=count, seconds=seconds)
+        count = rebuild(options, output.result)
+    seconds = time.monotonic() - started_s
+    _finish(output, [f"Done ({seconds:.0f} seconds)"], indexes=count, seconds=seconds)

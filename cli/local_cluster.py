@@ -1,7 +1,6 @@
-"""`make cluster`: the three servers of conf/cluster-1.yaml to conf/cluster-3.yaml on this machine, until Ctrl-C.
+"""`make cluster`: runs the three servers of conf/cluster-1.yaml to conf/cluster-3.yaml locally, until Ctrl-C.
 
-One rule: it does what a user would type, nothing more: `rewinddb serve`, `rewinddb member invite`,
-`rewinddb serve --join`.
+It runs the same commands as a user would: `rewinddb serve`, `rewinddb member invite` and `rewinddb serve --join`.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ def _config(number: int) -> Path:
 
 
 class LocalServer:
-    """One server process, whose lines are shown with its number in front."""
+    """A server process whose output is printed with its number as a prefix."""
 
     def __init__(self, number: int, *flags: str) -> None:
         self.number = number
@@ -40,7 +39,7 @@ class LocalServer:
         self._is_ready = False
         self._changed = threading.Event()
         command = [sys.executable, "-m", "rewinddb", "serve", "--config", str(self.config), *flags]
-        # In a session of its own: Ctrl-C is for this program, which stops one server after the other.
+        # A new session keeps Ctrl-C from the servers, so that this program can stop them one at a time.
         self.process: subprocess.Popen[str] = subprocess.Popen(
             command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, start_new_session=True
         )
@@ -60,7 +59,7 @@ class LocalServer:
         """Returns once drivers can connect. Raises RewindError."""
         self._changed.wait(START_TIMEOUT_S)
         if not self._is_ready:
-            raise RewindError(f"Server {self.number} did not start; its lines above say why.")
+            raise RewindError(f"Server {self.number} did not start; see its output above.")
 
     def stop(self) -> None:
         if self.process.poll() is None:
@@ -73,17 +72,17 @@ class LocalServer:
 
 
 def is_member(config: Path) -> bool:
-    """Whether a server's data folder belongs to a cluster already."""
+    """Whether a server's data directory already belongs to a cluster."""
     identity = Path(load(config).server.data_dir) / "identity.json"
     return identity.exists() and bool(json.loads(identity.read_text("utf-8")).get("is_begun"))
 
 
 def invite(port: int) -> str:
-    """A token of the server on that driver port. Raises RewindError."""
+    """Returns a join token from the server on that driver port. Raises RewindError."""
     command = [sys.executable, "-m", "rewinddb", "member", "invite", "--json", "-c", f"127.0.0.1:{port}"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
-        raise RewindError(f"No invitation: {done.stderr.strip()}")
+        raise RewindError(f"Cannot create an invitation: {done.stderr.strip()}")
     return str(json.loads(done.stdout)["token"])
 
 
@@ -91,8 +90,8 @@ def main() -> None:
     """Starts the servers, waits for Ctrl-C, stops them."""
     servers: list[LocalServer] = []
     stop = threading.Event()
-    for why in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(why, lambda *_: stop.set())
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, lambda *_: stop.set())
     try:
         first_port = load(_config(1)).driver.port
         for number in range(1, SERVER_COUNT + 1):

@@ -1,8 +1,7 @@
-"""The command `rewinddb`: one function per verb, which calls another folder and prints the result.
+"""The entry point of the `rewinddb` command, and the list of its subcommands.
 
-One rule: nothing heavy is imported before its verb is known, so that every verb starts fast and `serve` can
-choose the reactor before anything imports it. Exit codes: 0 done, 1 failed (the message says why and what to
-do), 2 wrong flags or settings.
+A subcommand's module is imported only when it runs, so that every command starts quickly and `serve` can choose the
+reactor before anything imports it.
 """
 
 from __future__ import annotations
@@ -25,66 +24,63 @@ from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.escaping import escape_indented, escape_invisible
 from rewinddb.server import VERSION
 
-HERE = ""  # a verb of this file
-
 
 class Subcommand(NamedTuple):
-    """Where a verb's function is, and what the verb does in one line of 80 columns."""
+    """A subcommand's module in this package, its attribute there, and its line on the 80-column help page."""
 
     module: str
     attribute: str
-    summary: str
+    summary: str = ""
 
 
-_ARCHIVES = "rewinddb.cli.dump"
-_COMMANDS = "rewinddb.cli"
 SECTIONS: dict[str, dict[str, Subcommand]] = {
-    "Run a server": {
-        "serve": Subcommand(f"{_COMMANDS}.serve", "serve", "Run a server until it is told to stop."),
-        "status": Subcommand(f"{_COMMANDS}.members", "status", "Show the cluster's members, their health, and alarms."),
-        "alerts": Subcommand(f"{_COMMANDS}.alerts", "alerts", "Set who is told when something is wrong."),
-        "log": Subcommand(HERE, "", "Show or check the log in a data folder."),
-        "version": Subcommand(HERE, "", "Print the version."),
+    "Server and cluster": {
+        "serve": Subcommand("serve", "serve", "Run a server."),
+        "status": Subcommand("members", "status", "Show cluster members, their health, and current issues."),
+        "member": Subcommand("members", "member", "Add, promote or remove cluster members."),
+        "alerts": Subcommand("alerts", "alerts", "Manage notifications about issues."),
+        "log": Subcommand("main", "log", "Show or verify the write-ahead log in a data directory."),
+        "version": Subcommand("main", "version", "Print the version."),
     },
-    "Back up": {
-        "vault": Subcommand(f"{_COMMANDS}.vault", "vault", "Set where backups and the log are kept."),
-        "backup": Subcommand(f"{_COMMANDS}.backup", "backup", "Take a backup."),
-        "backups": Subcommand(f"{_COMMANDS}.backup", "backups", "List backups and the moments that can be restored."),
-        "schedule": Subcommand(f"{_COMMANDS}.vault", "schedule", "Take backups at set times, and check them."),
-        "verify": Subcommand(f"{_COMMANDS}.backup", "verify", "Check that backups are whole."),
-        "drill": Subcommand(f"{_COMMANDS}.backup", "drill", "Restore into a scratch folder, to prove that it works."),
-        "hold": Subcommand(f"{_COMMANDS}.backup", "hold", "Keep a backup from being expired."),
-        "expire": Subcommand(f"{_COMMANDS}.backup", "expire", "Delete backups that need not be kept."),
+    "Backup": {
+        "vault": Subcommand("vault", "vault", "Manage vaults, where backups and the log are stored."),
+        "backup": Subcommand("backup", "backup", "Take a base backup."),
+        "backups": Subcommand("backup", "backups", "List backups and the time ranges that can be restored."),
+        "schedule": Subcommand("vault", "schedule", "Schedule backups and checks."),
+        "verify": Subcommand("backup", "verify", "Check the integrity of backups."),
+        "drill": Subcommand("backup", "drill", "Test a restore in a temporary directory."),
+        "hold": Subcommand("backup", "hold", "Exempt a backup from retention."),
+        "expire": Subcommand("backup", "expire", "Delete backups according to the retention policy."),
     },
-    "Go back": {
-        "undrop": Subcommand(f"{_COMMANDS}.backup", "undrop", "Bring back a dropped table or database."),
-        "undo": Subcommand(f"{_COMMANDS}.undo", "undo", "Take back what a query wrote, and nothing else."),
-        "restore": Subcommand(f"{_COMMANDS}.restore", "restore", "Bring back any moment, or load a dump."),
-        "branch": Subcommand(f"{_COMMANDS}.branch", "branch", "Make writable copies of the whole database."),
-        "at": Subcommand(f"{_COMMANDS}.at", "at", "Serve a moment of the past to drivers, read-only."),
-        "history": Subcommand(f"{_COMMANDS}.past", "history", "List the versions of a document."),
-        "writes": Subcommand(f"{_COMMANDS}.writes", "writes", "List who wrote what, and who changed what else."),
-        "diff": Subcommand(f"{_COMMANDS}.past", "diff", "Show what changed between two moments."),
+    "Recovery and history": {
+        "undrop": Subcommand("restore", "undrop", "Restore a dropped table or database."),
+        "undo": Subcommand("undo", "undo", "Revert the writes of a query, and nothing else."),
+        "restore": Subcommand("restore", "restore", "Restore to a point in time, or load a dump."),
+        "branch": Subcommand("branch", "branch", "Manage writable copies of the whole database."),
+        "at": Subcommand("at", "at", "Serve a past state to drivers, read-only."),
+        "history": Subcommand("history", "history", "List the versions of a document."),
+        "writes": Subcommand("writes", "writes", "List write queries and who ran them."),
+        "diff": Subcommand("history", "diff", "Show what changed between two points in time."),
     },
-    "Copy data": {
-        "follow": Subcommand(f"{_COMMANDS}.follow", "follow", "Keep a live copy of a running RethinkDB."),
-        "dump": Subcommand(_ARCHIVES, "dump", "Write tables into an archive; `restore` loads it."),
-        "export": Subcommand(_ARCHIVES, "export", "Write tables into files: JSON, CSV or NDJSON."),
-        "import": Subcommand(_ARCHIVES, "import_", "Load such files."),
-        "index-rebuild": Subcommand(_ARCHIVES, "index_rebuild", "Rebuild outdated indexes."),
+    "Migration from RethinkDB": {
+        "replicate": Subcommand("replicate", "replicate", "Keep a live copy of a running RethinkDB cluster."),
+        "cutover": Subcommand("cutover", "cutover", "Switch clients from RethinkDB to this cluster."),
+        "rollback": Subcommand("cutover", "rollback", "Switch clients back to RethinkDB after a cutover."),
     },
-    "Form a cluster": {
-        "member": Subcommand(f"{_COMMANDS}.members", "member", "Invite, promote or remove servers."),
+    "Import and export": {
+        "dump": Subcommand("dump", "dump", "Write tables to an archive that `restore` loads."),
+        "export": Subcommand("dump", "export", "Write tables to JSON, CSV or NDJSON files."),
+        "import": Subcommand("dump", "import_", "Load JSON, CSV or NDJSON files."),
+        "index-rebuild": Subcommand("dump", "index_rebuild", "Rebuild outdated indexes."),
     },
 }
-SUBCOMMANDS = {name: source for section in SECTIONS.values() for name, source in section.items()}
-_RETHINKDB_SUBCOMMANDS = {
-    name: Subcommand(f"{_COMMANDS}.rethinkdb_options", name, "") for name in ("create", "proxy", "admin")
-}
+SUBCOMMANDS = {name: subcommand for section in SECTIONS.values() for name, subcommand in section.items()}
+_ALIASES = {"follow": Subcommand("replicate", "follow")}
+_RETHINKDB_SUBCOMMANDS = {name: Subcommand("rethinkdb_options", name) for name in ("create", "proxy", "admin")}
 
 
 class LazyGroup(SectionedGroup):
-    """A group that imports a verb's module when the verb is asked for, and turns our errors into exit codes."""
+    """A group that imports subcommands on demand, and turns errors that they do not handle into exit codes."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         if "rethinkdb" in (ctx.info_name, *args[:1]):
@@ -94,28 +90,28 @@ class LazyGroup(SectionedGroup):
         return super().parse_args(ctx, args)
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return list(SUBCOMMANDS)
+        return [*SUBCOMMANDS, *_ALIASES]
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        source = SUBCOMMANDS.get(cmd_name) or _RETHINKDB_SUBCOMMANDS.get(cmd_name)
-        if source is None or source.module == HERE:
-            return super().get_command(ctx, cmd_name)
-        command: click.Command = getattr(import_module(source.module), source.attribute)
+        subcommand = (SUBCOMMANDS | _ALIASES | _RETHINKDB_SUBCOMMANDS).get(cmd_name)
+        if subcommand is None:
+            return None
+        command: click.Command = getattr(import_module(f"rewinddb.cli.{subcommand.module}"), subcommand.attribute)
         return command
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        widest = max(map(len, SUBCOMMANDS))
-        for title, verbs in SECTIONS.items():
+        width = max(map(len, SUBCOMMANDS))
+        for title, section in SECTIONS.items():
             with formatter.section(title):
-                formatter.write_dl([(name.ljust(widest), source.summary) for name, source in verbs.items()])
+                formatter.write_dl([(name.ljust(width), subcommand.summary) for name, subcommand in section.items()])
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
-        verbs = [
-            CompletionItem(name, help=source.summary)
-            for name, source in SUBCOMMANDS.items()
+        items = [
+            CompletionItem(name, help=subcommand.summary)
+            for name, subcommand in SUBCOMMANDS.items()
             if name.startswith(incomplete)
         ]
-        return [*verbs, *click.Command.shell_complete(self, ctx, incomplete)]
+        return [*items, *click.Command.shell_complete(self, ctx, incomplete)]
 
     def invoke(self, ctx: click.Context) -> Any:
         try:
@@ -126,18 +122,18 @@ class LazyGroup(SectionedGroup):
 
 
 def _interrupt_on_termination() -> None:
-    """SIGTERM (systemd, docker stop) and SIGHUP (a closed terminal) end a command as Ctrl-C does.
+    """Makes SIGTERM (systemd, docker stop) and SIGHUP (a closed terminal) interrupt a command as Ctrl-C does.
 
-    So it takes back what is half done, or names it. What is ignored, as by nohup, stays so.
+    The command can then clean up or report its unfinished work. An ignored signal, as under nohup, stays ignored.
     """
 
-    def end(number: int, frame: FrameType | None) -> None:
-        signal.signal(number, signal.SIG_IGN)  # another one would stop the taking back
+    def interrupt(number: int, frame: FrameType | None) -> None:
+        signal.signal(number, signal.SIG_IGN)  # a second signal would interrupt the cleanup
         raise KeyboardInterrupt
 
     for number in (signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is signal.SIG_DFL:
-            signal.signal(number, end)
+            signal.signal(number, interrupt)
 
 
 VERSION_TEXT = f"rewinddb {VERSION} (Python {sys.version.split()[0]})"
@@ -146,19 +142,19 @@ VERSION_TEXT = f"rewinddb {VERSION} (Python {sys.version.split()[0]})"
 @click.group(
     cls=LazyGroup,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110},
-    epilog="`rewinddb COMMAND --help` explains a command and its flags.",
+    epilog="`rewinddb COMMAND --help` describes a command and its options.",
 )
 @click.version_option(VERSION, message=VERSION_TEXT)
 @click.pass_context
 def main(ctx: click.Context) -> None:
-    """RewindDB: a database server for RethinkDB's drivers that can go back in time."""
-    if ctx.invoked_subcommand != "serve":  # which stops in its own way
+    """RewindDB: a RethinkDB-compatible server with continuous backup, point-in-time recovery and per-query undo."""
+    if ctx.invoked_subcommand != "serve":  # which has its own signal handlers
         _interrupt_on_termination()
-    ctx.obj = dict(os.environ)  # for programs of the user
-    # Python processes that this one starts never import from the folder in which it was started.
+    ctx.obj = dict(os.environ)  # the unmodified environment, for commands that `branch run` starts
+    # Child processes must not import modules from the current directory.
     os.environ["PYTHONSAFEPATH"] = "1"
-    os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # numpy would start some for each processor, and has no use here
-    for stream in (sys.stdout, sys.stderr):  # where a terminal does not know a letter, it shows its number
+    os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")  # or numpy starts an unused thread per core
+    for stream in (sys.stdout, sys.stderr):  # escape characters that the terminal cannot encode
         if isinstance(stream, io.TextIOWrapper):
             stream.reconfigure(errors="backslashreplace")
 
@@ -171,20 +167,20 @@ def version() -> None:
 
 @main.group(cls=SectionedGroup)
 def log() -> None:
-    """Look into the log of a data folder."""
+    """Inspect the write-ahead log in a data directory."""
 
 
 def log_options(command: Callable[..., None]) -> Callable[..., None]:
-    """The flags that both verbs on the log take."""
+    """Adds the options of `log show` and `log verify`."""
     command = click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")(command)
-    folder = PathArgument(path_type=Path, exists=True, file_okay=False)
-    return click.option("--data-dir", type=folder, required=True, help="The server's data folder.")(command)
+    directory = PathArgument(path_type=Path, exists=True, file_okay=False)
+    return click.option("--data-dir", type=directory, required=True, help="The server's data directory.")(command)
 
 
 @log.command("show")
 @log_options
 def log_show(data_dir: Path, as_json: bool) -> None:
-    """List what is in the log: index, time, kind, table, key."""
+    """List the log's entries: index, time, kind, table, key."""
     from rewinddb.wal.show import show
 
     for line in show(data_dir / "log", as_json):
@@ -194,9 +190,9 @@ def log_show(data_dir: Path, as_json: bool) -> None:
 @log.command("verify")
 @log_options
 def log_verify(data_dir: Path, as_json: bool) -> None:
-    """Read the whole log and say whether it is whole; exit code 1 if it is not."""
+    """Read the whole log and check its integrity. The exit code is 1 if it is damaged."""
     from rewinddb.wal.show import verify
 
-    is_whole, text = verify(data_dir / "log", as_json)
+    is_intact, text = verify(data_dir / "log", as_json)
     click.echo(escape_invisible(text))
-    sys.exit(0 if is_whole else 1)
+    sys.exit(0 if is_intact else 1)

@@ -1,235 +1,160 @@
-"""`rewinddb status` and `rewinddb member ...`: the cluster from the command line.
+"""`rewinddb status` and `rewinddb member`: cluster health and membership.
 
-One rule: they talk to any server over the driver port, as anybody could through the tables `rethinkdb.members` and
-`rethinkdb.invitations`; what changes something is carried out by the leader before the command ends.
+Any member can be contacted, because the commands use the system tables `members` and `invitations`. The leader carries
+out a change before the command returns.
 """
 
 from __future__ import annotations
 
-import json
 import secrets
-import shutil
-import sys
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any, Final
 
 import click
+from rethinkdb.errors import ReqlPermissionError, ReqlRuntimeError
 
+from rewinddb.cli.admin_client import AdminClient, Row, system_table
 from rewinddb.cli.click_classes import SectionedCommand, SectionedGroup
 from rewinddb.cli.options import client_options, pop_connection_params
+from rewinddb.cli.output import EXIT_FAILED, EXIT_OK, Output, format_table, terminal_width
 from rewinddb.model.errors import ToolFailed
-from rewinddb.model.escaping import escape_line
+from rewinddb.model.formatting import format_size
 from rewinddb.model.suggestions import did_you_mean
 from rewinddb.server.cluster.health import DISK_LOW, UNREACHABLE
 
-Row = dict[str, Any]
-Command = Callable[..., Any]
-
-UNHEALTHY: Final = (UNREACHABLE, DISK_LOW)
-MAX_CLOCK_SKEW_MS: Final = 5000  # a clock that is further off is told of
-MAX_ISSUES_PER_TYPE: Final = 5  # alarms of one type that are shown
+MAX_CLOCK_SKEW_MS: Final = 5000
+MAX_ISSUES_PER_TYPE: Final = 5
 TRANSFER_TIMEOUT_S: Final = 10.0
 POLL_INTERVAL_S: Final = 0.1
+COLUMNS: Final = ("ID", "NAME", "ADDRESS", "ROLE", "HEALTH", "LOG", "APPLIED", "LAG", "STALL", "FREE", "VERSION")
+OPTIONAL_COLUMNS: Final = ("APPLIED", "VERSION", "STALL")  # omitted in this order on a narrow terminal
+PROCESS_COLUMNS: Final = ("PROCESS", "PID", "CONNECTIONS", "APPLIED", "MEMORY")
 
 
-class ClusterClient:
-    """A connection for one command. Raises ToolFailed."""
+@contextmanager
+def _connect(flags: dict[str, Any]) -> Iterator[tuple[Output, AdminClient]]:
+    output = Output(flags, json_indent=2)
+    with output.errors(name_options=False), AdminClient(pop_connection_params(flags)) as client:
+        yield output, client
 
-    def __init__(self, flags: dict[str, Any]) -> None:
-        from rewinddb.dump.driver_client import DriverSession
 
-        self.quiet = flags.pop("quiet")
-        self.as_json = flags.pop("as_json")
-        flags.pop("debug")
-        self._session = DriverSession(pop_connection_params(flags))
+def _read(client: AdminClient, table: str, *, outdated: bool = False) -> list[Row]:
+    """Returns a system table's rows by ID. `outdated` reads the server's own state, which needs no leader."""
+    query = system_table(table, read_mode="outdated") if outdated else system_table(table)
+    return list(client.run(query.order_by("id"), f"read the table {table}"))
 
-    @property
-    def server_id(self) -> str:
-        """Of the server that is asked."""
-        return str(self._session.connection.server()["id"])
 
-    def rows(self, table: str, **options: str) -> list[Row]:
-        """All rows of one of our system tables. options: `read_mode`."""
-        from rewinddb.dump.driver_client import r
-
-        query = r.db("rethinkdb").table(table, **options).order_by("id")
-        found: list[Row] = list(self._session.run(f"read the table {table}", query, time_format="raw"))
-        return found
-
-    def rows_if_any(self, table: str, options: Mapping[str, str]) -> list[Row]:
-        """As `rows`; none if the user may not read them or an older server has no such table."""
-        from rethinkdb.errors import ReqlRuntimeError
-
-        try:
-            return self.rows(table, **options)
-        except ToolFailed as error:
-            if isinstance(error.__cause__, ReqlRuntimeError):
-                return []
-            raise
-
-    def processes(self, options: Mapping[str, str]) -> list[Row]:
-        """The rows of `processes`, if there are readers."""
-        rows = self.rows_if_any("processes", options)
-        return rows if any(row["kind"] != "server" for row in rows) else []
-
-    def issues(self, options: Mapping[str, str]) -> list[Row] | None:
-        """The rows of `current_issues`; None if the user may not read them."""
-        from rethinkdb.errors import ReqlPermissionError
-
-        try:
-            return self.rows("current_issues", **options)
-        except ToolFailed as error:
-            if isinstance(error.__cause__, ReqlPermissionError):
-                return None
-            raise
-
-    def write(self, what: str, query: Any) -> Row:
-        """A write that is done once; raises ToolFailed with the server's reason."""
-        from rethinkdb.errors import ReqlError
-
-        try:
-            answer: Row = query.run(self._session.connection, time_format="raw")
-        except ReqlError as error:
-            raise ToolFailed(f"{what}: {error.message}") from error
-        if answer.get("errors"):
-            raise ToolFailed(f"{what}: {answer['first_error']}")
-        return answer
-
-    def say(self, value: Any, *lines: str) -> None:
-        """The outcome: a JSON document, or lines for people."""
-        if self.as_json:
-            click.echo(json.dumps(value, indent=2))
-        elif not self.quiet:
-            for line in lines:
-                click.echo(escape_line(line))
+def _read_unless(tolerated: type[Exception], client: AdminClient, table: str, *, outdated: bool) -> list[Row] | None:
+    """Like `_read`, but returns None if the driver raises `tolerated`."""
+    try:
+        return _read(client, table, outdated=outdated)
+    except ToolFailed as error:
+        if isinstance(error.__cause__, tolerated):
+            return None
+        raise
 
 
 @click.command(cls=SectionedCommand)
 @client_options
 def status(**flags: Any) -> None:
-    """Show the cluster: members, roles, log positions, lag, health, alarms; exit code 1 if something is wrong.
+    """Show the cluster's members with their roles, health and lag, and the current issues.
 
-    Warnings alone do not fail; critical alarms do.
+    The exit code is 1 if the cluster has a problem or a critical issue. Warnings do not affect it.
     """
-    asking = ClusterClient(flags)
-    local = asking.rows("members", read_mode="outdated")
-    has_leader = any(row["is_leader"] for row in local)
-    rows = asking.rows("members") if has_leader else local
-    asked = next((row for row in local if row["server_id"] == asking.server_id), None)
-    problems = list(_cluster_problems(rows, has_leader, asked))
-    options = {} if has_leader else {"read_mode": "outdated"}
-    issues, processes = asking.issues(options), asking.processes(options)
-    restorable = asking.rows_if_any("restorable", options)
+    with _connect(flags) as (output, client):
+        local_view = _read(client, "members", outdated=True)
+        has_leader = any(row["is_leader"] for row in local_view)
+        members = _read(client, "members") if has_leader else local_view
+        server_id = client.server_id
+        contacted = next((row for row in local_view if row["server_id"] == server_id), None)
+        issues = _read_unless(ReqlPermissionError, client, "current_issues", outdated=not has_leader)
+        # The user may lack permission for these tables, and servers of earlier releases do not have them.
+        processes = _read_unless(ReqlRuntimeError, client, "processes", outdated=not has_leader) or []
+        restorable = _read_unless(ReqlRuntimeError, client, "restorable", outdated=not has_leader) or []
+    if all(row["kind"] == "server" for row in processes):
+        processes = []
+    problems = list(cluster_problems(members, contacted, has_leader=has_leader))
     document = {
-        "members": rows,
+        "members": members,
         "processes": processes,
         "problems": problems,
         "has_leader": has_leader,
         "issues": issues,
         "restorable": restorable,
     }
-    lines = [*_format_members(rows, _terminal_width()), *_format_processes(processes)]
-    lines += [row["description"] for row in restorable if "." not in row["id"]]  # else it is a table's
-    asking.say(document, *lines, *problems, *_format_issues(issues))
-    sys.exit(1 if problems or any(issue["critical"] for issue in issues or ()) else 0)
+    lines = format_members(members, terminal_width())
+    if processes:
+        lines += ["", *format_table(PROCESS_COLUMNS, map(_process_cells, processes))]
+    lines += [row["description"] for row in restorable if "." not in row["id"]]  # the other rows are for single tables
+    is_healthy = not problems and not any(issue["critical"] for issue in issues or ())
+    output.done([*lines, *problems, *format_issues(issues)], document, EXIT_OK if is_healthy else EXIT_FAILED)
 
 
-def _format_issues(issues: Sequence[Row] | None) -> Iterator[str]:
-    """The rows of `current_issues` as a line each, critical ones first."""
+def format_issues(issues: Sequence[Row] | None) -> Iterator[str]:
+    """Formats the rows of `current_issues`, critical ones first. None means that they could not be read."""
     if issues is None:
-        yield "Alarms are not shown: this user may not read the table `current_issues`."
+        yield "Issues are not shown: this user may not read the table `current_issues`."
         return
-    kinds: dict[tuple[str, str], list[str]] = {}
+    groups: dict[tuple[str, str], list[str]] = {}
     for issue in sorted(issues, key=lambda issue: (not issue["critical"], issue["type"])):
-        kind = "Critical" if issue["critical"] else "Warning", issue["type"]
-        kinds.setdefault(kind, []).append(" ".join(issue["description"].split()))
-    for (severity, name), texts in kinds.items():
+        group = "Critical" if issue["critical"] else "Warning", issue["type"]
+        groups.setdefault(group, []).append(" ".join(issue["description"].split()))
+    for (severity, issue_type), texts in groups.items():
         yield from (f"{severity}: {text}" for text in texts[:MAX_ISSUES_PER_TYPE])
         if len(texts) > MAX_ISSUES_PER_TYPE:
-            yield f"{severity}: {len(texts) - MAX_ISSUES_PER_TYPE} more of type {name}; --json shows all."
+            yield f"{severity}: {len(texts) - MAX_ISSUES_PER_TYPE} more of type {issue_type}; --json shows all."
 
 
-def _cluster_problems(rows: Sequence[Row], has_leader: bool, asked: Row | None) -> Iterator[str]:
-    """What is wrong, in sentences. asked: the row of the server that was asked."""
+def cluster_problems(members: Sequence[Row], contacted: Row | None, *, has_leader: bool) -> Iterator[str]:
+    """Describes each problem. `contacted` is the row of the server that the command is connected to."""
+    voters = [row for row in members if row["role"] == "voter"]
+    reachable = sum(row["health"] != UNREACHABLE for row in voters)
+    quorum = len(voters) // 2 + 1
     if not has_leader:
-        yield "No member leads: a majority of the voters cannot be reached, or an election is under way."
-        if asked is not None and "leader_heard_ms_ago" in asked:
-            age = asked["leader_heard_ms_ago"] / 1000
-            yield f"Member {asked['id']} ({asked['name']}) heard of a leader {age:.1f} s ago: so old are its answers."
-        voters = [row for row in rows if row["role"] == "voter"]
-        if 2 * sum(row["health"] == UNREACHABLE for row in voters) >= len(voters):
-            yield "If they are lost for good, start one that is left with `rewinddb serve --as-new-cluster`."
-    for row in rows:
-        if row["health"] in UNHEALTHY:
-            yield f"Member {row['id']} ({row['name']}): {row['health']}."
+        yield "There is no leader: a majority of the voters is unreachable, or an election is in progress."
+        if contacted is not None and "leader_heard_ms_ago" in contacted:
+            age_s = contacted["leader_heard_ms_ago"] / 1000
+            yield f"{_label(contacted)} last heard from a leader {age_s:.1f} s ago; its data may be that stale."
+        if reachable < quorum:
+            yield "If the others are permanently lost, restart a survivor with `rewinddb serve --as-new-cluster`."
+    for row in members:
+        if row["health"] in (UNREACHABLE, DISK_LOW):
+            yield f"{_label(row)}: {row['health']}."
         ahead_ms = row.get("clock_ahead_ms", 0)
         if has_leader and abs(ahead_ms) > MAX_CLOCK_SKEW_MS:
-            side = "ahead of" if ahead_ms > 0 else "behind"
             yield (
-                f"Member {row['id']} ({row['name']}): its clock is {abs(ahead_ms) / 1000:.0f} s {side} the leader's. "
-                "The time of `r.now()`, and of entries for restores, is that of whoever leads."
+                f"{_label(row)}: its clock is {abs(ahead_ms) / 1000:.0f} s {'ahead of' if ahead_ms > 0 else 'behind'} "
+                "the leader's. `r.now()` and the timestamps used for recovery come from the leader's clock."
             )
-    voters = [row for row in rows if row["role"] == "voter"]
-    alive = sum(row["health"] != UNREACHABLE for row in voters)
-    if voters and has_leader and len(voters) > 1 and alive <= len(voters) // 2 + 1 and alive < len(voters):
-        yield f"{alive} of {len(voters)} voters are there: if one more is lost, nothing can be written."
+    if has_leader and len(voters) > 1 and reachable <= quorum and reachable < len(voters):
+        yield f"{reachable} of {len(voters)} voters are reachable: if one more fails, writes stop."
 
 
-COLUMNS: Final = ("ID", "NAME", "ADDRESS", "ROLE", "HEALTH", "LOG", "APPLIED", "LAG", "STALL", "FREE", "VERSION")
-OPTIONAL_COLUMNS: Final = ("APPLIED", "VERSION", "STALL")
+def _label(member: Row) -> str:
+    return f"Member {member['id']} ({member['name']})"
 
 
-def _format_members(rows: Sequence[Row], width: int | None = None) -> Iterator[str]:
-    """A line for each member. width: of the terminal; columns that few need are left out where it is narrow."""
-    lines = [COLUMNS, *(tuple(map(escape_line, _member_cells(row))) for row in rows)]
-    for name in OPTIONAL_COLUMNS:
-        if width is not None and max(map(len, aligned(lines))) > width:
-            at = lines[0].index(name)
-            lines = [line[:at] + line[at + 1 :] for line in lines]
-    yield from aligned(lines)
-
-
-PROCESS_COLUMNS: Final = ("PROCESS", "PID", "CONNECTIONS", "APPLIED", "MEMORY")
-
-
-def _format_processes(rows: Sequence[Row]) -> Iterator[str]:
-    """A line for each process of servers with readers, behind an empty one."""
-    if rows:
-        yield ""
-        yield from aligned([PROCESS_COLUMNS, *map(_process_cells, rows)])
-
-
-def _process_cells(row: Row) -> tuple[str, ...]:
-    return (
-        escape_line(f"{row['server']}, {row['kind']}"),
-        str(row["pid"]),
-        str(row["connections"]) if row["is_ready"] else "starting",
-        str(row["log_position"]),
-        f"{row['memory_bytes'] >> 20} MiB",
-    )
-
-
-def _terminal_width() -> int | None:
-    return shutil.get_terminal_size().columns if sys.stdout.isatty() else None
-
-
-def aligned(lines: Sequence[tuple[str, ...]]) -> Iterator[str]:
-    """Lines of cells, in columns."""
-    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
-    for line in lines:
-        yield "  ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip()
+def format_members(members: Sequence[Row], width: int | None = None) -> list[str]:
+    """Formats the members as a table, without OPTIONAL_COLUMNS where it would be wider than `width`."""
+    rows = [dict(zip(COLUMNS, _member_cells(member), strict=True)) for member in members]
+    for count in range(len(OPTIONAL_COLUMNS) + 1):
+        columns = [name for name in COLUMNS if name not in OPTIONAL_COLUMNS[:count]]
+        lines = format_table(columns, ([row[name] for name in columns] for row in rows))
+        if width is None or max(map(len, lines)) <= width:
+            break
+    return lines
 
 
 def _member_cells(row: Row) -> tuple[str, ...]:
-    log: Mapping[str, Any] = row["log"] or {}
+    log = row["log"] or {}
     role = "leader" if row["is_leader"] else row["role"]
     if row["role"] == "learner" and row["wanted"] == "voter":
-        role = "learner, to vote"
+        role = "learner (promoting)"
     health = row["health"]
     if "snapshot" in row:
-        sent, size = row["snapshot"]["sent_bytes"], row["snapshot"]["bytes"]
-        health = f"snapshot {sent * 100 // max(1, size)} %"
+        health = f"snapshot {row['snapshot']['sent_bytes'] * 100 // max(1, row['snapshot']['bytes'])} %"
     return (
         str(row["id"]),
         row["name"],
@@ -240,141 +165,123 @@ def _member_cells(row: Row) -> tuple[str, ...]:
         str(log.get("applied", "-")),
         "-" if row["lag_entries"] is None else str(row["lag_entries"]),
         f"{row['longest_stall_ms']:.0f} ms" if "longest_stall_ms" in row else "-",
-        f"{row['free_disk_bytes'] / (1 << 30):.1f} GiB" if "free_disk_bytes" in row else "-",
+        format_size(row["free_disk_bytes"]) if "free_disk_bytes" in row else "-",
         row["version"],
+    )
+
+
+def _process_cells(row: Row) -> tuple[str, ...]:
+    return (
+        f"{row['server']}, {row['kind']}",
+        str(row["pid"]),
+        str(row["connections"]) if row["is_ready"] else "starting",
+        str(row["log_position"]),
+        format_size(row["memory_bytes"]),
     )
 
 
 @click.group(cls=SectionedGroup)
 def member() -> None:
-    """Change who belongs to the cluster, while it runs."""
+    """Change the membership of a running cluster."""
 
 
 @member.command("list")
 @client_options
-def list_(**flags: Any) -> None:
+def list_members(**flags: Any) -> None:
     """List the members."""
-    asking = ClusterClient(flags)
-    rows = asking.rows("members")
-    if asking.as_json:
-        asking.say(rows)
-    else:
-        click.echo("\n".join(_format_members(rows, _terminal_width())))
+    with _connect({**flags, "quiet": False}) as (output, client):  # the list is all that the command does
+        members = _read(client, "members")
+        output.done(format_members(members, terminal_width()), members)
 
 
-def invitation_options(command: Command) -> Command:
-    """What an invitation is for."""
-    hours = click.option(
-        "--hours", type=click.FloatRange(0, min_open=True), default=24.0, help="For how long the token is valid. [24]"
-    )
-    learner = click.option("--learner", is_flag=True, help="The new member only copies; it never votes by itself.")
-    return hours(learner(command))
-
-
-def _invite(**flags: Any) -> None:
-    from rewinddb.dump.driver_client import r
+@click.command(cls=SectionedCommand)
+@click.option(
+    "--hours", type=click.FloatRange(0, min_open=True), default=24.0, help="How long the token is valid. [24]"
+)
+@click.option("--learner", is_flag=True, help="The new member replicates the data but does not vote until promoted.")
+@client_options
+def invite(hours: float, learner: bool, **flags: Any) -> None:
+    """Print a token with which one new server can join (`rewinddb serve --join TOKEN`)."""
     from rewinddb.server.cluster.join_protocol import SECRET_BYTES, Invitation, encode_token, invitation_key
 
-    hours, learner = flags.pop("hours"), flags.pop("learner")
-    asking = ClusterClient(flags)
-    members = asking.rows("members")
-    if not members:
-        raise ToolFailed("The server has not told its address yet; try again in a moment.")
-    secret, invitation_id = secrets.token_bytes(SECRET_BYTES), secrets.token_hex(8)
-    row = {"id": invitation_id, "key": invitation_key(secret).hex(), "hours": hours, "learner": learner}
-    asking.write("make an invitation", r.db("rethinkdb").table("invitations").insert(row))
+    with _connect(flags) as (output, client):
+        members = _read(client, "members")
+        if not members:
+            raise ToolFailed("The server has not registered its address yet; try again shortly.")
+        secret, invitation_id = secrets.token_bytes(SECRET_BYTES), secrets.token_hex(8)
+        row = {"id": invitation_id, "key": invitation_key(secret).hex(), "hours": hours, "learner": learner}
+        client.write_once("create an invitation", system_table("invitations").insert(row))
     addresses = tuple(row["address"] for row in sorted(members, key=lambda row: not row["is_leader"]))
     token = encode_token(Invitation(addresses, members[0]["cluster_id"], invitation_id, secret))
-    asking.say(
-        {"token": token, "addresses": addresses, "hours": hours, "learner": learner},
-    )
-    if not asking.as_json:
-        click.echo(token)  # also with --quiet: it is what was asked for
-    if not asking.as_json and not asking.quiet:
-        click.echo(
-            f"\nOn the new server, within {hours:g} hour{'' if hours == 1 else 's'} "
-            "(the token works once, and is a secret until then):\n\n"
-            "    rewinddb serve --data-dir EMPTY_FOLDER --join TOKEN",
-            err=True,
-        )
+    if not output.as_json:
+        click.echo(token)  # even with --quiet
+    validity = "1 hour" if hours == 1 else f"{hours:g} hours"
+    output.notice("")
+    output.notice(f"The token works once; keep it secret until then. On the new server, within {validity}:")
+    output.notice("")
+    output.notice("    rewinddb serve --data-dir EMPTY_DIRECTORY --join TOKEN")
+    output.done([], {"token": token, "addresses": addresses, "hours": hours, "learner": learner})
+
+
+member.add_command(invite)
+member.add_command(
+    SectionedCommand("add", callback=invite.callback, params=invite.params, help="Another name for `invite`.")
+)
 
 
 @member.command()
-@invitation_options
+@click.argument("name", metavar="MEMBER")
 @client_options
-def invite(**flags: Any) -> None:
-    """Print a token with which one new server may join (`rewinddb serve --join TOKEN`)."""
-    _invite(**flags)
+def promote(name: str, **flags: Any) -> None:
+    """Make a learner a voter once it has caught up. MEMBER is an ID or a name."""
+    with _connect(flags) as (output, client):
+        row = _find_member(_read(client, "members"), name)
+        query = system_table("members").get(row["id"]).update({"wanted": "voter"})
+        client.write_once(f"promote member {row['id']}", query)
+        output.done([f"{_label(row)} is a voter."], {"promoted": row["id"]})
 
 
 @member.command()
-@invitation_options
+@click.argument("name", metavar="MEMBER")
 @client_options
-def add(**flags: Any) -> None:
-    """The same as `invite`: a server is added when it joins with the token."""
-    _invite(**flags)
-
-
-@member.command()
-@click.argument("which", metavar="MEMBER")
-@client_options
-def promote(which: str, **flags: Any) -> None:
-    """Let a learner vote, as soon as it has caught up. MEMBER: an id or a name."""
-    from rewinddb.dump.driver_client import r
-
-    asking = ClusterClient(flags)
-    row = _find_member(asking.rows("members"), which)
-    asking.write(
-        f"promote member {row['id']}", r.db("rethinkdb").table("members").get(row["id"]).update({"wanted": "voter"})
-    )
-    asking.say({"promoted": row["id"]}, f"Member {row['id']} ({row['name']}) votes.")
-
-
-@member.command()
-@click.argument("which", metavar="MEMBER")
-@client_options
-def remove(which: str, **flags: Any) -> None:
-    """Remove a member, running or lost. It can only come back as a new one, with an empty folder."""
-    from rewinddb.dump.driver_client import r
-
-    asking = ClusterClient(flags)
-    row = _find_member(asking.rows("members"), which)
-    asking.write(f"remove member {row['id']}", r.db("rethinkdb").table("members").get(row["id"]).delete())
-    asking.say({"removed": row["id"]}, f"Member {row['id']} ({row['name']}) does not belong to the cluster any more.")
+def remove(name: str, **flags: Any) -> None:
+    """Remove a member, running or lost. It can rejoin only as a new member, with an empty data directory."""
+    with _connect(flags) as (output, client):
+        row = _find_member(_read(client, "members"), name)
+        client.write_once(f"remove member {row['id']}", system_table("members").get(row["id"]).delete())
+        output.done([f"{_label(row)} was removed from the cluster."], {"removed": row["id"]})
 
 
 @member.command("transfer-leadership")
-@click.argument("which", metavar="[MEMBER]", required=False)
+@click.argument("name", metavar="[MEMBER]", required=False)
 @client_options
-def transfer_leadership(which: str | None, **flags: Any) -> None:
-    """Have another member lead: MEMBER, or the voter whose log is longest."""
-    from rewinddb.dump.driver_client import r
-
-    asking = ClusterClient(flags)
-    rows = asking.rows("members")
-    if which is not None:
-        row = _find_member(rows, which)
-    else:
-        fit = [row for row in rows if row["role"] == "voter" and not row["is_leader"] and row["health"] == "ok"]
-        if not fit:
-            raise ToolFailed("No other member can lead now.")
-        row = max(fit, key=lambda row: row.get("acknowledged", 0))
-    asking.write(
-        f"let member {row['id']} lead", r.db("rethinkdb").table("members").get(row["id"]).update({"is_leader": True})
-    )
-    until = time.monotonic() + TRANSFER_TIMEOUT_S
-    while not any(now["is_leader"] and now["id"] == row["id"] for now in asking.rows("members", read_mode="outdated")):
-        if time.monotonic() >= until:
-            raise ToolFailed(f"Member {row['id']} does not lead yet; `rewinddb status` shows who does.")
-        time.sleep(POLL_INTERVAL_S)
-    asking.say({"leads": row["id"]}, f"Member {row['id']} ({row['name']}) leads.")
+def transfer_leadership(name: str | None, **flags: Any) -> None:
+    """Transfer leadership to MEMBER, or to the voter with the longest log."""
+    with _connect(flags) as (output, client):
+        members = _read(client, "members")
+        successor = _best_successor(members) if name is None else _find_member(members, name)
+        member_id = successor["id"]
+        query = system_table("members").get(member_id).update({"is_leader": True})
+        client.write_once(f"transfer leadership to member {member_id}", query)
+        deadline_s = time.monotonic() + TRANSFER_TIMEOUT_S
+        while not any(row["is_leader"] and row["id"] == member_id for row in _read(client, "members", outdated=True)):
+            if time.monotonic() >= deadline_s:
+                raise ToolFailed(f"Member {member_id} is not the leader yet; see `rewinddb status`.")
+            time.sleep(POLL_INTERVAL_S)
+        output.done([f"{_label(successor)} is the leader."], {"leads": member_id})
 
 
-def _find_member(rows: Sequence[Row], which: str) -> Row:
-    """The member of that id or name. Raises ToolFailed."""
-    found = [row for row in rows if str(row["id"]) == which or row["name"] == which]
-    if len(found) != 1:
-        known = ", ".join(f"{row['id']} ({row['name']})" for row in rows)
-        near = did_you_mean(which, (row["name"] for row in rows))
-        raise ToolFailed(f"There is no member {which!r}; there are {known}.", near)
-    return found[0]
+def _best_successor(members: Sequence[Row]) -> Row:
+    eligible = [row for row in members if row["role"] == "voter" and not row["is_leader"] and row["health"] == "ok"]
+    if not eligible:
+        raise ToolFailed("No other member can become the leader now: there is no other healthy voter.")
+    return max(eligible, key=lambda row: row.get("acknowledged", 0))
+
+
+def _find_member(members: Sequence[Row], id_or_name: str) -> Row:
+    matches = [row for row in members if id_or_name in (str(row["id"]), row["name"])]
+    if len(matches) != 1:
+        known = ", ".join(f"{row['id']} ({row['name']})" for row in members)
+        hint = did_you_mean(id_or_name, (row["name"] for row in members))
+        raise ToolFailed(f"There is no member {id_or_name!r}; the members are {known}.", hint)
+    return matches[0]

@@ -1,4 +1,4 @@
-"""Command-line options shared by the RethinkDB-compatible tools, validated before a command starts."""
+"""Options that several subcommands share, and parsers for their values."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ import csv
 import re
 from collections.abc import Callable
 from functools import partial
-from typing import Any
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -17,9 +18,29 @@ from rewinddb.model.errors import BadSetting
 from rewinddb.model.selection import TableName, parse_name
 from rewinddb.model.text_files import read_text
 
-Command = Callable[..., Any]
+if TYPE_CHECKING:
+    from rewinddb.dump.driver_client import ConnectionParams
+
+Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
+
+DIRECTORY: Final = PathArgument(exists=True, file_okay=False, path_type=Path)
+RECOVERY_TARGETS: Final = (
+    'latest; index:N; 2026-03-01T12:00:00Z; "2026-03-01 12:00 Europe/Berlin"; -10m; before-drop:DB.TABLE; image:NAME.'
+)
 
 
+def combine(*options: Decorator) -> Decorator:
+    """Returns a decorator that adds all `options`, in this order."""
+
+    def add(command: Callable[..., Any]) -> Callable[..., Any]:
+        for option in reversed(options):
+            command = option(command)
+        return command
+
+    return add
+
+
+file_option = partial(click.option, type=PathArgument(), metavar="FILE")
 quiet_option = click.option(
     "-q", "--quiet", cls=SectionOption, section=GENERAL, is_flag=True, help="Print errors only."
 )
@@ -29,35 +50,32 @@ json_option = click.option(
     cls=SectionOption,
     section=GENERAL,
     is_flag=True,
-    help="Print one JSON document in place of the text.",
+    help="Print one JSON document instead of text.",
 )
 
 
-def client_options(command: Command) -> Command:
-    """Adds the connection and output options of RethinkDB's tools."""
-    hidden = click.option("--debug", is_flag=True, hidden=True)
-    return quiet_option(json_option(hidden(connection_options("--driver-port")(command))))
+output_options = combine(quiet_option, json_option)
 
 
-def connection_options(port_flag: str) -> Callable[[Command], Command]:
+def connection_options(port_flag: str) -> Decorator:
     """Returns a decorator that adds the connection options. `port_flag` names the option for the driver port."""
     server = partial(click.option, cls=SectionOption, section=SERVER)
     file = PathArgument(exists=True, dir_okay=False)
-    flags = [
-        server("-c", "--connect", metavar="HOST:PORT", help="Its address and driver port. [localhost:28015]"),
+    return combine(
+        server("-c", "--connect", metavar="HOST:PORT", help="Address and driver port. [localhost:28015]"),
         server(
             "--host-name",
             envvar="RETHINKDB_HOSTNAME",
             default="localhost",
             metavar="HOST",
-            help="Its address, without --connect. [$RETHINKDB_HOSTNAME, else localhost]",
+            help="Address, if --connect is not given. [$RETHINKDB_HOSTNAME, else localhost]",
         ),
         server(
             port_flag,
             type=click.IntRange(1, 65535),
             envvar="RETHINKDB_DRIVER_PORT",
             default=28015,
-            help="Its driver port, where --connect names none. [$RETHINKDB_DRIVER_PORT, else 28015]",
+            help="Driver port, if --connect has none. [$RETHINKDB_DRIVER_PORT, else 28015]",
         ),
         server(
             "-u",
@@ -67,41 +85,32 @@ def connection_options(port_flag: str) -> Callable[[Command], Command]:
             metavar="NAME",
             help="User to log in as. [$RETHINKDB_USER, else admin]",
         ),
-        server("-p", "--password", "ask_password", is_flag=True, help="Ask for the user's password."),
+        server("-p", "--password", "ask_password", is_flag=True, help="Prompt for the user's password."),
         server("--password-file", type=file, help="Read the user's password from this file."),
         server("--tls-cert", type=file, help="Connect with TLS, and trust the certificates in this file."),
-    ]
-
-    def add(command: Command) -> Command:
-        for flag in reversed(flags):
-            command = flag(command)
-        return command
-
-    return add
+    )
 
 
-def load_options(command: Command) -> Command:
-    """Adds the write options of `restore` and `import`."""
-    number = click.IntRange(1)
-    flags = [
-        click.option("--clients", type=number, default=8, help="Connections that write. [8]"),
-        click.option("--hard-durability", is_flag=True, help="Write with hard durability: slower."),
-        click.option("--force", is_flag=True, help="Import even into tables that exist, replacing rows."),
-        click.option("--keep-partial", is_flag=True, help="If it fails, keep the tables with the rows that were read."),
-        click.option("--no-secondary-indexes", is_flag=True, help="Do not create secondary indexes."),
-        click.option("--shards", type=number, help="Shards of created tables. [1]"),
-        click.option("--replicas", type=number, help="Replicas of created tables. [1]"),
-        click.option("--batch-size", type=number, default=None, hidden=True),
-        click.option("--writers-per-table", type=number, default=None, hidden=True),
-        click.option("--max-document-size", type=number, default=None, help="Largest row in bytes. [128 MiB]"),
-        click.option("--max-nesting-depth", type=number, default=None, help="Accepted; the limit is 900."),
-    ]
-    for flag in reversed(flags):
-        command = flag(command)
-    return command
+client_options = combine(
+    output_options, click.option("--debug", is_flag=True, hidden=True), connection_options("--driver-port")
+)
+_POSITIVE: Final = click.IntRange(1)
+load_options = combine(
+    click.option("--clients", type=_POSITIVE, default=8, help="Number of parallel connections. [8]"),
+    click.option("--hard-durability", is_flag=True, help="Write with hard durability, which is slower."),
+    click.option("--force", is_flag=True, help="Load into existing tables too, replacing rows."),
+    click.option("--keep-partial", is_flag=True, help="On failure, keep the partly loaded tables."),
+    click.option("--no-secondary-indexes", is_flag=True, help="Do not create secondary indexes."),
+    click.option("--shards", type=_POSITIVE, help="Shards of created tables. [1]"),
+    click.option("--replicas", type=_POSITIVE, help="Replicas of created tables. [1]"),
+    click.option("--batch-size", type=_POSITIVE, default=None, hidden=True),
+    click.option("--writers-per-table", type=_POSITIVE, default=None, hidden=True),
+    click.option("--max-document-size", type=_POSITIVE, default=None, help="Maximum row size in bytes. [128 MiB]"),
+    click.option("--max-nesting-depth", type=_POSITIVE, default=None, help="Ignored; the limit is 900."),
+)
 
 
-def pop_connection_params(flags: dict[str, Any]) -> Any:
+def pop_connection_params(flags: dict[str, Any]) -> ConnectionParams:
     """Removes the connection options from `flags` and returns them as a `ConnectionParams`."""
     from rewinddb.dump.driver_client import ConnectionParams
 
@@ -142,14 +151,14 @@ def pop_load_options(flags: dict[str, Any]) -> dict[str, Any]:
     return loading
 
 
-def clients_option(default: int, text: str) -> Callable[[Command], Command]:
+def clients_option(default: int, text: str) -> Decorator:
     return click.option("--clients", type=click.IntRange(1), default=default, help=f"{text} [{default}]")
 
 
 export_option = click.option(
     "-e",
     "--export",
-    "wanted",
+    "selected",
     multiple=True,
     metavar="DB|DB.TABLE",
     help="Only this database or table; may be repeated.",
@@ -157,35 +166,31 @@ export_option = click.option(
 import_option = click.option(
     "-i",
     "--import",
-    "wanted",
+    "selected",
     multiple=True,
     metavar="DB|DB.TABLE",
     help="Only this database or table; may be repeated.",
 )
-outdated_option = click.option("--read-outdated", is_flag=True, help="Read in mode outdated, where there are no views.")
+outdated_option = click.option("--read-outdated", is_flag=True, help="Read this server's own data, without a quorum.")
 
 
-def archive_options(command: Command) -> Command:
-    """Adds the options that select the tables, the archive file and its compression."""
-    flags = [
-        click.option(
-            "-f",
-            "--file",
-            type=PathArgument(allow_dash=True),
-            metavar="FILE",
-            help="Archive to write; - is standard output. [rethinkdb_dump_DATE.tar.gz]",
-        ),
-        export_option,
-        click.option("--overwrite-file", is_flag=True, help="Overwrite the archive if it exists."),
-        click.option(
-            "--compress", type=click.Choice(["gz", "zst", "none"]), help="Codec. [by the file's name, else gz]"
-        ),
-        click.option("--level", type=click.IntRange(0, 22), help="Compression level of the codec."),
-        click.option("--threads", type=click.IntRange(1), default=core_count(), help="Threads that compress."),
-    ]
-    for flag in reversed(flags):
-        command = flag(command)
-    return command
+rename_option = click.option(
+    "--as", "renames", multiple=True, metavar="FROM=TO", help="Restore under another name: db=db or db.t=db.t."
+)
+archive_options = combine(
+    click.option(
+        "-f",
+        "--file",
+        type=PathArgument(allow_dash=True),
+        metavar="FILE",
+        help="Archive to write; - is standard output. [rethinkdb_dump_DATE.tar.gz]",
+    ),
+    export_option,
+    click.option("--overwrite-file", is_flag=True, help="Overwrite the archive if it exists."),
+    click.option("--compress", type=click.Choice(["gz", "zst", "none"]), help="Compression. [by file name, else gz]"),
+    click.option("--level", type=click.IntRange(0, 22), help="Compression level."),
+    click.option("--threads", type=click.IntRange(1), default=core_count(), help="Number of compression threads."),
+)
 
 
 def parse_table_option(text: str) -> TableName:
@@ -202,7 +207,7 @@ def parse_field_names(text: str | None) -> tuple[str, ...] | None:
     try:
         return tuple(next(csv.reader([text], strict=True)))
     except (csv.Error, StopIteration) as error:
-        raise BadSetting(f"The quotes in these names cannot be meant: {text}", 'Such names are: id,"a, b"') from error
+        raise BadSetting(f"Invalid quoting in the field names: {text}", 'Quote them as in CSV: id,"a, b"') from error
 
 
 def parse_delimiter(text: str | None) -> str:

@@ -1,203 +1,155 @@
-"""What the verbs on backups, restores and the past share: flags for vaults, output and exit codes.
+"""Output and exit codes of all subcommands.
 
-One rule: with --json standard output is one JSON document, for failures too, and everything else goes to standard
-error. Exit codes: 0 done, 1 failed (the message says why and what to do), 2 wrong flags.
+Results go to standard output; notices, warnings and errors go to standard error. With --json, standard output is one
+JSON document, on failure too.
 """
 
 from __future__ import annotations
 
+import io
 import json
 import shlex
+import shutil
 import sys
-import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
-from functools import partial
-from pathlib import Path
 from typing import Any, Final, NoReturn
 
 import click
 
-from rewinddb.backup.vaults.locations import directory_url
-from rewinddb.backup.vaults.recovery_target import RecoveryTarget, parse_recovery_target
-from rewinddb.backup.vaults.vault import Vault
-from rewinddb.backup.vaults.vault_time import log_end_ms
-from rewinddb.cli.click_classes import VAULT, PathArgument, SectionOption, fields_to_options
-from rewinddb.cli.options import json_option, quiet_option
+from rewinddb.cli.click_classes import fields_to_options
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.escaping import escape_indented, escape_line
-from rewinddb.model.selection import parse_name
 
 EXIT_OK: Final = 0
 EXIT_FAILED: Final = 1
 EXIT_USAGE: Final = 2
-EXIT_CODES: Final = "Exit codes: 0 done, 1 failed, 2 wrong flags."
-
-RECOVERY_TARGETS: Final = (
-    'latest; index:N; 2026-03-01T12:00:00Z; "2026-03-01 12:00 Europe/Berlin"; -10m; before-drop:DB.TABLE; image:NAME.'
-)
-
-Command = Callable[..., Any]
-
-
-def output_options(command: Command) -> Command:
-    """--json, --quiet: for verbs that need no server."""
-    return quiet_option(json_option(command))
-
-
-def vault_options(command: Command) -> Command:
-    """Which vault, and the files with its secrets."""
-    file = PathArgument(exists=True, dir_okay=False, path_type=Path)
-    option = partial(click.option, cls=SectionOption, section=VAULT)
-    flags = [
-        option("--vault", metavar="NAME|URL", help="A vault of the server by name, or any vault by its URL."),
-        option("--vault-key", type=file, help="With a URL: the vault's key file."),
-        option("--vault-passphrase-file", type=file, help="With a URL: file with the vault's passphrase."),
-        option("--vault-options", type=file, help="With a URL: JSON file with options of its file system."),
-    ]
-    for flag in reversed(flags):
-        command = flag(command)
-    return command
-
-
-@dataclass(frozen=True)
-class VaultArguments:
-    """The flags for a vault: the name of one of the server's vaults, or a URL."""
-
-    vault: str | None
-    key: Path | None
-    passphrase_file: Path | None
-    options: Path | None
-
-    @classmethod
-    def pop_from(cls, flags: dict[str, Any]) -> VaultArguments:
-        """Takes them out of `flags`."""
-        names = ("vault", "vault_key", "vault_passphrase_file", "vault_options")
-        return cls(*(flags.pop(name) for name in names))
-
-    @property
-    def is_url(self) -> bool:
-        return self.vault is not None and "/" in self.vault  # no name has one
-
-    def as_flags(self) -> str:
-        """The files with secrets, as `vault add` takes them."""
-        flags = {"key-file": self.key, "passphrase-file": self.passphrase_file, "options-file": self.options}
-        return "".join(f" --{name} {file.absolute()}" for name, file in flags.items() if file is not None)
-
-    def access(self) -> Any:
-        """The access to a vault by URL. Raises BadSetting for a name."""
-        from rewinddb.backup.vaults.access import access_for_url
-
-        if self.vault is None or not self.is_url:
-            raise BadSetting(
-                "--vault has to be the URL of a vault here, such as file:///var/backups/rewinddb.",
-                "`rewinddb vault list` shows the URLs of a server's vaults.",
-            )
-        url = self.vault if "://" in self.vault else directory_url(self.vault)
-        files = (self.key, self.passphrase_file, self.options)
-        return access_for_url(url, *("" if file is None else str(file.absolute()) for file in files))
-
-    def open(self, named: Callable[[str], Mapping[str, Any]] | None = None) -> Any:
-        """The vault. Raises BadSetting, VaultUnavailable; UnfitArchive where there is none.
-
-        named: the row of a server's vault, where a name will do; its files and variables have to be here, too.
-        """
-        from rewinddb.backup.vaults.access import open_vault, stored_access
-        from rewinddb.backup.vaults.vault import LABEL, DamagedLabel
-        from rewinddb.backup.vaults.vault_contents import IMAGES
-        from rewinddb.model.errors import UnfitArchive
-
-        is_name = named is not None and self.vault is not None and not self.is_url
-        vault = open_vault(stored_access(named(self.vault)) if is_name else self.access())  # type: ignore[misc,arg-type]
-        try:
-            lost = "" if vault.label() is not None else f"{LABEL} in {vault.url} is missing."
-        except DamagedLabel as error:
-            lost = error.message
-        if lost and not vault.names(IMAGES):
-            raise UnfitArchive(f"There is no vault at {vault.url}.", "Check the URL; a vault holds a file vault.json.")
-        if lost:
-            click.echo(f"Warning: {lost} Its backups are used all the same.", err=True)
-        return vault
+EXIT_CODES: Final = "Exit codes: 0 success, 1 failure, 2 usage error."
+_UNLIMITED_WIDTH: Final = 1 << 30
 
 
 class Output:
-    """Where lines go."""
+    """Prints a command's messages and result, according to --quiet, --json and --debug.
 
-    def __init__(self, flags: dict[str, Any], to_stderr: bool = False) -> None:
-        """Takes `quiet`, `as_json` and `debug` out of the flags. to_stderr: standard output is for something else."""
-        self._to_stderr = to_stderr
+    Args:
+        flags: the command's parameters; those three are removed.
+        to_stderr: print the result to standard error, because standard output carries data.
+        json_indent: as for `json.dumps`.
+    """
+
+    def __init__(self, flags: dict[str, Any], *, to_stderr: bool = False, json_indent: int | None = None) -> None:
         self.quiet = flags.pop("quiet")
         self.as_json = flags.pop("as_json")
-        self.debug = flags.pop("debug", False)
+        self.warnings: list[str] = []
+        self._debug = flags.pop("debug", False)
+        self._to_stderr = to_stderr
+        self._json_indent = json_indent
 
-    @property
-    def show_progress(self) -> bool:
-        return not self.quiet
+    def progress_bar(self, title: str, total_parts: int | None = None) -> ProgressBar:
+        return ProgressBar(title, total_parts, not self.quiet)
 
     def notice(self, line: str) -> None:
-        """A notice."""
         if not self.quiet and not self.as_json:
             click.echo(escape_line(line), err=True)
 
     def warn(self, line: str) -> None:
+        self.warnings.append(line)
         click.echo(f"Warning: {escape_indented(line)}", err=True)
 
-    def done(self, lines: Sequence[str], document: Any, code: int = EXIT_OK) -> NoReturn:
-        """Ends the process with the text, or with the document."""
+    def result(self, line: str) -> None:
+        """Prints one line of the result, unless --quiet or --json is given."""
+        if not self.quiet and not self.as_json:
+            click.echo(escape_line(line), err=self._to_stderr)
+
+    def done(self, lines: Iterable[str], document: Any, code: int = EXIT_OK) -> NoReturn:
+        """Prints the result as `lines` or, with --json, as `document`, and exits."""
+        for line in lines:
+            self.result(line)
         if self.as_json:
-            click.echo(json.dumps(document, default=str), err=self._to_stderr)
-        elif not self.quiet:
-            for line in lines:
-                click.echo(escape_line(line), err=self._to_stderr)
+            click.echo(json.dumps(document, default=str, indent=self._json_indent), err=self._to_stderr)
         sys.exit(code)
 
-    def failed(self, why: str, document: Any) -> NoReturn:
-        """Ends the process with what went wrong, and the document."""
-        click.echo(f"Error: {escape_indented(why)}", err=True)
-        self.done([], document, EXIT_FAILED)
+    def failed(self, message: str, document: Any, code: int = EXIT_FAILED) -> NoReturn:
+        """Prints an error and, with --json, `document`, and exits."""
+        click.echo(f"Error: {escape_indented(message.removeprefix('Error: '))}", err=True)
+        self.done([], document, code)
 
     @contextmanager
-    def errors(self) -> Iterator[None]:
-        """Errors as one line, or as a document, and an exit code."""
+    def errors(self, *, name_options: bool = True) -> Iterator[None]:
+        """Turns errors and Ctrl-C into a message and an exit code. With --debug, errors propagate.
+
+        `name_options` rewrites the fields of system tables that an error names as this command's options.
+        """
         try:
             yield
         except RewindError as error:
-            if self.debug:
+            if self._debug:
                 raise
-            click.echo(f"Error: {escape_indented(fields_to_options(str(error)))}", err=True)
-            if self.as_json:
-                click.echo(json.dumps({"error": error.message, "hint": error.hint}), err=self._to_stderr)
-            sys.exit(EXIT_USAGE if isinstance(error, BadSetting) else EXIT_FAILED)
+            self.failed(
+                fields_to_options(str(error)) if name_options else str(error),
+                {"error": error.message, "hint": error.hint, "warnings": self.warnings},
+                EXIT_USAGE if isinstance(error, BadSetting) else EXIT_FAILED,
+            )
         except KeyboardInterrupt:
             click.echo("Interrupted", err=True)
             sys.exit(EXIT_FAILED)
 
 
 class RestoreProgressBar:
-    """A bar over Progress calls: (what, done, of how many); starts over with each kind of work."""
+    """Adapts a bar to a `Progress` callback, (phase, done, total). The bar restarts with each phase."""
 
-    TITLES: Final = {"log": "replaying the log", "files": "reading files"}  # what is neither is a table's name
+    TITLES: Final = {"log": "replaying the log", "files": "reading files"}  # any other phase is a table's name
 
     def __init__(self, bar: ProgressBar) -> None:
         self._bar = bar
-        self._kind = ""
+        self._title = ""
         self._done = 0
 
-    def __call__(self, what: str, done: int, total: int) -> None:
-        kind = self.TITLES.get(what, "loading rows")
-        if kind != self._kind or done < self._done:
-            self._kind, self._done = kind, 0
-            self._bar.start_phase(kind, None)
+    def __call__(self, phase: str, done: int, total: int) -> None:
+        title = self.TITLES.get(phase, "loading rows")
+        if title != self._title or done < self._done:
+            self._title, self._done = title, 0
+            self._bar.start_phase(title, None)
             self._bar.measure_by_rows(total)
             self._bar.rows = 0
         self._bar.add(rows=done - self._done)
         self._done = done
 
 
+def format_table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> list[str]:
+    """Aligns cells in columns, one line per row. Cells are plain text, and are neither wrapped nor truncated."""
+    from rich.console import Console  # slow to import
+    from rich.table import Table
+    from rich.text import Text
+
+    table = Table(*header, box=None, pad_edge=False, padding=(0, 2, 0, 0))
+    for row in rows:
+        table.add_row(*(Text(escape_line(cell)) for cell in row))
+    console = Console(file=io.StringIO(), width=_UNLIMITED_WIDTH, height=1, legacy_windows=False)
+    return ["".join(segment.text for segment in line).rstrip() for line in console.render_lines(table, pad=False)]
+
+
+def terminal_width() -> int | None:
+    """Returns None if standard output is not a terminal."""
+    return shutil.get_terminal_size().columns if sys.stdout.isatty() else None
+
+
+def truncate(text: str, max_characters: int) -> str:
+    return text if len(text) <= max_characters else f"{text[: max_characters - 3]}..."
+
+
+def format_timestamp(iso_time: str) -> str:
+    """Shortens an ISO 8601 time in UTC to `2026-03-01 12:00:00`."""
+    return iso_time[:19].replace("T", " ")
+
+
+def format_rate(rows: int, seconds: float) -> str:
+    return f"{rows / max(seconds, 0.001):,.0f} rows/s"
+
+
 def parse_key(text: str) -> Any:
-    """A primary key on a command line: JSON, else text."""
+    """Parses a primary key on the command line as JSON or, failing that, as a string."""
     try:
         return json.loads(text)
     except ValueError:
@@ -205,34 +157,13 @@ def parse_key(text: str) -> Any:
 
 
 def string_key_hint(typed: str) -> list[str]:
-    """What helps where nothing has a key as it was typed. After an import of CSV, texts look like numbers."""
+    """Suggests quoting a key that matched nothing: after a CSV import, numeric keys are strings."""
     if isinstance(parse_key(typed), str):
         return []
-    return [f"if the key {typed} is text, write {shlex.quote(json.dumps(typed))}"]
+    return [f"if the key {typed} is a string, write {shlex.quote(json.dumps(typed))}"]
 
 
 def format_missing_keys(keys: Iterable[Any]) -> Iterator[str]:
-    """What is said of keys that no document had."""
     for key in keys:
-        yield f"there was no document {json.dumps(key)} at that moment"
+        yield f"there was no document {json.dumps(key)} at that time"
         yield from string_key_hint(json.dumps(key))
-
-
-def split_names(names: Sequence[str]) -> dict[str, list[str]]:
-    """`databases` and `tables` of a row, from DB and DB.TABLE. Raises BadSetting."""
-    parsed = [parse_name(name) for name in names]
-    return {
-        "databases": [name.database for name in parsed if name.table is None],
-        "tables": [str(name) for name in parsed if name.table is not None],
-    }
-
-
-def parse_target_in_vault(vault: Vault, words: str) -> RecoveryTarget:
-    """The moment of a vault that a user's words mean. A time ago counts from the newest one that the vault knows."""
-    moment = parse_recovery_target(words, now_ms())
-    return parse_recovery_target(words, log_end_ms(vault) or now_ms()) if moment.is_relative else moment
-
-
-def now_ms() -> int:
-    """The wall clock."""
-    return time.time_ns() // 1_000_000

@@ -1,7 +1,7 @@
-"""The options of the command `rethinkdb`, and its files `*.conf`, as settings of this server.
+"""Translates the options and `*.conf` files of the `rethinkdb` command into this server's settings.
 
-Scripts, unit files and container images that start RethinkDB start RewindDB with the same options. One rule: this table
-has them all. An option does what it did there, or a line says why it has no effect; one that could do harm is refused.
+Scripts, unit files and container images that start RethinkDB can then start RewindDB unchanged. Each option has its
+usual effect, or prints a notice that explains why it has none. One that could do harm is rejected.
 """
 
 from __future__ import annotations
@@ -40,8 +40,14 @@ class DataDirPath(PathArgument):
 
 @dataclass(slots=True)
 class StartupOptions:
-    """How a server is to be started. settings: values by their dotted paths. notices: lines for whoever starts it.
-    joined: the servers that it is to join. has_secret: whether it can, as `cluster.secret_file` is given."""
+    """The result of translating the options.
+
+    Attributes:
+        settings: values by dotted path.
+        notices: lines to print at startup.
+        joined: the host names given with --join.
+        has_secret: `cluster.secret_file` is set, which joining by host name requires.
+    """
 
     settings: dict[str, Any] = field(default_factory=dict)
     notices: list[str] = field(default_factory=list)
@@ -55,12 +61,17 @@ class StartupOptions:
     has_secret: bool = False
 
 
-OptionHandler = Callable[[StartupOptions, str, list[str]], None]  # (what is made, the option's name, its values)
+OptionHandler = Callable[[StartupOptions, str, list[str]], None]  # (result, option name, values)
 
 
 @dataclass(frozen=True, slots=True)
 class RethinkdbOption:
-    """metavar: of its value, "" for a switch. here: what it is in RewindDB, for the docs and for its notice."""
+    """An option of the `rethinkdb` command.
+
+    Attributes:
+        metavar: the placeholder for its value; "" for a flag.
+        equivalent: what it does in RewindDB, for the manual and for its notice.
+    """
 
     name: str
     metavar: str
@@ -104,7 +115,7 @@ def _bind(*sections: str) -> OptionHandler:
         address = "0.0.0.0" if "all" in values else others[0] if others else "127.0.0.1"
         if "all" not in values and len(others) > 1:
             raise BadSetting(
-                f"{name} names {' and '.join(others)}; a port of RewindDB listens on one address, or on all.",
+                f"{name} names {' and '.join(others)}; RewindDB listens on one address per port, or on all.",
                 f"Use {name} all behind a firewall, or one of them.",
             )
         for section in sections:
@@ -142,22 +153,22 @@ def _join(startup: StartupOptions, name: str, values: list[str]) -> None:
     elif len(set(values)) == 1:
         startup.settings["cluster.join"] = values[0]
     else:
-        raise BadSetting(f"{name}: found a token beside another value; allowed: one token, or host names only")
+        raise BadSetting(f"{name}: found a token and another value; allowed: one token, or host names only")
 
 
 def _peers(startup: StartupOptions) -> list[str]:
-    """The names of all servers, from those that each one joined. Raises BadSetting."""
+    """Returns the names of all servers: this one's and those given with --join. Raises BadSetting."""
     own, others = startup.settings.get("cluster.advertise"), startup.joined
     if not startup.has_secret:
         raise BadSetting(
-            f"--join: {others[-1]!r} is no token, and a server joins a cluster of RewindDB with one, or with a secret "
-            "that all servers know.",
-            "Give --secret-file to all servers, or to --join what `rewinddb member invite -c "
-            f"{others[-1].partition(':')[0]}` prints. To copy a cluster of RethinkDB, start without --join and use "
-            "`rewinddb follow`.",
+            f"--join: {others[-1]!r} is not a token. Joining a RewindDB cluster needs a token, or a secret that all "
+            "servers share.",
+            "Pass --secret-file to all servers, or pass --join the token that `rewinddb member invite -c "
+            f"{others[-1].partition(':')[0]}` prints. To copy a RethinkDB cluster, start without --join and use "
+            "`rewinddb replicate`.",
         )
     if own is None:
-        raise BadSetting("--join needs --canonical-address beside it: the name of this server, as the others join it.")
+        raise BadSetting("--join also needs --canonical-address: the name under which the others join this server.")
     port = startup.settings.get("cluster.port", DEFAULT_PORTS["cluster"])
     unique: dict[str, str] = {}
     for name in (own, *others):
@@ -182,7 +193,7 @@ def _attribute(name: str) -> OptionHandler:
 _TABLE: Final = (
     RethinkdbOption("--directory", "PATH", "`server.data_dir`", _setting("server.data_dir"), "-d"),
     RethinkdbOption("--server-name", "NAME", "`server.name`", _setting("server.name"), "-n"),
-    RethinkdbOption("--machine-name", "NAME", "`server.name`; RethinkDB 1 called it so", _setting("server.name")),
+    RethinkdbOption("--machine-name", "NAME", "`server.name`; its name in RethinkDB 1", _setting("server.name")),
     RethinkdbOption(
         "--bind",
         "ADDRESS",
@@ -203,7 +214,7 @@ _TABLE: Final = (
     RethinkdbOption(
         "--join",
         "HOST[:PORT]",
-        "with `--secret-file` and `--canonical-address`: `cluster.peers`, which has all of them. Else refused",
+        "with `--secret-file` and `--canonical-address`: `cluster.peers`, listing all of them. Otherwise rejected",
         _join,
         "-j",
     ),
@@ -221,31 +232,33 @@ _TABLE: Final = (
         for flag, setting in (("cert", "certificate_file"), ("key", "key_file"), ("ca", "ca_file"))
         if (section, flag) != ("http", "ca")
     ),
-    RethinkdbOption("--tls-min-protocol", "VERSION", "TLS 1.2 is the oldest that is spoken", _no_effect),
-    RethinkdbOption("--tls-ciphers", "LIST", "the ciphers are those of the TLS library's defaults", _no_effect),
-    RethinkdbOption("--tls-ecdh-curve", "CURVE", "the curves are those of the TLS library's defaults", _no_effect),
-    RethinkdbOption("--tls-dhparams", "FILE", "no cipher that is spoken needs them", _no_effect),
-    RethinkdbOption("--server-tag", "TAG", "every server has all tables, so tags place nothing", _no_effect, "-t"),
+    RethinkdbOption("--tls-min-protocol", "VERSION", "the minimum is always TLS 1.2", _no_effect),
+    RethinkdbOption("--tls-ciphers", "LIST", "the TLS library's default ciphers are used", _no_effect),
+    RethinkdbOption("--tls-ecdh-curve", "CURVE", "the TLS library's default curves are used", _no_effect),
+    RethinkdbOption("--tls-dhparams", "FILE", "no supported cipher needs them", _no_effect),
+    RethinkdbOption(
+        "--server-tag", "TAG", "every server has all tables, so tags do not affect placement", _no_effect, "-t"
+    ),
     RethinkdbOption("--io-threads", "N", "the storage engine chooses them", _no_effect),
     RethinkdbOption("--direct-io", "", "the storage engine reads through the system's cache", _no_effect),
     RethinkdbOption("--no-direct-io", "", "the storage engine reads through the system's cache", _no_effect),
-    RethinkdbOption("--no-update-check", "", "RewindDB never asks for updates", _no_effect),
+    RethinkdbOption("--no-update-check", "", "RewindDB never checks for updates", _no_effect),
     RethinkdbOption("--no-default-bind", "", "a port listens on one address, or on all", _no_effect),
     RethinkdbOption("--client-port", "PORT", "the system chooses it", _no_effect),
-    RethinkdbOption("--join-delay", "SECONDS", "a new server takes its place once it has the data", _no_effect),
+    RethinkdbOption("--join-delay", "SECONDS", "a new server votes once it has the data", _no_effect),
     RethinkdbOption(
-        "--cluster-reconnect-timeout", "SECONDS", "servers are waited for until they are removed", _no_effect
+        "--cluster-reconnect-timeout", "SECONDS", "a lost server remains a member until it is removed", _no_effect
     ),
     RethinkdbOption("--reql-http-proxy", "URL", "`r.http` connects directly", _no_effect),
-    RethinkdbOption("--web-static-directory", "PATH", "the console is part of the program", _no_effect),
+    RethinkdbOption("--web-static-directory", "PATH", "the console is built in", _no_effect),
 )
 OPTIONS: Final = {option.name: option for option in _TABLE}
 
 
 def translate_options(values: Mapping[str, list[str]], has_secret: bool = False) -> StartupOptions:
-    """What options mean, by their long names; a switch has no values. has_secret: see `StartupOptions`. Raises BadSetting."""
+    """Translates option values, keyed by long name; a flag has no values. Raises BadSetting."""
     startup = StartupOptions(has_secret=has_secret)
-    for option in _TABLE:  # --bind comes before those of single ports
+    for option in _TABLE:  # in this order, --bind-driver and the like override --bind
         if option.name in values:
             option.handle(startup, option.name, values[option.name])
     for section in _LISTENERS if startup.port_offset else startup.ports:
@@ -260,7 +273,7 @@ _LINE: Final = re.compile(r"\s*([\w-]+)\s*(?:=\s*(.*?)\s*)?")
 
 
 def read_conf(path: Path) -> dict[str, list[str]]:
-    """The options in a file such as /etc/rethinkdb/instances.d/default.conf. Raises BadSetting naming file and line."""
+    """Parses a file such as /etc/rethinkdb/instances.d/default.conf. Raises BadSetting naming file and line."""
     try:
         lines = read_text(path).splitlines()
     except OSError as error:
@@ -274,7 +287,7 @@ def read_conf(path: Path) -> dict[str, list[str]]:
         option = OPTIONS.get(f"--{found[1]}") if found else None
         if found is None or option is None:
             near = did_you_mean(found[1], [name.removeprefix("--") for name in OPTIONS]) if found else ""
-            raise BadSetting(f"{path} line {number}: {line.strip()!r} is no option of RethinkDB. {near}".rstrip())
+            raise BadSetting(f"{path} line {number}: {line.strip()!r} is not a RethinkDB option. {near}".rstrip())
         if option.metavar and not found[2]:
             raise BadSetting(f"{path} line {number}: {found[1]} has no value")
         options.setdefault(option.name, []).extend([found[2]] if option.metavar else [])
@@ -282,7 +295,7 @@ def read_conf(path: Path) -> dict[str, list[str]]:
 
 
 def is_conf(path: Path) -> bool:
-    """Whether a file of settings has RethinkDB's form, `name=value`, and not YAML's."""
+    """Whether a settings file has RethinkDB's `name=value` format rather than YAML."""
     try:
         lines = [line.strip() for line in read_text(path).splitlines()]
     except (OSError, BadSetting):
@@ -294,7 +307,7 @@ def is_conf(path: Path) -> bool:
 
 
 def format_options_table() -> Iterator[str]:
-    """The lines of the table in docs/from-rethinkdb.md."""
+    """Yields the lines of the table in docs/from-rethinkdb.md."""
     yield "| option of `rethinkdb` | here |"
     yield "| --- | --- |"
     for option in _TABLE:
@@ -306,11 +319,11 @@ def format_options_table() -> Iterator[str]:
 
 
 SERVE_OPTIONS: Final = frozenset({"--bind", "--driver-port", "--cluster-port", "--http-port", "--join"})
-"""Those that `rewinddb serve` has as flags of its own, with the same meaning."""
+"""Options that `rewinddb serve` defines itself, with the same meaning."""
 
 
 def rethinkdb_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Adds the options to a command, without a line in its help page: docs/from-rethinkdb.md has them."""
+    """Adds the options to a command. They are hidden from its help; docs/from-rethinkdb.md lists them."""
     for option in reversed(_TABLE):
         if option.name not in SERVE_OPTIONS:
             names = [name for name in (option.short, option.name) if name]
@@ -322,7 +335,7 @@ def rethinkdb_options(command: Callable[..., None]) -> Callable[..., None]:
 
 
 def pop_options(flags: dict[str, Any]) -> dict[str, list[str]]:
-    """Takes what `rethinkdb_options` added out of a command's arguments; -> the options that were given."""
+    """Removes the options of `rethinkdb_options` from `flags` and returns those that were given."""
     given = {option.name: flags.pop(_parameter(option), None) for option in _TABLE}
     return {name: list(value) if value.__class__ is tuple else [] for name, value in given.items() if value}
 
@@ -331,25 +344,25 @@ def _parameter(option: RethinkdbOption) -> str:
     return f"rethinkdb_{option.name.strip('-').replace('-', '_')}"
 
 
-def translate_command_line(program: str, words: list[str]) -> list[str]:
-    """The words of a command line for `rewinddb`, also if they were meant for `rethinkdb`.
+def translate_command_line(program: str, args: list[str]) -> list[str]:
+    """Converts the arguments of a `rethinkdb` command line, and returns those of `rewinddb` unchanged.
 
-    program: as what this one was started. So `rethinkdb --bind all` runs a server, in the folder where RethinkDB has
-    its data: if they are there, the server says how to bring them over.
+    `program` is the name under which this process was started. `rethinkdb --bind all` runs a server in RethinkDB's
+    default data directory; if that holds RethinkDB's files, the server explains how to migrate them.
     """
-    if words[:1] == ["rethinkdb"]:
-        words = words[1:]
+    if args[:1] == ["rethinkdb"]:
+        args = args[1:]
     elif program != "rethinkdb":
-        return words
-    has_subcommand = bool(words) and (not words[0].startswith("-") or words[0] in ("-h", "--help", "-v", "--version"))
+        return args
+    has_subcommand = bool(args) and (not args[0].startswith("-") or args[0] in ("-h", "--help", "-v", "--version"))
     if not has_subcommand:
-        words = ["serve", *words]
-    names = {word.partition("=")[0] if word.startswith("--") else word[:2] for word in words}
+        args = ["serve", *args]
+    names = {word.partition("=")[0] if word.startswith("--") else word[:2] for word in args}
     names_directory = names & {"-d", "--directory", "--data-dir", "--config", "--config-file"}
-    if words[0] not in ("serve", "create") or names_directory:
-        return words
-    is_settled = not has_subcommand and is_data_dir(RETHINKDB_DIRECTORY)
-    return [*words, "--directory", RETHINKDB_DIRECTORY if is_settled else default_directory()]
+    if args[0] not in ("serve", "create") or names_directory:
+        return args
+    has_existing_data = not has_subcommand and is_data_dir(RETHINKDB_DIRECTORY)
+    return [*args, "--directory", RETHINKDB_DIRECTORY if has_existing_data else default_directory()]
 
 
 def default_directory() -> str:
@@ -369,32 +382,32 @@ def default_directory() -> str:
 @click.command(cls=SectionedCommand)
 @rethinkdb_options
 def create(**flags: Any) -> None:
-    """Make a data folder, and start no server."""
+    """Create a data directory without starting a server."""
     from rewinddb.server.host.data_directory import DataDirectory
 
     settings = translate_options(pop_options(flags)).settings
     if "admin.initial_password" in settings:
-        raise BadSetting("create has no data to keep a password in.", "Give --initial-password to `rewinddb serve`.")
+        raise BadSetting("`create` cannot store a password.", "Give --initial-password to `rewinddb serve`.")
     folder = DataDirectory(Path(settings.get("server.data_dir", REWINDDB_DIRECTORY)))
     is_new, path = folder.is_new, folder.path
     folder.close()
     if not is_new:
-        raise BadSetting(f"{path} is a data folder already.")
+        raise BadSetting(f"{path} is already a data directory.")
     click.echo(f"Created directory {path}")
 
 
 @click.command(cls=SectionedCommand, context_settings={"ignore_unknown_options": True, "allow_extra_args": True})
 def proxy() -> None:
-    """Say what stands in the place of RethinkDB's proxies."""
+    """Explain what replaces RethinkDB's proxy mode."""
     raise BadSetting(
-        "Each member of a cluster of RewindDB answers all queries, so there are no proxies.",
-        "To pass drivers on to a RethinkDB cluster, set driver.upstream.servers (docs/in-front-of-rethinkdb.md).",
+        "Every member of a RewindDB cluster serves all queries, so there are no proxy nodes.",
+        "To forward queries to a RethinkDB cluster, set driver.upstream.servers (docs/in-front-of-rethinkdb.md).",
     )
 
 
 @click.command(cls=SectionedCommand, context_settings={"ignore_unknown_options": True, "allow_extra_args": True})
 def admin() -> None:
-    """Say what stands in the place of RethinkDB's old admin command."""
+    """Explain what replaces RethinkDB's former admin command."""
     raise BadSetting(
         "RethinkDB has had no `admin` command since version 2.0, and neither has RewindDB.",
         "Use the console, the system tables of the database `rethinkdb`, or `rewinddb status`, `member` and `vault`.",

@@ -1,6 +1,6 @@
-"""`rewinddb serve`: flags and files become the settings of one server, which runs until it is told to stop.
+"""`rewinddb serve`: builds a server's settings from a file and options, and runs it.
 
-One rule: a flag is put over the file. The options of the command `rethinkdb` are taken, too (`rethinkdb_options`).
+Options override the file. The options of the `rethinkdb` command are accepted too (see `rethinkdb_options`).
 """
 
 from __future__ import annotations
@@ -31,22 +31,24 @@ from rewinddb.model.errors import BadSetting
 PASSWORD_VARIABLE = "REWINDDB_PASSWORD"
 
 
-def _number_or_text(given: str) -> int | str:
-    """A setting that takes both; `conf` says which numbers and texts."""
+def _number_or_text(text: str) -> int | str:
+    """Converts a setting that accepts a number or a keyword; `conf` validates it."""
     try:
-        return int(given)
+        return int(text)
     except ValueError:
-        return given
+        return text
 
 
 def setting_option(flag: str, dotted: str, help_text: str, **more: Any) -> Callable[[Any], Any]:
-    """A flag of `serve` that overrides the setting at a dotted path."""
+    """Returns an option that overrides the setting at a dotted path."""
     return click.option(flag, dotted.replace(".", "__"), default=None, help=f"{help_text} [{dotted}]", **more)
 
 
 def pop_password_variables(environment: MutableMapping[str, str]) -> dict[str, str]:
-    """The initial password as containers give it. The variable with the password is taken away from processes that are
-    started later."""
+    """Returns the initial password settings from a container's variables. Raises BadSetting.
+
+    The variable with the password is removed, so that child processes do not inherit it.
+    """
     password, file = environment.pop(PASSWORD_VARIABLE, None), environment.get(f"{PASSWORD_VARIABLE}_FILE")
     if password is not None and file is not None:
         raise BadSetting(f"{PASSWORD_VARIABLE} and {PASSWORD_VARIABLE}_FILE are both set; allowed: one of them.")
@@ -58,11 +60,11 @@ def pop_password_variables(environment: MutableMapping[str, str]) -> dict[str, s
     return {"admin.initial_password": password or "", "admin.initial_password_file": file or ""}
 
 
-def reject_empty(ctx: click.Context, option: click.Parameter, given: tuple[str, ...]) -> tuple[str, ...]:
-    """Refuses an empty text where it would silently mean something else: a variable of a script may not be set."""
-    if not all(value.strip() for value in given):
-        raise click.BadParameter("found nothing. Is a variable empty? Leave the flag out if it is not meant.")
-    return given
+def reject_empty(ctx: click.Context, option: click.Parameter, values: tuple[str, ...]) -> tuple[str, ...]:
+    """Rejects an empty value, which usually comes from an unset shell variable and would silently be ignored."""
+    if not all(value.strip() for value in values):
+        raise click.BadParameter("the value is empty. Check for an unset variable, or omit the option.")
+    return values
 
 
 @click.command(cls=SectionedCommand)
@@ -73,21 +75,21 @@ def reject_empty(ctx: click.Context, option: click.Parameter, given: tuple[str, 
     help="YAML file with settings, see conf/single.yaml; or a rethinkdb.conf.",
 )
 @click.option("--check-config", is_flag=True, help="Only check the settings, then exit.")
-@click.option("--bind", metavar="ADDRESS", multiple=True, help="Listen here on all ports; `all` is every network.")
+@click.option("--bind", metavar="ADDRESS", multiple=True, help="Address for all ports; `all` for every interface.")
 @click.option("--no-http", is_flag=True, help="Do not open the HTTP port.")
-@setting_option("--data-dir", "server.data_dir", "Folder that keeps everything.", type=DataDirPath())
+@setting_option("--data-dir", "server.data_dir", "Data directory.", type=DataDirPath())
 @click.option(
     "--expect-data",
     "server__expect_data",
     is_flag=True,
     default=None,
-    help="Refuse an empty data folder: its disk may not be mounted. [server.expect_data]",
+    help="Refuse an empty data directory, whose disk may not be mounted. [server.expect_data]",
 )
 @setting_option("--name", "server.name", "The server's name in system tables.")
 @setting_option(
-    "--readers", "server.readers", "Processes for reads on further cores.", type=_number_or_text, metavar="N|auto"
+    "--readers", "server.readers", "Reader processes, for more cores.", type=_number_or_text, metavar="N|auto"
 )
-@setting_option("--driver-port", "driver.port", "Port for drivers; 0 takes any free one.", type=int)
+@setting_option("--driver-port", "driver.port", "Port for drivers; 0 picks a free one.", type=int)
 @setting_option("--cluster-port", "cluster.port", "Port for other servers.", type=int)
 @click.option(
     "-j",
@@ -95,13 +97,13 @@ def reject_empty(ctx: click.Context, option: click.Parameter, given: tuple[str, 
     metavar="TOKEN",
     multiple=True,
     callback=reject_empty,
-    help="Become a member of the cluster that gave this token. [cluster.join]",
+    help="Join the cluster that issued this token. [cluster.join]",
 )
-@setting_option("--peers", "cluster.peers", "Names of all servers: they find each other.", metavar="HOST,HOST,...")
+@setting_option("--peers", "cluster.peers", "Host names of all servers, for discovery.", metavar="HOST,HOST,...")
 @setting_option(
     "--secret-file",
     "cluster.secret_file",
-    "First line: the secret that the servers of --peers share.",
+    "File with the secret that the servers of --peers share.",
     type=PathArgument(),
     metavar="FILE",
 )
@@ -110,28 +112,28 @@ def reject_empty(ctx: click.Context, option: click.Parameter, given: tuple[str, 
     "cluster__as_new_cluster",
     is_flag=True,
     default=None,
-    help="Begin a new cluster with this data folder: a copy, or the last one that is left. [cluster.as_new_cluster]",
+    help="Start a new cluster from this data directory, a copy or the last survivor. [cluster.as_new_cluster]",
 )
 @setting_option(
     "--bootstrap-vault",
     "bootstrap.vault",
-    "If no server has data, restore them from this vault.",
+    "If no server has data, restore from this vault.",
     metavar="URL",
     callback=lambda ctx, option, url: None if url is None else reject_empty(ctx, option, (url,))[0],
 )
 @setting_option(
     "--bootstrap-cluster", "bootstrap.cluster", "Which cluster of that vault, if it is ambiguous.", metavar="ID"
 )
-@setting_option("--advertise", "cluster.advertise", "Where other servers find this one.", metavar="HOST[:PORT]")
+@setting_option("--advertise", "cluster.advertise", "Address that other servers connect to.", metavar="HOST[:PORT]")
 @setting_option("--http-port", "http.port", "Port for HTTP.", type=int)
 @setting_option(
     "--cache-bytes", "storage.cache_bytes", "Memory for cached rows.", type=_number_or_text, metavar="BYTES|auto"
 )
-@setting_option("--durability", "writes.durability", "For writes that do not choose: hard or soft.")
+@setting_option("--durability", "writes.durability", "Default durability of writes: hard or soft.")
 @setting_option(
     "--initial-password-file",
     "admin.initial_password_file",
-    "First line: admin's password, if there is none yet.",
+    "File with admin's password, used if there is none yet.",
     type=PathArgument(),
     metavar="FILE",
 )
@@ -141,12 +143,12 @@ def reject_empty(ctx: click.Context, option: click.Parameter, given: tuple[str, 
     is_flag=True,
     default=None,
     envvar="REWINDDB_REQUIRE_PASSWORD",
-    help="Refuse to start open to other machines while admin has no password. [admin.require_password]",
+    help="Refuse to listen on a network while admin has no password. [admin.require_password]",
 )
 @setting_option(
     "--reset-password-file",
     "admin.reset_password_file",
-    "First line: admin's new password, for one that was lost.",
+    "File with a new password for admin, to replace a lost one.",
     type=PathArgument(),
     metavar="FILE",
 )
@@ -156,10 +158,10 @@ def reject_empty(ctx: click.Context, option: click.Parameter, given: tuple[str, 
 def serve(
     config: Path | None, check_config: bool, bind: tuple[str, ...], join: tuple[str, ...], no_http: bool, **flags: Any
 ) -> None:
-    """Run a server until it is told to stop (SIGTERM or Ctrl-C)."""
-    named = config
+    """Run a server until SIGTERM or Ctrl-C."""
+    config_name = config
     options = pop_options(flags)
-    options |= {name: list(given) for name, given in (("--bind", bind), ("--join", join)) if given}
+    options |= {name: list(values) for name, values in (("--bind", bind), ("--join", join)) if values}
     if config is not None and is_conf(config):
         options, config = {**read_conf(config), **options}, None
         if "--directory" not in options and flags["server__data_dir"] is None:
@@ -185,7 +187,7 @@ def serve(
         from rewinddb.app.check_settings import check_settings
 
         check_settings(settings)
-        click.echo(f"{named or 'The settings'}: fine.")
+        click.echo(f"{config_name or 'The settings'}: fine.")
         return
     sys.exit(_run(settings, startup))
 
@@ -193,12 +195,12 @@ def serve(
 def _run(settings: Settings, startup: StartupOptions) -> int:
     for notice in startup.notices:
         click.echo(notice, err=True)
-    folder = Path(settings.server.data_dir)
+    directory = Path(settings.server.data_dir)
     if startup.user or startup.group or startup.is_daemon or startup.pid_file:
         from rewinddb.app.daemonize import daemonize, pid_file, switch_user
 
         if startup.user or startup.group:
-            switch_user(startup.user, startup.group, folder)
+            switch_user(startup.user, startup.group, directory)
         if startup.is_daemon:
             daemonize()
         with pid_file(startup.pid_file):

@@ -1,89 +1,90 @@
-"""The subcommand `undo`: reverts what queries wrote. The server does the work, and can be interrupted at any time."""
+"""`rewinddb undo`: reverts the writes of selected queries. The server does the work, as a cancellable job."""
 
 from __future__ import annotations
 
 import json
+import secrets
 import shlex
 from collections.abc import Iterator
-from contextlib import nullcontext
+from contextlib import ExitStack, contextmanager, nullcontext
+from functools import partial
+from io import TextIOWrapper
 from operator import itemgetter
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TextIO
 
 import click
 
+from rewinddb.cli.admin_client import AdminClient, Row, system_table, without_none
 from rewinddb.cli.click_classes import PathArgument, SectionedCommand
 from rewinddb.cli.options import client_options, pop_connection_params
-from rewinddb.cli.output import EXIT_CODES, Output, parse_key
-from rewinddb.model.errors import BadSetting
+from rewinddb.cli.output import EXIT_CODES, Output, format_table, format_timestamp, parse_key, truncate
+from rewinddb.model.errors import BadSetting, ToolFailed
+from rewinddb.model.formatting import plural
+from rewinddb.os_calls import atomic_file
 
 MAX_LISTED_QUERIES: Final = 10
 MAX_LISTED_CONFLICTS: Final = 20
-MAX_VALUE_CHARACTERS: Final = 30  # characters of a value in the list of conflicts
-ABSENT: Final = "-"  # in the place of a value that is not there
-WHOLE_ROW: Final = "(the row)"
-A_ROW: Final = "a row"
-KINDS: Final = {"changed": "changed back", "inserted": "brought back", "deleted": "deleted"}
+MAX_VALUE_CHARACTERS: Final = 30
+CONFLICT_COLUMNS: Final = ("FIELD", "ROWS", "ROW", "BEFORE", "QUERY", "NOW")
+SIDES: Final = ("before", "after", "now")  # a conflicting value before the query, after it, and at present
+OUTCOMES: Final = {"changed": "reverted", "inserted": "restored", "deleted": "deleted"}  # by counter
+
+_count = partial(plural, grouped=True)
 
 
 @click.command("undo", cls=SectionedCommand, epilog=EXIT_CODES)
 @click.argument("queries", nargs=-1, metavar="[QUERY]...")
-@click.option("--by", metavar="NAME", help="Instead of QUERY: all that this user wrote.")
-@click.option("--address", metavar="ADDRESS", help="Instead of QUERY: all that was written from this address.")
-@click.option("--since", metavar="TIME", help="From then on: -2h, or 2026-03-01T12:00:00Z.")
-@click.option("--until", metavar="TIME", help="Up to then. [now]")
+@click.option("--by", metavar="NAME", help="Instead of QUERY: all writes of this user.")
+@click.option("--address", metavar="ADDRESS", help="Instead of QUERY: all writes from this client address.")
+@click.option("--since", metavar="TIME", help="Start of the period: -2h, or 2026-03-01T12:00:00Z.")
+@click.option("--until", metavar="TIME", help="End of the period. [now]")
 @click.option("--table", "tables", multiple=True, metavar="DB[.TABLE]", help="Only writes to this table or database.")
 @click.option("--key", "keys", multiple=True, metavar="KEY", help="Only writes to the row with this primary key.")
 @click.option("--dry-run", is_flag=True, help="Only show what would be done.")
-@click.option("--into", metavar="DB.TABLE", help="Write the rows as they would be into this table instead.")
+@click.option("--into", metavar="DB.TABLE", help="Write the reverted rows into this table instead.")
 @click.option(
-    "--overwrite", multiple=True, metavar="FIELD", help="Give this field its old value despite conflicts; '*': all."
+    "--overwrite", multiple=True, metavar="FIELD", help="Revert this field despite conflicts; '*' for all fields."
 )
 @click.option("--delta", multiple=True, metavar="FIELD", help="Revert this counter by its difference.")
 @click.option(
     "--conflicts", "file", type=PathArgument(path_type=Path), help="Write all conflicts to this file, as JSON Lines."
 )
 @client_options
-def undo(queries: tuple[str, ...], keys: tuple[str, ...], dry_run: bool, file: Path | None, **flags: Any) -> None:
+def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **flags: Any) -> None:
     """Revert what queries wrote, and keep what others changed since.
 
-    `rewinddb writes` lists the query IDs. An undo is a query, too, and can be undone. Running it twice is safe.
+    `rewinddb writes` lists the query IDs. An undo is itself a query, and can be undone. Running it twice is safe.
     """
-    from rewinddb.cli.admin_client import AdminClient
-    from rewinddb.cli.conflict_export import export_conflicts, replacing
-
-    given = {
-        "user": flags.pop("by"),
-        **{name: flags.pop(name) for name in ("address", "since", "until", "into")},
-        **{name: list(flags.pop(name)) or None for name in ("tables", "overwrite", "delta")},
-        "keys": list(map(parse_key, keys)) or None,
-        "keep_conflicts": None if file is None else True,
-    }
-    asked = {"queries": list(queries), "dry_run": dry_run}
-    asked |= {name: value for name, value in given.items() if value is not None}
+    request = without_none(
+        {
+            "queries": list(queries),
+            "user": flags["by"],
+            **{name: flags[name] for name in ("dry_run", "address", "since", "until", "into")},
+            **{name: list(flags[name]) or None for name in ("tables", "overwrite", "delta")},
+            "keys": list(map(parse_key, keys)) or None,
+            "keep_conflicts": None if file is None else True,
+        }
+    )
     output = Output(flags)
-    with output.errors():
-        if not queries and "user" not in asked and "address" not in asked:
+    with output.errors(), AdminClient(pop_connection_params(flags)) as client:
+        if not queries and "user" not in request and "address" not in request:
             raise BadSetting(
-                "Say what to undo: a query ID, or --by or --address with --since.",
+                "Specify what to undo: a query ID, or --by or --address with --since.",
                 "`rewinddb writes` lists the queries.",
             )
-        with (
-            nullcontext() if file is None else replacing(file) as handle,
-            AdminClient(pop_connection_params(flags)) as client,
-        ):
-            row = client.run_job("undos", asked, "undo", output.show_progress, cancellation_hint)
-            exported = None if handle is None else export_conflicts(client, asked, row, handle)
+        with nullcontext() if file is None else _replacing(file) as handle:
+            row = client.run_job("undos", request, "undo", quiet=output.quiet, cancellation_hint=cancellation_hint)
+            exported = None if handle is None else _export_conflicts(client, request, row, handle)
         for warning in row.get("warnings", ()):
             output.warn(warning)
         lines = list(format_undo(row))
         if exported is not None:
-            lines += ["", f"{_count(exported, 'conflict', 'conflicts')} written to {file}."]
+            lines += ["", f"{_count(exported, 'conflict')} written to {file}."]
         output.done(lines, row)
 
 
-def cancellation_hint(row: dict[str, Any]) -> str:
-    """The hint for an undo that was cancelled."""
+def cancellation_hint(row: Row) -> str:
     if row["dry_run"] or (not row["undo"] and row["state"] == "queued"):
         return "Nothing was changed."
     if row["into"]:
@@ -92,96 +93,132 @@ def cancellation_hint(row: dict[str, Any]) -> str:
     return f"Rows that were already reverted stay so. The same command reverts the rest{redo}."
 
 
-def format_undo(row: dict[str, Any]) -> Iterator[str]:
-    """What was done, or would be."""
-    if not row["taken_back"]:
-        yield "Nothing was written then that could be undone."
+def format_undo(row: Row) -> Iterator[str]:
+    """Describes a finished row of the system table `undos`."""
+    queries = row["taken_back"]
+    if not queries:
+        yield "No matching writes were found, so there is nothing to undo."
         return
-    for query in row["taken_back"][:MAX_LISTED_QUERIES]:
+    for query in queries[:MAX_LISTED_QUERIES]:
         yield from _format_query(query)
-    more = row["more_queries"] + sum(query["queries"] for query in row["taken_back"][MAX_LISTED_QUERIES:])
-    if more:
-        yield f"and {_count(more, 'more query', 'more queries')}"
+    if omitted := row["more_queries"] + sum(query["queries"] for query in queries[MAX_LISTED_QUERIES:]):
+        yield f"and {_count(omitted, 'more query', 'more queries')}"
     yield from ("", _format_counts(row))
     for table, rows in row["left_out"].items():
-        yield f"{_count(rows, 'row is', 'rows are')} left out, since {table} was dropped. `undrop` brings it back."
+        yield f"{_count(rows, 'row')} skipped because {table} was dropped. `rewinddb undrop` restores it."
     if row["in_conflict"]:
-        yield from ("", "Changed again since, and left as it is now:", "")
-        yield from _format_conflicts(row)
+        yield from ("", "Conflicts (changed by later writes, and not reverted):", "")
+        yield from format_table(CONFLICT_COLUMNS, _conflict_cells(row))
         yield ""
         yield from _conflict_hints(row)
     if row["into"] and not row["dry_run"]:
-        yield from ("", f"{row['into']} has the rows as they would be. Nothing else was changed.", *row["opened"])
-    elif row["undo"] and any(row[kind] for kind in KINDS):
+        yield from ("", f"{row['into']} has the reverted rows. Nothing else was changed.", *row["opened"])
+    elif row["undo"] and any(row[counter] for counter in OUTCOMES):
         yield from ("", f"To reverse this: rewinddb undo {row['undo']}")
 
 
-def _conflict_hints(row: dict[str, Any]) -> Iterator[str]:
-    if any(one["field"] and one.get("after") == one.get("now") for one in row["conflicts"]):
+def _format_query(query: Row) -> Iterator[str]:
+    origin = " from ".join(filter(None, (query["user"], query["address"]))) or "An unknown user"
+    label = f"query {query['query']}" if query["queries"] == 1 else f"{query['queries']:,} queries"
+    yield f"{origin} wrote {_count(query['rows'], 'row')} at {format_timestamp(query['time'])} UTC ({label})"
+    if query["text"]:
+        yield f"    {query['text']}"
+
+
+def _format_counts(row: Row) -> str:
+    auxiliary = "would be " if row["dry_run"] or row["into"] else ""
+    counts = [(row[counter], outcome) for counter, outcome in OUTCOMES.items() if row[counter]]
+    if not counts:
+        return f"No row {auxiliary or 'was '}changed."
+    (rows, outcome), *others = counts
+    if row["unchanged"]:
+        others.append((row["unchanged"], "unchanged"))
+    return ", ".join([f"{_count(rows, 'row')} {auxiliary}{outcome}", *(f"{n:,} {word}" for n, word in others)]) + "."
+
+
+def _conflict_cells(row: Row) -> Iterator[tuple[str, ...]]:
+    """Yields examples for each conflicting field. The field "" stands for the whole row."""
+    fields = sorted(row["in_conflict"].items(), key=itemgetter(1), reverse=True)
+    max_examples = max(MAX_LISTED_CONFLICTS // len(fields), 1)
+    for field, rows in fields:
+        examples = [conflict for conflict in row["conflicts"] if conflict["field"] == field][:max_examples]
+        heading = (field or "(the row)", f"{rows:,}")
+        if not examples:
+            yield heading
+        for conflict in examples:
+            values = (_format_side(conflict, side) for side in SIDES)
+            yield (*heading, f"{conflict['table']} {_format_value(conflict['key'])}", *values)
+            heading = ("", "")
+
+
+def _format_side(conflict: Row, side: str) -> str:
+    if side not in conflict:
+        return "-"
+    return _format_value(conflict[side]) if conflict["field"] else "a row"
+
+
+def _format_value(value: Any) -> str:
+    return truncate(json.dumps(value, ensure_ascii=False), MAX_VALUE_CHARACTERS)
+
+
+def _conflict_hints(row: Row) -> Iterator[str]:
+    conflicts = row["conflicts"]
+    if any(conflict["field"] and conflict.get("after") == conflict.get("now") for conflict in conflicts):
         yield "Where NOW equals QUERY, later writes changed the value and changed it back."
     field = next((name for name in row["in_conflict"] if name not in ("", "...")), "*")
-    yield f"With `--overwrite {shlex.quote(field)}` that gets its old value, too."
-    for one in row["conflicts"]:
-        if all(one.get(side).__class__ in (int, float) for side in ("before", "after", "now")):
-            if one["field"] not in row.get("delta", ()):
-                yield f"If it is a counter, `--delta {shlex.quote(one['field'])}` subtracts the query's change."
+    yield f"`--overwrite {shlex.quote(field)}` reverts it anyway."
+    for conflict in conflicts:
+        if all(type(conflict.get(side)) in (int, float) for side in SIDES):
+            if conflict["field"] not in row.get("delta", ()):
+                yield f"If it is a counter, `--delta {shlex.quote(conflict['field'])}` subtracts the query's change."
             break
     if sum(row["in_conflict"].values()) > MAX_LISTED_CONFLICTS and not row.get("keep_conflicts"):
         yield "`--conflicts FILE` exports all conflicts."
 
 
-def _format_query(query: dict[str, Any]) -> Iterator[str]:
-    who = " from ".join(filter(None, (query["user"], query["address"]))) or "An unknown user"
-    what = f"query {query['query']}" if query["queries"] == 1 else f"{query['queries']:,} queries"
-    when = query["time"][:19].replace("T", " ")
-    yield f"{who} wrote {_count(query['rows'], 'row', 'rows')} at {when} UTC ({what})"
-    if query["text"]:
-        yield f"    {query['text']}"
+# --- --conflicts FILE
 
 
-def _format_counts(row: dict[str, Any]) -> str:
-    """The counts in one sentence."""
-    would = "would be " if row["dry_run"] or row["into"] else ""
-    parts = [f"{row[kind]:,} {words}" for kind, words in KINDS.items() if row[kind]]
-    if not parts:
-        return f"No row {'would be' if would else 'was'} changed."
-    first, *others = parts
-    number, words = first.split(" ", 1)
-    rows = "row" if number == "1" else "rows"
-    others += [
-        f"{row['unchanged']:,} left as it is" if row["unchanged"] == 1 else f"{row['unchanged']:,} left as they are"
-    ] * bool(row["unchanged"])
-    return ", ".join((f"{number} {rows} {would}{words}", *others)) + "."
+@contextmanager
+def _replacing(file: Path) -> Iterator[TextIO]:
+    """Opens a file that replaces `file` if the block succeeds. Raises BadSetting at once if it cannot be created."""
+    if file.exists() and not file.is_file():
+        raise BadSetting(f"{file} is not a regular file.")
+    temporary = file.with_name(f".{file.name}.{secrets.token_hex(4)}")
+    with ExitStack() as stack:
+        try:
+            raw = stack.enter_context(atomic_file(file, temporary=temporary))
+        except OSError as error:
+            raise BadSetting(f"{file} cannot be written: {error.strerror}.") from error
+        text = TextIOWrapper(raw, encoding="utf-8")
+        yield text
+        text.detach()  # flushes, and leaves closing to `atomic_file`
 
 
-def _format_conflicts(row: dict[str, Any]) -> Iterator[str]:
-    """A table of the fields in conflict, with examples."""
-    fields = sorted(row["in_conflict"].items(), key=itemgetter(1), reverse=True)
-    most = max(MAX_LISTED_CONFLICTS // len(fields), 1)
-    lines: list[tuple[str, ...]] = [("FIELD", "ROWS", "ROW", "BEFORE", "QUERY", "NOW")]
-    for field, rows in fields:
-        examples = [one for one in row["conflicts"] if one["field"] == field][:most]
-        for at, one in enumerate(examples):
-            name = (field or WHOLE_ROW, f"{rows:,}") if at == 0 else ("", "")
-            values = (_format_side(one, side) for side in ("before", "after", "now"))
-            lines.append((*name, f"{one['table']} {_format_value(one['key'])}", *values))
-        if not examples:
-            lines.append((field, f"{rows:,}", "", "", "", ""))
-    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
-    for line in lines:
-        yield "  ".join(text.ljust(width) for text, width in zip(line, widths, strict=True)).rstrip()
+def _export_conflicts(client: AdminClient, request: Row, row: Row, handle: TextIO) -> int:
+    """Writes all conflicts of a finished undo as JSON Lines, and returns their number."""
+    count = _write_conflicts(client, row["id"], handle)
+    if count is None:  # a restart or failover lost the list; the conflicts are still there, so a dry run finds them
+        dry_run = {name: value for name, value in request.items() if name != "into"} | {"dry_run": True}
+        dry_run |= without_none({"since": row["since"], "until": row["until"]})
+        count = _write_conflicts(client, client.run_job("undos", dry_run, "conflicts", quiet=True)["id"], handle)
+    if count is None:
+        raise ToolFailed(
+            "The undo has finished, but the server lost the list of its conflicts.",
+            "Repeat the command with --dry-run to export them.",
+        )
+    return count
 
 
-def _format_side(conflict: dict[str, Any], side: str) -> str:
-    if side not in conflict:
-        return ABSENT
-    return _format_value(conflict[side]) if conflict["field"] else A_ROW
-
-
-def _count(number: int, one: str, many: str) -> str:
-    return f"{number:,} {one if number == 1 else many}"
-
-
-def _format_value(value: Any) -> str:
-    text = json.dumps(value, ensure_ascii=False)
-    return text if len(text) <= MAX_VALUE_CHARACTERS else f"{text[: MAX_VALUE_CHARACTERS - 3]}..."
+def _write_conflicts(client: AdminClient, undo_id: str, handle: TextIO) -> int | None:
+    """Returns None if the server does not have the whole list."""
+    handle.seek(0)
+    handle.truncate()
+    count, offset = 0, 0
+    while offset is not None:
+        page = client.run(system_table("undo_conflicts").get([undo_id, offset]).default({}), "read the conflicts")
+        if not page:
+            return None
+        handle.writelines(json.dumps(conflict, ensure_ascii=False) + "\n" for conflict in page["conflicts"])
+        count, offset = count + len(page["conflicts"]), page["next"]
+    return count

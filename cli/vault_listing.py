@@ -1,176 +1,152 @@
-"""What vaults hold, for people and for scripts: the verb `backups`, as `pgbackrest info` tells it.
-
-One rule: pure text. The same document is printed as JSON or as lines.
-"""
+"""Builds and formats the output of `rewinddb backups`. The text is derived from the document that --json prints."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Sequence
+from typing import Final
 
-from rewinddb.backup.vaults.recovery_target import format_time
-from rewinddb.cli.admin_client import FAILED, SUCCESSFUL
-from rewinddb.dump.progress import plural
+from rewinddb.cli.admin_client import FAILED, SUCCESSFUL, Row
+from rewinddb.model.formatting import format_size, format_time, plural
 
-UNITS: Final = ("B", "KB", "MB", "GB", "TB", "PB")
-STEP: Final = 1000
+_STATUS_FIELDS: Final = ("state", "error", "gap", "shipped_index", "required", "missing")
 
 
-def size(count: float) -> str:
-    """12.3 MB"""
-    unit = 0
-    while count >= STEP and unit < len(UNITS) - 1:
-        count /= STEP
-        unit += 1
-    return f"{count:.0f} {UNITS[unit]}" if unit == 0 else f"{count:.1f} {UNITS[unit]}"
+def summarize_vault(contents: Row, vault: Row | None, tasks: Sequence[Row]) -> Row:
+    """Returns the document for one vault.
 
-
-def summarize_vault(
-    contents: Mapping[str, Any], vault: Mapping[str, Any] | None, tasks: Sequence[Mapping[str, Any]]
-) -> dict[str, Any]:
-    """One vault of the catalog. contents: backup.inventory; vault: its row; tasks: rows of `backup_tasks`."""
-    found: dict[str, Any] = {
+    Args:
+        contents: the vault's inventory, as in the system table `vault_contents`.
+        vault: its row in `vaults`; None if it was given by URL.
+        tasks: the rows of `backup_tasks`.
+    """
+    summary: Row = {
         "name": None if vault is None else vault["name"],
-        "url": contents["url"],
-        "cluster_id": contents["cluster_id"],
-        "encrypted": contents["encrypted"],
-        "stored_bytes": contents["stored_bytes"],
-        "log": contents["log"],
+        **{name: contents[name] for name in ("url", "cluster_id", "encrypted", "stored_bytes", "log")},
         "restorable": [
             {
-                "first_log_index": part["first_index"],
-                "last_log_index": part["last_index"],
-                "first_time": format_time(part["first_ms"]),
-                "last_time": format_time(part["last_ms"]),
+                "first_log_index": span["first_index"],
+                "last_log_index": span["last_index"],
+                "first_time": format_time(span["first_ms"]),
+                "last_time": format_time(span["last_ms"]),
             }
-            for part in contents["ranges"]
+            for span in contents["ranges"]
         ],
-        "histories": [
-            {
-                **{name: value for name, value in one.items() if name != "last_ms"},
-                "last_time": format_time(one["last_ms"]),
-            }
-            for one in contents.get("histories", ())
-        ],
-        "images": [_summarize_image(image) for image in contents["images"]],
+        "histories": [_with_iso_time(history, "last_ms", "last_time") for history in contents.get("histories", ())],
+        "images": [_with_iso_time(image, "time_ms", "time") for image in contents["images"]],
         "damaged": contents["damaged"],
     }
     if vault is not None:
-        found |= {name: vault[name] for name in ("state", "error", "gap", "shipped_index", "required", "missing")}
-        found["last_verification"] = _last_check(tasks, "verify", vault, found["images"])
-        found["last_drill"] = _last_check(tasks, "drill", vault, found["images"])
-    return found
+        summary |= {name: vault[name] for name in _STATUS_FIELDS}
+        summary["last_verification"] = _last_check(tasks, "verify", vault, summary["images"])
+        summary["last_drill"] = _last_check(tasks, "drill", vault, summary["images"])
+    return summary
 
 
-def summarize_unreachable_vault(vault: Mapping[str, Any], why: str) -> dict[str, Any]:
-    """A vault that could not be read, as an entry of the catalog."""
-    shown = {name: vault[name] for name in ("name", "url", "state", "gap", "shipped_index", "required", "missing")}
-    return {**shown, "error": why, "images": [], "restorable": [], "log": None, "damaged": []}
+def summarize_unreachable_vault(vault: Row, error: str) -> Row:
+    summary = {name: vault[name] for name in ("name", "url", *_STATUS_FIELDS)}
+    return {**summary, "error": error, "images": [], "restorable": [], "log": None, "damaged": []}
 
 
-def _summarize_image(image: Mapping[str, Any]) -> dict[str, Any]:
-    shown = {name: value for name, value in image.items() if name != "time_ms"}
-    return {**shown, "time": format_time(image["time_ms"])}
+def _with_iso_time(document: Row, ms_field: str, iso_field: str) -> Row:
+    others = {name: value for name, value in document.items() if name != ms_field}
+    return {**others, iso_field: format_time(document[ms_field])}
 
 
-def _last_check(
-    tasks: Sequence[Mapping[str, Any]], kind: str, vault: Mapping[str, Any], images: Sequence[Mapping[str, Any]]
-) -> dict[str, Any] | None:
-    """The last proof of what a vault holds. None if all images that it covered are gone."""
+def _last_check(tasks: Sequence[Row], kind: str, vault: Row, images: Sequence[Row]) -> Row | None:
+    """Describes the latest verification or drill. Returns None if no base backup that it covered remains."""
     name, added = vault["name"], str(vault.get("added") or "")
-    done = [task for task in tasks if task["task"] == kind and name in task["vaults"] and task["finished"]]
-    if not done:
+    finished = [task for task in tasks if task["task"] == kind and name in task["vaults"] and task["finished"]]
+    if not finished:
         return None
-    newest = max(done, key=lambda task: str(task["finished"]))
-    proven = [image for image in images if image["time"] <= newest["finished"]]
-    if newest["finished"] < added or not proven:
+    latest = max(finished, key=lambda task: str(task["finished"]))
+    covered = [image for image in images if image["time"] <= latest["finished"]]
+    if latest["finished"] < added or not covered:
         return None
-    result = (newest["result"] or {}).get(name) or {}
-    is_good = bool(result) and not result.get("problems")  # the task may have failed in another vault
+    result = (latest["result"] or {}).get(name) or {}
+    has_passed = bool(result) and not result.get("problems")  # the task may have failed in another vault
     return {
-        "time": newest["finished"],
-        "state": SUCCESSFUL if is_good else FAILED,
-        "depth": newest["depth"] if kind == "verify" else None,
+        "time": latest["finished"],
+        "state": SUCCESSFUL if has_passed else FAILED,
+        "depth": latest["depth"] if kind == "verify" else None,
         "problems": len(result.get("problems") or ()),
-        "error": None if is_good else newest["error"],
+        "error": None if has_passed else latest["error"],
         "restore_seconds": result.get("restore_seconds"),
-        "newer_images": len(images) - len(proven),
+        "newer_images": len(images) - len(covered),
     }
 
 
-def format_vault(found: Mapping[str, Any]) -> list[str]:
-    """One vault of the catalog as text."""
-    title = found["url"] if found["name"] is None else f"{found['name']} ({found['url']})"
+def format_vault(summary: Row) -> list[str]:
+    title = summary["url"] if summary["name"] is None else f"{summary['name']} ({summary['url']})"
     lines = [f"vault: {title}"]
-    if "state" in found:
-        lines.append(f"    status: {_format_status(found)}")
-    if found["log"] is None:
+    if "state" in summary:
+        lines.append(f"    status: {format_status(summary)}")
+    if summary["log"] is None:
         return lines
-    lines.append(f"    encryption: {'yes' if found['encrypted'] else 'none'}")
-    lines.append(f"    size: {size(found['stored_bytes'])}")
-    if found.get("histories"):
+    lines.append(f"    encryption: {'yes' if summary['encrypted'] else 'none'}")
+    lines.append(f"    size: {format_size(summary['stored_bytes'])}")
+    if summary.get("histories"):
         lines.append("    MIXED: two servers wrote here; `restore --to latest` needs --history ID:")
-    for one in found.get("histories", ()):
-        images = f", images {', '.join(one['images'])}" if one["images"] else ""
-        entries = f"entries {one['after_index'] + 1} to {one['last_index']}"
-        lines.append(f"        history: {one['history']}, {entries}, until {one['last_time']}{images}")
-    for part in found["restorable"]:
-        span = f"{part['first_time']} to {part['last_time']}"
-        lines.append(f"    restorable: {span} (log index {part['first_log_index']} to {part['last_log_index']})")
-    if not found["restorable"]:
-        known = "what the images hold, and what was made since" if found["images"] else "nothing yet"
-        lines.append(f"    restorable: {known}: there is no image of the whole server")
-    log = found["log"]
+    for history in summary.get("histories", ()):
+        images = f", images {', '.join(history['images'])}" if history["images"] else ""
+        entries = f"entries {history['after_index'] + 1} to {history['last_index']}"
+        lines.append(f"        history: {history['history']}, {entries}, until {history['last_time']}{images}")
+    for span in summary["restorable"]:
+        times = f"{span['first_time']} to {span['last_time']}"
+        lines.append(f"    restorable: {times} (log index {span['first_log_index']} to {span['last_log_index']})")
+    if not summary["restorable"]:
+        tables = "the tables in the images, and those created since" if summary["images"] else "nothing yet"
+        lines.append(f"    restorable: {tables}: there is no backup of the whole server")
+    log = summary["log"]
     if log["slices"]:
-        held = f"{log['slices']} slices, {size(log['bytes'])}"
-        lines.append(f"    log: entries {log['first_index']} to {log['last_index']}, {held}")
-    lines += [f"    DAMAGED: {damage['name']}: {damage['why']}" for damage in found["damaged"]]
-    for kind, what in (("last_verification", "verified"), ("last_drill", "drill")):
-        if found.get(kind):
-            lines.append(f"    {what}: {_format_check(found[kind])}")
-        elif "state" in found and found["images"]:
-            lines.append(f"    {what}: not yet")
-    for image in found["images"]:
+        stored = f"{plural(log['slices'], 'segment')}, {format_size(log['bytes'])}"
+        lines.append(f"    log: entries {log['first_index']} to {log['last_index']}, {stored}")
+    lines += [f"    DAMAGED: {damage['name']}: {damage['why']}" for damage in summary["damaged"]]
+    for field, label in (("last_verification", "verified"), ("last_drill", "drill")):
+        if summary.get(field):
+            lines.append(f"    {label}: {_format_check(summary[field])}")
+        elif "state" in summary and summary["images"]:
+            lines.append(f"    {label}: not yet")
+    for image in summary["images"]:
         lines += _format_image(image)
     return lines
 
 
-def _format_status(found: Mapping[str, Any]) -> str:
-    parts = [str(found["state"])]
-    if found["error"]:
-        parts.append(str(found["error"]))
-    if found["shipped_index"] is not None:
-        parts.append(f"log shipped up to entry {found['shipped_index']}")
-    if found["gap"] is not None:
-        parts.append(f"gap {found['gap']:.1f} s")
-    if found["missing"]:
-        first, last = found["missing"]
+def format_status(vault: Row) -> str:
+    """Formats the state of log archiving, from a row of `vaults` or a vault's summary."""
+    parts = [str(vault["state"])]
+    if vault["error"]:
+        parts.append(str(vault["error"]))
+    if vault["shipped_index"] is not None:
+        parts.append(f"log archived up to entry {vault['shipped_index']}")
+    if vault["gap"] is not None:
+        parts.append(f"lag {vault['gap']:.1f} s")
+    if vault["missing"]:
+        first, last = vault["missing"]
         parts.append(f"lacks entries {first} to {last}")
     return ", ".join(parts)
 
 
-def _format_check(proof: Mapping[str, Any]) -> str:
-    words = [str(proof["time"]), str(proof["state"])]
-    if proof["depth"]:
-        words.append(f"depth {proof['depth']}")
-    if proof["restore_seconds"] is not None:
-        words.append(f"restored in {proof['restore_seconds']} s")
-    if proof["newer_images"]:
-        words.append(f"{plural(proof['newer_images'], 'image', 'images')} since")
-    if proof["error"]:
-        words.append(str(proof["error"]))
-    return ", ".join(words)
+def _format_check(check: Row) -> str:
+    parts = [str(check["time"]), str(check["state"])]
+    if check["depth"]:
+        parts.append(f"depth {check['depth']}")
+    if check["restore_seconds"] is not None:
+        parts.append(f"restored in {check['restore_seconds']} s")
+    if check["newer_images"]:
+        parts.append(f"{plural(check['newer_images'], 'image')} since")
+    if check["error"]:
+        parts.append(str(check["error"]))
+    return ", ".join(parts)
 
 
-def _format_image(image: Mapping[str, Any]) -> list[str]:
-    what = ", ".join(image["selection"]) or "the whole server"
-    tables = len(image["tables"])
+def _format_image(image: Row) -> list[str]:
+    selection = ", ".join(image["selection"]) or "the whole server"
     lines = [
         f"    image: {image['image']}{'  (held)' if image.get('held') else ''}",
-        f"        of: {what}, {tables} {'table' if tables == 1 else 'tables'}, log index {image['log_index']}",
+        f"        of: {selection}, {plural(len(image['tables']), 'table')}, log index {image['log_index']}",
         f"        time: {image['time']}, taken in {image['seconds']:.1f} s",
-        f"        rows: {image['rows']}, {size(image['bytes'])}, stored as {size(image['stored_bytes'])}",
+        f"        rows: {image['rows']}, {format_size(image['bytes'])}, stored as {format_size(image['stored_bytes'])}",
     ]
     if image["parent"]:
-        lines.append(f"        made from: {image['parent']} and the log")
+        lines.append(f"        synthesized from: {image['parent']} and the log")
     return lines

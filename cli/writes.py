@@ -1,159 +1,145 @@
-"""The verb `writes`: who wrote what, by query, and who changed what else.
-
-One rule: it only asks the server, which shows each user what he may see.
-"""
+"""`rewinddb writes` and `undrop --list`: the history of write queries, as far as the server lets the user see it."""
 
 from __future__ import annotations
 
-import shutil
-import sys
-from collections.abc import Sequence
 from operator import itemgetter
 from typing import Any, Final, NoReturn
 
 import click
 
+from rewinddb.cli.admin_client import AdminClient, Row
 from rewinddb.cli.click_classes import SectionedCommand
-from rewinddb.cli.options import client_options, pop_connection_params
-from rewinddb.cli.output import EXIT_CODES, RECOVERY_TARGETS, Output, parse_key, string_key_hint
-from rewinddb.cli.past import query_system_row
+from rewinddb.cli.options import RECOVERY_TARGETS, client_options, pop_connection_params
+from rewinddb.cli.output import (
+    EXIT_CODES,
+    Output,
+    format_table,
+    format_timestamp,
+    parse_key,
+    string_key_hint,
+    terminal_width,
+    truncate,
+)
 from rewinddb.dump.driver_client import ConnectionParams
-from rewinddb.dump.progress import plural
 from rewinddb.model.catalog_changes import DATABASE, INDEX, TABLE, WRITE_HOOK
 from rewinddb.model.errors import BadSetting
+from rewinddb.model.formatting import plural
 from rewinddb.model.selection import TableName, parse_name
 
 DEFAULT_LIMIT: Final = 40
 COLUMNS: Final = ("QUERY", "TIME (UTC)", "WHO", "ROWS", "WHAT")
 DROP_COLUMNS: Final = ("DROP", "TIME (UTC)", "WHO", "RESTORE WITH")
 EPOCH: Final = "1970-01-01T00:00:00Z"
-SCHEMA_OBJECTS: Final = (DATABASE, TABLE, INDEX, WRITE_HOOK)
-MIN_QUERY_CHARACTERS: Final = 40  # characters of a query, however narrow the terminal is
+SCHEMA_OBJECTS: Final = (DATABASE, TABLE, INDEX, WRITE_HOOK)  # the most important first
+MIN_QUERY_CHARACTERS: Final = 40  # shown however narrow the terminal is
 
 
 @click.command("writes", cls=SectionedCommand, epilog=EXIT_CODES)
 @click.argument("names", nargs=-1, metavar="[DB[.TABLE]]...")
-@click.option("--since", default="-1h", metavar="MOMENT", help=f"From then on. [-1h] {RECOVERY_TARGETS}")
-@click.option("--until", default="latest", metavar="MOMENT", help="Up to then. [latest]")
-@click.option("--by", metavar="NAME", help="Only what this user did.")
-@click.option("--address", metavar="ADDRESS", help="Only what was done from there.")
+@click.option("--since", default="-1h", metavar="TARGET", help=f"Start of the period: {RECOVERY_TARGETS} [-1h]")
+@click.option("--until", default="latest", metavar="TARGET", help="End of the period. [latest]")
+@click.option("--by", metavar="NAME", help="Only queries of this user.")
+@click.option("--address", metavar="ADDRESS", help="Only queries from this client address.")
 @click.option("--key", metavar="KEY", help="Only writes to this document of the table.")
-@click.option("--each", is_flag=True, help="Tell every query by itself, also those of one form within a minute.")
-@click.option("--largest", is_flag=True, help="Those that wrote most rows first, not the newest.")
-@click.option("--limit", type=click.IntRange(1, 1000), default=DEFAULT_LIMIT, help=f"How many. [{DEFAULT_LIMIT}]")
+@click.option("--each", is_flag=True, help="Do not group queries of the same form within a minute.")
+@click.option("--largest", is_flag=True, help="Sort by the number of rows written. [newest first]")
+@click.option(
+    "--limit", type=click.IntRange(1, 1000), default=DEFAULT_LIMIT, help=f"Queries to list. [{DEFAULT_LIMIT}]"
+)
 @client_options
-def writes(names: tuple[str, ...], since: str, until: str, key: str | None, limit: int, **flags: Any) -> None:
-    """List the queries that wrote lately: when, who, from where, how many rows, and what.
+def writes(names: tuple[str, ...], since: str, until: str, key: str | None, **flags: Any) -> None:
+    """List recent write queries, with their ID, time, user, address, row counts and text.
 
-    Dropped tables, databases and indexes are among them, with what brings them back. `admin` also sees who changed
-    users, rights, settings, vaults and the like.
+    Drops of tables, databases and indexes are listed with the command that restores them. `admin` also sees changes to
+    users, permissions, vaults and other configuration.
     """
-    asked = {"user": flags.pop("by"), **{name: flags.pop(name) for name in ("address", "each", "largest")}}
     output = Output(flags)
-    with output.errors():
-        if key is not None and (len(names) != 1 or parse_name(names[0]).table is None):
-            raise BadSetting("--key is of one table: name it as DB.TABLE.")
-        document = {} if key is None else {"key": parse_key(key)}
-        asked |= {"tables": list(names), "limit": limit, **document}
-        found = query_system_row(pop_connection_params(flags), "writes", [since, until, asked])
-        hint = [] if key is None or found["writes"] else string_key_hint(key)
-        output.done(_format_writes(found, shutil.get_terminal_size((160, 24)).columns) + hint, found)
+    with output.errors(), AdminClient(pop_connection_params(flags)) as client:
+        request = {name: flags[name] for name in ("address", "each", "largest", "limit")}
+        request |= {"user": flags["by"], "tables": list(names)}
+        if key is not None:
+            if len(names) != 1 or parse_name(names[0]).table is None:
+                raise BadSetting("--key needs exactly one table: name it as DB.TABLE.")
+            request["key"] = parse_key(key)
+        result = client.lookup("writes", [since, until, request])
+        hint = [] if key is None or result["writes"] else string_key_hint(key)
+        output.done(format_writes(result, terminal_width()) + hint, result)
 
 
-def list_drops(output: Output, target: ConnectionParams, name: TableName) -> NoReturn:
-    """`undrop --list`: the drops of a table, or of a database and its tables, newest first."""
-    found = query_system_row(target, "writes", [EPOCH, "latest", {"tables": [str(name)], "drops": True, "each": True}])
+def list_drops(output: Output, server: ConnectionParams, name: TableName) -> NoReturn:
+    """Prints the drops of a table, or of a database and its tables, newest first."""
+    with AdminClient(server) as client:
+        result = client.lookup("writes", [EPOCH, "latest", {"tables": [str(name)], "drops": True, "each": True}])
     drops = [
-        {"drop": change["log_index"], **_pick(change, "what", "name"), **_pick(one, "time", "user", "address")}
-        | {"command": change["bring_back"]}
-        for one in found["writes"]
-        for change in _restorable_drops(one)
+        {
+            "drop": change["log_index"],
+            **{field: change[field] for field in ("what", "name")},
+            **{field: query[field] for field in ("time", "user", "address")},
+            "command": change["bring_back"],
+        }
+        for query in result["writes"]
+        for change in _restorable_drops(query)
     ]
     drops.sort(key=itemgetter("drop"), reverse=True)
-    rows = [
-        DROP_COLUMNS,
-        *((str(one["drop"]), _format_timestamp(one), _format_origin(one), one["command"]) for one in drops),
-    ]
-    widths = [max(len(row[at]) for row in rows) for at in range(3)]
-    lines = [_line(row, widths, sys.maxsize) for row in rows] if drops else [f"The log has no drop of {name}."]
-    if found["more"]:
-        lines.append(f"{plural(found['more'], 'older query is', 'older queries are')} not shown.")
-    if found["since"] is not None:
-        lines.append(f"Drops before {found['since']} may be missing.")
-    output.done(lines, {"drops": drops, **_pick(found, "more", "since")})
+    rows = [(str(row["drop"]), format_timestamp(row["time"]), _format_origin(row), row["command"]) for row in drops]
+    lines = format_table(DROP_COLUMNS, rows) if drops else [f"The log has no drop of {name}."]
+    if result["more"]:
+        lines.append(f"{plural(result['more'], 'older query is', 'older queries are')} not shown.")
+    if result["since"] is not None:
+        lines.append(f"Drops before {result['since']} may be missing.")
+    output.done(lines, {"drops": drops, "more": result["more"], "since": result["since"]})
 
 
-def _pick(document: Any, *names: str) -> dict[str, Any]:
-    return {name: document[name] for name in names}
+def format_writes(result: Row, width: int | None) -> list[str]:
+    """Formats a row of the system table `writes`. Query texts are truncated to `width`, unless it is None."""
+    queries = result["writes"]
+    notes = [] if result["since"] is None else [f"Writes before {result['since']} may be missing."]
+    if not queries:
+        return ["Nothing was written.", *notes]
+    header, *rows = format_table(COLUMNS, map(_query_cells, queries))
+    if width is not None:
+        rows = [truncate(row, max(width, header.index(COLUMNS[-1]) + MIN_QUERY_CHARACTERS)) for row in rows]
+    indent = " " * header.index(COLUMNS[1])
+    lines = [header]
+    for query, row in zip(queries, rows, strict=True):
+        lines += [row, *(f"{indent}restore with: {change['bring_back']}" for change in _restorable_drops(query))]
+    if result["more"]:
+        lines.append(f"{result['more']} more: name tables, or give --by, --since, --until or --limit.")
+    if any(not (query["user"] or query["address"] or query["text"]) and query["tables"] for query in queries):
+        notes.append("A line with an unknown user is one log entry, which may be part of a query or several queries.")
+    return [*lines, *notes]
 
 
-def _format_writes(found: Any, width: int) -> list[str]:
-    known = [] if found["since"] is None else [f"Not all that was written before {found['since']} is known."]
-    if not found["writes"]:
-        return ["Nothing was written.", *known]
-    rows = [
-        (
-            one["query"],
-            _format_timestamp(one),
-            _format_origin(one),
-            _format_counts(one),
-            one["text"] or ", ".join(one["tables"]),
-        )
-        for one in found["writes"]
-    ]
-    widths = [max(len(row[at]) for row in (COLUMNS, *rows)) for at in range(4)]
-    room = max(width - sum(widths) - 2 * len(widths), MIN_QUERY_CHARACTERS)
-    lines = [_line(COLUMNS, widths, room)]
-    for one, row in zip(found["writes"], rows, strict=True):
-        lines.append(_line(row, widths, room))
-        lines += [f"{'':{widths[0]}}  bring back: {change['bring_back']}" for change in _restorable_drops(one)]
-    if found["more"]:
-        lines.append(
-            f"{plural(found['more'], 'more', 'more')}: name tables, or give --by, --since, --until or --limit."
-        )
-    if any(not (one["user"] or one["address"] or one["text"]) and one["tables"] for one in found["writes"]):
-        known.append("A line of `not known` is one log entry: it may be a part of a query, or several queries.")
-    return [*lines, *known]
+def _query_cells(query: Row) -> tuple[str, ...]:
+    text = query["text"] or ", ".join(query["tables"])
+    return query["query"], format_timestamp(query["time"]), _format_origin(query), _format_counts(query), text
 
 
-def _line(row: Sequence[str], widths: Sequence[int], room: int) -> str:
-    text = row[-1] if len(row[-1]) <= room else f"{row[-1][: room - 3]}..."
-    return "  ".join((*(f"{cell:<{width}}" for cell, width in zip(row, widths, strict=False)), text))
+def _format_origin(query: Row) -> str:
+    return "@".join(filter(None, (query["user"], query["address"]))) or "unknown"
 
 
-def _format_timestamp(written: Any) -> str:
-    return str(written["time"])[:19].replace("T", " ")
-
-
-def _format_origin(written: Any) -> str:
-    return "@".join(filter(None, (written["user"], written["address"]))) or "not known"
-
-
-def _format_counts(written: Any) -> str:
-    counts = [f"{written[what]:,} {what}" for what in ("inserted", "changed", "deleted") if written[what]]
-    changes = [_format_change(**change) for change in _changes_by_importance(written)]
+def _format_counts(query: Row) -> str:
+    counts = [f"{query[kind]:,} {kind}" for kind in ("inserted", "changed", "deleted") if query[kind]]
+    changes = list(map(_format_change, _changes_by_importance(query)))
     if len(changes) > 1:
         changes = [changes[0], f"{len(changes) - 1} more"]
-    many = f" ({written['queries']:,} queries)" if written["queries"] > 1 else ""
-    return ", ".join((*counts, *changes)) + many
+    grouped = f" ({query['queries']:,} queries)" if query["queries"] > 1 else ""
+    return ", ".join((*counts, *changes)) + grouped
 
 
-def _changes_by_importance(written: Any) -> list[Any]:
-    """What was changed beside rows, the most important first: a database goes with its tables."""
-    return sorted(
-        written["changes"],
-        key=lambda change: (
-            SCHEMA_OBJECTS.index(change["what"]) if change["what"] in SCHEMA_OBJECTS else len(SCHEMA_OBJECTS)
-        ),
-    )
+def _changes_by_importance(query: Row) -> list[Row]:
+    """Returns a query's catalog changes, with schema objects before rows of system tables."""
+    ranks = {kind: rank for rank, kind in enumerate(SCHEMA_OBJECTS)}
+    return sorted(query["changes"], key=lambda change: ranks.get(change["what"], len(ranks)))
 
 
-def _restorable_drops(written: Any) -> list[Any]:
-    """The drops for which a restore command is shown. That of a database restores its tables, too."""
-    changes = [change for change in _changes_by_importance(written) if change["bring_back"]]
+def _restorable_drops(query: Row) -> list[Row]:
+    """Returns the drops for which a restore command is shown. That of a database restores its tables too."""
+    changes = [change for change in _changes_by_importance(query) if change["bring_back"]]
     return [change for change in changes if change["what"] == changes[0]["what"]]
 
 
-def _format_change(change: str, what: str, name: str, **_: Any) -> str:
-    """What became of a table, or of a row of a system table."""
-    return f"{change} {what} {name}" if what in SCHEMA_OBJECTS else f"{change} {name} in {what}"
+def _format_change(change: Row) -> str:
+    action, kind, name = change["change"], change["what"], change["name"]
+    return f"{action} {kind} {name}" if kind in SCHEMA_OBJECTS else f"{action} {name} in {kind}"

@@ -27,7 +27,7 @@ from rewinddb.dump.archive_format import (
 )
 from rewinddb.dump.codec import get_codec
 from rewinddb.dump.driver_client import ConnectionParams, r
-from rewinddb.dump.progress import ProgressBar, plural
+from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.source import (
     DumpSource,
     SourceTable,
@@ -38,6 +38,7 @@ from rewinddb.dump.source import (
 )
 from rewinddb.dump.tar_writer import TarWriter
 from rewinddb.model.errors import ToolFailed
+from rewinddb.model.formatting import plural
 from rewinddb.model.selection import Selection
 from rewinddb.os_calls import atomic_file, sync_path
 
@@ -80,9 +81,9 @@ class DumpSummary:
     def line(self) -> str:
         """Returns the summary line in RethinkDB's format, which scripts look for."""
         return (
-            f"{plural(self.rows, 'row', 'rows')} exported from {plural(self.tables, 'table', 'tables')}, "
+            f"{plural(self.rows, 'row')} exported from {plural(self.tables, 'table')}, "
             f"with {plural(self.indexes, 'secondary index', 'secondary indexes')}, "
-            f"and {plural(self.hooks, 'hook function', 'hook functions')}"
+            f"and {plural(self.hooks, 'hook function')}"
         )
 
 

@@ -54,6 +54,10 @@ class ProgressBar:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
+        self.stop()
+
+    def stop(self) -> None:
+        """Removes the bar from the terminal. It may be called before the `with` block ends."""
         if self._progress is not None:
             self._draw()
             self._progress.stop()
@@ -87,8 +91,3 @@ class ProgressBar:
         if self._progress is not None and self._task is not None:
             done = self.rows if self._by_rows else self.parts
             self._progress.update(self._task, completed=done, rows=self.rows, rate=self.rows / seconds)
-
-
-def plural(count: int, one: str, more: str) -> str:
-    """Formats a count with its noun: `1 row`, `2 rows`."""
-    return f"{count} {one if count == 1 else more}"

@@ -42,11 +42,12 @@ from rewinddb.dump.csv_rows import csv_rows
 from rewinddb.dump.driver_client import DriverSession, server_version
 from rewinddb.dump.json_splitter import json_rows
 from rewinddb.dump.loader import LoadedTable, LoadOptions, RowLoader
-from rewinddb.dump.progress import ProgressBar, plural
+from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.schema import TableLoadPlan, check_counts, prepare_tables, restore_hooks, restore_indexes
 from rewinddb.dump.tar_reader import TarMember, TarReader
 from rewinddb.dump.text_decoder import TextDecoder
 from rewinddb.model.errors import ToolFailed, UnfitArchive
+from rewinddb.model.formatting import plural
 from rewinddb.model.selection import Renames, TableName
 from rewinddb.model.suggestions import did_you_mean
 
@@ -78,10 +79,7 @@ class RestoreSummary:
 
     def line(self) -> str:
         """Returns the summary line in RethinkDB's format, which scripts look for."""
-        return (
-            f"{plural(self.rows, 'row', 'rows')} imported to {plural(self.tables, 'table', 'tables')} "
-            f"in {self.seconds:.2f} secs"
-        )
+        return f"{plural(self.rows, 'row')} imported to {plural(self.tables, 'table')} in {self.seconds:.2f} secs"
 
 
 def restore(options: RestoreOptions, notify: Callable[[str], None], warn: Callable[[str], None]) -> RestoreSummary:

@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 from rewinddb.cli.click_classes import GENERAL, SERVER, PathArgument, SectionedGroup, SectionOption, fields_to_options
-from rewinddb.cli.main import SUBCOMMANDS, main
+from rewinddb.cli.main import SECTIONS, SUBCOMMANDS, main
 
 
 def commands(command, path=()):
@@ -71,7 +71,7 @@ def test_the_first_page_has_a_line_for_each_verb():
         name: place.summary for name, place in SUBCOMMANDS.items()
     }
     sections = [line for line in lines if re.match("[A-Z].*:$", line)]
-    assert sections[1:] == ["Run a server:", "Back up:", "Go back:", "Copy data:", "Form a cluster:"]
+    assert sections[1:] == [f"{title}:" for title in SECTIONS]
 
 
 @click.group("tool", cls=SectionedGroup)

@@ -32,9 +32,10 @@ from rewinddb.cli.options import (
 from rewinddb.control_groups import core_count
 from rewinddb.dump import progress
 from rewinddb.dump.dump import DumpSummary, remove_line_breaks
-from rewinddb.dump.progress import ProgressBar, plural
+from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.restore_archive import RestoreSummary
 from rewinddb.model.errors import BadSetting
+from rewinddb.model.formatting import plural
 
 
 def shows(*flags: Callable[[Any], Any]) -> click.Command:

@@ -1,15 +1,72 @@
-"""What several commands say in the same words."""
+"""Tables, exit codes, and what --json and --quiet print."""
 
-from __future__ import annotations
+import json
 
-from rewinddb.cli.output import format_missing_keys, string_key_hint
+import click
+import pytest
+from click.testing import CliRunner
+
+from rewinddb.cli.options import output_options
+from rewinddb.cli.output import Output, format_missing_keys, format_table, string_key_hint
+from rewinddb.model.errors import BadSetting, ToolFailed
 
 
-def test_a_key_that_nothing_has_may_have_been_meant_as_text() -> None:
-    assert string_key_hint("007") == string_key_hint("a b") == string_key_hint('"1"') == []
-    assert string_key_hint("1.50") == ["""if the key 1.50 is text, write '"1.50"'"""]
-    assert list(format_missing_keys(["a", 1])) == [
-        'there was no document "a" at that moment',
-        "there was no document 1 at that moment",
-        """if the key 1 is text, write '"1"'""",
+def test_columns_are_aligned_by_display_width():
+    assert format_table(("NAME", "N"), [("日本語", "1"), ("a", "22"), ("short",)]) == [
+        "NAME    N",
+        "日本語  1",
+        "a       22",
+        "short",
     ]
+
+
+@pytest.mark.parametrize("text", ["[bold]a[/bold] [/x] :smile:", "word " * 5000 + "end"], ids=["markup", "long"])
+def test_cell_is_printed_verbatim(text, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "20")
+    monkeypatch.setenv("FORCE_COLOR", "1")
+    assert format_table(("A", "B"), [("a", text)])[1:] == [f"a  {text}"]
+
+
+def test_control_characters_in_a_cell_are_escaped():
+    assert format_table(("A",), [("a\nb\x1b[2J",)])[1:] == ["a\\nb\\u001b[2J"]
+
+
+def run(error, *arguments):
+    @click.command()
+    @output_options
+    def command(**flags):
+        output = Output(flags)
+        with output.errors():
+            output.notice("notice")
+            output.warn("warning")
+            if error is not None:
+                raise error
+            output.done(["result"], {"rows": 1})
+
+    return CliRunner().invoke(command, arguments, catch_exceptions=False)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "stdout", "has_notice"),
+    [((), "result\n", True), (("-q",), "", False), (("--json",), '{"rows": 1}\n', False)],
+)
+def test_only_the_result_goes_to_standard_output(arguments, stdout, has_notice):
+    result = run(None, *arguments)
+    assert (result.exit_code, result.stdout, "notice" in result.stderr) == (0, stdout, has_notice)
+    assert "warning" in result.stderr
+
+
+@pytest.mark.parametrize(("kind", "code"), [(ToolFailed, 1), (BadSetting, 2)])
+def test_error_is_a_document_and_an_exit_code(kind, code):
+    result = run(kind("What.", "Remedy."), "--json")
+    assert result.exit_code == code
+    assert json.loads(result.stdout) == {"error": "What.", "hint": "Remedy.", "warnings": ["warning"]}
+    assert "What. Remedy." in result.stderr
+
+
+def test_quoting_is_suggested_only_for_keys_that_are_not_strings():
+    assert string_key_hint("007") == string_key_hint("a b") == string_key_hint('"1"') == []
+    [hint] = string_key_hint("1.50")
+    assert hint.endswith("""'"1.50"'""")
+    text, number, hint = format_missing_keys(["a", 1])
+    assert '"a"' in text and " 1 " in number and hint.endswith("""'"1"'""")

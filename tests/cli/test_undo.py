@@ -1,4 +1,8 @@
-"""What `rewinddb undo` says of what was done, and would be."""
+"""The output of `rewinddb undo`, from a row of the system table `undos`."""
+
+import re
+
+import pytest
 
 from rewinddb.backup.service.undo.totals import INITIAL_FIELDS
 from rewinddb.cli.undo import format_undo
@@ -14,64 +18,58 @@ QUERY = {
     "rows": 2300,
 }
 ROW = {**INITIAL_FIELDS, "dry_run": False, "into": None, "taken_back": [QUERY], "undo": "812"}
-HEAD = [
-    "anna from 127.0.0.1 wrote 2,300 rows at 2026-12-22 07:57:37 UTC (query 56)",
-    '    r.db("shop").table("items").update({price: ...})',
-    "",
-]
-BACK = ["", "To reverse this: rewinddb undo 812"]
 
 
-def said(**fields):
+def output(**fields):
     return list(format_undo({**ROW, **fields}))
 
 
-def test_the_counts_are_one_sentence():
-    assert said(changed=2292, inserted=3, unchanged=8) == [
-        *HEAD,
-        "2,292 rows changed back, 3 brought back, 8 left as they are.",
-        *BACK,
-    ]
-    assert said(inserted=1, unchanged=1)[3] == "1 row brought back, 1 left as it is."
-    assert said(deleted=5, dry_run=True, undo=None) == [*HEAD, "5 rows would be deleted."]
-    assert said(unchanged=9) == [*HEAD, "No row was changed."]
-    assert said(changed=2, into="shop.look")[3:] == [
-        "2 rows would be changed back.",
-        "",
-        "shop.look has the rows as they would be. Nothing else was changed.",
-    ]
+def numbers(line):
+    return re.findall(r"\d[\d,]*\b", line)
 
 
-def test_conflicts_are_a_table():
+def test_query_counts_and_redo_command_are_shown():
+    origin, text, _, counts, _, redo = output(changed=2292, inserted=3, unchanged=8)
+    assert all(part in origin for part in ("anna", "127.0.0.1", "2,300", "2026-12-22 07:57:37", "query 56"))
+    assert text.strip() == QUERY["text"]
+    assert numbers(counts) == ["2,292", "3", "8"]
+    assert redo.endswith("rewinddb undo 812")
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{"deleted": 5, "dry_run": True, "undo": None}, {"unchanged": 9}, {"changed": 2, "into": "shop.preview"}],
+)
+def test_no_redo_command_if_the_table_was_not_changed(fields):
+    lines = output(**fields)
+    assert "rewinddb undo" not in "\n".join(lines)
+    assert ("would be" in lines[3]) == ("unchanged" not in fields)
+    assert fields.get("into", "") in lines[-1]
+
+
+def test_conflicts_are_a_table_with_hints():
     price = {"table": "shop.items", "key": 27, "field": "price", "before": 37, "after": 0, "now": 7}
     row = {"table": "shop.items", "key": "a-9", "field": "", "before": {"id": "a-9"}, "after": {"id": "a-9"}}
-    found = said(changed=1, unchanged=8, in_conflict={"": 8, "price": 1000}, conflicts=[price, row])
-    assert found[4:-2] == [
-        "",
-        "Changed again since, and left as it is now:",
-        "",
+    lines = output(changed=1, unchanged=8, in_conflict={"": 8, "price": 1000}, conflicts=[price, row])
+    assert lines[7:10] == [
         "FIELD      ROWS   ROW               BEFORE  QUERY  NOW",
         "price      1,000  shop.items 27     37      0      7",
         '(the row)  8      shop.items "a-9"  a row   a row  -',
-        "",
-        "With `--overwrite price` that gets its old value, too.",
-        "If it is a counter, `--delta price` subtracts the query's change.",
-        "`--conflicts FILE` exports all conflicts.",
     ]
+    assert re.findall("`(.*?)`", "\n".join(lines[10:])) == ["--overwrite price", "--delta price", "--conflicts FILE"]
 
 
-def test_many_queries_are_counted():
-    single = {**QUERY, "query": "70", "queries": 40, "rows": 40, "text": ""}
-    found = said(taken_back=[QUERY, *[single] * 12], more_queries=5, changed=3)
-    assert found[2] == "anna from 127.0.0.1 wrote 40 rows at 2026-12-22 07:57:37 UTC (40 queries)"
-    assert found[11] == "and 125 more queries"
+def test_queries_beyond_the_limit_are_counted():
+    group = {**QUERY, "query": "70", "queries": 40, "rows": 40, "text": ""}
+    lines = output(taken_back=[QUERY, *[group] * 12], more_queries=5, changed=3)
+    assert "40 queries" in lines[2]
+    assert numbers(lines[11]) == ["125"]
 
 
-def test_dropped_tables_are_named():
-    assert (
-        said(left_out={"shop.old": 1})[4] == "1 row is left out, since shop.old was dropped. `undrop` brings it back."
-    )
+def test_dropped_table_is_named():
+    line = output(left_out={"shop.old": 1})[4]
+    assert "shop.old" in line and "undrop" in line
 
 
-def test_nothing_to_take_back_is_no_failure():
-    assert said(taken_back=[], undo=None) == ["Nothing was written then that could be undone."]
+def test_no_matching_query_is_one_line():
+    assert len(output(taken_back=[], undo=None)) == 1

@@ -1,4 +1,4 @@
-"""What `rewinddb backups` says of a vault: a proof counts for images that were there at that time, and still are."""
+"""`rewinddb backups` shows a verification only while a base backup that it covered still exists."""
 
 import pytest
 
@@ -26,11 +26,11 @@ VERIFIED = {
 
 
 def image(day):
-    figures = dict.fromkeys(("rows", "bytes", "stored_bytes", "seconds", "log_index"), 1)
-    return {**figures, "image": f"day-{day}", "time_ms": day * DAY_MS, "selection": [], "tables": [], "parent": None}
+    counts = dict.fromkeys(("rows", "bytes", "stored_bytes", "seconds", "log_index"), 1)
+    return {**counts, "image": f"day-{day}", "time_ms": day * DAY_MS, "selection": [], "tables": [], "parent": None}
 
 
-def proofs(*images, **vault):
+def summarize(*images, **vault):
     contents = {
         "url": "file:///v",
         "cluster_id": "c",
@@ -41,23 +41,17 @@ def proofs(*images, **vault):
         "images": list(images),
         "damaged": [],
     }
-    lines = format_vault(summarize_vault(contents, {**VAULT, **vault}, [VERIFIED]))
-    return [line.strip() for line in lines if "verified" in line]
+    return summarize_vault(contents, {**VAULT, **vault}, [VERIFIED])
 
 
-def test_a_proof_is_told_with_the_time_and_what_came_after_it():
-    assert proofs(image(1)) == ["verified: 1970-01-03T00:00:00.000Z, successful, depth files"]
-    [line] = proofs(image(1), image(3), image(4))
-    assert line.endswith("depth files, 2 images since")
+@pytest.mark.parametrize(("days", "newer"), [([1], 0), ([1, 3, 4], 2)])
+def test_verification_counts_the_backups_taken_since(days, newer):
+    summary = summarize(*map(image, days))
+    check = summary["last_verification"]
+    assert (check["time"], check["state"], check["newer_images"]) == (VERIFIED["finished"], "successful", newer)
+    assert VERIFIED["finished"] in next(line for line in format_vault(summary) if "verified" in line)
 
 
-@pytest.mark.parametrize(
-    ("images", "vault", "told"),
-    [
-        ([], {}, []),
-        ([image(4)], {}, ["verified: not yet"]),
-        ([image(1)], {"added": "1970-01-05T00:00:00.000Z"}, ["verified: not yet"]),
-    ],
-)
-def test_a_proof_of_what_is_gone_is_none(images, vault, told):
-    assert proofs(*images, **vault) == told
+@pytest.mark.parametrize(("days", "vault"), [([], {}), ([4], {}), ([1], {"added": "1970-01-05T00:00:00.000Z"})])
+def test_verification_of_deleted_backups_is_not_shown(days, vault):
+    assert summarize(*map(image, days), **vault)["last_verification"] is None

@@ -1,0 +1,135 @@
+"""`rewinddb history` and `rewinddb diff`: read-only views of past data, from a server or directly from a vault."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from rewinddb.backup.vaults.replication_gaps import format_gap_lines
+from rewinddb.cli.admin_client import AdminClient, Row
+from rewinddb.cli.click_classes import SectionedCommand
+from rewinddb.cli.options import DIRECTORY, RECOVERY_TARGETS, client_options, pop_connection_params
+from rewinddb.cli.output import EXIT_CODES, Output, parse_key, string_key_hint, truncate
+from rewinddb.cli.vault_arguments import VaultArguments, now_ms, parse_target_in_vault, vault_options
+from rewinddb.model.errors import BadSetting
+from rewinddb.model.formatting import plural
+from rewinddb.model.selection import parse_name
+from rewinddb.server.jobs.pipe import NullPipe
+
+MAX_ROW_CHARACTERS: Final = 200
+
+
+@click.command("history", cls=SectionedCommand, epilog=EXIT_CODES)
+@click.argument("table", metavar="DB.TABLE")
+@click.argument("key")
+@vault_options
+@click.option("--data-dir", type=DIRECTORY, help="Also read the log in this data directory.")
+@client_options
+def history(table: str, key: str, data_dir: Path | None, **flags: Any) -> None:
+    """List the versions of a document, with time and log index.
+
+    KEY is parsed as JSON, or else taken as a string: 42 is a number, '"42"' and abc are strings.
+    """
+    output, vault_args = Output(flags), VaultArguments.pop_from(flags)
+    with output.errors():
+        name = parse_name(table)
+        if name.table is None:
+            raise BadSetting(f"{table} is not of the form DB.TABLE.")
+        server = pop_connection_params(flags)
+        if vault_args.vault is None and data_dir is None:
+            with AdminClient(server) as client:
+                result = client.lookup("history", [name.database, name.table, parse_key(key)])
+        else:
+            result = _read_history_locally(vault_args, data_dir, table, parse_key(key))
+        output.done(_format_history(result) + ([] if result["versions"] else string_key_hint(key)), result)
+
+
+def _read_history_locally(vault_args: VaultArguments, data_dir: Path | None, table: str, key: Any) -> Row:
+    from rewinddb.backup.recovery.restore_jobs import find_versions
+
+    job: Row = {"table": table, "key": key}
+    if vault_args.vault is not None:
+        vault_args.open()
+        job["vault"] = vault_args.access().as_plain()
+    if data_dir is not None:
+        job["log"] = {"folder": str(data_dir / "log"), "last_index": 1 << 62, "databases": [], "now_ms": now_ms()}
+    return find_versions(job, NullPipe())
+
+
+def _format_history(result: Row) -> list[str]:
+    if result["known_since_log_index"] is None:
+        return ["No history is available."]
+    lines = [f"known since {_format_position(result['known_since_log_index'], result['known_since'])}"]
+    for version in result["versions"]:
+        row = "" if version["row"] is None else json.dumps(version["row"], ensure_ascii=False)
+        line = f"{version['log_index']:>10}  {version['time']}  {version['change']:<13} "
+        line += truncate(row, MAX_ROW_CHARACTERS)
+        if version["table"] != result["table"]:
+            line += f"  in {version['table']}"
+        if version["query"]:
+            line += f"  by {version['user']}, query {version['query']}"
+        if version["gap"]:
+            line += "  (the log before this is missing)"
+        lines.append(line)
+    return [*lines, plural(len(result["versions"]), "version"), *format_gap_lines(result)]
+
+
+def _format_position(log_index: int, time: str | None) -> str:
+    return f"log index {log_index} ({time or 'time unknown'})"
+
+
+@click.command("diff", cls=SectionedCommand, epilog=EXIT_CODES)
+@click.argument("names", nargs=-1, metavar="[DB[.TABLE]]...")
+@click.option("--from", "start", required=True, metavar="TARGET", help=f"The earlier state: {RECOVERY_TARGETS}")
+@click.option("--to", "end", required=True, metavar="TARGET", help="The later state, in the same forms.")
+@click.option("--keys", "max_keys", type=click.IntRange(0), default=20, help="Keys to list per table. [20]")
+@vault_options
+@client_options
+def diff(names: tuple[str, ...], start: str, end: str, max_keys: int, **flags: Any) -> None:
+    """Count and list the rows that changed between two points in time, per table."""
+    output, vault_args = Output(flags), VaultArguments.pop_from(flags)
+    with output.errors():
+        for name in names:
+            parse_name(name)
+        server = pop_connection_params(flags)
+        if vault_args.vault is None:
+            with AdminClient(server) as client:
+                result = client.lookup("differences", [start, end, list(names)])
+            for table in result["tables"]:
+                table["more_keys"] += max(len(table["keys"]) - max_keys, 0)
+                del table["keys"][max_keys:]
+        else:
+            from rewinddb.backup.recovery.restore_jobs import compare_moments
+
+            vault = vault_args.open()
+            start, end = (parse_target_in_vault(vault, text).absolute_text for text in (start, end))
+            job = {"vault": vault_args.access().as_plain(), "from": start, "to": end, "names": list(names)}
+            result = compare_moments({**job, "most_keys": max_keys, "now_ms": now_ms()}, NullPipe())
+        output.done([*_format_diff(result), *format_gap_lines(result)], result)
+
+
+def _format_diff(result: Row) -> list[str]:
+    start, end = (_format_position(result[side]["log_index"], result[side]["time"]) for side in ("from", "to"))
+    lines = [f"from {start} to {end}"]
+    for table in result["tables"]:
+        note = ""
+        if table["before"] is None:
+            note = ", created"
+        elif table["after"] is None:
+            note = ", dropped"
+        elif table["before"] != table["after"]:
+            note = f", was {table['before']}"
+        counts = f"{table['inserted']} inserted, {table['deleted']} deleted, {table['changed']} changed"
+        lines.append(f"{table['after'] or table['before']}: {counts}{note}")
+        lines += [f"    {key['change']:<8} {json.dumps(key['key'], ensure_ascii=False)}" for key in table["keys"]]
+        if table["more_keys"]:
+            lines.append(f"    and {table['more_keys']} more")
+    if result["older_tables"]:
+        older = plural(result["older_tables"], "other table")
+        lines.append(f"changes in {older}, older than this server's log, cannot be compared: that needs a vault")
+    elif not result["tables"]:
+        lines.append("no difference")
+    return lines

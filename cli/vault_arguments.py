@@ -1,0 +1,164 @@
+"""The options that name a vault or a recovery target, and opening a vault in the command's own process."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from rewinddb.backup.vaults.locations import directory_url
+from rewinddb.backup.vaults.recovery_target import RecoveryTarget, parse_recovery_target
+from rewinddb.backup.vaults.vault import LABEL, DamagedLabel, Vault
+from rewinddb.backup.vaults.vault_contents import IMAGES
+from rewinddb.backup.vaults.vault_time import log_end_ms
+from rewinddb.cli.admin_client import POLL_INTERVAL_S, AdminClient, Row
+from rewinddb.cli.click_classes import VAULT, PathArgument, SectionOption
+from rewinddb.cli.options import combine
+from rewinddb.dump.driver_client import ConnectionParams
+from rewinddb.model.errors import BadSetting, ToolFailed, UnfitArchive
+from rewinddb.model.selection import parse_name
+
+if TYPE_CHECKING:
+    from rewinddb.backup.vaults.access import VaultAccess
+
+ARCHIVING_STATES: Final = ("ok", "starting")  # a vault in these states will soon have the latest changes
+ARCHIVE_TIMEOUT_S: Final = 10.0
+RETENTION_FIELDS: Final = ("keep_images", "keep_days", "window_days", "minimum_images")
+
+_FILE: Final = PathArgument(exists=True, dir_okay=False, path_type=Path)
+_option = partial(click.option, cls=SectionOption, section=VAULT)
+vault_options = combine(
+    _option("--vault", metavar="NAME|URL", help="One of the server's vaults by name, or any vault by URL."),
+    _option("--vault-key", type=_FILE, help="With a URL: the vault's key file."),
+    _option("--vault-passphrase-file", type=_FILE, help="With a URL: file with the vault's passphrase."),
+    _option("--vault-options", type=_FILE, help="With a URL: JSON file with storage options."),
+)
+image_option = click.option(
+    "--image", metavar="NAME", help="Start from this base backup. [the latest one before the target]"
+)
+retention_options = combine(
+    click.option("--keep-images", type=click.IntRange(1), help="Retention: keep the latest N base backups."),
+    click.option("--keep-days", type=float, help="Retention: keep the base backups of the last N days."),
+    click.option("--window-days", type=float, help="Retention: keep any time of the last N days restorable."),
+    click.option("--minimum-images", type=click.IntRange(1), help="Retention: keep at least N base backups."),
+)
+
+
+def pop_retention(flags: dict[str, Any]) -> dict[str, Any]:
+    """Removes the options of `retention_options` from `flags` and returns those that were given."""
+    return {field: value for field in RETENTION_FIELDS if (value := flags.pop(field)) is not None}
+
+
+@dataclass(frozen=True)
+class VaultArguments:
+    """The values of `vault_options`. `vault` is the name of one of the server's vaults, a URL, or None."""
+
+    vault: str | None
+    key: Path | None
+    passphrase_file: Path | None
+    options: Path | None
+
+    @classmethod
+    def pop_from(cls, flags: dict[str, Any]) -> VaultArguments:
+        names = ("vault", "vault_key", "vault_passphrase_file", "vault_options")
+        return cls(*(flags.pop(name) for name in names))
+
+    @property
+    def is_url(self) -> bool:
+        return self.vault is not None and "/" in self.vault  # names have no slash
+
+    def as_flags(self) -> str:
+        """Formats the secret files as options of `vault add`."""
+        files = {"key-file": self.key, "passphrase-file": self.passphrase_file, "options-file": self.options}
+        return "".join(f" --{name} {file.absolute()}" for name, file in files.items() if file is not None)
+
+    def access(self) -> VaultAccess:
+        """Returns the settings of a vault given by URL. Raises BadSetting for a name."""
+        from rewinddb.backup.vaults.access import access_for_url
+
+        if self.vault is None or not self.is_url:
+            raise BadSetting(
+                "--vault must be the URL of a vault here, such as file:///var/backups/rewinddb.",
+                "`rewinddb vault list` shows the URLs of a server's vaults.",
+            )
+        url = self.vault if "://" in self.vault else directory_url(self.vault)
+        files = (self.key, self.passphrase_file, self.options)
+        return access_for_url(url, *("" if file is None else str(file.absolute()) for file in files))
+
+    def open(self) -> Vault:
+        """Opens a vault given by URL. Raises BadSetting, VaultUnavailable, or UnfitArchive if there is none."""
+        return _open(self.access())
+
+    def open_for(self, target: RecoveryTarget, server: ConnectionParams) -> Vault:
+        """Like `open`, but also accepts the name of a vault of `server`, once that vault has reached `target`.
+
+        The files and environment variables that the vault's settings name must exist on this machine too.
+        """
+        from rewinddb.backup.vaults.access import stored_access
+
+        if self.vault is None or self.is_url:
+            return self.open()
+        with AdminClient(server) as client:
+            row = _wait_for_vault(client, self.vault, target)
+        return _open(stored_access(row))
+
+
+def _open(access: VaultAccess) -> Vault:
+    from rewinddb.backup.vaults.access import open_vault
+
+    vault = open_vault(access)
+    try:
+        problem = "" if vault.label() is not None else f"{LABEL} in {vault.url} is missing."
+    except DamagedLabel as error:
+        problem = error.message
+    if problem and not vault.names(IMAGES):
+        raise UnfitArchive(f"There is no vault at {vault.url}.", "Check the URL; a vault contains a file vault.json.")
+    if problem:
+        click.echo(f"Warning: {problem} Its backups are used anyway.", err=True)
+    return vault
+
+
+def _wait_for_vault(client: AdminClient, name: str, target: RecoveryTarget) -> Row:
+    """Returns a vault's row once it has all changes up to now. Raises ToolFailed rather than restore an older state."""
+    if target.index is not None or target.time_ms is not None or target.image is not None:
+        return client.row_by_name("vaults", name)  # planning the restore checks that the vault has such a target
+    started_s = time.monotonic()
+    while True:
+        row = client.row_by_name("vaults", name)
+        waited_s = time.monotonic() - started_s
+        if row["gap"] is not None and row["gap"] <= waited_s:
+            return row
+        if row["state"] not in ARCHIVING_STATES or waited_s > ARCHIVE_TIMEOUT_S:
+            break
+        time.sleep(POLL_INTERVAL_S)
+    missing = "some changes" if row["gap"] is None else f"the changes of the last {row['gap']:.0f} seconds"
+    index = row["shipped_index"]
+    raise ToolFailed(
+        f"The vault {name} ({row['state']}) lacks {missing}, so {target.text!r} cannot be restored from it.",
+        "Let the vault catch up (`rewinddb vault resume NAME` if it is paused), or restore into the running server."
+        + ("" if index is None else f" The latest target in the vault is `--to index:{index}`."),
+    )
+
+
+def split_names(names: Sequence[str]) -> dict[str, list[str]]:
+    """Converts DB and DB.TABLE arguments to a job's `databases` and `tables` fields. Raises BadSetting."""
+    parsed = [parse_name(name) for name in names]
+    return {
+        "databases": [name.database for name in parsed if name.table is None],
+        "tables": [str(name) for name in parsed if name.table is not None],
+    }
+
+
+def parse_target_in_vault(vault: Vault, text: str) -> RecoveryTarget:
+    """Parses a recovery target. A relative time counts back from the latest time in the vault."""
+    target = parse_recovery_target(text, now_ms())
+    return parse_recovery_target(text, log_end_ms(vault) or now_ms()) if target.is_relative else target
+
+
+def now_ms() -> int:
+    return time.time_ns() // 1_000_000
