@@ -20,8 +20,8 @@ from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.partial_restore import PartialRestorePlan
 from rewinddb.backup.recovery.restore_plan import RestorePlan
 from rewinddb.backup.service.time_travel.indexes import build_indexes
-from rewinddb.backup.vaults.recovery_target import format_time
 from rewinddb.conf.settings import load
+from rewinddb.model.formatting import format_time
 
 
 @dataclass(frozen=True, slots=True)

@@ -56,7 +56,7 @@ def _read_history_locally(vault_args: VaultArguments, data_dir: Path | None, tab
         job["vault"] = vault_args.access().as_plain()
     if data_dir is not None:
         job["log"] = {"folder": str(data_dir / "log"), "last_index": 1 << 62, "databases": [], "now_ms": now_ms()}
-    return find_versions(job, NullPipe())
+    return find_versions(job, NullPipe())  # type: ignore[arg-type]
 
 
 def _format_history(result: Row) -> list[str]:
@@ -107,7 +107,7 @@ def diff(names: tuple[str, ...], start: str, end: str, max_keys: int, **flags: A
             vault = vault_args.open()
             start, end = (parse_target_in_vault(vault, text).absolute_text for text in (start, end))
             job = {"vault": vault_args.access().as_plain(), "from": start, "to": end, "names": list(names)}
-            result = compare_moments({**job, "most_keys": max_keys, "now_ms": now_ms()}, NullPipe())
+            result = compare_moments({**job, "most_keys": max_keys, "now_ms": now_ms()}, NullPipe())  # type: ignore[arg-type]
         output.done([*_format_diff(result), *format_gap_lines(result)], result)
 
 

@@ -14,6 +14,7 @@ from typing import Any
 
 from rewinddb.dump.driver_client import RAW_FORMATS, ConnectionParams, DriverSession, r
 from rewinddb.dump.progress import ProgressBar
+from rewinddb.model.formatting import plural
 from rewinddb.model.selection import SYSTEM_DATABASE, Selection, TableName
 
 TEMPORARY_PREFIX = "$reql_temp_index$_"
@@ -56,7 +57,7 @@ def rebuild(options: RebuildOptions, notify: Callable[[str], None]) -> int:
         waiting = deque(_find_indexes(session, options))
         total = len(waiting)
         names = ", ".join(map(str, waiting))
-        notify(f"Rebuilding {total} index{'' if total == 1 else 'es'}: {names}")
+        notify(f"Rebuilding {plural(total, 'index', 'indexes')}: {names}")
         building: list[_Rebuild] = []
         with ProgressBar("index-rebuild", 100 * total, options.show_progress) as bar:
             while waiting or building:

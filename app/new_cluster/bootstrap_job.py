@@ -26,12 +26,13 @@ from rewinddb.backup.recovery.restore_plan import RestorePlan, plan_from_vault, 
 from rewinddb.backup.vaults.access import VaultAccess, open_vault
 from rewinddb.backup.vaults.archive_job import MARK_INTERVAL_S
 from rewinddb.backup.vaults.locations import local_directory
-from rewinddb.backup.vaults.recovery_target import format_time, parse_recovery_target
+from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import list_segments
 from rewinddb.backup.vaults.vault_time import log_end_ms
 from rewinddb.model.clocks import WallClock
 from rewinddb.model.errors import RewindError
+from rewinddb.model.formatting import format_time
 from rewinddb.os_calls import wall_seconds
 
 QUIET_S: Final = MARK_INTERVAL_S + 5  # a running cluster writes into its vault more often than this

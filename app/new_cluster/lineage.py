@@ -14,11 +14,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from rewinddb.backup.vaults.recovery_target import format_time
 from rewinddb.backup.vaults.vault import LABEL, Vault
 from rewinddb.backup.vaults.vault_contents import IMAGES
 from rewinddb.backup.vaults.vault_time import log_end_ms
 from rewinddb.model.errors import RewindError
+from rewinddb.model.formatting import format_time
 
 CLUSTERS: Final = "clusters"
 ID_DIGITS: Final = 8

@@ -20,7 +20,6 @@ from typing import Final
 
 from rewinddb.app.new_cluster.lineage import cluster_location
 from rewinddb.backup.service.untyped_rows import BACKUPS, VAULTS, backup_document
-from rewinddb.backup.vaults.recovery_target import format_time
 from rewinddb.consensus.confchange import state_after
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import (
@@ -36,6 +35,7 @@ from rewinddb.consensus.messages import (
 )
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect, Kind, time_of
+from rewinddb.model.formatting import format_time
 from rewinddb.model.scratch_databases import scratch_databases
 from rewinddb.server.alerts.documents import ALERTS
 from rewinddb.server.cluster.discovery_state import update_discovery_state

@@ -23,10 +23,11 @@ from rewinddb.backup.recovery.large_writes import LargeWriteDetector, LargeWrite
 from rewinddb.backup.recovery.local_log import LocalLogInfo, local_history
 from rewinddb.backup.recovery.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.sources import job_vault_history
-from rewinddb.backup.vaults.recovery_target import LogWalk, format_time
+from rewinddb.backup.vaults.recovery_target import LogWalk
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clock_steps import SkewedRange, corrected_ms, skewed_ranges
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Kind, decode_stored, packed_contents
+from rewinddb.model.formatting import format_time
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.os_calls import write_atomically
 from rewinddb.server.jobs.pipe import ServerPipe

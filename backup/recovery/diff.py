@@ -21,12 +21,13 @@ from rewinddb.backup.recovery.sources import AvailableHistory, RestoreSource
 from rewinddb.backup.recovery.target_scan import TargetScan, narrow_plan, scan_to_target, select_tables
 from rewinddb.backup.vaults.manifest import TableImage
 from rewinddb.backup.vaults.plan import StopPoint, plan_restore
-from rewinddb.backup.vaults.recovery_target import LogWalk, format_time
+from rewinddb.backup.vaults.recovery_target import LogWalk
 from rewinddb.backup.vaults.replication_gaps import GapReport, gaps_field
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Database, Table
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind, decode_for_tables
 from rewinddb.model.errors import BadSetting, RewindError
+from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.scratch_databases import scratch_databases
 from rewinddb.model.selection import TableName

@@ -16,10 +16,11 @@ from rewinddb.backup.recovery.restore_plan import RestorePlan, TargetState
 from rewinddb.backup.recovery.sources import RestoreSource
 from rewinddb.backup.vaults.manifest import ImageManifest, SliceName
 from rewinddb.backup.vaults.plan import ReadEntries, ReplayPlan
-from rewinddb.backup.vaults.recovery_target import format_time, plan_contiguous_replay
+from rewinddb.backup.vaults.recovery_target import plan_contiguous_replay
 from rewinddb.backup.vaults.replication_gaps import COPY_STATES, GapReport, ReplicationGap, ReplicationGaps
 from rewinddb.model.effect import decode_stored
 from rewinddb.model.errors import RewindError
+from rewinddb.model.formatting import format_time
 
 log = logging.getLogger("rewinddb.backup")
 

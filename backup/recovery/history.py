@@ -17,12 +17,13 @@ from rewinddb.backup.recovery.sources import AvailableHistory, RestoreSource
 from rewinddb.backup.recovery.target_scan import NotFoundAtTarget, TargetScan, narrow_plan
 from rewinddb.backup.vaults.manifest import OWN_LOG, ImageManifest
 from rewinddb.backup.vaults.plan import ReplayPlan, StopPoint
-from rewinddb.backup.vaults.recovery_target import LogWalk, format_time, plan_contiguous_replay
+from rewinddb.backup.vaults.recovery_target import LogWalk, plan_contiguous_replay
 from rewinddb.backup.vaults.vault_time import with_corrected_times
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.clock_steps import ClockStep
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind, decode_for_tables, packed_contents
+from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import UNKNOWN, Origin, OriginReader, QueryEffects
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName

@@ -11,9 +11,9 @@ from typing import Any, Final
 
 import msgspec
 
-from rewinddb.backup.vaults.recovery_target import format_time
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
+from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import UNKNOWN, OriginReader, OriginReaderState, QueryEffects
 from rewinddb.model.scratch_databases import is_scratch
 

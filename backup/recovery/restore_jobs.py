@@ -45,7 +45,6 @@ from rewinddb.backup.vaults.recovery_target import (
     MAX_TIME_MS,
     LogWalk,
     RecoveryTarget,
-    format_time,
     parse_recovery_target,
     resolve_stop,
 )
@@ -53,6 +52,7 @@ from rewinddb.backup.vaults.replication_gaps import ReplicationGap, extend_gaps,
 from rewinddb.backup.vaults.vault_contents import is_stored_as
 from rewinddb.model.catalog import Table
 from rewinddb.model.clock_steps import corrected_ms, skewed_ranges
+from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.selection import TableName, parse_name
 from rewinddb.server.jobs.pipe import ServerPipe

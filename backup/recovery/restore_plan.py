@@ -16,12 +16,13 @@ from rewinddb.backup.recovery.local_log import LocalLogInfo
 from rewinddb.backup.recovery.sources import AvailableHistory, RestoreSource, vault_history
 from rewinddb.backup.vaults.history_choice import history_at
 from rewinddb.backup.vaults.plan import LogEndsEarly, LogGap, NoBaseImage, ReplayPlan, StopPoint, covers, plan_restore
-from rewinddb.backup.vaults.recovery_target import LogWalk, RecoveryTarget, find_image, format_time, plan_recovery
+from rewinddb.backup.vaults.recovery_target import LogWalk, RecoveryTarget, find_image, plan_recovery
 from rewinddb.backup.vaults.replication_gaps import ReplicationGaps
 from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import IMAGES, VaultContents, list_contents
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import RewindError, UnfitArchive
+from rewinddb.model.formatting import format_time
 
 _IMAGE_PATH: Final = re.compile(rf"\b{IMAGES}/([^/]+)/")
 MAX_SHOWN: Final = 8  # more segments than this are summarized in one line

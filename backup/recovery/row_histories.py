@@ -38,10 +38,10 @@ from rewinddb.backup.recovery.undo_targets import (
     write_position,
 )
 from rewinddb.backup.vaults.plan import StopPoint
-from rewinddb.backup.vaults.recovery_target import format_time
 from rewinddb.model import datum as d
 from rewinddb.model.clock_steps import skewed_ranges
 from rewinddb.model.effect import PUT_ROW, Effect, Kind, decode_for_tables
+from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import WINDOW_ENTRIES
 from rewinddb.model.packed_rows import encode_rows
 from rewinddb.model.undo_rules import HistoryBuilder, Reverted, RowHistory

@@ -15,11 +15,12 @@ from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.history import HistorySpan
 from rewinddb.backup.recovery.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.table_lineage import TableLineage
-from rewinddb.backup.vaults.recovery_target import DecodedEntry, LogWalk, format_time
+from rewinddb.backup.vaults.recovery_target import DecodedEntry, LogWalk
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.clock_steps import SkewedRange, corrected_ms
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect
 from rewinddb.model.errors import BadSetting, RewindError
+from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import UNKNOWN, WINDOW_ENTRIES, Origin, OriginReader, QueryEffects, QueryId
 from rewinddb.model.selection import TableName, parse_name
 

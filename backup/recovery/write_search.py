@@ -17,12 +17,13 @@ from rewinddb.backup.recovery.log_entries import LogEntry, rejecting_malformed_e
 from rewinddb.backup.recovery.sources import job_vault_history
 from rewinddb.backup.recovery.write_groups import QueryShape, WriteGroup, WriteGrouper
 from rewinddb.backup.vaults.plan import NoBaseImage, StopPoint
-from rewinddb.backup.vaults.recovery_target import DecodedEntry, LogWalk, format_time
+from rewinddb.backup.vaults.recovery_target import DecodedEntry, LogWalk
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog_changes import DATABASE, DROPPED, INDEX, TABLE, CatalogChange, describe_change
 from rewinddb.model.clock_steps import SkewedRange, corrected_ms, skewed_ranges
 from rewinddb.model.effect import DELETE_ROW, PUT_ROWS, Effect, Kind, has_row_effects, packed_contents
 from rewinddb.model.errors import RewindError
+from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import UNKNOWN, WINDOW_BYTES, WINDOW_ENTRIES, Origin, OriginReader, QueryEffects, QueryId
 from rewinddb.model.scratch_databases import is_scratch

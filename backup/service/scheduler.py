@@ -24,9 +24,9 @@ from rewinddb.backup.service.untyped_rows import (
     new_task,
     time_at,
 )
-from rewinddb.backup.vaults.recovery_target import format_time
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import BadSetting
+from rewinddb.model.formatting import format_time
 from rewinddb.server.jobs.documents import SystemDocuments, put_effect
 
 SCHEDULER: Final = "schedule"

@@ -9,9 +9,10 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from rewinddb.backup.vaults.histories import LogHistory
-from rewinddb.backup.vaults.recovery_target import RecoveryTarget, format_time
+from rewinddb.backup.vaults.recovery_target import RecoveryTarget
 from rewinddb.backup.vaults.vault_contents import VaultContents
 from rewinddb.model.errors import RewindError
+from rewinddb.model.formatting import format_time
 
 
 class AmbiguousHistory(RewindError):

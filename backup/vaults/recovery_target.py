@@ -21,6 +21,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.digits import parse_digits
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind, decode, decode_stored
 from rewinddb.model.errors import BadSetting, Corrupt, RewindError, UnfitArchive
+from rewinddb.model.formatting import format_time, parse_duration_ms
 from rewinddb.model.origin import OriginReader, QueryId
 from rewinddb.model.selection import TableName, parse_name
 from rewinddb.model.suggestions import did_you_mean
@@ -30,8 +31,6 @@ TARGET_FORMS: Final = (
     "latest, index:N, image:NAME, before-drop:DB.TABLE[@N], a time such as 2026-03-01T12:00:00Z or "
     '"2026-03-01 12:00 Europe/Berlin", or a time ago such as -10m or -1h30m.'
 )
-_AGO: Final = re.compile(r"-((?:\d{1,20}[smhdw])+)\Z")
-_UNITS_MS: Final = {"s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
 MAX_TIME_MS: Final = 253_402_300_799_999  # end of the year 9999
 _DAY_IN_ZONE: Final = re.compile(r"^(\d{4}-?\d\d-?\d\d)(Z|[+-]\d\d:?\d\d)$")
 _NAMED_ZONE: Final = re.compile(r"(.{1,100}?)\s+([A-Za-z][A-Za-z0-9_+-]*(?:/[A-Za-z0-9_+-]+)*)\Z")
@@ -84,9 +83,9 @@ def parse_recovery_target(text: str, now_ms: int) -> RecoveryTarget:
         if at and index is None:
             raise BadSetting(f"{words!r} has no log index behind `@`.", "`rewinddb undrop NAME --list` shows them.")
         return RecoveryTarget(words, before_drop=parse_name(name), drop_index=index)
-    found = _AGO.match(words.removeprefix("now"))
-    if found is not None:
-        return RecoveryTarget(words, time_ms=check_time_range(now_ms - _ago_ms(found[1])), is_relative=True)
+    offset = words.removeprefix("now")
+    if offset.startswith("-") and (ago_ms := parse_duration_ms(offset[1:])) is not None:
+        return RecoveryTarget(words, time_ms=check_time_range(now_ms - ago_ms), is_relative=True)
     return RecoveryTarget(words, time_ms=check_time_range(parse_time_ms(words)))
 
 
@@ -95,10 +94,6 @@ def check_time_range(time_ms: int) -> int:
     if not 0 <= time_ms <= MAX_TIME_MS:
         raise BadSetting("The moment is before 1970 or after 9999.")
     return time_ms
-
-
-def _ago_ms(text: str) -> int:
-    return sum(int(number) * _UNITS_MS[unit] for number, unit in re.findall(r"(\d+)([smhdw])", text))
 
 
 def parse_time_ms(text: str) -> int:
@@ -142,11 +137,6 @@ def _in_zone(time: datetime, name: str) -> datetime:
 
 def _offset(time: datetime) -> str:
     return time.isoformat()[-6:]
-
-
-def format_time(time_ms: int) -> str:
-    """Formats a time as ISO 8601 in UTC, with milliseconds."""
-    return datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 # --- reading the log while tracking the catalog

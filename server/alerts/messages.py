@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from msgspec.structs import replace
 
-from rewinddb.backup.vaults.recovery_target import format_time
 from rewinddb.model.escaping import escape_line
+from rewinddb.model.formatting import format_time
 
 if TYPE_CHECKING:  # the command line imports this module, and does not need Twisted
     from rewinddb.server.alerts.documents import AlertTarget, Notification

@@ -14,11 +14,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from rewinddb.backup.vaults.recovery_target import format_time
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog_changes import CatalogChange, describe_change
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import BadSetting
+from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import Origin, is_catalog_mark, origin_of
 
 log = logging.getLogger("rewinddb.server")

@@ -25,13 +25,14 @@ from rewinddb.backup.vaults.manifest import (
     TableImage,
     encode_segment,
 )
-from rewinddb.backup.vaults.recovery_target import format_time, parse_recovery_target
+from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.sealing import content_hash
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry, EntryKind, Snapshot
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind, decode, encode
+from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import OriginMarks, WritingQuery
 from rewinddb.model.packed_rows import decode_rows, encode_rows, pack_rows

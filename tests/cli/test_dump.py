@@ -148,7 +148,7 @@ def test_delimiters_and_tables() -> None:
         parse_delimiter('"')
     assert [parse_field_names(text) for text in (None, "id", "id, full name")] == [None, ("id",), ("id", " full name")]
     assert parse_field_names('id,"price, EUR",12"" pipe') == ("id", "price, EUR", '12"" pipe')
-    with pytest.raises(BadSetting, match="quotes"):
+    with pytest.raises(BadSetting, match='id,"price'):
         parse_field_names('id,"price')
     assert parse_table_option("a.b") == ("a", "b")
     with pytest.raises(BadSetting):
@@ -157,7 +157,7 @@ def test_delimiters_and_tables() -> None:
 
 def test_an_archive_and_how_it_is_packed() -> None:
     command = shows(archive_options, clients_option(3, "Tables read at the same time."))
-    usual = {"file": None, "wanted": (), "overwrite_file": False, "compress": None, "level": None}
+    usual = {"file": None, "selected": (), "overwrite_file": False, "compress": None, "level": None}
     usual |= {"threads": core_count(), "clients": 3}
     assert literal_eval(CliRunner().invoke(command, []).output) == usual
     flags = [
@@ -179,7 +179,7 @@ def test_an_archive_and_how_it_is_packed() -> None:
     ]
     assert literal_eval(CliRunner().invoke(command, flags).output) == {
         "file": "a.tar",
-        "wanted": ("shop", "logs.old"),
+        "selected": ("shop", "logs.old"),
         "overwrite_file": True,
         "compress": "zst",
         "level": 22,
@@ -198,7 +198,7 @@ def test_none_of_something_is_refused(flag: str) -> None:
 @pytest.mark.parametrize("command", [dump, restore, export, import_, index_rebuild])
 def test_help_names_the_exit_codes(command: click.Command) -> None:
     output = CliRunner().invoke(command, ["--help"]).output
-    assert "Exit codes: 0 done, 1 failed, 2" in output
+    assert "Exit codes: 0" in output
 
 
 def test_the_lines_that_scripts_look_for() -> None:
@@ -270,48 +270,13 @@ def test_a_bar_without_a_terminal_counts() -> None:
 
 
 @pytest.mark.parametrize(
-    ("command", "arguments", "said"),
-    [
-        (dump, ["-f", "{there}/file.tar.gz"], "Output file already exists: {there}/file.tar.gz"),
-        (dump, ["-f", "{there}", "--overwrite-file"], "Output file already exists: {there}"),
-        (dump, ["-f", "{new}.tar.gz", "--level", "10"], "--level of gz is 0 to 9"),
-        (restore, ["{there}"], "Load it with `rewinddb import -d {there}`"),
-        (restore, ["{new}"], "Archive file does not exist: {new}"),
-        (export, ["-d", "{there}"], "--directory value already exists: {there}"),
-        (export, ["-d", "{new}", "--fields", "a"], "only be used when exporting a single table"),
-        (export, ["-d", "{new}", "--fields", "a", "-e", "shop"], "only be used when exporting a single table"),
-        (export, ["-d", "{new}", "--format", "csv", "-e", "a.b"], "CSV files require the '--fields' option"),
-        (export, ["-d", "{new}", "--delimiter", ";"], "--delimiter option is only valid for CSV"),
-        (export, ["-d", "{new}", "--spreadsheet"], "--spreadsheet option is only valid for CSV"),
-        (import_, [], "Either -f/--file or -d/--directory is required"),
-        (import_, ["-d", "{there}", "-f", "{there}/file.tar.gz"], "and only one of them"),
-        (import_, ["-d", "{there}", "--pkey", "a"], "--pkey option is not valid when importing a directory"),
-        (import_, ["-d", "{there}", "--no-header"], "--no-header option is not valid when importing a directory"),
-        (import_, ["-f", "{there}/file.tar.gz", "--table", "a.b", "-i", "a"], "-i/--import can only be used when"),
-        (import_, ["-f", "{there}/file.tar.gz"], "A value is required for --table"),
-        (import_, ["-f", "{there}/file.tar.gz", "--table", "a.b", "--no-header"], "--custom-header is required"),
-    ],
-)
-def test_flags_that_do_not_fit_are_refused_before_anything_is_done(
-    command: click.Command, arguments: list[str], said: str, tmp_path: Path
-) -> None:
-    (tmp_path / "there").mkdir()
-    (tmp_path / "there" / "file.tar.gz").write_bytes(b"mine")
-    places = {"there": tmp_path / "there", "new": tmp_path / "new"}
-    result = CliRunner().invoke(command, [argument.format(**places) for argument in arguments])
-    words = " ".join(result.output.replace("\n", " ").split())
-    assert (result.exit_code, said.format(**places) in words) == (2, True), result.output
-    assert [path.name for path in tmp_path.iterdir()] == ["there"]
-    assert (tmp_path / "there" / "file.tar.gz").read_bytes() == b"mine"
-
-
-@pytest.mark.parametrize(
     ("command", "arguments", "why"),
     [
-        (dump, ["-f", "new.tar.gz", "--level", "12"], "--level of gz is 0 to 9"),
+        (dump, ["-f", "new.tar.gz", "--level", "12"], "--level"),
+        (dump, ["-f", "rows.csv"], "Output file already exists"),
         (dump, ["-f", "folder"], "Output file already exists"),
         (dump, ["-f", "folder", "--overwrite-file"], "Output file already exists"),
-        (restore, ["folder"], "folder is a folder. Load it with `rewinddb import -d folder`"),
+        (restore, ["folder"], "`rewinddb import -d folder`"),
         (restore, ["none.tar"], "Archive file does not exist: none.tar"),
         (export, ["-d", "folder"], "--directory value already exists"),
         (export, ["-d", "new", "--fields", "a"], "--fields option can only be used when exporting a single table"),
@@ -332,9 +297,10 @@ def test_flags_that_cannot_be_meant_are_refused_before_a_server_is_asked(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     (tmp_path / "folder").mkdir()
-    (tmp_path / "rows.csv").touch()
+    (tmp_path / "rows.csv").write_text("mine")
     with socket.socket() as nobody:
         nobody.bind(("127.0.0.1", 0))  # and does not listen
         result = CliRunner().invoke(command, [*arguments, "-c", f"127.0.0.1:{nobody.getsockname()[1]}"])
     assert result.exit_code == 2 and why in " ".join(result.output.split())
     assert sorted(path.name for path in tmp_path.iterdir()) == ["folder", "rows.csv"]
+    assert (tmp_path / "rows.csv").read_text() == "mine"

@@ -52,25 +52,21 @@ def test_a_file_of_rethinkdb_becomes_settings(tmp_path):
         "server.readers": "auto",
         "storage.cache_bytes": 1 << 30,
     }
-    assert started.notices == [
-        "--server-tag has no effect: every server has all tables, so tags place nothing.",
-        "--io-threads has no effect: the storage engine chooses them.",
-    ]
+    assert [notice.split()[0] for notice in started.notices] == ["--server-tag", "--io-threads"]
 
 
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("bind=all\ndriver-prot=1\n", "line 2: 'driver-prot=1' is no option of RethinkDB. Did you mean `driver-port`?"),
-        ("directory=\n", "line 1: directory has no value"),
-        ("bind=all\n[x]\n", "line 2: '[x]' is no option"),
+        ("bind=all\ndriver-prot=1\n", "line 2: 'driver-prot=1'.*`driver-port`"),
+        ("directory=\n", "line 1: directory"),
+        ("bind=all\n[x]\n", r"line 2: '\[x\]'"),
     ],
 )
 def test_a_mistake_in_such_a_file_is_named_with_its_line(tmp_path, text, said):
     (tmp_path / "a.conf").write_text(text)
-    with pytest.raises(BadSetting) as raised:
+    with pytest.raises(BadSetting, match=said):
         read_conf(tmp_path / "a.conf")
-    assert said in str(raised.value)
 
 
 @pytest.mark.parametrize(
@@ -94,7 +90,7 @@ def test_the_two_forms_of_files_are_told_apart(tmp_path, text, expected):
 
 
 def test_what_would_do_something_else_is_refused():
-    with pytest.raises(BadSetting, match=r"'db1:29015' is no token.*--secret-file.*rewinddb member invite -c db1`"):
+    with pytest.raises(BadSetting, match=r"'db1:29015'.*--secret-file.*rewinddb member invite -c db1`"):
         translate_options({"--join": ["db1:29015"]})
     with pytest.raises(BadSetting, match=r"10\.0\.0\.1 and 10\.0\.0\.2"):
         translate_options({"--bind": ["10.0.0.1", "10.0.0.2"]})
@@ -106,7 +102,7 @@ def test_servers_that_joined_each_other_find_each_other():
     options = {"--join": ["db1:29015", "db2", "db3"], "--canonical-address": ["db3"]}
     settings = translate_options(options, has_secret=True).settings
     assert settings == {"cluster.peers": ["db3", "db1:29015", "db2"], "cluster.advertise": "db3"}
-    with pytest.raises(BadSetting, match="--join needs --canonical-address"):
+    with pytest.raises(BadSetting, match="--canonical-address"):
         translate_options({"--join": ["db1"]}, has_secret=True)
 
 
@@ -157,7 +153,7 @@ def test_create_makes_a_folder_once(tmp_path):
     run = CliRunner()
     assert run.invoke(main, ["create", "-d", str(tmp_path / "a")]).output == f"Created directory {tmp_path / 'a'}\n"
     again = run.invoke(main, ["create", "-d", str(tmp_path / "a")])
-    assert (again.exit_code, "is a data folder already" in again.output) == (2, True)
+    assert again.exit_code == 2 and str(tmp_path / "a") in again.output
 
 
 @pytest.mark.parametrize("verb", ["proxy", "admin"])

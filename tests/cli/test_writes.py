@@ -30,7 +30,6 @@ def test_columns_fit_their_content():
         '56      2026-12-22 07:57:37  anna@10.0.0.7  2,300 changed             r.table("items").update({price: ...})',
         '68..97  2026-12-22 07:57:37  app@10.0.0.7   30 inserted (30 queries)  r.table("items").update({price: ...})',
         "56      2026-12-22 07:57:37  unknown        2,300 changed             shop.items",
-        "A line of `not known` is fields log entry: it may be a part of a query, or several queries.",
     ]
 
 

@@ -126,7 +126,7 @@ def test_a_dump_that_cannot_write_stops_reading(tmp_path, monkeypatch, error):
     monkeypatch.setattr(TarMemberWriter, "write", fail)
     done = server.command(dump.dump, "-f", tmp_path / "all.tar", "--clients", 1, code=1)
     said = f"Error: Cannot write {tmp_path}/all.tar: No space left on device.\n"
-    assert done.stderr == (said if isinstance(error, OSError) else "\nInterrupted\n")
+    assert done.stderr == (said if isinstance(error, OSError) else "Interrupted\n")
     assert server.kinds().count("OrderBy") == 1 and server.batches < 50
     assert list(tmp_path.iterdir()) == [] and server.views.rows() == []
 

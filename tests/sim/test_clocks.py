@@ -6,8 +6,8 @@ from random import Random
 
 import pytest
 
-from rewinddb.backup.vaults.recovery_target import format_time
 from rewinddb.model.errors import BadSetting
+from rewinddb.model.formatting import format_time
 from rewinddb.model.log_clock import AGREED_S, UNAGREED_S
 from tests.sim.clocks import DAY_S, Cluster, happen
 

@@ -19,10 +19,11 @@ from rewinddb.backup.service.checkpoints.manager import CheckpointManager
 from rewinddb.backup.service.untyped_rows import BACKUPS, VAULTS, Row, vault_job_fields
 from rewinddb.backup.vaults.access import stored_access
 from rewinddb.backup.vaults.plan import LogEndsEarly
-from rewinddb.backup.vaults.recovery_target import format_time, parse_recovery_target
+from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clock_steps import CLOCK_STEPS
 from rewinddb.model.errors import BadSetting
+from rewinddb.model.formatting import format_time
 from rewinddb.server.jobs.documents import SystemDocuments
 from rewinddb.server.jobs.launcher import WorkerFailed, WorkerLauncher
 from rewinddb.server.jobs.sleeper import Sleeper

@@ -11,12 +11,12 @@ from typing import Any, Final
 
 from rewinddb.backup.service.untyped_rows import RESTORES, Row, RowParser, refuse
 from rewinddb.backup.vaults.access import access_for_url, check_no_secrets, parse_access
-from rewinddb.backup.vaults.recovery_target import check_time_range, format_time, parse_recovery_target
+from rewinddb.backup.vaults.recovery_target import check_time_range, parse_recovery_target
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.datum_types import TIME
 from rewinddb.model.errors import BadSetting, UnfitArchive
-from rewinddb.model.formatting import plural
+from rewinddb.model.formatting import format_time, plural
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.selection import NAME, SYSTEM_DATABASE, Renames, TableName, parse_name
 from rewinddb.model.suggestions import did_you_mean

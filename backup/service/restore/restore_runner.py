@@ -26,10 +26,10 @@ from rewinddb.backup.service.restore.row_receiver import RestorePorts, RowReceiv
 from rewinddb.backup.service.restore.writing import TableRestore, put_documents
 from rewinddb.backup.service.untyped_rows import SUCCESSFUL, Row
 from rewinddb.backup.vaults.plan import LATEST
-from rewinddb.backup.vaults.recovery_target import format_time
 from rewinddb.backup.vaults.replication_gaps import gaps_field
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import ReqlError, RewindError
+from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.scratch_databases import scratch_databases

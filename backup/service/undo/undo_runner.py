@@ -25,9 +25,9 @@ from rewinddb.backup.service.undo.conflict_files import ConflictFile, ConflictFi
 from rewinddb.backup.service.undo.request import check_table_permissions, undo_text
 from rewinddb.backup.service.undo.writing import RowUndo, UndoInput, current_table
 from rewinddb.backup.service.untyped_rows import SUCCESSFUL, Row
-from rewinddb.backup.vaults.recovery_target import format_time
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import BadSetting, RewindError
+from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import QueryId, WritingQuery
 from rewinddb.model.selection import TableName, parse_name

@@ -14,10 +14,10 @@ from rewinddb.backup.recovery.checkpoints import Checkpoint
 from rewinddb.backup.recovery.write_groups import MAX_GAP_MS
 from rewinddb.backup.recovery.write_search import find_writes
 from rewinddb.backup.vaults.plan import NoBaseImage
-from rewinddb.backup.vaults.recovery_target import format_time
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model import origin
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Kind
+from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import WritingQuery, catalog_mark, key_digest
 from rewinddb.model.packed_rows import pack_rows

@@ -20,7 +20,6 @@ from rewinddb.backup.vaults.recovery_target import (
     NeverDropped,
     RecoveryTarget,
     find_drops,
-    format_time,
     last_drop,
     parse_recovery_target,
     parse_time_ms,
@@ -32,6 +31,7 @@ from rewinddb.backup.vaults.replication_gaps import COPY_STATES
 from rewinddb.backup.vaults.vault_contents import VaultContents
 from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Effect, Kind, encode
 from rewinddb.model.errors import BadSetting, UnfitArchive
+from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import WritingQuery, catalog_mark
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.model.selection import TableName

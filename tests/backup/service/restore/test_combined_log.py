@@ -5,7 +5,7 @@ import shutil
 import pytest
 from rethinkdb import r
 
-from rewinddb.backup.vaults.recovery_target import format_time
+from rewinddb.model.formatting import format_time
 from tests.backup.service.fake_server import SYSTEM, FakeServer
 
 

@@ -8,13 +8,13 @@ from rethinkdb import r
 from rewinddb.backup.recovery import write_search
 from rewinddb.backup.recovery.history import OLDER_TABLES_UNKNOWN
 from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_segment
-from rewinddb.backup.vaults.recovery_target import format_time
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import list_segments
 from rewinddb.consensus.messages import EntryKind
 from rewinddb.model.clock_steps import CLOCK_STEPS, ClockStep, step_effects
 from rewinddb.model.effect import PUT_ROW, encode
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from tests.backup.service.fake_server import SYSTEM
 
