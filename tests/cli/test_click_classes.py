@@ -67,7 +67,7 @@ def test_each_flag_for_a_file_or_folder_knows_the_home_folder_and_refuses_an_emp
 
 def test_the_first_page_has_a_line_for_each_verb():
     lines = CliRunner().invoke(main, ["--help"], terminal_width=80).output.splitlines()
-    assert {line.split()[0]: line.split(maxsplit=1)[1] for line in lines if re.match(r"  [a-z-]+  ", line)} == {
+    assert {line.split()[0]: line.split(maxsplit=1)[1] for line in lines if re.match(r"  [a-z][a-z-]*  ", line)} == {
         name: place.summary for name, place in SUBCOMMANDS.items()
     }
     sections = [line for line in lines if re.match("[A-Z].*:$", line)]
