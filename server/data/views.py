@@ -69,7 +69,8 @@ class ViewData(ReadOnlyData):
 
     def unsupported_error(self) -> ReqlOpFailedError:
         return ReqlOpFailedError(
-            "A snapshot of the past cannot be written to and has no changes. Run this query without `at` and `view`."
+            "A snapshot of the past is read-only: it cannot be written to and has no changes. "
+            "Run this query without `at` and `view`."
         )
 
 
