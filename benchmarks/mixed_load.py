@@ -87,10 +87,10 @@ class Gets:
                 while due and idle:
                     driver = idle.pop()
                     asked[driver] = due.popleft()
-                    driver.say(1, self._bodies[number % len(self._bodies)])
+                    driver.send(1, self._bodies[number % len(self._bodies)])
                     number += 1
                 for key, _ in selector.select(max(0.0, min(next_due - time.perf_counter(), 0.1))):
-                    for _, body in key.data.heard():
+                    for _, body in key.data.receive():
                         assert body.startswith(b'{"t":1,"r":[{'), body[:200]
                         times.append((time.perf_counter() - asked.pop(key.data)) * 1000)
                         idle.append(key.data)
@@ -140,13 +140,13 @@ def feeds(port: int, over: Any) -> None:
     crowd = DriverPool(port, 10, app_user.driver)
     for driver in crowd.drivers:
         for token in range(100):
-            driver.say(token, encode(TABLE.changes()))
+            driver.send(token, encode(TABLE.changes()))
     update = encode(TABLE.get(7).update({"age": r.row["age"] + 1}))
 
     def handle(driver: RawDriver, token: int, body: bytes) -> None:
-        driver.say(token, CONTINUE if token < 100 else update)
+        driver.send(token, CONTINUE if token < 100 else update)
 
-    crowd.drivers[0].say(100, update)
+    crowd.drivers[0].send(100, update)
     crowd.listen(handle, over.is_set, 1e6)
     crowd.close()
 

@@ -69,7 +69,7 @@ def load(server: ServerProcess, first: int, last: int, until_s: float = 3600.0) 
         body = next(bodies, None)
         if body is not None:
             open_count += 1
-            driver.say(1, body)
+            driver.send(1, body)
 
     def handle(driver: RawDriver, token: int, body: bytes) -> None:
         nonlocal done, open_count
@@ -90,12 +90,12 @@ def load(server: ServerProcess, first: int, last: int, until_s: float = 3600.0) 
 def read_all(server: ServerProcess) -> None:
     """Every row, over one cursor."""
     driver, is_over = app_user.driver(server.port), False
-    driver.say(1, encode(TABLE))
+    driver.send(1, encode(TABLE))
     while not is_over:
-        for _, body in driver.heard():
+        for _, body in driver.receive():
             is_over = body.startswith(b'{"t":2')
             if not is_over:
-                driver.say(1, CONTINUE)
+                driver.send(1, CONTINUE)
     driver.close()
 
 
@@ -129,9 +129,9 @@ def much_at_once(server: ServerProcess, watch: Watch, rows: int) -> None:
     lazy = [app_user.driver(server.port) for _ in range(20)]
     for driver in lazy:
         for token in range(20):
-            driver.say(token, encode(TABLE))
+            driver.send(token, encode(TABLE))
         for token in range(20):
-            driver.say(token, CONTINUE)
+            driver.send(token, CONTINUE)
     with server.connect() as conn:
         TABLE.count().run(conn)
     watch.tell("20 clients that read nothing of 400 results")

@@ -30,8 +30,8 @@ def ask(driver: RawDriver, times_s: list[float]) -> None:
     """GETS gets, one after the other."""
     for key in range(GETS):
         began_s = time.perf_counter()
-        driver.say(1, encode(TABLE.get(key)))
-        while not list(driver.heard()):
+        driver.send(1, encode(TABLE.get(key)))
+        while not list(driver.receive()):
             """The rest of the answer."""
         times_s.append(time.perf_counter() - began_s)
 

@@ -1,10 +1,11 @@
-"""A server that differs from the product, for tests of its readers, its checkpoints and of cut-overs.
+"""Runs a server with modified behaviour, for tests of readers, checkpoints and cutovers.
 
-python -m integration.altered_server blind serve ...          readers do not look at how new a read has to be
-python -m integration.altered_server all-by-readers serve ... readers get every connection, if there are any
-python -m integration.altered_server hasty serve ...          takes a checkpoint each second, if something is written
-python -m integration.altered_server killing FILE serve ...   `kill -9` at a step of a cut-over. The file says which
-                                                              step, and whom: `server`, `children` or a process's number
+Usage: python -m integration.altered_server MODE serve ...
+
+    blind          readers skip the freshness check of reads
+    by-readers     readers get every connection
+    hasty          takes a checkpoint in every second with writes
+    killing FILE   sends SIGKILL at a cutover step. FILE names the step and the victim: `server`, `children` or a PID
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ BLIND, BY_READERS, READER, HASTY, KILLING = "blind", "by-readers", "reader", "ha
 
 
 def make_blind() -> None:
-    """From now on a reader of this process takes what it has for the newest."""
+    """Makes the reader in this process treat its own state as current."""
     from rewinddb.os_calls import boot_ns
     from rewinddb.server.readers.data import ReaderData
     from rewinddb.server.readers.shared_page import LEASE
@@ -34,8 +35,7 @@ def make_blind() -> None:
 
 
 def give_all_away() -> None:
-    """From now on this server keeps no connection that a reader can take, and is ready once its readers are. What a
-    reader gives back goes to the next one."""
+    """Makes the server pass every connection to a reader, and report readiness only once its readers are ready."""
     from twisted.internet.defer import Deferred, ensureDeferred
     from twisted.internet.task import deferLater
 
@@ -57,7 +57,7 @@ def give_all_away() -> None:
 
     def take(readers: ReaderSupervisor, connection: socket.socket, known: HandoffState | None) -> None:
         reader = least(readers)
-        opens_feed = known is not None and known.rest  # the server does not lead, and any reader would give it back
+        opens_feed = known is not None and known.rest  # on a follower, every reader would return it
         if reader is None or opens_feed or not reader.send_connection(connection.fileno(), known):
             keep(readers, connection, known)
         else:
@@ -83,15 +83,14 @@ def give_all_away() -> None:
 
 
 def make_hasty() -> None:
-    """From now on a server takes a checkpoint each second in which something is written."""
+    """Makes the server take a checkpoint in every second with writes."""
     from rewinddb.backup.service.checkpoints import policy
 
     policy.MIN_INTERVAL_S = policy.MAX_INTERVAL_S = 1.0  # type: ignore[misc]
 
 
 def kill_at(order: Path) -> None:
-    """From now on processes are killed when a cut-over comes to a phase, or the log to a state of `ownership`: once for
-    each order."""
+    """Kills processes at the cutover phase or `ownership` state named in the file `order`, which is then deleted."""
     import psutil
 
     from rewinddb.migration.cutover.steps import CutoverContext
@@ -141,7 +140,7 @@ if __name__ == "__main__":
 
             def install_and_alter() -> asyncio.AbstractEventLoop:
                 loop = install()
-                kill_at(order)  # not before, since it imports the reactor
+                kill_at(order)  # must follow, since it imports the reactor
                 return loop
 
             daemon.install_reactor = install_and_alter
@@ -159,7 +158,7 @@ if __name__ == "__main__":
 
             def install_reactor() -> asyncio.AbstractEventLoop:
                 loop = install()
-                give_all_away()  # not before, since it imports the reactor
+                give_all_away()  # must follow, since it imports the reactor
                 return loop
 
             daemon.install_reactor = install_reactor

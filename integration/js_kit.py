@@ -1,4 +1,4 @@
-"""Small programs in JavaScript, with the packages that they need from npm."""
+"""The JavaScript test programs and their npm dependencies."""
 
 import shutil
 import subprocess
@@ -13,7 +13,7 @@ PROGRAMS = Path(__file__).parent / "drivers" / "js"
 
 @pytest.fixture(scope="module")
 def programs(tmp_path_factory):
-    """A copy of the programs' folder with the packages that their lock names."""
+    """Copies the programs and installs the packages in their lock file."""
     folder = tmp_path_factory.mktemp("js") / "programs"
     shutil.copytree(PROGRAMS, folder, ignore=shutil.ignore_patterns("node_modules"))
     npm = shutil.which("npm")

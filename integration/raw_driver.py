@@ -1,6 +1,6 @@
-"""Drivers in their barest form: thousands of queries over few sockets, or thousands of sockets, in one thread.
+"""Minimal drivers for many queries or sockets in one thread.
 
-One rule: nothing is decoded that a test does not look at, so that the client is not what is measured.
+Responses are not decoded, so that the client does not dominate measurements.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ SERVER_INFO = b"[5]"
 
 
 def encode(query: Any, **optargs: Any) -> bytes:
-    """A START's body."""
+    """Encodes the body of a START."""
     return ReQLEncoder().encode([1, query, optargs]).encode()
 
 
@@ -38,20 +38,17 @@ def _log_in(port: int) -> socket.socket:
 
 
 class RawDriver:
-    """One socket. `heard` gives what has come by now; it blocks only while it logs in.
-
-    logged_in: a socket that has logged in already; without it, `admin` does.
-    """
+    """One connection. `logged_in` is an authenticated socket; by default it logs in as `admin`."""
 
     def __init__(self, port: int, logged_in: socket.socket | None = None) -> None:
         self.socket = logged_in or _log_in(port)
         self._received = bytearray()
 
-    def say(self, token: int, body: bytes) -> None:
+    def send(self, token: int, body: bytes) -> None:
         self.socket.sendall(HEADER.pack(token, len(body)) + body)
 
-    def heard(self) -> Iterator[tuple[int, bytes]]:
-        """(token, body) of the responses that are complete after one more read of the socket."""
+    def receive(self) -> Iterator[tuple[int, bytes]]:
+        """Reads from the socket once and yields (token, body) for each complete response."""
         received = self._received
         data = self.socket.recv(1 << 20)
         if not data:
@@ -67,14 +64,14 @@ class RawDriver:
                 body = bytes(received[at + HEADER.size : end])
                 at = end
                 yield token, body
-        finally:  # whoever has heard enough leaves the rest for the next time
+        finally:  # if the caller stops early, the rest stays buffered
             del received[:at]
 
     def ask(self, body: bytes, token: int = -1) -> bytes:
-        """The response to one query; for drivers of which nothing else is expected."""
-        self.say(token, body)
+        """Runs one query and returns its response. Other responses are discarded."""
+        self.send(token, body)
         while True:
-            for found, response in self.heard():
+            for found, response in self.receive():
                 if found == token:
                     return response
 
@@ -83,7 +80,7 @@ class RawDriver:
 
 
 class DriverPool:
-    """Many drivers, and a loop that gives what they hear to a function. driver: makes one for a port."""
+    """Many drivers and a loop that dispatches their responses. `driver` creates one for a port."""
 
     def __init__(self, port: int, count: int, driver: Callable[[int], RawDriver] = RawDriver) -> None:
         self.drivers: list[RawDriver] = []
@@ -93,14 +90,14 @@ class DriverPool:
             self.drivers.append(one)
             self._selector.register(one.socket, selectors.EVENT_READ, one)
 
-    def hear_some(
+    def poll(
         self, handle: Callable[[RawDriver, int, bytes], None], is_lost: Callable[[RawDriver], RawDriver]
     ) -> None:
-        """What has come by now, or comes soon. is_lost: gives the driver that takes the place of a closed one."""
+        """Handles the responses that arrive within half a second. `is_lost` returns a closed driver's replacement."""
         for key, _ in self._selector.select(0.5):
             driver: RawDriver = key.data
             try:
-                for token, body in driver.heard():
+                for token, body in driver.receive():
                     handle(driver, token, body)
             except OSError:
                 self._selector.unregister(driver.socket)
@@ -112,13 +109,13 @@ class DriverPool:
     def listen(
         self, handle: Callable[[RawDriver, int, bytes], None], is_over: Callable[[], bool], deadline_s: float
     ) -> float:
-        """Hears until something is over; the seconds that it took. Raises TimeoutError after `deadline_s`."""
+        """Handles responses until `is_over`, and returns the elapsed seconds. Raises TimeoutError."""
         begun = time.monotonic()
         while not is_over():
             if time.monotonic() - begun > deadline_s:
-                raise TimeoutError("not all was heard in time")
+                raise TimeoutError("timed out waiting for responses")
             for key, _ in self._selector.select(0.5):
-                for token, body in key.data.heard():
+                for token, body in key.data.receive():
                     handle(key.data, token, body)
         return time.monotonic() - begun
 
@@ -129,5 +126,5 @@ class DriverPool:
 
 
 def resident_bytes(pid: int) -> int:
-    """The memory that a process really takes."""
+    """The resident set size of a process."""
     return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * 4096

@@ -13,7 +13,7 @@ PROGRAMS = Path(__file__).parent / "drivers" / "python"
 DOUBLETHINK = "doublethink==0.4.10"
 
 
-def tell(program, server, search=()):
+def run_program(program, server, search=()):
     path = os.pathsep.join(map(str, search))
     done = subprocess.run(
         [sys.executable, "-W", "ignore", str(PROGRAMS / program), str(server.port)],
@@ -28,7 +28,7 @@ def tell(program, server, search=()):
 
 @pytest.fixture(scope="module")
 def doublethink(tmp_path_factory):
-    """A folder with doublethink alone: it names one older version of the driver as the only one it works with."""
+    """Installs doublethink without dependencies, since it pins an older driver."""
     folder = tmp_path_factory.mktemp("doublethink")
     install = [sys.executable, "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-deps"]
     subprocess.run([*install, "--target", str(folder), DOUBLETHINK], check=True, timeout=DEADLINE_S)
@@ -37,12 +37,12 @@ def doublethink(tmp_path_factory):
 
 @pytest.mark.parametrize("loop", ["plain", "asyncio", "tornado", "trio", "gevent", "twisted"])
 def test_loop(loop, server):
-    tell(f"loop_{loop}.py", server)
+    run_program(f"loop_{loop}.py", server)
 
 
 def test_remodel(server):
-    tell("orm_remodel.py", server)
+    run_program("orm_remodel.py", server)
 
 
 def test_doublethink(server, doublethink):
-    tell("orm_doublethink.py", server, [doublethink])
+    run_program("orm_doublethink.py", server, [doublethink])

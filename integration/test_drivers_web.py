@@ -31,8 +31,8 @@ class Explorer:
         body = struct.pack("<Q", token) + json.dumps(query).encode()
         answer = requests.post(self.url, params={"conn_id": self.id}, data=body, **self.options)
         answer.raise_for_status()
-        told, length = struct.unpack("<QL", answer.content[:12])
-        assert (told, length) == (token, len(answer.content) - 12)
+        response_token, length = struct.unpack("<QL", answer.content[:12])
+        assert (response_token, length) == (token, len(answer.content) - 12)
         return json.loads(answer.content[12:])
 
     def close(self):

@@ -23,7 +23,7 @@ FEEDS = {
 
 def tokens_received(driver):
     """Reads once, and returns the tokens of the nonempty responses."""
-    return [token for token, body in driver.heard() if json.loads(body)["r"]]
+    return [token for token, body in driver.receive() if json.loads(body)["r"]]
 
 
 @pytest.fixture(scope="module")
@@ -80,10 +80,10 @@ def check_order(same, other, feed, durability):
             assert driver.ask(encode(feed), FEED).startswith(b'{"t":3')
         for _ in range(20):
             for driver in (same, other):
-                driver.say(FEED, CONTINUE)
+                driver.send(FEED, CONTINUE)
             same.ask(b"[5]")
             other.ask(b"[5]")  # by now the feeds wait
-            same.say(WRITE, encode(TABLE.get(0).update({"n": r.row["n"] + 1}), durability=durability))
+            same.send(WRITE, encode(TABLE.get(0).update({"n": r.row["n"] + 1}), durability=durability))
             tokens = []
             while WRITE not in tokens:
                 tokens += tokens_received(same)

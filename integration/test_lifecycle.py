@@ -115,7 +115,7 @@ def test_an_open_changefeed_sees_its_connection_close(start):
     drivers = [RawDriver(server.port) for _ in feeds]
     for driver, feed in zip(drivers, feeds, strict=True):
         assert driver.ask(encode(feed), 1).startswith(b'{"t":3')
-        driver.say(1, CONTINUE)
+        driver.send(1, CONTINUE)
         driver.ask(SERVER_INFO)
     assert server.stop() == 0, server.output
     for driver in drivers:

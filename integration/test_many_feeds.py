@@ -22,14 +22,14 @@ def open_feeds(pool, query_of):
     """Opens the feeds and sends a CONTINUE for each."""
     for at, driver in enumerate(pool.drivers):
         for number in range(FEEDS_EACH):
-            driver.say(number + 1, encode(query_of(at * FEEDS_EACH + number)))
+            driver.send(number + 1, encode(query_of(at * FEEDS_EACH + number)))
     opened = 0
 
     def handle(driver, token, body):
         nonlocal opened
         assert body.startswith(b'{"t":3,"r":[],'), body
         opened += 1
-        driver.say(token, CONTINUE)
+        driver.send(token, CONTINUE)
 
     return pool.listen(handle, lambda: opened == CONNECTIONS * FEEDS_EACH, 120)
 
@@ -41,7 +41,7 @@ def await_change(pool, stamp):
     def handle(driver, token, body):
         if stamp in body:
             waiting.discard((driver, token))
-        driver.say(token, CONTINUE)
+        driver.send(token, CONTINUE)
 
     return pool.listen(handle, lambda: not waiting, 120)
 
@@ -82,9 +82,9 @@ def read_all(server, conn, reader, rows):
         batch = [{"id": number * 10 + at, "filling": "x" * 20_000} for at in range(10)]
         r.table("t").insert(batch).run(conn, durability="soft")
         while received < (number + 1) * 10:
-            for token, body in reader.heard():
+            for token, body in reader.receive():
                 received += body.count(b'"new_val"')
-                reader.say(token, CONTINUE)
+                reader.send(token, CONTINUE)
         highest = max(highest, resident_bytes(server.pid))
     return highest
 
@@ -100,14 +100,14 @@ def test_stalled_reader_has_a_bounded_queue(start, tmp_path):
             if has_stalled_reader:
                 assert stalled.ask(encode(feed), 1).startswith(b'{"t":3')
                 for _ in range(500):
-                    stalled.say(1, CONTINUE)  # requests batches but never reads them
+                    stalled.send(1, CONTINUE)  # requests batches but never reads them
             assert reader.ask(encode(r.table("t").changes()), 1).startswith(b'{"t":3')
-            reader.say(1, CONTINUE)
+            reader.send(1, CONTINUE)
             before = resident_bytes(server.pid)
             grown.append(read_all(server, conn, reader, rows) - before)
             delivered, skipped = 0, 0
             while has_stalled_reader and delivered + skipped < rows:
-                for _, body in stalled.heard():
+                for _, body in stalled.receive():
                     for element in json.loads(body)["r"]:
                         if "error" in element:
                             skipped += int(element["error"].split()[-2])

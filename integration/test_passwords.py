@@ -28,8 +28,8 @@ def test_commands_log_in(server, conn, password, save, tmp_path):
     (tmp_path / "secret").write_bytes(save.format(password).encode())
     (tmp_path / "rows.csv").write_text("id,name\n1,Ann\n")
     flags = ["-u", "bob", "--password-file", "secret"]
-    said, _ = command(server, "import", "-f", "rows.csv", "--table", "test.t", *flags, cwd=tmp_path)
-    assert "1 row imported" in said
+    output, _ = command(server, "import", "-f", "rows.csv", "--table", "test.t", *flags, cwd=tmp_path)
+    assert "1 row imported" in output
 
 
 def test_trailing_space_in_password_is_reported(server, conn, tmp_path):
@@ -66,7 +66,7 @@ def test_source_password_is_the_first_line(server, conn, password, encoding, tmp
 
 
 def test_python_driver_logs_in(server, conn, password):
-    """Alone it sends no more than Latin-1; with `import rewinddb`, which is done here, all."""
+    """The driver itself sends only Latin-1. `import rewinddb` adds support for all characters."""
     with server.connect(user="bob", password=password) as bob:
         assert r.expr(1).run(bob) == 1
     with pytest.raises(ReqlAuthError, match="Wrong password"):

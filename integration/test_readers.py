@@ -40,7 +40,7 @@ GIVEN_AWAY = {"command": BY_READERS, "environment": ENVIRONMENT}
 
 
 def is_running(pid):
-    """A process that has ended may stay listed until its new parent asks for its exit code."""
+    """An exited process remains a zombie until its new parent reaps it."""
     try:
         return psutil.Process(pid).status() != psutil.STATUS_ZOMBIE
     except psutil.NoSuchProcess:
@@ -48,7 +48,7 @@ def is_running(pid):
 
 
 def connect_until(server):
-    """A connection to a process that answers: one that hangs does not."""
+    """Retries until a responsive process serves the connection."""
     while True:
         try:
             return server.connect(timeout=2)
@@ -59,21 +59,21 @@ def connect_until(server):
 def test_no_read_misses_an_acknowledged_write(start, rng, rounds):
     server = start("--readers", "3", *CACHE)
     wait_for_readers(server, 3)
-    watchers = FreshnessChecker(server, rng, 8, 24)
-    watchers.run(READS_PER_ROUND * rounds, kill_every_s=1.5)
-    watchers.close()
-    assert watchers.stale == 0
-    assert watchers.lost > 0
+    checker = FreshnessChecker(server, rng, 8, 24)
+    checker.run(READS_PER_ROUND * rounds, kill_every_s=1.5)
+    checker.close()
+    assert checker.stale == 0
+    assert checker.lost > 0
 
 
 def test_stale_reads_are_detected_without_the_page_check(start, rng):
-    """The control: the test above can fail."""
+    """Control experiment: shows that the previous test can fail."""
     server = start("--readers", "3", *CACHE, **BLIND)
     wait_for_readers(server, 3)
-    watchers = FreshnessChecker(server, rng, 8, 24)
-    watchers.run(READS_PER_ROUND)
-    watchers.close()
-    assert watchers.stale > 0
+    checker = FreshnessChecker(server, rng, 8, 24)
+    checker.run(READS_PER_ROUND)
+    checker.close()
+    assert checker.stale > 0
 
 
 def test_readers_exit_with_their_server(start):
@@ -82,7 +82,7 @@ def test_readers_exit_with_their_server(start):
     with server.connect() as conn:
         r.table_create("rows").run(conn)
         ROWS.insert({"id": 1}).run(conn)
-    os.kill(pids[0], signal.SIGSTOP)  # one that hangs holds nobody up
+    os.kill(pids[0], signal.SIGSTOP)  # a hung reader must not block the restart
     server.kill()
     again = start("--readers", "2", *CACHE)
     assert not any(is_running(pid) for pid in pids)
@@ -102,16 +102,16 @@ def test_hung_reader_is_replaced(start):
     feeds = [ROWS.changes().run(driver) for driver in drivers]
     os.kill(first, signal.SIGSTOP)
     with connect_until(server) as conn:
-        assert ROWS.insert({"id": 1}).run(conn)["inserted"] == 1  # although feeds of the one that hangs cannot be told
+        assert ROWS.insert({"id": 1}).run(conn)["inserted"] == 1  # the hung reader's feeds cannot acknowledge it
         until = time.monotonic() + DEADLINE_S
         while first in {row["pid"] for row in PROCESSES.run(conn)}:
             assert time.monotonic() < until, server.output
             time.sleep(0.2)
-    heard = 0
+    responses = 0
     for feed in feeds:
-        with suppress(ReqlDriverError):  # of the process that was ended
-            heard += feed.next(wait=5)["new_val"] == {"id": 1}
-    assert heard == 2
+        with suppress(ReqlDriverError):  # feeds of the killed reader
+            responses += feed.next(wait=5)["new_val"] == {"id": 1}
+    assert responses == 2
     assert second in {row["pid"] for row in wait_for_readers(server, 2)}
 
 
@@ -184,7 +184,7 @@ def test_reader_switches_checkpoint_when_an_index_is_ready(start):
         while server.output.count("requested a new checkpoint") < 2:
             assert time.monotonic() < until, server.output
             time.sleep(0.1)
-        for number in range(300):  # over the change of states
+        for number in range(300):  # spans the checkpoint switch
             ROWS.get(number).update({"n": 10}).run(conn)
             assert ROWS.get_all(10, index="n").count().run(conn) == number + 1
             assert feed.next(wait=60)["new_val"]["id"] == number
@@ -342,35 +342,35 @@ def test_connections_follow_their_workload(start):
     with server.connect() as conn:
         r.table_create("rows").run(conn)
         ROWS.insert(r.range(100).map({"id": r.row, "n": 0})).run(conn)
-        crowd = DriverPool(server.port, 8)
-        heard = dict.fromkeys(map(id, crowd.drivers), 0)
+        pool = DriverPool(server.port, 8)
+        responses = dict.fromkeys(map(id, pool.drivers), 0)
 
         def connections():
             return PROCESSES.filter({"pid": reader["pid"]}).nth(0)["connections"].run(conn)
 
         def ask_until(is_over, body):
-            """Each driver asks again and again until the reader has as many connections as it should."""
+            """Each driver repeats the query until the reader has the expected number of connections."""
 
             def handle(driver, token, answer):
                 assert answer.startswith(b'{"t":1,'), answer
-                assert token == heard[id(driver)]
-                heard[id(driver)] += 1
-                driver.say(heard[id(driver)], body)
+                assert token == responses[id(driver)]
+                responses[id(driver)] += 1
+                driver.send(responses[id(driver)], body)
 
-            for driver in crowd.drivers:
-                driver.say(heard[id(driver)], body)
+            for driver in pool.drivers:
+                driver.send(responses[id(driver)], body)
             until = time.monotonic() + DEADLINE_S
             while not is_over(connections()):
                 assert time.monotonic() < until, server.output
                 begun = time.monotonic()
-                crowd.listen(handle, lambda begun=begun: time.monotonic() - begun > 0.5, 60)
-            waiting = set(map(id, crowd.drivers))
-            crowd.listen(lambda driver, *_: waiting.discard(id(driver)), lambda: not waiting, 60)
-            for driver in crowd.drivers:
-                heard[id(driver)] += 1
+                pool.listen(handle, lambda begun=begun: time.monotonic() - begun > 0.5, 60)
+            waiting = set(map(id, pool.drivers))
+            pool.listen(lambda driver, *_: waiting.discard(id(driver)), lambda: not waiting, 60)
+            for driver in pool.drivers:
+                responses[id(driver)] += 1
 
         assert connections() >= 3
         ask_until(lambda count: count == 0, encode(ROWS.get(1).update({"n": r.row["n"] + 1})))
-        assert ROWS.get(1)["n"].run(conn) == sum(heard.values())
+        assert ROWS.get(1)["n"].run(conn) == sum(responses.values())
         ask_until(lambda count: count >= 3, encode(ROWS.filter(r.row["n"] >= 0).count()))
-        crowd.close()
+        pool.close()

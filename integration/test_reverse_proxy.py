@@ -106,10 +106,10 @@ def test_documented_configuration(start, tmp_path, proxy, path):
             [script] = re.findall(r'src="\.(/assets/[^"]+)"', page)
             assert browser.ask(script)[0] == 200
             assert browser.ask("/session", json.dumps({"user": "admin", "password": "wrong"}))[0] == 401
-            status, headers, told = browser.ask("/session", json.dumps({"user": "admin", "password": "correct horse"}))
-            assert status == 200, told
+            status, headers, body = browser.ask("/session", json.dumps({"user": "admin", "password": "correct horse"}))
+            assert status == 200, body
             assert "; secure" in headers.lower()
-            browser.token = json.loads(told)["token"]
+            browser.token = json.loads(body)["token"]
             connection = browser.ask("/ajax/reql/open-new-connection", "")[2].decode()
             status, _, frame = browser.ask(
                 f"/ajax/reql/?conn_id={connection}", struct.pack("<Q", 1) + b"[1,[24,[1,2]]]"

@@ -10,11 +10,11 @@ from integration.soak import Soak, anonymous_bytes
 MIB = 1 << 20
 CALM_S = 8.0
 LEFT_BYTES = 48 * MIB
-"""What a server may keep: compiled queries, the log of the vault, tables of the storage engine."""
+"""Memory that a server may retain: compiled queries, the vault's log and the storage engine's tables."""
 
 
 def at_rest(server):
-    """The least memory that the server takes within a while of which nobody asks anything."""
+    """Returns the server's minimum memory use during an idle period."""
     with server.connect() as conn:
         until(lambda: SYSTEM.table("jobs").filter(r.row["type"] != "query").count().run(conn) == 0)
     least, until_s = anonymous_bytes(server.pid), time.monotonic() + CALM_S

@@ -52,7 +52,7 @@ def test_all_processes_work_on_one_scan(start, count):
         assert ROWS.between(3, 7, index="n").sum("id").run(conn) == sum(x for x in range(COUNT) if 3 <= x % 10 < 7)
         assert ROWS.get_all(3, 5, index="n").max("id").run(conn)["id"] == COUNT - 5
         spent, until = [0.0, 1.0], time.monotonic() + DEADLINE_S
-        while min(spent) < max(spent) / 4:  # whoever has refused a part just now does not take part in the next query
+        while min(spent) < max(spent) / 4:  # a process that just declined a part sits out the next query
             assert time.monotonic() < until, spent
             before = [processor_s(pid) for pid in pids]
             assert SLOW.run(conn) == SLOW_SUM
@@ -68,11 +68,13 @@ def test_scan_survives_a_killed_reader(start):
     drivers = [server.connect() for _ in range(3)]
     with ThreadPoolExecutor() as threads:
         sums = [threads.submit(SLOW.run, driver) for driver in drivers]
-        time.sleep(0.5)  # whenever it ends, the answers are right
+        time.sleep(0.5)  # the results must be right whenever it is killed
         os.kill(pid, signal.SIGKILL)
         errors = [answer.exception(DEADLINE_S) for answer in sums]
     assert {answer.result() for answer, error in zip(sums, errors, strict=True) if error is None} == {SLOW_SUM}
-    assert {type(error) for error in errors if error is not None} <= {ReqlDriverError}  # drivers of the one that died
+    assert {type(error) for error in errors if error is not None} <= {
+        ReqlDriverError
+    }  # connections of the killed reader
 
 
 def test_killed_query_stops_in_all_processes(start):

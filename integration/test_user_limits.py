@@ -35,7 +35,7 @@ def test_connections_of_users(start, readers):
     his = [log_in() for _ in range(4)]
     own = CONNECTIONS.filter({"user": "bob"})
     wait_until(lambda: own.count().run(conn) == 4, "all are listed")
-    if not readers:  # in readers it takes a second until each process knows of the others
+    if not readers:  # readers learn each other's counts only after a second
         with pytest.raises(ReqlDriverError, match="max_connections"):
             log_in()
     with pytest.raises(ReqlError, match="max_query_seconds"):

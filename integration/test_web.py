@@ -39,11 +39,11 @@ def test_table_metrics(server, ask):
     conn = server.connect()
     r.table_create("people").run(conn)
     r.table("people").insert([{"id": n} for n in range(7)]).run(conn)
-    figures = ask("/metrics").decode()
-    assert 'rewinddb_table_rows{db="test",table="people"} 7.0' in figures
+    metrics = ask("/metrics").decode()
+    assert 'rewinddb_table_rows{db="test",table="people"} 7.0' in metrics
     others = (
-        int(re.search(r"^rewinddb_client_connections (\d+)", figures, re.M)[1]) - 1
-    )  # earlier tests' may be open yet
+        int(re.search(r"^rewinddb_client_connections (\d+)", metrics, re.M)[1]) - 1
+    )  # connections of earlier tests may still be open
     assert 0 <= others < 10
 
 
@@ -65,7 +65,7 @@ def test_password_requires_a_login(start, tmp_path):
 
 
 def test_probes_without_a_quorum(tmp_path):
-    """It lives, and is not ready."""
+    """The server is live but not ready."""
     cluster = Cluster(tmp_path, has_web=True).grow(3)
     try:
         last, *others = cluster.members
@@ -106,32 +106,32 @@ def test_metrics_follow_permissions(start, tmp_path):
         system.grant("monitor", {"read": True}).run(conn)
     names = {"orders", "salaries", "attic", "hidden-vault", str(server.data_dir)}
 
-    def told(user, password="p"):
-        """The names that a user finds in the figures; the console's page has none."""
-        page, figures = (ask(path, password=password, user=user).decode() for path in ("/", "/metrics"))
-        assert "rewinddb_queries_total" in figures and "process_resident_memory_bytes" in figures
+    def visible_names(user, password="p"):
+        """Returns the names that a user sees in the metrics. The console page must contain none."""
+        page, metrics = (ask(path, password=password, user=user).decode() for path in ("/", "/metrics"))
+        assert "rewinddb_queries_total" in metrics and "process_resident_memory_bytes" in metrics
         assert not [name for name in names if name in page]
-        return {name for name in names if name in figures}
+        return {name for name in names if name in metrics}
 
     deadline = time.monotonic() + DEADLINE_S
-    while "attic" not in told("admin", "correct horse") and time.monotonic() < deadline:
+    while "attic" not in visible_names("admin", "correct horse") and time.monotonic() < deadline:
         time.sleep(0.2)
-    assert told("admin", "correct horse") == {"orders", "salaries", "attic"}
-    assert told("nobody") == set()
-    assert told("clerk") == {"orders"}
-    assert told("monitor") == {"orders", "salaries", "attic"}
+    assert visible_names("admin", "correct horse") == {"orders", "salaries", "attic"}
+    assert visible_names("nobody") == set()
+    assert visible_names("clerk") == {"orders"}
+    assert visible_names("monitor") == {"orders", "salaries", "attic"}
 
 
 def test_operational_metrics(server, ask):
     conn = server.connect()
     r.range(10).count().run(conn)
-    figures = {
+    metrics = {
         sample.name: sample.value
         for family in text_string_to_metric_families(ask("/metrics").decode())
         for sample in family.samples
     }
-    assert figures["rewinddb_disk_size_bytes"] > figures["rewinddb_disk_free_bytes"] > 0
-    assert figures["process_resident_memory_bytes"] > 10_000_000
-    assert figures["rewinddb_query_duration_seconds_count"] >= 1
-    assert 0 <= figures["rewinddb_loop_lag_seconds"] < 60
-    assert (figures["rewinddb_has_leader"], figures["rewinddb_member_lag_entries"]) == (1, 0)
+    assert metrics["rewinddb_disk_size_bytes"] > metrics["rewinddb_disk_free_bytes"] > 0
+    assert metrics["process_resident_memory_bytes"] > 10_000_000
+    assert metrics["rewinddb_query_duration_seconds_count"] >= 1
+    assert 0 <= metrics["rewinddb_loop_lag_seconds"] < 60
+    assert (metrics["rewinddb_has_leader"], metrics["rewinddb_member_lag_entries"]) == (1, 0)

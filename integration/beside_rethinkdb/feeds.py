@@ -133,12 +133,12 @@ class Listener:
         self.received = {number: [] for number in range(len(feeds))}
         self._is_open = set(self.received)
         for number, feed in enumerate(feeds):
-            self._driver.say(number, _start(feed))
+            self._driver.send(number, _start(feed))
 
     def ask(self, query: Any) -> None:
         """Runs a query and waits for its response."""
         self._answer = None
-        self._driver.say(_QUERY_TOKEN, _start(query))
+        self._driver.send(_QUERY_TOKEN, _start(query))
         while self._answer is None:
             self.receive(TIMEOUT_S)
 
@@ -146,7 +146,7 @@ class Listener:
         """Reads the responses that arrive within the timeout. Returns whether there were any."""
         if not self._selector.select(timeout_s):
             return False
-        for number, body in self._driver.heard():
+        for number, body in self._driver.receive():
             response = orjson.loads(body)
             if number == _QUERY_TOKEN:
                 self._answer = response
@@ -159,7 +159,7 @@ class Listener:
                     received.append(f"notes {sorted(response.get('n', []))}")
                 received += [plain(row) for row in response["r"]]
             if response["t"] == _PARTIAL:
-                self._driver.say(number, CONTINUE)
+                self._driver.send(number, CONTINUE)
             else:
                 self._is_open.discard(number)
                 received.append(f"ends with {response['t']}")
@@ -168,7 +168,7 @@ class Listener:
     def close(self) -> None:
         """Stops the feeds that are still open."""
         for number in list(self._is_open):
-            self._driver.say(number, STOP)
+            self._driver.send(number, STOP)
         while self._is_open and self.receive(TIMEOUT_S):
             pass
         self._selector.close()

@@ -25,7 +25,7 @@ MAKE_ARRAY, ERROR, SYNC, RANDOM, CHANGES, RANGE, WAIT = 2, 12, 138, 151, 152, 17
 
 
 class RangeCursor:
-    """A stream of numbers, `size` to a batch."""
+    """A stream of numbers in batches of `size`."""
 
     def __init__(self, numbers, size=100):
         self.numbers = iter(numbers)
@@ -58,7 +58,7 @@ class FeedCursor:
 
 
 class FakeEvaluator:
-    """Answers some terms: data, arrays, ERROR, RANGE, CHANGES; WAIT waits, SYNC works for ever, RANDOM is a bug."""
+    """Supports literals, arrays, ERROR, RANGE and CHANGES. WAIT blocks, SYNC loops forever, and RANDOM crashes."""
 
     def __init__(self):
         self.waiting = []
@@ -66,7 +66,7 @@ class FakeEvaluator:
         self.cursors = []
 
     def spin(self):
-        """What SYNC does between two breaths."""
+        """Called by SYNC between two yield points."""
 
     def wait(self, fibers):
         deferred = defer.Deferred()
@@ -105,7 +105,7 @@ class Server:
     """A listener with a fake evaluator behind it."""
 
     def __init__(self, limits=None, tls=None, other_servers=NO_AUTH_SERVERS):
-        from twisted.internet import reactor  # only here: pytest-twisted is to install it
+        from twisted.internet import reactor  # imported late, so that pytest-twisted installs it
 
         self.users = {"admin": passwordless_admin(), "bob": make_credential("secret")}
         self.evaluator = FakeEvaluator()
@@ -133,7 +133,7 @@ def evaluator():
 
 @pytest.fixture
 def serving():
-    """Gives a function that starts a server; all are stopped at the end."""
+    """Yields a function that starts a server. All servers are stopped afterwards."""
     servers = []
 
     @defer.inlineCallbacks
@@ -150,7 +150,7 @@ def serving():
 
 @pytest.fixture(scope="session")
 def frame():
-    """Gives a function from (token, query as data) to a query frame."""
+    """Returns a function that encodes (token, query) as a frame."""
 
     def make(token, query):
         body = query if isinstance(query, bytes) else json.dumps(query).encode()
@@ -161,7 +161,7 @@ def frame():
 
 @pytest.fixture(scope="session")
 def responses():
-    """Gives a function from bytes to the list of (token, response as data); the bytes have to be whole frames."""
+    """Returns a function that decodes whole frames into a list of (token, response)."""
 
     def read(data):
         found = []

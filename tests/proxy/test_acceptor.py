@@ -12,7 +12,7 @@ from tests.whole_server import in_thread
 
 
 class Greeting(asyncio.Protocol):
-    """What the loop accepts is greeted, and closed."""
+    """Greets and closes each connection that the loop accepts."""
 
     def connection_made(self, transport):
         transport.write(b"by the loop")
@@ -20,7 +20,7 @@ class Greeting(asyncio.Protocol):
 
 
 class Port:
-    """A port with an acceptor. `call` connects, and gives what is heard."""
+    """A port with an acceptor. `call` connects and returns the greeting."""
 
     def __init__(self):
         self.loop = uvloop.new_event_loop()
@@ -37,22 +37,22 @@ class Port:
     def run(self, work):
         return self.loop.run_until_complete(asyncio.wait_for(work, 30))
 
-    def turn(self):
-        """Lets the loop do what is due."""
+    def run_iteration(self):
+        """Runs one loop iteration."""
         done = self.loop.create_future()
         self.loop.call_soon(done.set_result, None)
         self.run(done)
 
-    def use_loop_server(self, is_wanted):
-        self.acceptor.use_loop_server(is_wanted)
-        self.turn()
+    def use_loop_server(self, enabled):
+        self.acceptor.use_loop_server(enabled)
+        self.run_iteration()
 
     def call(self):
         async def talk():
             reader, writer = await asyncio.open_connection(*self.address)
-            heard = await reader.read()
+            greetings = await reader.read()
             writer.close()
-            return heard.decode()
+            return greetings.decode()
 
         return self.run(talk())
 
@@ -61,7 +61,7 @@ class Port:
 
     def __exit__(self, *error):
         self.acceptor.stop()
-        self.turn()
+        self.run_iteration()
         self.loop.close()
 
 
@@ -94,7 +94,7 @@ def test_added_socket_uses_the_loop_server():
         second.setblocking(False)
         port.address = second.getsockname()
         port.acceptor.add(second)
-        port.turn()
+        port.run_iteration()
         assert port.call() == "by the loop"
 
 
@@ -104,8 +104,8 @@ def test_stalled_loop_server_falls_back_to_explicit_accepts(caplog):
         port.use_loop_server(True)
         port.acceptor._check_for_stall()
         [server] = port.acceptor._servers.values()
-        server.close()  # as it does itself after an error
-        port.turn()
+        server.close()  # as the loop does after an error
+        port.run_iteration()
         waiting = socket.create_connection(port.address)
         port.acceptor._check_for_stall()
         assert not caplog.records, "a connection may have come just now"
@@ -123,8 +123,8 @@ def test_connections_are_refused_while_descriptors_are_exhausted(monkeypatch, is
         port.use_loop_server(is_by_loop)
         served = port.call()
         monkeypatch.setattr(module.DESCRIPTORS, "refusal", lambda number=None: "Too many connections.")
-        heard = {port.call() for _ in range(2 * FD_CHECK_EVERY)}
-        assert heard - {served} == {"ERROR: Too many connections.\n\0"}
+        greetings = {port.call() for _ in range(2 * FD_CHECK_EVERY)}
+        assert greetings - {served} == {"ERROR: Too many connections.\n\0"}
         assert port.call() != served
         monkeypatch.undo()
         assert port.call() == served
@@ -135,6 +135,6 @@ def test_stopped_acceptor_refuses_connections():
     with Port() as port:
         port.use_loop_server(True)
         port.acceptor.stop()
-        port.turn()
+        port.run_iteration()
         with pytest.raises(ConnectionRefusedError):
             socket.create_connection(port.address)

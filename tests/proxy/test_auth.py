@@ -44,7 +44,7 @@ def test_rfc_7677_example():
 def test_only_the_password_matches(password, other, iterations):
     credential = make_credential(password, iterations)
     assert credential.fits(password)
-    # HMAC fills a short key up with zeros (RFC 2104), so that those at a password's end say nothing.
+    # HMAC pads a short key with zeros (RFC 2104), so trailing zeros in a password are insignificant.
     assert credential.fits(other) == (other.rstrip("\0") == password.rstrip("\0"))
     assert Credential.from_document(credential.to_document()) == credential
 
@@ -64,7 +64,7 @@ def test_password_matches_in_each_driver_encoding(password, forms):
 
 
 def test_stale_latin1_keys_are_ignored():
-    """Versions that know nothing of `latin1` leave it in the document when they change the password."""
+    """Older versions leave `latin1` in the document when they change the password."""
     old, new = make_credential("für"), make_credential("other")
     left = {**old.to_document(), **new.to_document()}
     assert "latin1" in left
@@ -94,7 +94,7 @@ def test_unknown_user_gets_a_stable_dummy_credential():
 
 def test_authorization_keys():
     users = directory(admin=make_credential("hunter2", 10))
-    for _ in range(2):  # what was found out the first time is remembered
+    for _ in range(2):  # the second round uses the cache
         assert users.verify_key("admin", b"hunter2")
         assert not users.verify_key("admin", b"")
         assert not users.verify_key("nobody", b"hunter2")
@@ -103,12 +103,12 @@ def test_authorization_keys():
 
 
 def test_verified_key_is_cached(monkeypatch):
-    users, worked_out = directory(admin=make_credential("hunter2", 3)), []
-    work_out = hashlib.pbkdf2_hmac
-    monkeypatch.setattr(hashlib, "pbkdf2_hmac", lambda *wanted: worked_out.append(wanted) or work_out(*wanted))
+    users, derivations = directory(admin=make_credential("hunter2", 3)), []
+    derive = hashlib.pbkdf2_hmac
+    monkeypatch.setattr(hashlib, "pbkdf2_hmac", lambda *arguments: derivations.append(arguments) or derive(*arguments))
     for _ in range(5):
         assert users.verify_key("admin", b"hunter2")
-    assert len(worked_out) == 1
+    assert len(derivations) == 1
 
 
 def test_password_change_invalidates_the_cache():
@@ -137,135 +137,135 @@ def test_credential_cache_follows_the_documents():
 
 def test_delay_doubles_after_the_free_attempts():
     clock = Clock()
-    backoff = LoginThrottle(clock)
+    throttle = LoginThrottle(clock)
     waits = []
     for _ in range(20):
-        backoff.record_attempt("10.0.0.1", "admin", False)
-        waits.append(backoff.wait_s("10.0.0.1", "admin"))
+        throttle.record_attempt("10.0.0.1", "admin", False)
+        waits.append(throttle.wait_s("10.0.0.1", "admin"))
     assert waits[:4] == [0.0] * 4
     assert waits[4:7] == [0.25, 0.5, 1.0]
     assert max(waits) == 60.0
     clock.now += 60.0
-    assert backoff.wait_s("10.0.0.1", "admin") == 0.0
+    assert throttle.wait_s("10.0.0.1", "admin") == 0.0
     clock.now += 20 * LoginThrottle.PAIR[2]
-    backoff.record_attempt("10.0.0.1", "admin", False)
-    assert backoff.wait_s("10.0.0.1", "admin") == 0.0
+    throttle.record_attempt("10.0.0.1", "admin", False)
+    assert throttle.wait_s("10.0.0.1", "admin") == 0.0
 
 
 def test_each_failure_expires_once():
-    """Else whoever guesses for long enough would not be slowed down any more."""
+    """Otherwise a long guessing attack would eventually escape throttling."""
     clock = Clock()
-    backoff = LoginThrottle(clock)
+    throttle = LoginThrottle(clock)
     for _ in range(500):
-        backoff.record_attempt("10.0.0.1", "admin", False)
+        throttle.record_attempt("10.0.0.1", "admin", False)
         clock.now += LoginThrottle.PAIR[2] / 2
-    assert backoff.wait_s("10.0.0.1", "admin") == LoginThrottle.PAIR[1] - LoginThrottle.PAIR[2] / 2
+    assert throttle.wait_s("10.0.0.1", "admin") == LoginThrottle.PAIR[1] - LoginThrottle.PAIR[2] / 2
 
 
 def test_delayed_attempts_are_queued():
     clock = Clock()
-    backoff = LoginThrottle(clock)
-    assert backoff.queue_attempt("10.0.0.1", "admin") == 0.0
+    throttle = LoginThrottle(clock)
+    assert throttle.queue_attempt("10.0.0.1", "admin") == 0.0
     for _ in range(5):
-        backoff.record_attempt("10.0.0.1", "admin", False)
-    assert [backoff.queue_attempt("10.0.0.1", "admin") for _ in range(3)] == [0.25, 0.5, 0.75]
-    assert backoff.queue_attempt("10.0.0.1", "other") == 0.0
+        throttle.record_attempt("10.0.0.1", "admin", False)
+    assert [throttle.queue_attempt("10.0.0.1", "admin") for _ in range(3)] == [0.25, 0.5, 0.75]
+    assert throttle.queue_attempt("10.0.0.1", "other") == 0.0
     clock.now += 1.0
-    assert backoff.queue_attempt("10.0.0.1", "admin") == 0.0
+    assert throttle.queue_attempt("10.0.0.1", "admin") == 0.0
 
 
 def test_old_failures_of_a_shared_address_expire():
     clock = Clock()
-    backoff = LoginThrottle(clock)
+    throttle = LoginThrottle(clock)
     for number in range(1000):
-        backoff.record_attempt("10.0.0.1", f"user{number % 300}", False)
+        throttle.record_attempt("10.0.0.1", f"user{number % 300}", False)
         clock.now += 6.0
-    assert backoff.wait_s("10.0.0.1", "somebody else") == 0.0
+    assert throttle.wait_s("10.0.0.1", "somebody else") == 0.0
 
 
 def test_successful_logins_cause_no_delay():
-    backoff = LoginThrottle(Clock())
+    throttle = LoginThrottle(Clock())
     for _ in range(200):
-        backoff.record_attempt("10.0.0.1", "admin", True)
-    assert [backoff.wait_s(address, "admin") for address in ("10.0.0.1", "10.0.0.2")] == [0.0, 0.0]
+        throttle.record_attempt("10.0.0.1", "admin", True)
+    assert [throttle.wait_s(address, "admin") for address in ("10.0.0.1", "10.0.0.2")] == [0.0, 0.0]
 
 
 def test_success_clears_failures():
-    backoff = LoginThrottle(Clock())
+    throttle = LoginThrottle(Clock())
     for _ in range(4):
-        backoff.record_attempt("10.0.0.1", "admin", False)
-    backoff.record_attempt("10.0.0.1", "admin", True)
-    backoff.record_attempt("10.0.0.1", "admin", False)
-    assert backoff.wait_s("10.0.0.1", "admin") == 0.0
+        throttle.record_attempt("10.0.0.1", "admin", False)
+    throttle.record_attempt("10.0.0.1", "admin", True)
+    throttle.record_attempt("10.0.0.1", "admin", False)
+    assert throttle.wait_s("10.0.0.1", "admin") == 0.0
 
 
 def test_address_delay_applies_only_to_failing_users():
-    backoff = LoginThrottle(Clock())
+    throttle = LoginThrottle(Clock())
     for number in range(40):
-        backoff.record_attempt("10.0.0.1", f"user{number % 10}", False)
-        backoff.record_attempt("10.0.0.1", "mallory", True)
-    assert backoff.wait_s("10.0.0.1", "user3") > 0
-    assert [backoff.wait_s("10.0.0.1", user) for user in ("mallory", "good", "admin")] == [0.0] * 3
+        throttle.record_attempt("10.0.0.1", f"user{number % 10}", False)
+        throttle.record_attempt("10.0.0.1", "mallory", True)
+    assert throttle.wait_s("10.0.0.1", "user3") > 0
+    assert [throttle.wait_s("10.0.0.1", user) for user in ("mallory", "good", "admin")] == [0.0] * 3
     for _ in range(LoginThrottle.FAILURES_BEFORE_ADDRESS_DELAY):
-        assert backoff.wait_s("10.0.0.1", "good") == 0.0
-        backoff.record_attempt("10.0.0.1", "good", False)
-    assert backoff.wait_s("10.0.0.1", "good") > 0
-    assert backoff.wait_s("10.0.0.2", "user3") == 0.0
+        assert throttle.wait_s("10.0.0.1", "good") == 0.0
+        throttle.record_attempt("10.0.0.1", "good", False)
+    assert throttle.wait_s("10.0.0.1", "good") > 0
+    assert throttle.wait_s("10.0.0.2", "user3") == 0.0
 
 
 def test_active_address_stays_trusted(monkeypatch):
     monkeypatch.setattr(LoginThrottle, "MAX_ENTRIES", 50)
-    backoff = LoginThrottle(Clock())
+    throttle = LoginThrottle(Clock())
     for number in range(200):
-        backoff.record_attempt("10.0.0.1", "app", True)
-        backoff.record_attempt(f"10.0.1.{number}", "app", True)
+        throttle.record_attempt("10.0.0.1", "app", True)
+        throttle.record_attempt(f"10.0.1.{number}", "app", True)
     for _ in range(100):
-        backoff.record_attempt("10.0.0.2", "app", False)
-    assert backoff.wait_s("10.0.0.1", "app") == 0.0
+        throttle.record_attempt("10.0.0.2", "app", False)
+    assert throttle.wait_s("10.0.0.1", "app") == 0.0
 
 
 def test_stale_password_does_not_lock_out_a_trusted_address():
     clock = Clock()
-    backoff = LoginThrottle(clock)
-    backoff.record_attempt("10.0.0.1", "app", True)
+    throttle = LoginThrottle(clock)
+    throttle.record_attempt("10.0.0.1", "app", True)
     for _ in range(1000):
-        backoff.record_attempt("10.0.0.1", "app", False)
-        assert backoff.wait_s("10.0.0.1", "app") <= 0.5
+        throttle.record_attempt("10.0.0.1", "app", False)
+        assert throttle.wait_s("10.0.0.1", "app") <= 0.5
         clock.now += 0.2
-    assert sum(backoff.queue_attempt("10.0.0.1", "app") > 2.0 for _ in range(6)) == 0
+    assert sum(throttle.queue_attempt("10.0.0.1", "app") > 2.0 for _ in range(6)) == 0
 
 
 def test_random_names_do_not_evict_a_targeted_user(monkeypatch):
     monkeypatch.setattr(LoginThrottle, "MAX_ENTRIES", 100)
-    backoff = LoginThrottle(Clock())
+    throttle = LoginThrottle(Clock())
     for _ in range(8):
-        backoff.record_attempt("10.0.0.1", "admin", False)
+        throttle.record_attempt("10.0.0.1", "admin", False)
     for number in range(1000):
-        backoff.record_attempt("10.0.0.1", f"none{number}", False)
-    assert backoff.wait_s("10.0.0.1", "admin") > 1.0
+        throttle.record_attempt("10.0.0.1", f"none{number}", False)
+    assert throttle.wait_s("10.0.0.1", "admin") > 1.0
 
 
 def test_other_addresses_cannot_lock_out_a_trusted_one():
-    backoff = LoginThrottle(Clock())
-    backoff.record_attempt("10.0.0.9", "admin", True)
+    throttle = LoginThrottle(Clock())
+    throttle.record_attempt("10.0.0.9", "admin", True)
     for number in range(60):
-        backoff.record_attempt(f"10.0.1.{number}", "admin", False)
-    assert backoff.wait_s("10.0.0.9", "admin") == 0.0
-    assert 0.0 < backoff.wait_s("10.0.0.8", "admin") <= 2.0
+        throttle.record_attempt(f"10.0.1.{number}", "admin", False)
+    assert throttle.wait_s("10.0.0.9", "admin") == 0.0
+    assert 0.0 < throttle.wait_s("10.0.0.8", "admin") <= 2.0
 
 
 def test_throttle_state_is_bounded(monkeypatch):
     monkeypatch.setattr(LoginThrottle, "MAX_ENTRIES", 50)
-    backoff = LoginThrottle(Clock())
+    throttle = LoginThrottle(Clock())
     for number in range(500):
-        backoff.record_attempt(f"a{number}", "x", False)
-        backoff.record_attempt(f"a{number}", "y", True)
-    assert len(backoff._failures) == 50
-    assert len(backoff._trusted) == 50
+        throttle.record_attempt(f"a{number}", "x", False)
+        throttle.record_attempt(f"a{number}", "y", True)
+    assert len(throttle._failures) == 50
+    assert len(throttle._trusted) == 50
     for _ in range(100):
-        backoff.record_attempt("a", "y", False)
-    assert backoff.wait_s("a499", "y") == 0.0, "where a user was last is known"
-    assert backoff.wait_s("a0", "y") > 0.0
+        throttle.record_attempt("a", "y", False)
+    assert throttle.wait_s("a499", "y") == 0.0, "where a user was last is known"
+    assert throttle.wait_s("a0", "y") > 0.0
 
 
 @pytest.mark.parametrize(("failures", "refused"), [(4, False), (5, True)])
@@ -295,42 +295,42 @@ def test_dummy_salt_depends_on_the_server_secret():
 
 
 def test_needs_password_is_cached(monkeypatch):
-    """The console asks at each request."""
-    users, worked_out = directory(admin=make_credential("hunter2", 3)), []
-    work_out = hashlib.pbkdf2_hmac
-    monkeypatch.setattr(hashlib, "pbkdf2_hmac", lambda *wanted: worked_out.append(wanted) or work_out(*wanted))
+    """The console checks this on every request."""
+    users, derivations = directory(admin=make_credential("hunter2", 3)), []
+    derive = hashlib.pbkdf2_hmac
+    monkeypatch.setattr(hashlib, "pbkdf2_hmac", lambda *arguments: derivations.append(arguments) or derive(*arguments))
     assert [users.needs_password() for _ in range(3)] == [True] * 3
-    assert len(worked_out) == 1
+    assert len(derivations) == 1
 
 
 @pytest.mark.parametrize(("passed_s", "wait_s"), [(59.0, 0.25), (60.0, 0.0)])
 def test_failure_expires_after_its_decay_time(passed_s, wait_s):
     clock = Clock()
-    backoff = LoginThrottle(clock)
+    throttle = LoginThrottle(clock)
     for _ in range(4):
-        backoff.record_attempt("10.0.0.1", "admin", False)
+        throttle.record_attempt("10.0.0.1", "admin", False)
     clock.now += passed_s
-    backoff.record_attempt("10.0.0.1", "admin", False)
-    assert backoff.wait_s("10.0.0.1", "admin") == wait_s
+    throttle.record_attempt("10.0.0.1", "admin", False)
+    assert throttle.wait_s("10.0.0.1", "admin") == wait_s
 
 
 def test_idle_time_adds_no_free_attempts():
     clock = Clock()
-    backoff = LoginThrottle(clock)
-    backoff.record_attempt("10.0.0.1", "admin", False)
+    throttle = LoginThrottle(clock)
+    throttle.record_attempt("10.0.0.1", "admin", False)
     clock.now += 100 * LoginThrottle.PAIR[2]
     for _ in range(LoginThrottle.PAIR[0]):
-        assert backoff.wait_s("10.0.0.1", "admin") == 0.0
-        backoff.record_attempt("10.0.0.1", "admin", False)
-    assert backoff.wait_s("10.0.0.1", "admin") == LoginThrottle.INITIAL_DELAY_S
+        assert throttle.wait_s("10.0.0.1", "admin") == 0.0
+        throttle.record_attempt("10.0.0.1", "admin", False)
+    assert throttle.wait_s("10.0.0.1", "admin") == LoginThrottle.INITIAL_DELAY_S
 
 
 def test_recent_failures_survive_eviction(monkeypatch):
     monkeypatch.setattr(LoginThrottle, "MAX_ENTRIES", 12)
     monkeypatch.setattr(LoginThrottle, "EVICTION_SAMPLE", 2)
-    backoff = LoginThrottle(Clock())
+    throttle = LoginThrottle(Clock())
     for number in range(LoginThrottle.PAIR[0]):
-        backoff.record_attempt("10.0.0.1", "admin", False)
+        throttle.record_attempt("10.0.0.1", "admin", False)
         for _ in range(10):
-            backoff.record_attempt(f"10.0.1.{number}", f"user{number}", False)
-    assert backoff.wait_s("10.0.0.1", "admin") == LoginThrottle.INITIAL_DELAY_S
+            throttle.record_attempt(f"10.0.1.{number}", f"user{number}", False)
+    assert throttle.wait_s("10.0.0.1", "admin") == LoginThrottle.INITIAL_DELAY_S

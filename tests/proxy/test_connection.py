@@ -24,8 +24,8 @@ LOG_IN = struct.pack("<III", MAGIC_V0_4, 0, WIRE_JSON)
 WAIT, CHANGES, RANGE, SYNC = 177, 152, 173, 138
 
 
-class Wire:
-    """Keeps what is written; its buffer fills when the test says so."""
+class FakeTransport:
+    """A fake transport that records writes. The test sets its buffer size."""
 
     def __init__(self):
         self.written = b""
@@ -89,7 +89,7 @@ class World:
 
     def connect(self, log_in=LOG_IN, reached="10.0.0.1", client="10.0.0.7"):
         connection = Connection(self.clients)
-        wire = Wire()
+        wire = FakeTransport()
         connection.connected(wire, (client, 4711), lambda: reached)
         if log_in:
             connection.data_received(log_in)
@@ -97,7 +97,7 @@ class World:
             wire.written = b""
         return connection, wire
 
-    def heard(self, wire):
+    def take_responses(self, wire):
         data, wire.written = wire.written, b""
         return self.responses(data)
 
@@ -112,7 +112,7 @@ def test_query_is_answered_synchronously(world, frame):
     connection, wire = w.connect()
     calls = list(w.reactor.calls)
     connection.data_received(frame(3, b"[1,5]"))
-    assert w.heard(wire) == [(3, {"t": 1, "r": [5]})]
+    assert w.take_responses(wire) == [(3, {"t": 1, "r": [5]})]
     assert w.reactor.calls == calls
 
 
@@ -134,7 +134,7 @@ def test_slow_query_is_logged_on_every_path(world, frame, caplog, way):
         connection, wire = w.connect()
         connection.data_received(frame(1, b'[1,[15,["t"]]]'))
         w.reactor.advance(1.0)
-        assert w.heard(wire) == [(1, {"t": 1, "r": [5]})]
+        assert w.take_responses(wire) == [(1, {"t": 1, "r": [5]})]
     (line,) = [record.getMessage() for record in caplog.records if record.name == "rewinddb.queries"]
     assert line == 'slow query, 0.600 s: r.table("t") (user "admin" from 10.0.0.7:4711)'
 
@@ -162,10 +162,10 @@ def test_v0_3_responses_are_sequential(world, frame):
     w = world()
     connection, wire = w.connect(struct.pack("<III", MAGIC_V0_3, 0, WIRE_JSON))
     connection.data_received(frame(1, [1, [WAIT, []]]) + frame(2, b"[1,6]"))
-    assert w.heard(wire) == []
+    assert w.take_responses(wire) == []
     assert not wire.is_reading
     w.evaluator.waiting[0].callback(b"5")
-    assert [token for token, _ in w.heard(wire)] == [1, 2]
+    assert [token for token, _ in w.take_responses(wire)] == [1, 2]
     assert wire.is_reading
     assert w.evaluator.contexts[0].returns_empty_batches
 
@@ -180,7 +180,7 @@ def test_blocked_writer_pauses_query_processing(world, frame):
     assert len(w.evaluator.contexts) == 1
     connection.resume_writing()
     assert wire.is_reading
-    assert [token for token, _ in w.heard(wire)] == [2]
+    assert [token for token, _ in w.take_responses(wire)] == [2]
 
 
 def test_client_that_never_reads_is_aborted(world, frame):
@@ -209,13 +209,13 @@ def test_query_flood_yields_to_other_clients(world, frame):
     w.evaluator.start = start
     connection, wire = w.connect()
     connection.data_received(b"".join(frame(token, b"[1,5]") for token in range(20)))
-    assert 0 < len(w.heard(wire)) < 20
+    assert 0 < len(w.take_responses(wire)) < 20
     assert not wire.is_reading
     while any(call.getTime() <= 0 for call in w.reactor.getDelayedCalls()):
         w.reactor.advance(0)
     assert wire.is_reading
     connection.data_received(frame(99, b"[1,5]"))
-    assert w.heard(wire)[-1][0] == 99
+    assert w.take_responses(wire)[-1][0] == 99
 
 
 def test_flood_from_many_connections_respects_the_iteration_budget(world, frame):
@@ -242,12 +242,12 @@ def test_flood_from_many_connections_respects_the_iteration_budget(world, frame)
         assert w.seconds - began <= ITERATION_BUDGET_S + 0.002
     assert 15 < passes < 30
     for _, wire in clients:
-        assert [token for token, _ in w.heard(wire)] == list(range(20))
+        assert [token for token, _ in w.take_responses(wire)] == list(range(20))
         assert wire.is_reading
 
 
-def crowd(w, frame, count=12):
-    """Clients whose queries take 0.5 ms each and came in one turn of the reactor: more than fits into it."""
+def overload_iteration(w, frame, count=12):
+    """Sends more 0.5 ms queries in one reactor iteration than its budget allows."""
 
     def start(body, context):
         w.seconds += 0.0005
@@ -262,50 +262,50 @@ def crowd(w, frame, count=12):
 
 def test_queries_over_the_iteration_budget_are_queued(world, frame):
     w = world()
-    clients = crowd(w, frame)
-    answered = [w.heard(wire) != [] for _, wire in clients]
-    assert answered == [True] * 9 + [False] * 3  # 4 ms and the one that goes beyond
+    clients = overload_iteration(w, frame)
+    answered = [w.take_responses(wire) != [] for _, wire in clients]
+    assert answered == [True] * 9 + [False] * 3  # 4 ms, plus the query that exceeds them
     w.reactor.advance(0)
-    assert [w.heard(wire) for _, wire in clients[9:]] == [[(n, {"t": 1, "r": [n]})] for n in (9, 10, 11)]
+    assert [w.take_responses(wire) for _, wire in clients[9:]] == [[(n, {"t": 1, "r": [n]})] for n in (9, 10, 11)]
     assert w.clients.queries_total == len(clients)
 
 
 def test_inline_query_bypasses_the_queue(world, frame):
     w = world()
-    clients = crowd(w, frame)
+    clients = overload_iteration(w, frame)
+    w.evaluator.try_inline = lambda body, context: b"7"
     connection, wire = w.connect()
-    connection._try_inline = lambda body, context: b"7"
     connection.data_received(frame(1, b"[1,5]"))
-    assert w.heard(wire) == [(1, {"t": 1, "r": [7]})]
-    assert w.heard(clients[-1][1]) == []
+    assert w.take_responses(wire) == [(1, {"t": 1, "r": [7]})]
+    assert w.take_responses(clients[-1][1]) == []
 
 
 def test_new_query_waits_behind_queued_ones(world, frame):
     w = world()
-    clients = crowd(w, frame, count=20)
+    clients = overload_iteration(w, frame, count=20)
     first, wire = clients[0]
-    w.heard(wire)
-    w.reactor.calls.sort(key=lambda call: call.func.__name__ != "_look_anew")
-    w.reactor.calls[0].func()  # a new turn has begun, and the first client is there before the line
+    w.take_responses(wire)
+    [reset] = (call for call in w.reactor.calls if call.func.__name__ == "_reset_budget")
+    reset.func()  # a new iteration begins, and the first client sends before the queue runs
     first.data_received(frame(77, b"[1,5]"))
-    assert w.heard(wire) == []
+    assert w.take_responses(wire) == []
     w.reactor.advance(0)
-    assert w.heard(clients[9][1]) != []
+    assert w.take_responses(clients[9][1]) != []
     while w.clients.scheduler.has_queue:
         w.reactor.advance(0)
-    assert w.heard(wire) == [(77, {"t": 1, "r": [5]})]
+    assert w.take_responses(wire) == [(77, {"t": 1, "r": [5]})]
 
 
 def test_queued_query_can_be_stopped_or_abandoned(world, frame):
     w = world()
-    clients = crowd(w, frame)
+    clients = overload_iteration(w, frame)
     (ninth, wire), (tenth, _), (last, last_wire) = clients[9:]
     ninth.data_received(frame(9, b"[3]"))
     tenth.connection_lost(None)
     last.data_received(frame(50, b"[1,5]"))
     w.reactor.advance(0)
-    assert [token for token, _ in w.heard(wire)] == [9, 9]  # its answer, and that there is nothing to stop any more
-    assert [token for token, _ in w.heard(last_wire)] == [11, 50]
+    assert [token for token, _ in w.take_responses(wire)] == [9, 9]  # the response, and an error for the late STOP
+    assert [token for token, _ in w.take_responses(last_wire)] == [11, 50]
     assert w.clients.queries_total == len(clients)
 
 
@@ -351,7 +351,7 @@ def test_throttled_login_pauses_reading(world):
 def test_oldest_unauthenticated_connection_is_evicted(world):
     w = world(max_unauthenticated=3)
     wires = [w.connect(log_in=b"", client=client)[1] for client in ("10.0.0.8", "10.0.0.7", "10.0.0.7")]
-    w.connect()  # nobody who logs in at once is kept out
+    w.connect()  # a client that logs in promptly is admitted
     assert [wire.is_aborted for wire in wires] == [False, True, False]
     assert w.clients.unauthenticated == 2
     w.connect(log_in=b"")
@@ -364,13 +364,9 @@ def test_one_user_cannot_take_all_connections(world):
     w.users |= {user: make_credential("x", 1) for user in ("greedy", "other")}
 
     def log_in(user):
-        connection, _ = w.connect(log_in=b"")
         refusal = w.clients.users.refusal(user)
         if refusal is None:
-            connection._end_handshake()
-            connection._open_session(user, False, False)
-        else:
-            connection.connection_lost(None)
+            Connection(w.clients, HandoffState(user, False)).connected(FakeTransport(), ("10.0.0.7", 4711))
         return refusal
 
     while (refusal := log_in("greedy")) is None:
@@ -389,7 +385,7 @@ def test_per_user_connection_limit(world):
     limits = {"bob": {MAX_CONNECTIONS: 1}}
     w = world(limits_of=lambda user: limits.get(user, {}))
     connection = Connection(w.clients, HandoffState("bob", False))
-    connection.connected(Wire(), ("10.0.0.7", 4711))
+    connection.connected(FakeTransport(), ("10.0.0.7", 4711))
     assert MAX_CONNECTIONS in w.clients.users.refusal("bob")
     assert w.clients.users.refusal("admin") is None
     connection.connection_lost(None)
@@ -410,19 +406,19 @@ def test_per_user_query_time_limit(world, frame):
     connection, wire = w.connect()
     connection.data_received(frame(1, [1, [CHANGES, []]]) + frame(2, [1, [RANGE, [1000]]]))
     connection.data_received(frame(1, b"[2]"))
-    w.heard(wire)
+    w.take_responses(wire)
     w.seconds = 4.0
     connection.data_received(frame(3, [1, [WAIT, []]]))
     w.seconds = 8.0
     w.clients.users.cancel_overdue_queries()
-    assert w.heard(wire) == []
+    assert w.take_responses(wire) == []
     w.seconds = 9.0
     w.clients.users.cancel_overdue_queries()
-    [(token, response)] = w.heard(wire)
+    [(token, response)] = w.take_responses(wire)
     assert (token, response["t"]) == (3, 18)
     assert MAX_QUERY_SECONDS in response["r"][0]
-    connection.data_received(frame(2, b"[2]"))  # a stream that waited for its client goes on
-    [(token, response)] = w.heard(wire)
+    connection.data_received(frame(2, b"[2]"))  # an idle stream is unaffected
+    [(token, response)] = w.take_responses(wire)
     assert (token, len(response["r"])) == (2, 100)
 
 
@@ -437,7 +433,7 @@ def test_connections_are_listed_closed_and_end_with_their_user(world, frame):
     assert not w.clients.users.close("another")
     assert w.clients.users.close(row.connection_id)
     assert wire.is_closed
-    bob, bobs = Connection(w.clients, HandoffState("bob", False)), Wire()
+    bob, bobs = Connection(w.clients, HandoffState("bob", False)), FakeTransport()
     bob.connected(bobs, ("10.0.0.7", 4711))
     w.clients.users.close_user_connections("ann")
     assert not bobs.is_closed
@@ -465,7 +461,7 @@ def test_oversized_query_gets_an_error_and_closes(world, frame):
     connection.data_received(frame(1, b"x" * 200)[:100])
     assert not wire.is_closed
     connection.data_received(b"x" * 112)
-    assert w.heard(wire) == [(1, {"t": 16, "r": ["Query size (200) greater than maximum (99)."], "b": []})]
+    assert w.take_responses(wire) == [(1, {"t": 16, "r": ["Query size (200) greater than maximum (99)."], "b": []})]
     assert wire.is_closed
 
 
@@ -484,7 +480,7 @@ def test_partial_queries_share_one_memory_limit(world, frame):
     assert w.clients.receiving_bytes == 688
     second, second_wire = w.connect()
     second.data_received(frame(2, b"[1," + b"5" * 800 + b"]")[:400])
-    ((token, response),) = w.heard(second_wire)
+    ((token, response),) = w.take_responses(second_wire)
     assert (token, response["e"]) == (2, 2000000)
     assert second_wire.is_closed
     assert not first_wire.is_closed
@@ -498,7 +494,7 @@ def test_running_queries_are_listed_and_can_be_killed(world, frame):
     w.connect()
     w.seconds = 10.0
     connection.data_received(frame(1, [1, [WAIT, []]]) + frame(2, [1, [RANGE, [500]]]) + frame(3, [1, [CHANGES, []]]))
-    w.heard(wire)
+    w.take_responses(wire)
     w.seconds = 12.5
     running = w.clients.running()
     assert [json.loads(query.body)[1][0] for query in running] == [WAIT, RANGE, CHANGES]
@@ -508,12 +504,12 @@ def test_running_queries_are_listed_and_can_be_killed(world, frame):
     assert w.clients.active == 1
     killed = "Query terminated by the `rethinkdb.jobs` table."
     assert w.clients.kill(running[0].query_id)
-    assert w.heard(wire) == [(1, {"t": 18, "e": 4200000, "r": [killed], "b": []})]
+    assert w.take_responses(wire) == [(1, {"t": 18, "e": 4200000, "r": [killed], "b": []})]
     assert not w.clients.kill(running[0].query_id)
     assert w.clients.kill(running[2].query_id)
     assert w.evaluator.cursors[1].closed == 1
     connection.data_received(frame(3, [2]))
-    assert w.heard(wire) == [(3, {"t": 18, "e": 4200000, "r": [killed], "b": []})]
+    assert w.take_responses(wire) == [(3, {"t": 18, "e": 4200000, "r": [killed], "b": []})]
     assert len(w.clients.running()) == 1
 
 
@@ -531,7 +527,7 @@ def test_query_can_list_and_kill_itself(world, frame):
     connection.data_received(frame(1, b"[1,5]"))
     connection.data_received(frame(1, b"[1,5]") + frame(2, b"[1,5]"))
     killed = "Query terminated by the `rethinkdb.jobs` table."
-    assert [(token, response["r"]) for token, response in w.heard(wire)] == [
+    assert [(token, response["r"]) for token, response in w.take_responses(wire)] == [
         (1, [killed]),
         (1, [killed]),
         (2, [killed]),
@@ -544,7 +540,7 @@ def test_disconnect_cancels_queries(world, frame):
     w.evaluator.spin = w.spin
     connection, wire = w.connect()
     connection.data_received(frame(1, [1, [WAIT, []]]) + frame(2, [1, [RANGE, [500]]]) + frame(3, [1, [SYNC, []]]))
-    w.heard(wire)
+    w.take_responses(wire)
     connection.connection_lost(None)
     assert w.evaluator.waiting[0].called
     assert w.evaluator.cursors[0].closed == 1
@@ -559,14 +555,14 @@ def test_cursor_close_error_is_only_logged(world, frame, caplog):
     w = world()
     connection, wire = w.connect()
     connection.data_received(frame(2, [1, [RANGE, [500]]]))
-    w.heard(wire)
+    w.take_responses(wire)
 
     def close():
         raise RuntimeError("a bug in a stream")
 
     w.evaluator.cursors[0].close = close
     connection.data_received(frame(2, [3]) + frame(3, b"[1,5]"))
-    assert [token for token, _ in w.heard(wire)] == [2, 3]
+    assert [token for token, _ in w.take_responses(wire)] == [2, 3]
     assert "a bug in a stream" in caplog.text
 
 
@@ -578,19 +574,19 @@ def test_drain_finishes_running_queries_and_rejects_new_ones(world, frame):
     connection.data_received(frame(1, [1, [WAIT, []]]))
     connection.data_received(frame(2, [1, [CHANGES, []]]))
     connection.data_received(frame(2, [2]))
-    w.heard(wire)
+    w.take_responses(wire)
     drained = []
     w.clients.drain(10).addCallback(drained.append)
     assert idle.is_closed
     assert greeting.is_closed
-    assert w.heard(wire) == []  # a feed would never end, and sees its connection close
+    assert w.take_responses(wire) == []  # a feed would never finish, so its connection closes
     assert not wire.is_closed
     connection.data_received(frame(4, b"[1,5]"))
     refused, late = w.connect(log_in=b"")
     assert late.written == b"ERROR: Server is shutting down.\n\0"
     refused.connection_lost(None)
     w.evaluator.waiting[0].callback(b"5")
-    assert w.heard(wire) == [(1, {"t": 1, "r": [5]})]
+    assert w.take_responses(wire) == [(1, {"t": 1, "r": [5]})]
     assert wire.is_closed
     for member in list(w.clients.connections.values()):
         member.connection_lost(None)
@@ -604,7 +600,7 @@ def test_drain_times_out(world, frame):
     connection.data_received(frame(1, [1, [WAIT, []]]))
     w.clients.drain(10)
     w.reactor.advance(11)
-    assert w.heard(wire) == []
+    assert w.take_responses(wire) == []
     assert wire.is_closed
     w.reactor.advance(2)
     assert wire.is_aborted
@@ -639,7 +635,7 @@ def test_responses_to_pipelined_frames_are_coalesced(world, frame):
     before = wire.writes
     connection.data_received(b"".join(frame(token, b"[1,5]") for token in range(16)))
     assert wire.writes == before + 1
-    assert [token for token, _ in w.heard(wire)] == list(range(16))
+    assert [token for token, _ in w.take_responses(wire)] == list(range(16))
     connection.data_received(frame(1, b"[1,5]"))
     assert wire.writes == before + 2
 
@@ -651,7 +647,7 @@ def test_coalescing_is_limited_in_size(world, frame):
     text = b'[1,"%b"]' % (b"x" * 50_000)
     connection.data_received(b"".join(frame(token, text) for token in range(7)))
     assert wire.writes == before + 3
-    assert len(w.heard(wire)) == 7
+    assert len(w.take_responses(wire)) == 7
 
 
 def test_large_response_is_sent_in_chunks(world, frame):
@@ -671,13 +667,13 @@ def test_responses_are_flushed_before_closing(world, frame):
     w = world(max_query_bytes=100)
     connection, wire = w.connect()
     connection.data_received(frame(1, b"[1,5]") + frame(2, b"[1,6]") + frame(3, b"x" * 200))
-    assert [token for token, _ in w.heard(wire)] == [1, 2, 3]
+    assert [token for token, _ in w.take_responses(wire)] == [1, 2, 3]
     assert wire.is_closed
 
 
 @pytest.fixture
-def glancing(world):
-    """A world that answers number 5 at a glance, a connection in it, and the bodies that were run in a fiber."""
+def inline_world(world):
+    """Returns a world that answers the query `5` inline, a connection, and the bodies that ran in a fiber."""
     w = world()
     started, start = [], w.evaluator.start
 
@@ -692,13 +688,13 @@ def glancing(world):
     return (w, *w.connect(), started)
 
 
-def test_inline_query_needs_no_fiber(glancing, frame):
-    w, connection, wire, started = glancing
+def test_inline_query_needs_no_fiber(inline_world, frame):
+    w, connection, wire, started = inline_world
     connection.data_received(frame(1, b"[1,5]"))
-    assert w.heard(wire) == [(1, {"t": 1, "r": ["seen"]})]
+    assert w.take_responses(wire) == [(1, {"t": 1, "r": ["seen"]})]
     connection.data_received(frame(2, b"[1,6]"))
     connection.data_received(frame(1, b"[1,5]") + frame(2, b"[1,6]") + frame(3, b"[1,5]"))
-    assert w.heard(wire) == [(2, {"t": 1, "r": [6]})] + [
+    assert w.take_responses(wire) == [(2, {"t": 1, "r": [6]})] + [
         (token, {"t": 1, "r": [answer]}) for token, answer in [(1, "seen"), (2, 6), (3, "seen")]
     ]
     assert started == [b"[1,6]"] * 2
@@ -706,88 +702,88 @@ def test_inline_query_needs_no_fiber(glancing, frame):
     assert w.clients.running() == []
 
 
-def test_noreply_query_is_not_run_inline(glancing, frame):
-    w, connection, wire, started = glancing
+def test_noreply_query_is_not_run_inline(inline_world, frame):
+    w, connection, wire, started = inline_world
     body = b'[1,5,{"noreply":true}]'
     connection.data_received(frame(1, body))
     connection.data_received(frame(2, body) + frame(3, b"[4]"))
-    assert w.heard(wire) == [(3, {"t": 4, "r": []})]
+    assert w.take_responses(wire) == [(3, {"t": 4, "r": []})]
     assert started == [body] * 2
 
 
-def test_open_stream_token_is_not_reused_inline(glancing, frame):
-    w, connection, wire, _ = glancing
+def test_open_stream_token_is_not_reused_inline(inline_world, frame):
+    w, connection, wire, _ = inline_world
     connection.data_received(frame(1, b"[1,[152,[]]]"))
-    w.heard(wire)
+    w.take_responses(wire)
     connection.data_received(frame(1, b"[1,5]"))
-    [(token, response)] = w.heard(wire)
+    [(token, response)] = w.take_responses(wire)
     assert (token, response["t"]) == (1, 16)
 
 
-@pytest.fixture(params=["in a fiber", "at a glance"])
-def promising(world, request):
-    """A world whose queries all promise something, a connection in it, and the promises' `done`s."""
+@pytest.fixture(params=["in a fiber", "inline"])
+def deferring_world(world, request):
+    """Returns a world whose queries all defer their response, a connection, and the completion callbacks."""
     w = world()
     begun = []
     w.evaluator.start = lambda body, context: DeferredResponse(Response("atom", [body]), begun.append)
-    if request.param == "at a glance":
+    if request.param == "inline":
         w.evaluator.try_inline = lambda body, context: DeferredResponse(Response("atom", [body]), begun.append)
     return (w, *w.connect(), begun)
 
 
-def test_promised_response_waits_for_completion(promising, frame):
-    w, connection, wire, begun = promising
+def test_promised_response_waits_for_completion(deferring_world, frame):
+    w, connection, wire, begun = deferring_world
     connection.data_received(frame(1, b"[1,5]"))
     connection.data_received(frame(2, b"[1,6]") + frame(3, b"[1,7]"))
-    assert w.heard(wire) == []
+    assert w.take_responses(wire) == []
     assert len(w.clients.running()) == 3
     assert w.clients.active == 1
     begun[2](None)
     begun[0](None)
-    assert w.heard(wire) == [(3, {"t": 1, "r": [[1, 7]]}), (1, {"t": 1, "r": [[1, 5]]})]
+    assert w.take_responses(wire) == [(3, {"t": 1, "r": [[1, 7]]}), (1, {"t": 1, "r": [[1, 5]]})]
     begun[1](LeadershipLost("gone"))
-    ((token, response),) = w.heard(wire)
+    ((token, response),) = w.take_responses(wire)
     assert (token, response["t"], response["e"]) == (2, 18, 4200000)
     assert w.clients.running() == []
 
 
-def test_promised_query_can_be_killed_stopped_or_abandoned(promising, frame):
-    w, connection, wire, begun = promising
+def test_promised_query_can_be_killed_stopped_or_abandoned(deferring_world, frame):
+    w, connection, wire, begun = deferring_world
     connection.data_received(frame(1, b"[1,5]"))
     (running,) = w.clients.running()
     assert w.clients.kill(running.query_id)
-    assert w.heard(wire)[0][1]["r"] == ["Query terminated by the `rethinkdb.jobs` table."]
+    assert w.take_responses(wire)[0][1]["r"] == ["Query terminated by the `rethinkdb.jobs` table."]
     connection.data_received(frame(2, b"[1,5]"))
     connection.data_received(frame(2, b"[3]"))
-    assert [token for token, _ in w.heard(wire)] == [2, 2]
+    assert [token for token, _ in w.take_responses(wire)] == [2, 2]
     connection.data_received(frame(3, b"[1,5]"))
     connection.connection_lost(None)
     for done in begun:
         done(None)
-    assert w.heard(wire) == []
+    assert w.take_responses(wire) == []
     assert w.clients.connections == {}
 
 
-def test_noreply_wait_includes_promised_queries(promising, frame):
-    w, connection, wire, begun = promising
+def test_noreply_wait_includes_promised_queries(deferring_world, frame):
+    w, connection, wire, begun = deferring_world
     connection.data_received(frame(1, b'[1,5,{"noreply":true}]') + frame(2, b"[4]"))
-    assert w.heard(wire) == []
+    assert w.take_responses(wire) == []
     begun[0](None)
-    assert w.heard(wire) == [(2, {"t": 4, "r": []})]
+    assert w.take_responses(wire) == [(2, {"t": 4, "r": []})]
 
 
-def test_drain_waits_for_promised_responses(promising, frame):
-    w, connection, wire, begun = promising
+def test_drain_waits_for_promised_responses(deferring_world, frame):
+    w, connection, wire, begun = deferring_world
     connection.data_received(frame(1, b"[1,5]"))
     w.clients.drain(10.0)
     assert not wire.is_closed
     begun[0](None)
-    assert w.heard(wire) == [(1, {"t": 1, "r": [[1, 5]]})]
+    assert w.take_responses(wire) == [(1, {"t": 1, "r": [[1, 5]]})]
     assert wire.is_closed
 
 
-def test_promise_after_a_wait_is_awaited(promising, frame):
-    w, _, _, begun = promising
+def test_promise_after_a_wait_is_awaited(deferring_world, frame):
+    w, _, _, begun = deferring_world
     promise, first = w.evaluator.start, defer.Deferred()
 
     def wait_then_promise(body, context):
@@ -801,9 +797,9 @@ def test_promise_after_a_wait_is_awaited(promising, frame):
     assert begun == []
     first.callback(None)
     assert len(begun) == 1
-    assert w.heard(wire) == []
+    assert w.take_responses(wire) == []
     begun[0](None)
-    assert w.heard(wire) == [(1, {"t": 1, "r": [[1, 5]]})]
+    assert w.take_responses(wire) == [(1, {"t": 1, "r": [[1, 5]]})]
 
 
 def test_only_local_long_reads_are_throttled(world, frame):
@@ -814,12 +810,12 @@ def test_only_local_long_reads_are_throttled(world, frame):
         connection.data_received(frame(1, [1, [RANGE, [2000]]]))
         for _ in range(LONG_READ_RESPONSES):
             connection.data_received(frame(1, [2]))
-        assert len(w.heard(wire)) == 1 + LONG_READ_RESPONSES
+        assert len(w.take_responses(wire)) == 1 + LONG_READ_RESPONSES
         connection.data_received(frame(1, [2]))
-        assert w.heard(wire) == [] if is_local_client else w.heard(wire) != []
+        assert w.take_responses(wire) == [] if is_local_client else w.take_responses(wire) != []
         w.reactor.advance(PAUSE_S)
         connection.data_received(frame(1, [3]))
-        answers = w.heard(wire)
+        answers = w.take_responses(wire)
         assert [body["t"] for _, body in answers] == ([3, 2] if is_local_client else [2])
         assert w.evaluator.cursors[-1].closed == 1
 
@@ -830,16 +826,16 @@ def test_close_feeds_closes_only_feed_connections(world, frame):
     other, idle = w.connect()
     connection.data_received(frame(2, [1, [CHANGES, []]]))
     connection.data_received(frame(2, [2]))
-    w.heard(wire)
+    w.take_responses(wire)
     w.clients.close_feeds()
-    assert (wire.is_closed, w.heard(wire)) == (True, [])
+    assert (wire.is_closed, w.take_responses(wire)) == (True, [])
     assert not idle.is_closed
     other.data_received(frame(1, b"[1,5]"))
-    assert w.heard(idle) == [(1, {"t": 1, "r": [5]})]
+    assert w.take_responses(idle) == [(1, {"t": 1, "r": [5]})]
 
 
-class MovableWire(Wire):
-    """A wire with an open file, as those of sockets without TLS."""
+class FakeSocketTransport(FakeTransport):
+    """A transport with a file descriptor, like that of a socket without TLS."""
 
     def get_extra_info(self, name):
         assert name == "socket"
@@ -854,9 +850,9 @@ class MovableWire(Wire):
 
 @pytest.fixture
 def movable(world, frame):
-    """A connection that can go to another process, and what was sent there."""
+    """Returns a connection that can be handed off, and a record of the handoffs."""
     w = world()
-    connection, wire = Connection(w.clients), MovableWire()
+    connection, wire = Connection(w.clients), FakeSocketTransport()
     connection.connected(wire, ("10.0.0.7", 4711))
     connection.data_received(LOG_IN)
     sent = []
@@ -875,10 +871,10 @@ def test_connection_resumes_after_handoff(movable, world, frame):
     assert sent == [(7, HandoffState("admin", False))]
     assert (wire.is_aborted, w.clients.connections) == (True, {})
     other = world()
-    goes_on, same_wire = Connection(other.clients, sent[0][1]), Wire()
-    goes_on.connected(same_wire, ("10.0.0.7", 4711))
-    goes_on.data_received(frame(2, b"[1,6]"))
-    assert other.heard(same_wire) == [(2, {"t": 1, "r": [6]})]
+    resumed, same_wire = Connection(other.clients, sent[0][1]), FakeTransport()
+    resumed.connected(same_wire, ("10.0.0.7", 4711))
+    resumed.data_received(frame(2, b"[1,6]"))
+    assert other.take_responses(same_wire) == [(2, {"t": 1, "r": [6]})]
     assert (other.evaluator.contexts[0].user, len(other.clients.connections)) == ("admin", 1)
 
 
@@ -898,7 +894,7 @@ def test_busy_connection_is_not_handed_off(movable, frame):
         begins()
         assert not connection.move(send)
         ends()
-        assert not connection.move(lambda handle, known: False)  # the other process takes none at the moment
+        assert not connection.move(lambda handle, known: False)  # the other process cannot accept it now
     assert (sent, wire.is_aborted) == ([], False)
     assert connection.move(send)
 
@@ -906,7 +902,7 @@ def test_busy_connection_is_not_handed_off(movable, frame):
 def test_unauthenticated_connection_is_not_handed_off(world, movable):
     w = world()
     _, _, _, send, sent = movable
-    fresh, wire = Connection(w.clients), MovableWire()
+    fresh, wire = Connection(w.clients), FakeSocketTransport()
     fresh.connected(wire, ("10.0.0.7", 4711))
     assert not fresh.move(send)
     assert sent == []
@@ -915,6 +911,6 @@ def test_unauthenticated_connection_is_not_handed_off(world, movable):
 def test_handoff_to_a_draining_server_closes_the_connection(world):
     w = world()
     w.clients.drain(10.0)
-    connection, wire = Connection(w.clients, HandoffState("admin", False)), Wire()
+    connection, wire = Connection(w.clients, HandoffState("admin", False)), FakeTransport()
     connection.connected(wire, ("10.0.0.7", 4711))
     assert wire.is_closed

@@ -31,7 +31,7 @@ class Item:
 
 
 class Bench:
-    """A pool on a clock that only the test moves. `spin` makes the running fiber use up time."""
+    """A pool on a fake clock. `spin` consumes time in the running fiber."""
 
     def __init__(self):
         self.reactor = Clock()
@@ -48,8 +48,8 @@ class Bench:
         assert self.pool.current is None
         self.ended.append(error if error is not None else result)
 
-    def pass_once(self):
-        """One pass of the reactor."""
+    def run_iteration(self):
+        """Runs one reactor iteration."""
         for call in [call for call in self.reactor.calls if call.time <= self.reactor.seconds()]:
             self.reactor.calls.remove(call)
             call.called = 1
@@ -120,7 +120,7 @@ def test_only_the_first_completion_counts(bench):
 def test_wait_outside_a_fiber_raises(bench):
     with pytest.raises(RuntimeError):
         bench.pool.wait_for(lambda done: done())
-    bench.pool.maybe_yield()  # but this may be called by code that runs in both
+    bench.pool.maybe_yield()  # allowed, for code that runs both inside and outside fibers
 
 
 def test_wait_timeout(bench):
@@ -163,15 +163,15 @@ def test_long_runs_alternate_one_slice_per_iteration(bench):
     bench.run(lambda: work("b", 2))
     assert trace == [("a", 0), ("b", 0)]
     assert bench.pool.run_queue_length == 2
-    bench.pass_once()
+    bench.run_iteration()
     assert trace[2:] == [("a", 1)]
     bench.run(lambda: "point get")
     assert bench.ended == ["point get"]
-    bench.pass_once()
-    bench.pass_once()
+    bench.run_iteration()
+    bench.run_iteration()
     assert trace[3:] == [("b", 1), ("a", 2)]
-    bench.pass_once()
-    bench.pass_once()
+    bench.run_iteration()
+    bench.run_iteration()
     assert bench.ended == ["point get", "b", "a"]
     assert bench.reactor.calls == []
 
@@ -189,15 +189,15 @@ def test_short_run_does_not_yield(bench):
 
 def test_maybe_yield_reports_an_overrun(bench):
     def work():
-        told = []
+        results = []
         for slices in (2, 2 * OVERRUN_SLICES):
             bench.spin(slices * SLICE_S)
-            told.append(bench.pool.maybe_yield())
-        return told
+            results.append(bench.pool.maybe_yield())
+        return results
 
     bench.run(work)
-    bench.pass_once()
-    bench.pass_once()
+    bench.run_iteration()
+    bench.run_iteration()
     assert bench.ended == [[None, True]]
 
 
@@ -217,9 +217,9 @@ def test_fiber_woken_by_another_resumes_next_iteration(bench):
     bench.run(waiter)
     bench.run(firer)
     assert order == ["firer"]
-    bench.pass_once()
+    bench.run_iteration()
     assert order == ["firer", "waiter"]
-    bench.pass_once()
+    bench.run_iteration()
     assert order == ["firer", "waiter", "started inside"]
 
 
@@ -251,7 +251,7 @@ def test_interrupt_a_runnable_fiber(bench):
     item = bench.run(work)
     bench.pool.interrupt(item, "killed")
     assert bench.ended == []
-    bench.pass_once()
+    bench.run_iteration()
     assert [error.message for error in bench.ended] == ["killed"]
 
 
@@ -362,7 +362,7 @@ def test_fibers_are_reused(bench):
 
 
 class Held:
-    """Something that a query has gathered."""
+    """An object that a query holds."""
 
 
 def test_idle_fiber_keeps_no_references(bench):
@@ -377,8 +377,8 @@ def test_idle_fiber_keeps_no_references(bench):
     "end", ["interrupted", "ended", "out of time", "failed", "failed unexpectedly", "failed waiting"]
 )
 def test_failed_run_frees_its_locals(bench, end, caplog):
-    """Without the garbage collector, which may not come by for hours."""
-    caplog.set_level(logging.CRITICAL, "rewinddb.proxy")  # else the test's own record of the log holds the frames
+    """They must be freed without the garbage collector, which may not run for hours."""
+    caplog.set_level(logging.CRITICAL, "rewinddb.proxy")  # otherwise the captured log record keeps the frames alive
     deferred = defer.Deferred()
     found = []
 
@@ -447,7 +447,7 @@ def test_run_task_returns_a_deferred(bench):
 
 
 def promise(bench):
-    """What is asked of a pool once a query has promised something: (item, answer, the promise's `done`)."""
+    """Registers a deferred response. Returns (item, response, completion callback)."""
     begun = []
     item, answer = Item(), DeferredResponse(Response("atom", [b"5"]), begun.append)
     bench.pool.promise(item, answer, bench.done)
@@ -484,7 +484,7 @@ def test_promise_completed_in_a_fiber_is_reported_outside(bench):
     _, answer, done = promise(bench)
     bench.run(lambda: done(None))
     assert bench.ended == [None]
-    bench.pass_once()
+    bench.run_iteration()
     assert bench.ended == [None, answer.answer]
 
 
@@ -496,17 +496,17 @@ def test_promise_callback_error_is_logged(bench, caplog):
 
 
 def test_waker_can_check_whether_the_fiber_is_busy(bench):
-    """A write is answered only after the feeds that it has woken, whose fibers may let others have turns."""
-    told = []
+    """A write response waits for the feeds that it woke, whose fibers may yield."""
+    results = []
 
     def feed():
-        bench.pool.wait_for(told.append)
+        bench.pool.wait_for(results.append)
         bench.spin()
         bench.pool.maybe_yield()
 
     bench.run(feed)
-    is_working = told[0](None)
+    is_working = results[0](None)
     assert is_working()
-    bench.pass_once()
+    bench.run_iteration()
     assert not is_working()
     assert bench.ended == [None]

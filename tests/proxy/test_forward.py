@@ -45,7 +45,7 @@ class Local:
     """The evaluator of one server."""
 
     def __init__(self) -> None:
-        self.leads = False
+        self.is_leader = False
         self.answer: Callable[[], Response] = lambda: Response(ATOM, [b"1"])
         self.users: list[str] = []
 
@@ -53,14 +53,14 @@ class Local:
         return None
 
     def start(self, body: bytes, context: QueryContext) -> Response:
-        if not self.leads:
-            raise NotLeader("this server does not lead")
+        if not self.is_leader:
+            raise NotLeader("not the leader")
         self.users.append(context.user)
         return self.answer()
 
 
 class Pair:
-    """Two servers, 1 and 2; what they send waits until it is delivered. The driver is at server 1."""
+    """Servers 1 and 2, whose messages are held until `deliver`. The client is connected to server 1."""
 
     def __init__(self) -> None:
         self.clock = Clock()
@@ -71,7 +71,7 @@ class Pair:
         self.linked = True
         self.wire: list[tuple[int, int, bytes]] = []
         self.servers = {me: self._server(me) for me in (1, 2)}
-        self.locals[2].leads = True
+        self.locals[2].is_leader = True
 
     def _server(self, me: int) -> Forwarder:
         class Link:
@@ -164,8 +164,7 @@ def test_stream_is_continued_to_its_end(pair: Pair) -> None:
     assert items == [[b"2"], [b"1"], [b"0"]]
     assert batch[0].kind == SEQUENCE
     assert batch[0].cursor is None
-    assert not pair.servers[1]._forwarded
-    assert not pair.servers[2]._serving
+    assert not pair.servers[2].running()
 
 
 def test_closing_a_stream_closes_it_on_the_leader(pair: Pair) -> None:
@@ -176,7 +175,7 @@ def test_closing_a_stream_closes_it_on_the_leader(pair: Pair) -> None:
     first[0].cursor.close()
     pair.deliver()
     assert stream.is_closed
-    assert not pair.servers[2]._serving
+    assert not pair.servers[2].running()
 
 
 @pytest.mark.parametrize(("body", "expected"), [(READ, ATOM), (WRITE, ReqlOpIndeterminateError)])
@@ -185,17 +184,17 @@ def test_lost_link_retries_reads_but_not_writes(pair: Pair, body: bytes, expecte
     pair.wire.clear()
     pair.leader = None
     pair.servers[1].lost(2)
-    pair.locals[1].leads, pair.leader = True, 1
+    pair.locals[1].is_leader, pair.leader = True, 1
     pair.clock.advance(0.1)
     assert expected in (type(out[0]), getattr(out[0], "kind", None))
 
 
 def test_query_is_retried_after_the_leader_steps_down(pair: Pair) -> None:
-    pair.locals[2].leads = False
+    pair.locals[2].is_leader = False
     out = pair.start(WRITE)
     pair.deliver()
     assert not out
-    pair.locals[1].leads, pair.leader = True, 1
+    pair.locals[1].is_leader, pair.leader = True, 1
     pair.clock.advance(0.1)
     assert out[0].items == [b"1"]
 
@@ -224,7 +223,7 @@ def test_status_query_runs_locally_without_a_leader(pair: Pair) -> None:
 
     def start(body: bytes, context: QueryContext) -> Response:
         if b"outdated" not in body:
-            raise NotLeader("this server does not lead")
+            raise NotLeader("not the leader")
         asked.append(body)
         return Response(ATOM, [b"1"])
 
@@ -295,7 +294,7 @@ def test_unsent_response_is_retried(pair: Pair) -> None:
     pair.clock.advance(0.1)
     pair.deliver()
     assert out[0].items == [b"1"]
-    assert not pair.servers[2]._unsent
+    assert not pair.clock.getDelayedCalls()
 
 
 def test_unsent_response_is_dropped_when_the_link_breaks(pair: Pair) -> None:
@@ -306,7 +305,7 @@ def test_unsent_response_is_dropped_when_the_link_breaks(pair: Pair) -> None:
     pair.linked = True
     pair.clock.advance(1)
     assert not pair.wire
-    assert not pair.servers[2]._unsent
+    assert not pair.clock.getDelayedCalls()
 
 
 def test_response_over_the_link_limit_is_an_error(pair: Pair) -> None:
@@ -315,7 +314,6 @@ def test_response_over_the_link_limit_is_an_error(pair: Pair) -> None:
     pair.deliver()
     assert type(out[0]) is ReqlResourceLimitError
     assert "at most 1000" in out[0].message
-    assert not pair.servers[1]._forwarded
 
 
 def test_emergency_repair_error_names_the_alternative(pair: Pair) -> None:
@@ -331,7 +329,7 @@ def test_forwarded_query_can_run_inline(pair: Pair) -> None:
     pair.deliver()
     assert (out[0].kind, out[0].items, out[0].cursor) == (ATOM, [b'"inline"'], None)
     assert leader.users == []
-    assert not pair.servers[2]._serving
+    assert not pair.servers[2].running()
 
 
 @pytest.mark.parametrize("is_inline", [True, False])
@@ -350,7 +348,7 @@ def test_promised_write_is_retried_after_not_leader(pair: Pair, is_inline: bool)
     pair.deliver()
     assert out[0][0].items == [b"2"]
     assert not out[1]
-    pair.locals[1].leads, pair.leader = True, 1
+    pair.locals[1].is_leader, pair.leader = True, 1
     pair.clock.advance(0.1)
     assert out[1][0].items == [b"1"]
     assert not pair.servers[2].running()

@@ -21,7 +21,7 @@ def framed(token, body):
     return struct.pack("<qI", token, len(body)) + body
 
 
-def pieces(data, cuts):
+def chunks_of(data, cuts):
     edges = [0, *sorted(cut % (len(data) + 1) for cut in cuts), len(data)]
     return [data[low:high] for low, high in pairwise(edges)]
 
@@ -42,7 +42,7 @@ def parsed(frame):
 @given(st.lists(st.tuples(TOKENS, BODIES), max_size=6), st.lists(st.integers(0, 1 << 30), max_size=30))
 def test_frames_are_independent_of_packet_boundaries(queries, cuts):
     data = b"".join(framed(token, body) for token, body in queries)
-    assert read_all(frames.FrameReader(), pieces(data, cuts)) == queries
+    assert read_all(frames.FrameReader(), chunks_of(data, cuts)) == queries
 
 
 @given(st.lists(st.tuples(TOKENS, st.binary(max_size=20)), max_size=4))
@@ -65,7 +65,7 @@ def test_tiny_packets_are_coalesced():
 def test_oversized_query_is_skipped_and_ends_the_stream(size, cuts):
     data = framed(1, b"[5]") + framed(7, b"z" * size) + framed(2, b"[5]")
     reader = frames.FrameReader(max_query_bytes=100)
-    assert read_all(reader, pieces(data, cuts)) == [(1, b"[5]")]
+    assert read_all(reader, chunks_of(data, cuts)) == [(1, b"[5]")]
     assert reader.refused == (7, size)
     assert not reader.is_draining
 
@@ -112,7 +112,7 @@ def test_query_types(body, kind):
 
 
 @pytest.mark.parametrize(
-    ("body", "words"),
+    ("body", "message"),
     [
         (b"", UNPARSEABLE),
         (b"{", UNPARSEABLE),
@@ -131,10 +131,10 @@ def test_query_types(body, kind):
         (b"[4,1,[]]", "Server could not parse query: Expected global optargs as an object, but found ARRAY."),
     ],
 )
-def test_malformed_query_has_rethinkdb_message(body, words):
+def test_malformed_query_has_rethinkdb_message(body, message):
     with pytest.raises(ReqlClientError) as caught:
         frames.query_type(body)
-    assert caught.value.message == words
+    assert caught.value.message == message
 
 
 def test_deep_nesting_is_a_resource_limit_error():
@@ -223,9 +223,9 @@ def test_chunked_frame_equals_the_whole_frame(kind, profile, count):
     items = [b'"%d%b"' % (number, b"x" * (frames.MIN_CHUNKED_BYTES // 250)) for number in range(count)]
     answer = Response(kind, list(items), [1], profile)
     expected = frames.answer_frame(7, answer)
-    pieces = frames.chunked_answer_frame(7, answer)
-    assert pieces.size == len(expected) - frames.HEADER_BYTES
-    found = list(pieces)
+    chunked = frames.chunked_answer_frame(7, answer)
+    assert chunked.size == len(expected) - frames.HEADER_BYTES
+    found = list(chunked)
     assert b"".join(found) == expected
     assert len(found) == 1 + -(-count // frames.CHUNK_ITEMS)
     assert answer.items == []

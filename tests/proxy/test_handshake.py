@@ -66,7 +66,7 @@ def first(user="admin", nonce="abc", **changes):
 
 
 def final(server_first, user="admin", password="", nonce="abc", order="c=biws,r={}", first_bare=None, encoding="utf-8"):
-    """The client's last word, and the signature that the server has to answer with."""
+    """Returns the client-final message and the expected server signature."""
     attributes = dict(part.split("=", 1) for part in server_first.split(","))
     salted = hashlib.pbkdf2_hmac(
         "sha256", password.encode(encoding), base64.b64decode(attributes["s"]), int(attributes["i"])
@@ -81,7 +81,7 @@ def final(server_first, user="admin", password="", nonce="abc", order="c=biws,r=
     return f"{bare},p={proof}", expected
 
 
-def said(events):
+def sent_bytes(events):
     return b"".join(event for event in events if isinstance(event, bytes))
 
 
@@ -92,23 +92,23 @@ def sent_json(event):
 
 def log_in(user="admin", password="", wire_name=None):
     wire_name = wire_name or user
-    talk, directory = handshake()
-    events = talk.receive(number(MAGIC_V1_0) + first(wire_name))
+    server, directory = handshake()
+    events = server.receive(number(MAGIC_V1_0) + first(wire_name))
     assert events[0] == GREETING
     reply = sent_json(events[1])
     assert reply["success"] is True
-    assert reply["authentication"].startswith("r=abc")  # else drivers end the connection
+    assert reply["authentication"].startswith("r=abc")  # drivers disconnect otherwise
     proof, expected = final(reply["authentication"], wire_name, password)
-    return talk.receive(message(authentication=proof) + b"rest"), expected, directory
+    return server.receive(message(authentication=proof) + b"rest"), expected, directory
 
 
 @pytest.mark.parametrize(("password", "code"), [("secret", None), ("wrong", 12)])
 def test_scram_attributes_in_any_order(password, code):
-    talk, _ = handshake()
-    events = talk.receive(number(MAGIC_V1_0) + first("bob"))
+    server, _ = handshake()
+    events = server.receive(number(MAGIC_V1_0) + first("bob"))
     server_first = sent_json(events[1])["authentication"]
     proof, expected = final(server_first, "bob", password, order="r={},c=biws")
-    answer = sent_json(talk.receive(message(authentication=proof))[0])
+    answer = sent_json(server.receive(message(authentication=proof))[0])
     assert answer.get("error_code") == code
     assert answer.get("authentication") == (None if code else expected)
 
@@ -126,53 +126,53 @@ def test_scram_with_the_right_password(user, password, wire_name):
 @pytest.mark.parametrize(("user", "password"), [("admin", "x"), ("bob", "Secret"), ("nobody", ""), ("nobody", "x")])
 def test_wrong_password_and_unknown_user_look_the_same(user, password):
     events, _, _ = log_in(user, password)
-    assert said(events) == b'{"error":"Wrong password","error_code":12,"success":false}\0'
+    assert sent_bytes(events) == b'{"error":"Wrong password","error_code":12,"success":false}\0'
     assert events[1:] == [HandshakeFailed("Wrong password")]
 
 
 @pytest.mark.parametrize("order", ["c=biws,r={}", "r={},c=biws"])
 def test_no_retry_after_a_wrong_password(order):
-    talk, _ = handshake()
-    server_first = sent_json(talk.receive(number(MAGIC_V1_0) + first("bob"))[1])["authentication"]
+    server, _ = handshake()
+    server_first = sent_json(server.receive(number(MAGIC_V1_0) + first("bob"))[1])["authentication"]
     wrong, right = (final(server_first, "bob", password, order=order)[0] for password in ("wrong", "secret"))
-    assert isinstance(talk.receive(message(authentication=wrong))[-1], HandshakeFailed)
-    assert talk.receive(message(authentication=right)) == []
+    assert isinstance(server.receive(message(authentication=wrong))[-1], HandshakeFailed)
+    assert server.receive(message(authentication=right)) == []
 
 
 def test_greeting_follows_the_magic_number():
-    talk, _ = handshake()
-    assert talk.receive(number(MAGIC_V1_0)) == [GREETING]
+    server, _ = handshake()
+    assert server.receive(number(MAGIC_V1_0)) == [GREETING]
 
 
 def test_challenge_matches_rethinkdb():
-    talk, _ = handshake()
-    events = talk.receive(number(MAGIC_V1_0) + first())
+    server, _ = handshake()
+    events = server.receive(number(MAGIC_V1_0) + first())
     assert events[1].startswith(b'{"authentication":"r=abc')
     assert sent_json(events[1])["authentication"].endswith(",i=1")
-    talk, _ = handshake()
-    events = talk.receive(number(MAGIC_V1_0) + first("nobody"))
+    server, _ = handshake()
+    events = server.receive(number(MAGIC_V1_0) + first("nobody"))
     assert sent_json(events[1])["authentication"].endswith(",i=4096")
 
 
 @settings(max_examples=examples(40))
 @given(st.lists(st.integers(0, 400), max_size=12), st.booleans())
 def test_events_are_independent_of_packet_boundaries(cuts, is_right):
-    talk, _ = handshake()
-    opening = talk.receive(number(MAGIC_V1_0) + first())
+    server, _ = handshake()
+    opening = server.receive(number(MAGIC_V1_0) + first())
     proof, _ = final(sent_json(opening[1])["authentication"], password="" if is_right else "x")
     data = number(MAGIC_V1_0) + first() + message(authentication=proof)
-    talk, _ = handshake()
-    whole = talk.receive(data)
+    server, _ = handshake()
+    whole = server.receive(data)
     edges = [0, *sorted(cut % (len(data) + 1) for cut in cuts), len(data)]
-    talk, _ = handshake()
+    server, _ = handshake()
     events = []
     for low, high in pairwise(edges):
-        events += talk.receive(data[low:high])
+        events += server.receive(data[low:high])
     assert events == whole
 
 
 @pytest.mark.parametrize(
-    ("code", "words", "data"),
+    ("code", "error", "data"),
     [
         (8, "Invalid JSON object.", b"nonsense\0"),
         (8, "Invalid JSON object.", b"\0"),
@@ -201,17 +201,17 @@ def test_events_are_independent_of_packet_boundaries(cuts, is_right):
         (18, "Empty username", first(authentication="n,,n=,r=x")),
     ],
 )
-def test_invalid_first_message(code, words, data):
-    talk, _ = handshake()
-    events = talk.receive(number(MAGIC_V1_0) + data)
+def test_invalid_first_message(code, error, data):
+    server, _ = handshake()
+    events = server.receive(number(MAGIC_V1_0) + data)
     assert events[0] == GREETING
-    assert sent_json(events[1]) == {"error": words, "error_code": code, "success": False}
-    assert events[2:] == [HandshakeFailed(words)]
-    assert talk.receive(b"more") == []
+    assert sent_json(events[1]) == {"error": error, "error_code": code, "success": False}
+    assert events[2:] == [HandshakeFailed(error)]
+    assert server.receive(b"more") == []
 
 
 @pytest.mark.parametrize(
-    ("code", "words", "change"),
+    ("code", "error", "change"),
     [
         (10, "Invalid encoding", lambda proof: proof.replace("biws", "eSws")),
         (10, "Invalid encoding", lambda proof: proof + ",z=1"),
@@ -227,18 +227,18 @@ def test_invalid_first_message(code, words, data):
         (12, "Wrong password", lambda proof: proof.replace(",p=", ",p=!")),
     ],
 )
-def test_invalid_final_message(code, words, change):
-    talk, _ = handshake()
-    events = talk.receive(number(MAGIC_V1_0) + first())
+def test_invalid_final_message(code, error, change):
+    server, _ = handshake()
+    events = server.receive(number(MAGIC_V1_0) + first())
     proof, _ = final(sent_json(events[1])["authentication"])
-    events = talk.receive(message(authentication=change(proof)))
-    assert sent_json(events[0]) == {"error": words, "error_code": code, "success": False}
+    events = server.receive(message(authentication=change(proof)))
+    assert sent_json(events[0]) == {"error": error, "error_code": code, "success": False}
 
 
 @pytest.mark.parametrize("bare", ["c=biws,r=other", "r=other,c=biws"])
 def test_wrong_nonce_with_a_valid_proof(bare):
-    talk, _ = handshake()
-    events = talk.receive(number(MAGIC_V1_0) + first())
+    server, _ = handshake()
+    events = server.receive(number(MAGIC_V1_0) + first())
     server_first = sent_json(events[1])["authentication"]
     credential = USERS["admin"]
     salted = hashlib.pbkdf2_hmac("sha256", b"", credential.salt, credential.iterations)
@@ -246,7 +246,7 @@ def test_wrong_nonce_with_a_valid_proof(bare):
     signed = f"n=admin,r=abc,{server_first},{bare}".encode()
     signature = hmac.digest(credential.stored_key, signed, "sha256")
     proof = base64.b64encode(bytes(a ^ b for a, b in zip(client_key, signature, strict=True))).decode()
-    events = talk.receive(message(authentication=f"{bare},p={proof}"))
+    events = server.receive(message(authentication=f"{bare},p={proof}"))
     assert sent_json(events[0])["error_code"] == 20
 
 
@@ -254,28 +254,28 @@ def test_wrong_nonce_with_a_valid_proof(bare):
 def test_authorization_keys(magic, one_at_a_time):
     data = number(magic) + number(3) + b"key" + number(WIRE_JSON) + b"rest"
     for cut in range(len(data) + 1):
-        talk, _ = handshake()
-        events = talk.receive(data[:cut]) + talk.receive(data[cut:])
+        server, _ = handshake()
+        events = server.receive(data[:cut]) + server.receive(data[cut:])
         assert events == [CheckKey("admin", b"key")]
-        assert talk.key_checked(True) == [b"SUCCESS\0", HandshakeDone("admin", one_at_a_time, b"rest")]
+        assert server.key_checked(True) == [b"SUCCESS\0", HandshakeDone("admin", one_at_a_time, b"rest")]
 
 
 def test_wrong_authorization_key():
-    talk, _ = handshake()
-    talk.receive(number(MAGIC_V0_4) + number(1) + b"x" + number(WIRE_JSON))
-    events = talk.key_checked(False)
+    server, _ = handshake()
+    server.receive(number(MAGIC_V0_4) + number(1) + b"x" + number(WIRE_JSON))
+    events = server.key_checked(False)
     assert events == [b"ERROR: Incorrect authorization key.\n\0", HandshakeFailed("Incorrect authorization key.")]
 
 
 @pytest.mark.parametrize(
-    ("data", "words"),
+    ("data", "error"),
     [
         (number(MAGIC_V0_1), PROTOBUF),
         (number(MAGIC_V0_2), PROTOBUF),
         (b"GET / HTTP/1.1\r\n\r\n", WRONG_PORT),
         (b"\0\0\0\0", WRONG_PORT),
         (
-            b"\x16\x03\x01\x02\0\x01",  # how a client begins that wants TLS
+            b"\x16\x03\x01\x02\0\x01",  # the start of a TLS handshake
             b"ERROR: The driver uses TLS, but this port does not. Enable it with `driver.tls`.\n\0",
         ),
         (
@@ -284,25 +284,25 @@ def test_wrong_authorization_key():
         ),
     ],
 )
-def test_unsupported_protocol_versions(data, words):
-    talk, _ = handshake()
-    events = talk.receive(data)
-    assert events[0] == words
+def test_unsupported_protocol_versions(data, error):
+    server, _ = handshake()
+    events = server.receive(data)
+    assert events[0] == error
     assert isinstance(events[1], HandshakeFailed)
 
 
 @pytest.mark.parametrize(
-    ("protocol", "words"),
+    ("protocol", "error"),
     [
         (WIRE_PROTOBUF, PROTOBUF),
         (5, b"ERROR: Unrecognized protocol specified: '5'\n\0"),
         (0xFFFFFFFF, b"ERROR: Unrecognized protocol specified: '-1'\n\0"),
     ],
 )
-def test_unsupported_wire_protocols(protocol, words):
-    talk, _ = handshake()
-    talk.receive(number(MAGIC_V0_4) + number(0) + number(protocol))
-    assert talk.key_checked(True)[0] == words
+def test_unsupported_wire_protocols(protocol, error):
+    server, _ = handshake()
+    server.receive(number(MAGIC_V0_4) + number(0) + number(protocol))
+    assert server.key_checked(True)[0] == error
 
 
 def after_failures(count, user="bob"):
@@ -314,11 +314,11 @@ def after_failures(count, user="bob"):
 
 @pytest.mark.parametrize(("password", "success"), [("secret", True), ("wrong", False)])
 def test_login_is_delayed_after_failures(password, success):
-    talk = after_failures(5)
-    assert talk.receive(number(MAGIC_V1_0) + first("bob")) == [GREETING, DelayLogin(0.25)]
-    (reply,) = talk.resume_after_delay()
+    server = after_failures(5)
+    assert server.receive(number(MAGIC_V1_0) + first("bob")) == [GREETING, DelayLogin(0.25)]
+    (reply,) = server.resume_after_delay()
     proof, expected = final(sent_json(reply)["authentication"], "bob", password)
-    answer = sent_json(talk.receive(message(authentication=proof))[0])
+    answer = sent_json(server.receive(message(authentication=proof))[0])
     assert answer == (
         {"authentication": expected, "success": True}
         if success
@@ -327,19 +327,21 @@ def test_login_is_delayed_after_failures(password, success):
 
 
 def test_key_check_is_delayed_after_failures():
-    talk = after_failures(5, "admin")
-    assert talk.receive(number(MAGIC_V0_4) + number(1) + b"k" + number(WIRE_JSON)) == [DelayLogin(0.25)]
-    assert talk.resume_after_delay() == [CheckKey("admin", b"k")]
-    assert said(talk.key_checked(True)) == b"SUCCESS\0"
+    server = after_failures(5, "admin")
+    assert server.receive(number(MAGIC_V0_4) + number(1) + b"k" + number(WIRE_JSON)) == [DelayLogin(0.25)]
+    assert server.resume_after_delay() == [CheckKey("admin", b"k")]
+    assert sent_bytes(server.key_checked(True)) == b"SUCCESS\0"
 
 
 def test_login_is_refused_after_many_failures():
-    talk = after_failures(9)
-    events = talk.receive(number(MAGIC_V1_0) + first("bob"))
+    server = after_failures(9)
+    events = server.receive(number(MAGIC_V1_0) + first("bob"))
     assert sent_json(events[1])["error_code"] == 20
     assert "Too many failed logins" in sent_json(events[1])["error"]
-    talk = after_failures(9, "admin")
-    assert said(talk.receive(number(MAGIC_V0_4) + number(1) + b"k")).startswith(b"ERROR: Too many failed logins")
+    server = after_failures(9, "admin")
+    assert sent_bytes(server.receive(number(MAGIC_V0_4) + number(1) + b"k")).startswith(
+        b"ERROR: Too many failed logins"
+    )
 
 
 def test_failures_are_recorded():
@@ -351,35 +353,35 @@ def test_failures_are_recorded():
 
 @pytest.mark.parametrize("now", [None, make_credential("new", 2), make_credential("secret", 2)])
 def test_password_change_during_login_rejects_it(now):
-    """Who was locked out a moment ago must not come in with the answer that was good before."""
+    """A proof for the old password must not work once the password has changed."""
     users = {"bob": make_credential("secret", 2)}
-    talk, _ = handshake(users)
-    events = talk.receive(number(MAGIC_V1_0) + first("bob"))
+    server, _ = handshake(users)
+    events = server.receive(number(MAGIC_V1_0) + first("bob"))
     proof, _ = final(sent_json(events[1])["authentication"], "bob", "secret")
     users["bob"] = now
-    assert sent_json(talk.receive(message(authentication=proof))[0])["error_code"] == 12
+    assert sent_json(server.receive(message(authentication=proof))[0])["error_code"] == 12
 
 
 def test_connection_refusal_requires_a_valid_password():
-    def talk_to(user, password):
+    def log_in_as(user, password):
         directory = UserDirectory(USERS.get, b"server secret", lambda: 0.0)
-        talk = Handshake(directory, lambda size: b"n" * size, "127.0.0.1", refusal="{} may not".format)
-        events = talk.receive(number(MAGIC_V1_0) + first(user))
+        server = Handshake(directory, lambda size: b"n" * size, "127.0.0.1", refusal="{} may not".format)
+        events = server.receive(number(MAGIC_V1_0) + first(user))
         proof, _ = final(sent_json(events[1])["authentication"], user, password)
-        return talk.receive(message(authentication=proof))
+        return server.receive(message(authentication=proof))
 
-    assert "bob may not" in sent_json(talk_to("bob", "secret")[0])["error"]
-    assert sent_json(talk_to("bob", "wrong")[0])["error"] == "Wrong password"
+    assert "bob may not" in sent_json(log_in_as("bob", "secret")[0])["error"]
+    assert sent_json(log_in_as("bob", "wrong")[0])["error"] == "Wrong password"
     directory = UserDirectory(USERS.get, b"server secret", lambda: 0.0)
     old = Handshake(directory, lambda size: b"n" * size, "127.0.0.1", refusal="{} may not".format)
     old.receive(number(MAGIC_V0_4) + number(0) + number(WIRE_JSON))
-    assert said(old.key_checked(True)) == b"ERROR: admin may not\n\0"
+    assert sent_bytes(old.key_checked(True)) == b"ERROR: admin may not\n\0"
 
 
 def test_upstream_login_is_delegated_with_its_input():
     directory = UserDirectory(USERS.get, b"server secret", lambda: 0.0)
-    talk = Handshake(directory, lambda size: b"n" * size, "127.0.0.1", is_upstream_user=lambda user: user == "bob")
-    greeting, passed = talk.receive(number(MAGIC_V1_0) + first("bob") + b"rest")
+    server = Handshake(directory, lambda size: b"n" * size, "127.0.0.1", is_upstream_user=lambda user: user == "bob")
+    greeting, passed = server.receive(number(MAGIC_V1_0) + first("bob") + b"rest")
     assert greeting == GREETING
     assert (passed.user, json.loads(passed.message[:-1]), passed.rest) == (
         "bob",
@@ -388,55 +390,57 @@ def test_upstream_login_is_delegated_with_its_input():
     )
 
 
-@pytest.mark.parametrize("said_first", ["n,,n=a=2Cb=3Dc,r=abc", "n,,r=abc,n=bob", "n,a=eve,n=bob,r=abc"])
-def test_ambiguous_first_message_is_not_delegated(said_first):
+@pytest.mark.parametrize("client_first", ["n,,n=a=2Cb=3Dc,r=abc", "n,,r=abc,n=bob", "n,a=eve,n=bob,r=abc"])
+def test_ambiguous_first_message_is_not_delegated(client_first):
     directory = UserDirectory(USERS.get, b"server secret", lambda: 0.0)
-    talk = Handshake(directory, lambda size: b"n" * size, "127.0.0.1", is_upstream_user=lambda user: True)
-    _, challenge = talk.receive(number(MAGIC_V1_0) + first(authentication=said_first))
+    server = Handshake(directory, lambda size: b"n" * size, "127.0.0.1", is_upstream_user=lambda user: True)
+    _, challenge = server.receive(number(MAGIC_V1_0) + first(authentication=client_first))
     assert sent_json(challenge)["authentication"].startswith("r=abc")
 
 
 def test_wrong_keys_are_throttled():
-    """Else passwords could be guessed by them as fast as the network goes."""
+    """Otherwise the old protocols would allow unthrottled password guessing."""
     directory = UserDirectory(USERS.get, b"server secret", lambda: 0.0)
     for _ in range(9):
-        talk = Handshake(directory, lambda size: b"n" * size, "127.0.0.1")
-        [event] = talk.receive(number(MAGIC_V0_4) + number(1) + b"x" + number(WIRE_JSON))
+        server = Handshake(directory, lambda size: b"n" * size, "127.0.0.1")
+        [event] = server.receive(number(MAGIC_V0_4) + number(1) + b"x" + number(WIRE_JSON))
         if isinstance(event, DelayLogin):
-            assert talk.resume_after_delay() == [CheckKey("admin", b"x")]
-        talk.key_checked(False)
-    talk = Handshake(directory, lambda size: b"n" * size, "127.0.0.1")
-    assert b"Too many failed logins" in said(talk.receive(number(MAGIC_V0_4) + number(1) + b"x"))
+            assert server.resume_after_delay() == [CheckKey("admin", b"x")]
+        server.key_checked(False)
+    server = Handshake(directory, lambda size: b"n" * size, "127.0.0.1")
+    assert b"Too many failed logins" in sent_bytes(server.receive(number(MAGIC_V0_4) + number(1) + b"x"))
 
 
-@pytest.mark.parametrize("said_first", ["n,,n=bob,r=abc", "n,,r=abc,n=bob", "n,,n=bob,r=abc,", "n,a=eve,n=bob,r=abc"])
-def test_challenge_has_both_nonces_and_signs_all_messages(said_first):
-    talk, _ = handshake()
-    server_first = sent_json(talk.receive(number(MAGIC_V1_0) + first(authentication=said_first))[1])["authentication"]
+@pytest.mark.parametrize("client_first", ["n,,n=bob,r=abc", "n,,r=abc,n=bob", "n,,n=bob,r=abc,", "n,a=eve,n=bob,r=abc"])
+def test_challenge_has_both_nonces_and_signs_all_messages(client_first):
+    server, _ = handshake()
+    server_first = sent_json(server.receive(number(MAGIC_V1_0) + first(authentication=client_first))[1])[
+        "authentication"
+    ]
     salt = base64.b64encode(USERS["bob"].salt).decode()
     assert server_first == f"r=abc{base64.b64encode(b'n' * 18).decode()},s={salt},i=2"
-    proof, expected = final(server_first, password="secret", first_bare=said_first.split(",", 2)[2])
-    reply, ready = talk.receive(message(authentication=proof))
+    proof, expected = final(server_first, password="secret", first_bare=client_first.split(",", 2)[2])
+    reply, ready = server.receive(message(authentication=proof))
     assert (sent_json(reply)["authentication"], ready) == (expected, HandshakeDone("bob", False, b""))
-    assert talk.receive(message(authentication=proof)) == [], "the handshake is over"
+    assert server.receive(message(authentication=proof)) == [], "the handshake is over"
 
 
 def test_maximum_key_and_message_sizes_are_accepted():
-    talk, _ = handshake()
-    assert talk.receive(number(MAGIC_V0_4) + number(2048) + bytes(2048)) == [CheckKey("admin", bytes(2048))]
-    talk, _ = handshake()
+    server, _ = handshake()
+    assert server.receive(number(MAGIC_V0_4) + number(2048) + bytes(2048)) == [CheckKey("admin", bytes(2048))]
+    server, _ = handshake()
     longest = first().rjust(2047)
-    assert talk.receive(number(MAGIC_V1_0) + longest[:-1]) == [GREETING]
-    assert sent_json(talk.receive(b"\0")[0])["success"]
+    assert server.receive(number(MAGIC_V1_0) + longest[:-1]) == [GREETING]
+    assert sent_json(server.receive(b"\0")[0])["success"]
 
 
 def test_input_during_a_delay_does_not_advance():
-    talk = after_failures(5, "admin")
-    assert talk.receive(number(MAGIC_V0_4) + number(1) + b"k") == [DelayLogin(0.25)]
-    assert talk.receive(number(WIRE_JSON)) == []
-    assert talk.resume_after_delay() == [CheckKey("admin", b"k")]
-    assert talk.receive(b"rest") == []
-    assert talk.key_checked(True) == [b"SUCCESS\0", HandshakeDone("admin", False, b"rest")]
+    server = after_failures(5, "admin")
+    assert server.receive(number(MAGIC_V0_4) + number(1) + b"k") == [DelayLogin(0.25)]
+    assert server.receive(number(WIRE_JSON)) == []
+    assert server.resume_after_delay() == [CheckKey("admin", b"k")]
+    assert server.receive(b"rest") == []
+    assert server.key_checked(True) == [b"SUCCESS\0", HandshakeDone("admin", False, b"rest")]
 
 
 @pytest.mark.parametrize(
@@ -446,25 +450,25 @@ def test_delegated_login_is_throttled_and_delegated_once(failures, kinds):
     directory = UserDirectory(USERS.get, b"server secret", lambda: 0.0)
     for _ in range(failures):
         directory.record_attempt("127.0.0.1", "bob", False)
-    talk = Handshake(directory, lambda size: b"n" * size, "127.0.0.1", is_upstream_user=lambda user: True)
-    _, *events = talk.receive(number(MAGIC_V1_0) + first("bob") + first("bob"))
+    server = Handshake(directory, lambda size: b"n" * size, "127.0.0.1", is_upstream_user=lambda user: True)
+    _, *events = server.receive(number(MAGIC_V1_0) + first("bob") + first("bob"))
     if isinstance(events[0], DelayLogin):
-        events += talk.resume_after_delay()
-    assert [type(event) for event in events + talk.receive(first("bob"))] == kinds
+        events += server.resume_after_delay()
+    assert [type(event) for event in events + server.receive(first("bob"))] == kinds
 
 
 def test_successful_login_clears_failures():
-    talk, directory = handshake()
+    server, directory = handshake()
     for _ in range(4):
         directory.record_attempt("127.0.0.1", "bob", False)
-    server_first = sent_json(talk.receive(number(MAGIC_V1_0) + first("bob"))[1])["authentication"]
-    talk.receive(message(authentication=final(server_first, "bob", "secret")[0]))
+    server_first = sent_json(server.receive(number(MAGIC_V1_0) + first("bob"))[1])["authentication"]
+    server.receive(message(authentication=final(server_first, "bob", "secret")[0]))
     directory.record_attempt("127.0.0.1", "bob", False)
     assert directory.refusal("127.0.0.1", "bob") is None
 
 
 def test_latin1_password_gets_a_matching_signature():
-    talk, _ = handshake()
-    server_first = sent_json(talk.receive(number(MAGIC_V1_0) + first("élan"))[1])["authentication"]
+    server, _ = handshake()
+    server_first = sent_json(server.receive(number(MAGIC_V1_0) + first("élan"))[1])["authentication"]
     proof, expected = final(server_first, "élan", "pässword", encoding="latin-1")
-    assert sent_json(talk.receive(message(authentication=proof))[0])["authentication"] == expected
+    assert sent_json(server.receive(message(authentication=proof))[0])["authentication"] == expected

@@ -33,7 +33,7 @@ TERMINATED = "This ReQL connection has been terminated."
 
 @pytest.fixture
 def web(serving):
-    """Gives a function that starts a web port beside a server; all are stopped at the end."""
+    """Yields a function that starts a server with an HTTP port. All are stopped afterwards."""
     ports = []
 
     async def start(is_public=False, path="", **limits):
@@ -66,7 +66,7 @@ def web(serving):
 
 @pytest_twisted.inlineCallbacks
 def until(condition):
-    """Lets the reactor turn until the condition holds."""
+    """Runs the reactor until the condition holds."""
     from twisted.internet import reactor
 
     for _ in range(10_000):
@@ -90,7 +90,7 @@ def opened(server, **options):
     return answer.text
 
 
-def ask(server, key, token, query, **options):
+def run_query(server, key, token, query, **options):
     body = query if isinstance(query, bytes) else json.dumps(query).encode()
     answer = post(f"{server.url}/ajax/reql/", struct.pack("<q", token) + body, params={"conn_id": key}, **options)
     assert answer.status_code == 200, answer.text
@@ -109,19 +109,19 @@ async def test_queries(web):
     def session():
         key = opened(server)
         assert len(key) >= 22
-        response = ask(server, key, 1, [1, 5])
+        response = run_query(server, key, 1, [1, 5])
         assert (response["t"], response["r"]) == (1, [5])
         assert list(response["p"][0]) == ["duration(ms)"]
-        response = ask(server, key, 1, [1, 6])
+        response = run_query(server, key, 1, [1, 6])
         assert (response["r"], list(response["p"][0])) == (["inline"], ["duration(ms)"])
-        assert ask(server, key, -2, [1, [RANGE, [150]]])["t"] == 3
-        assert len(ask(server, key, -2, [2])["r"]) == 50
-        assert ask(server, key, 3, [5])["r"] == [{"id": "an id", "name": "a_name", "proxy": False}]
-        assert ask(server, key, 4, [4])["t"] == 4
-        assert ask(server, key, 5, b"junk")["r"] == ["Client is buggy (failed to deserialize query)."]
-        assert ask(server, key, 6, [3])["r"] == ["Token 6 not in stream cache."]
+        assert run_query(server, key, -2, [1, [RANGE, [150]]])["t"] == 3
+        assert len(run_query(server, key, -2, [2])["r"]) == 50
+        assert run_query(server, key, 3, [5])["r"] == [{"id": "an id", "name": "a_name", "proxy": False}]
+        assert run_query(server, key, 4, [4])["t"] == 4
+        assert run_query(server, key, 5, b"junk")["r"] == ["Client is buggy (failed to deserialize query)."]
+        assert run_query(server, key, 6, [3])["r"] == ["Token 6 not in stream cache."]
         assert post(f"{server.url}/ajax/reql/close-connection", params={"conn_id": key}).status_code == 200
-        assert ask(server, key, 7, [1, 5]) == {"t": 16, "r": ["This HTTP connection is not open."], "b": []}
+        assert run_query(server, key, 7, [1, 5]) == {"t": 16, "r": ["This HTTP connection is not open."], "b": []}
 
     await in_thread(session)
     assert server.clients.connections == {}
@@ -133,11 +133,11 @@ async def test_queries(web):
 async def test_queries_of_one_connection_run_concurrently(web):
     server = await web()
     key = await in_thread(opened, server)
-    slow = in_thread(ask, server, key, 1, [1, [WAIT, []]])
+    slow = in_thread(run_query, server, key, 1, [1, [WAIT, []]])
     await until(lambda: server.evaluator.waiting)
-    duplicate = await in_thread(ask, server, key, 1, [1, 5])
+    duplicate = await in_thread(run_query, server, key, 1, [1, 5])
     assert duplicate["r"] == ["ERROR: duplicate token 1"]
-    quick = await in_thread(ask, server, key, 2, [1, 5])
+    quick = await in_thread(run_query, server, key, 2, [1, 5])
     assert quick["r"] == [5]
     server.evaluator.waiting[0].callback(b"6")
     assert (await slow)["r"] == [6]
@@ -147,9 +147,9 @@ async def test_queries_of_one_connection_run_concurrently(web):
 async def test_stop_answers_both_requests(web):
     server = await web()
     key = await in_thread(opened, server)
-    slow = in_thread(ask, server, key, 1, [1, [WAIT, []]])
+    slow = in_thread(run_query, server, key, 1, [1, [WAIT, []]])
     await until(lambda: server.evaluator.waiting)
-    stopped = await in_thread(ask, server, key, 1, [3])
+    stopped = await in_thread(run_query, server, key, 1, [3])
     assert stopped == {"t": 2, "r": [], "n": []}
     assert await slow == stopped
 
@@ -158,7 +158,7 @@ async def test_stop_answers_both_requests(web):
 async def test_closing_a_connection_cancels_its_queries(web):
     server = await web()
     key = await in_thread(opened, server)
-    slow = in_thread(ask, server, key, 1, [1, [WAIT, []]])
+    slow = in_thread(run_query, server, key, 1, [1, [WAIT, []]])
     await until(lambda: server.evaluator.waiting)
     await in_thread(post, f"{server.url}/ajax/reql/close-connection", params={"conn_id": key})
     assert await slow == {"t": 18, "e": 4200000, "r": [TERMINATED], "b": []}
@@ -208,7 +208,7 @@ async def test_oversized_bodies_are_rejected(web):
     def session():
         key = opened(server)
         url = f"{server.url}/ajax/reql/"
-        assert ask(server, key, 1, b'[1,"' + b"x" * 900 + b'"]')["t"] == 1
+        assert run_query(server, key, 1, b'[1,"' + b"x" * 900 + b'"]')["t"] == 1
         assert post(url, b"x" * 2000, params={"conn_id": key}).status_code == 413
         assert post(url, iter([b"x" * 600] * 4), params={"conn_id": key}).status_code == 413
 
@@ -231,8 +231,8 @@ async def test_login_is_required_when_admin_has_a_password(web):
         assert get(server.url, headers={"authorization": "Basic ?"}).status_code == 401
         assert get(server.url, auth=("admin", "hunter2")).status_code == 200
         key = opened(server, auth=("bob", "secret"))
-        assert ask(server, key, 1, [1, 5], auth=("bob", "secret"))["r"] == [5]
-        assert ask(server, key, 1, [1, 5], auth=("admin", "hunter2"))["t"] == 16
+        assert run_query(server, key, 1, [1, 5], auth=("bob", "secret"))["r"] == [5]
+        assert run_query(server, key, 1, [1, 5], auth=("admin", "hunter2"))["t"] == 16
         big = post(f"{server.url}/ajax/reql/", b"x" * 100_000)
         assert big.status_code == 413
 
@@ -272,7 +272,7 @@ async def test_failed_logins_are_throttled(web):
 
     def session():
         codes = [get(server.url, auth=("admin", str(number))).status_code for number in range(10)]
-        assert codes == [401] * 9 + [429]  # those that wait for up to two seconds are held
+        assert codes == [401] * 9 + [429]  # attempts are delayed by up to two seconds, then refused
         assert get(server.url, auth=("bob", "secret")).status_code == 200
 
     await in_thread(session)
@@ -300,14 +300,14 @@ async def test_console_and_metrics(web):
             assert "content-encoding" not in found.headers
         assert ["TABLE", 15, 1] in [row[:3] for row in get(f"{server.url}/explorer/terms.json").json()]
         key = opened(server)
-        ask(server, key, 1, [1, 5])
+        run_query(server, key, 1, [1, 5])
         metrics = get(f"{server.url}/metrics")
         assert metrics.headers["content-type"].startswith("text/plain")
         return {family.name: family.samples[0].value for family in text_string_to_metric_families(metrics.text)}
 
-    figures = await in_thread(session)
-    assert figures["rewinddb_queries"] == 1
-    assert figures["rewinddb_client_connections"] == 1
+    metrics = await in_thread(session)
+    assert metrics["rewinddb_queries"] == 1
+    assert metrics["rewinddb_client_connections"] == 1
 
 
 @pytest_twisted.ensureDeferred
@@ -357,7 +357,7 @@ async def test_browser_login_and_logout(web):
     def session():
         browser = requests.Session()
         browser.headers["accept"] = "text/html"
-        assert browser.get(server.url, timeout=60).status_code == 200  # the page on which one logs in
+        assert browser.get(server.url, timeout=60).status_code == 200  # the login page
         nobody = {"user": None, "needs_login": True, "token": "", "server": None, "environment": ""}
         assert browser.get(address, timeout=60).json() == nobody
 
@@ -365,30 +365,34 @@ async def test_browser_login_and_logout(web):
             headers = headers or {"x-csrf-token": ""}
             return browser.post(address, json={"user": user, "password": password}, headers=headers, timeout=60)
 
-        assert log_in("bob", "secret", accept="*/*").status_code == 403  # as another site's form would do it
+        assert log_in("bob", "secret", accept="*/*").status_code == 403  # like a cross-site form
         refused = log_in("bob", "wrong")
         assert (refused.status_code, refused.text) == (401, "Wrong user or password.\n")
         assert "www-authenticate" not in refused.headers
         assert browser.post(address, data=b"[]", headers={"x-csrf-token": ""}, timeout=60).status_code == 400
-        told = log_in("bob", "secret").json()
-        assert (told["user"], told["server"], told["environment"]) == ("bob", "A <server>", "staging")
+        session_state = log_in("bob", "secret").json()
+        assert (session_state["user"], session_state["server"], session_state["environment"]) == (
+            "bob",
+            "A <server>",
+            "staging",
+        )
         [cookie] = browser.cookies
         assert (cookie.name, cookie.has_nonstandard_attr("HttpOnly")) == (f"rewinddb_{server.url[17:]}", True)
         open_connection = f"{server.url}/ajax/reql/open-new-connection"
         assert browser.post(open_connection, timeout=60).status_code == 403
         assert browser.post(open_connection, headers={"x-csrf-token": "x"}, timeout=60).status_code == 403
-        key = browser.post(open_connection, headers={"x-csrf-token": told["token"]}, timeout=60).text
+        key = browser.post(open_connection, headers={"x-csrf-token": session_state["token"]}, timeout=60).text
         body = struct.pack("<q", 1) + b"[1,5]"
         answer = browser.post(
             f"{server.url}/ajax/reql/",
             body,
             params={"conn_id": key},
-            headers={"x-csrf-token": told["token"]},
+            headers={"x-csrf-token": session_state["token"]},
             timeout=60,
         )
         assert json.loads(answer.content[12:])["r"] == [5]
         assert browser.delete(address, headers={"x-csrf-token": ""}, timeout=60).status_code == 403
-        assert browser.delete(address, headers={"x-csrf-token": told["token"]}, timeout=60).json() == nobody
+        assert browser.delete(address, headers={"x-csrf-token": session_state["token"]}, timeout=60).json() == nobody
         assert browser.get(f"{server.url}/metrics", timeout=60).status_code == 401
         log_in("bob", "secret")
         assert browser.get(address, timeout=60).json()["user"] == "bob"
@@ -396,7 +400,7 @@ async def test_browser_login_and_logout(web):
         assert browser.get(address, timeout=60).json() == nobody
         codes = [log_in("bob", "wrong").status_code for _ in range(6)]
         assert codes == [401] * 6
-        assert log_in("bob", "changed").json()["user"] == "bob"  # held for a moment, and let in
+        assert log_in("bob", "changed").json()["user"] == "bob"  # delayed briefly, then accepted
 
     await in_thread(session)
     assert server.evaluator.contexts[0].user == "bob"
@@ -425,7 +429,7 @@ async def test_host_and_origin_checks(web):
             assert code(origin=origin) == 403
             assert code(origin=origin, host=f"localhost:{port}") == 403
         assert code(origin=server.url) == 200
-        # Nobody is `admin` without a login where a proxy may stand between.
+        # A request that may have come through a proxy requires a login.
         for header in ("x_forwarded_for", "X_Forwarded_Host", "x_real_ip", "forwarded", "via", "cf_connecting_ip"):
             assert code(**{header: "203.0.113.5"}) == 401
         assert code(host=NAME) == 401
@@ -443,9 +447,9 @@ async def test_host_and_origin_checks(web):
         {"host": NAME, "x-forwarded-for": "203.0.113.5"},  # nginx with `proxy_set_header Host $host`, Caddy
         {"host": NAME},
         {"x-forwarded-host": NAME, "x-forwarded-for": "203.0.113.5"},  # Apache
-        {"x-forwarded-for": "203.0.113.5"},  # nginx without a line for Host
+        {"x-forwarded-for": "203.0.113.5"},  # nginx without a Host directive
         {"forwarded": f'for=203.0.113.5;proto=https;host="{NAME}", for=10.0.0.1;host=x'},
-        {"host": "other.example"},  # no name is refused where `admin` has a password
+        {"host": "other.example"},  # any name is accepted once `admin` has a password
     ],
 )
 async def test_console_behind_a_proxy(web, headers):
@@ -455,8 +459,8 @@ async def test_console_behind_a_proxy(web, headers):
     login = {"user": "admin", "password": "hunter2"}
 
     def session():
-        told = get(f"{server.url}/session", headers=headers).json()
-        assert (told["user"], told["needs_login"]) == (None, True)
+        session_state = get(f"{server.url}/session", headers=headers).json()
+        assert (session_state["user"], session_state["needs_login"]) == (None, True)
         page = {**headers, "origin": origin, "x-csrf-token": ""}
         answer = post(f"{server.url}/session", json=login, headers=page)
         assert answer.status_code == 200, answer.text
@@ -508,7 +512,7 @@ async def test_empty_password_is_rejected_for_remote_requests(web):
         assert log_in("admin") == 200
         assert log_in("admin", x_forwarded_for="203.0.113.5") == 403
         assert log_in("admin", host="evil.example") == 421
-        assert log_in("bob", host="evil.example") == 421  # whose name leads here since a moment ago
+        assert log_in("bob", host="evil.example") == 421  # as after DNS rebinding
         assert log_in("bob", x_forwarded_for="203.0.113.5") == 200
         assert log_in("admin", host="other.example", origin="https://other.example") == 200
 
@@ -587,7 +591,7 @@ async def test_idle_socket_is_evicted_at_the_limit(web, monkeypatch):
     await in_thread(session)
 
 
-def gate(**users):
+def web_login(**users):
     login = UserDirectory(users.get, b"secret", lambda: 0.0)
     clients = Clients(None, login, FiberPool(Clock()), Clock(), "id", "name")
     return WebLogin(clients, frozenset({"db"}), False)
@@ -597,14 +601,14 @@ NEAR = RequestOrigin(has_own_name=True, is_proxied=False, is_direct=True, is_sec
 
 
 def test_needs_login():
-    assert not gate(admin=passwordless_admin()).needs_login(NEAR)
-    assert gate(admin=make_credential("x", 1)).needs_login(NEAR)
-    assert gate(admin=passwordless_admin()).user(asking()) == "admin"
+    assert not web_login(admin=passwordless_admin()).needs_login(NEAR)
+    assert web_login(admin=make_credential("x", 1)).needs_login(NEAR)
+    assert web_login(admin=passwordless_admin()).user(credentials()) == "admin"
     password = "Basic " + base64.b64encode(b"admin:a:b").decode()
-    assert gate(admin=make_credential("a:b", 1)).user(asking(authorization=password)) == "admin"
+    assert web_login(admin=make_credential("a:b", 1)).user(credentials(authorization=password)) == "admin"
 
 
-def asking(authorization=None, session_key=None, token=None, may_change=False):
+def credentials(authorization=None, session_key=None, token=None, may_change=False):
     return RequestCredentials(NEAR, authorization, session_key, token, may_change)
 
 
@@ -638,7 +642,7 @@ def test_one_user_cannot_evict_other_sessions():
 
 
 class Bench:
-    """HTTP connections on a clock that only the test moves."""
+    """HTTP connections on a fake clock."""
 
     def __init__(self, evaluator):
         self.reactor = Clock()
@@ -646,13 +650,13 @@ class Bench:
         fibers = FiberPool(self.reactor, self.reactor.seconds)
         self.clients = Clients(evaluator, login, fibers, self.reactor, "i", "n", seconds=self.reactor.seconds)
         self.connections = HttpConnections(self.clients)
-        self.heard = []
+        self.responses = []
 
     def create(self):
         return self.connections.find(self.connections.create("admin", ("10.0.0.1", 1)), "admin")
 
     def reply(self, frame):
-        self.heard.append(json.loads(frame[12:])["r"])
+        self.responses.append(json.loads(frame[12:])["r"])
 
 
 def test_idle_connection_expires(evaluator):
@@ -664,7 +668,7 @@ def test_idle_connection_expires(evaluator):
     assert len(b.clients.connections) == 1
     connection.run_query(2, json.dumps([1, [WAIT, []]]).encode(), b.reply)
     b.reactor.advance(TIMEOUT_S + 1)
-    assert b.heard == [[5], ["HTTP ReQL query timed out after 300 seconds."]]
+    assert b.responses == [[5], ["HTTP ReQL query timed out after 300 seconds."]]
     assert b.clients.connections == {}
     assert b.connections._by_key == {}
     assert b.reactor.getDelayedCalls() == []
@@ -679,9 +683,9 @@ def test_http_connections_are_listed_and_drained(evaluator):
     drained = []
     b.clients.drain(5).addCallback(drained.append)
     connection.run_query(2, b"[1,5]", b.reply)
-    assert b.heard == [["This HTTP connection is not open."]]
+    assert b.responses == [["This HTTP connection is not open."]]
     b.reactor.advance(6)
-    assert b.heard[1] == ["Server is shutting down."]
+    assert b.responses[1] == ["Server is shutting down."]
     assert drained == [None]
     assert isinstance(connection, HttpConnection)
 

@@ -9,7 +9,7 @@ import pytest_twisted
 
 from rewinddb.proxy.auth import make_credential
 from tests.proxy import test_http
-from tests.proxy.test_http import ask, in_thread, opened
+from tests.proxy.test_http import in_thread, opened, run_query
 
 web = test_http.web
 
@@ -31,7 +31,7 @@ async def test_large_body_is_accepted_only_after_authentication(web, iterations)
 
     def session():
         login = {"auth": ("admin", "hunter2")}
-        assert ask(server, opened(server, **login), 1, [1, "x" * 1_000_000], **login)["t"] == 1
+        assert run_query(server, opened(server, **login), 1, [1, "x" * 1_000_000], **login)["t"] == 1
         for authorization in ("x", "Basic " + base64.b64encode(b"admin:wrong").decode()):
             with begin_upload(server, 100_000_000, f"Authorization: {authorization}") as connection:
                 assert connection.makefile("rb").read().startswith(b"HTTP/1.1 401 ")
@@ -49,6 +49,6 @@ async def test_incomplete_bodies_share_one_limit(web):
             second.sendall(bytes(125_000))
             [refused], _, _ = select.select([first, second], [], [], 30)
             assert refused.recv(13) == b"HTTP/1.1 503 "
-            assert ask(server, opened(server), 1, [1, "x" * 100_000])["t"] == 1
+            assert run_query(server, opened(server), 1, [1, "x" * 100_000])["t"] == 1
 
     await in_thread(session)

@@ -38,9 +38,9 @@ def dial(port, data=b""):
 def receive(sock, size):
     data = b""
     while len(data) < size:
-        piece = sock.recv(size - len(data))
-        assert piece, f"closed after {data!r}"
-        data += piece
+        chunk = sock.recv(size - len(data))
+        assert chunk, f"closed after {data!r}"
+        data += chunk
     return data
 
 
@@ -52,8 +52,8 @@ def receive_frame(sock):
 def receive_all(sock):
     data = b""
     try:
-        while piece := sock.recv(65536):
-            data += piece
+        while chunk := sock.recv(65536):
+            data += chunk
     except ConnectionResetError:
         pass
     return data
@@ -67,7 +67,7 @@ def log_in(port, magic=MAGIC_V0_4):
 
 @pytest_twisted.inlineCallbacks
 def until(condition):
-    """Lets the reactor turn until the condition holds."""
+    """Runs the reactor until the condition holds."""
     from twisted.internet import reactor
 
     for _ in range(10_000):
@@ -87,8 +87,8 @@ async def test_official_driver(serving):
             assert r.expr(5).run(conn) == 5
             assert list(r.range(1000).run(conn)) == list(range(1000))
             assert conn.server() == {"id": "an id", "name": "a_name", "proxy": False}
-            with pytest.raises(ReqlUserError, match="told so"):
-                r.error("told so").run(conn)
+            with pytest.raises(ReqlUserError, match="user error"):
+                r.error("user error").run(conn)
             r.expr(6).run(conn, noreply=True)
             conn.noreply_wait()
             cursor = r.range(1000).run(conn)
@@ -292,7 +292,7 @@ async def test_stop(serving):
 
 @pytest.fixture
 def certificate(tmp_path):
-    """A certificate for 127.0.0.1, signed by itself: (options for the server, file for clients)."""
+    """Returns a self-signed certificate as (server options, file for clients)."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "127.0.0.1")])
     now = datetime.datetime(2020, 1, 1)
@@ -357,7 +357,7 @@ async def test_back_pressure_over_tls(serving, certificate, frame):
 
 
 def send_to(taker):
-    """What gives a server the connections of another one."""
+    """Returns a function that hands connections to another server."""
 
     def send(handle, known):
         taker.listener.adopt(socket.socket(fileno=os.dup(handle)), lambda: Connection(taker.clients, known))

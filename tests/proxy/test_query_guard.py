@@ -35,7 +35,7 @@ class Item:
 
 
 class Bench:
-    """A pool whose fibers call `step` inside of a frame that evaluates terms, as the signal's handler would be."""
+    """A fiber pool with a guard. `signal` simulates the CPU timer."""
 
     def __init__(self) -> None:
         self.clock = Clock()
@@ -46,8 +46,8 @@ class Bench:
         self.guard = QueryGuard(self.pool, self.memory, lambda item: item.name, lambda: self.thread_s)
         self.ended: list[tuple[str | None, Exception | None]] = []
 
-    def check(self, after_s: float = CHECK_INTERVAL_S) -> None:
-        """As the signal does, once a call into a library has ended that took so much processor time."""
+    def signal(self, after_s: float = CHECK_INTERVAL_S) -> None:
+        """Calls the signal handler after `after_s` of CPU time."""
         self.thread_s += after_s
         self.guard.check(0, sys._getframe())
 
@@ -58,7 +58,7 @@ class Bench:
 
 
 def evaluating(call: Any) -> Any:
-    """`call` as if the evaluator had called it."""
+    """Wraps `call` in stack frames of the evaluator."""
     scope: dict[str, Any] = {"__name__": evaluator.__name__, "call": call}
     exec("def work(item): return inner()", scope)
     inside: dict[str, Any] = {"__name__": order.__name__, "call": call}
@@ -74,11 +74,11 @@ def bench(monkeypatch: pytest.MonkeyPatch) -> Bench:
     return Bench()
 
 
-LOOKS = int(MAX_STEP_S / CHECK_INTERVAL_S) + 1
+SIGNALS_PER_STEP = int(MAX_STEP_S / CHECK_INTERVAL_S) + 1
 
 
 def test_long_step_is_aborted(bench: Bench) -> None:
-    bench.run(evaluating(lambda: [bench.check() for _ in range(LOOKS + 1)]))
+    bench.run(evaluating(lambda: [bench.signal() for _ in range(SIGNALS_PER_STEP + 1)]))
     ((_, error),) = bench.ended
     assert isinstance(error, ReqlResourceLimitError)
 
@@ -89,7 +89,7 @@ def test_step_of_few_long_calls_is_aborted(bench: Bench) -> None:
     def work() -> None:
         for number in range(10):
             calls.append(number)
-            bench.check(MAX_STEP_S / 2)
+            bench.signal(MAX_STEP_S / 2)
 
     bench.run(evaluating(work))
     ((_, error),) = bench.ended
@@ -101,41 +101,41 @@ def test_abort_is_not_caught_as_a_row_error(bench: Bench) -> None:
     rows: list[int] = []
 
     def work() -> None:
-        for row in range(3 * LOOKS):
+        for row in range(3 * SIGNALS_PER_STEP):
             try:
-                bench.check()
-            except ReqlError:  # and tries another way
+                bench.signal()
+            except ReqlError:  # and retries on another path
                 continue
             rows.append(row)
 
     bench.run(evaluating(work))
     ((_, error),) = bench.ended
     assert isinstance(error, ReqlResourceLimitError)
-    assert rows == list(range(LOOKS - 1))
+    assert rows == list(range(SIGNALS_PER_STEP - 1))
 
 
 def test_yielding_query_is_not_aborted(bench: Bench) -> None:
     def work() -> None:
-        for _ in range(3 * LOOKS):
-            bench.check()
+        for _ in range(3 * SIGNALS_PER_STEP):
+            bench.signal()
             bench.now_s += 1
             bench.pool.maybe_yield()
 
     bench.run(evaluating(work))
-    bench.clock.pump([0] * 4 * LOOKS)
+    bench.clock.pump([0] * 4 * SIGNALS_PER_STEP)
     assert bench.ended == [("a query", None)]
 
 
 def test_internal_task_is_not_aborted(bench: Bench) -> None:
-    bench.run(evaluating(lambda: [bench.check() for _ in range(LOOKS + 1)]), name=None)
+    bench.run(evaluating(lambda: [bench.signal() for _ in range(SIGNALS_PER_STEP + 1)]), name=None)
     assert bench.ended == [(None, None)]
 
 
 def test_code_outside_evaluation_is_not_aborted(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         "rewinddb.proxy.query_guard._PURE_MODULES", frozenset()
-    )  # frames of this test are those of another folder
-    bench.run(evaluating(lambda: [bench.check() for _ in range(LOOKS + 1)]))
+    )  # this test's frames now count as code outside the evaluator
+    bench.run(evaluating(lambda: [bench.signal() for _ in range(SIGNALS_PER_STEP + 1)]))
     assert bench.ended == [("a query", None)]
 
 
@@ -144,7 +144,7 @@ def test_largest_memory_user_is_aborted(bench: Bench, caplog: pytest.LogCaptureF
         def work() -> None:
             for _ in range(4):
                 bench.memory.used += share * MIN_VICTIM_BYTES
-                bench.check()
+                bench.signal()
                 bench.now_s += 1
                 bench.pool.maybe_yield()
 
@@ -164,7 +164,7 @@ def test_largest_memory_user_is_aborted(bench: Bench, caplog: pytest.LogCaptureF
 
 
 def test_finished_queries_are_not_referenced(bench: Bench) -> None:
-    item = bench.run(evaluating(bench.check))
+    item = bench.run(evaluating(bench.signal))
     is_there = weakref.ref(item)
     del item
     assert is_there() is None
@@ -175,12 +175,12 @@ def test_write_waiting_for_its_commit_is_not_aborted(bench: Bench, caplog: pytes
 
     def insert() -> None:
         bench.memory.used += 60 * MIN_VICTIM_BYTES
-        bench.check()
-        bench.pool.wait_for(commits.append)  # it is in the log by now
+        bench.signal()
+        bench.pool.wait_for(commits.append)  # the write has been proposed
 
     bench.run(evaluating(insert), "insert")
     bench.memory.used += 60 * MIN_VICTIM_BYTES
-    bench.check()
+    bench.signal()
     commits[0](None)
     bench.clock.pump([0] * 5)
     assert bench.ended == [("insert", None)]
@@ -194,11 +194,11 @@ def test_abort_after_a_write_is_indeterminate(bench: Bench) -> None:
 
     def take() -> None:
         bench.memory.used += 120 * MIN_VICTIM_BYTES
-        bench.check()
+        bench.signal()
 
     bench.run(evaluating(take), "memory")
     bench.memory.used = 0
-    bench.run(evaluating(lambda: [bench.check() for _ in range(LOOKS + 1)]), "time")
+    bench.run(evaluating(lambda: [bench.signal() for _ in range(SIGNALS_PER_STEP + 1)]), "time")
     assert [(name, type(error)) for name, error in bench.ended] == [
         ("memory", ReqlOpIndeterminateError),
         ("time", ReqlOpIndeterminateError),
@@ -207,13 +207,13 @@ def test_abort_after_a_write_is_indeterminate(bench: Bench) -> None:
 
 def test_unattributed_memory_aborts_nothing(bench: Bench) -> None:
     bench.memory.used = 1000 * MIN_VICTIM_BYTES
-    bench.check()
-    bench.run(evaluating(bench.check))
+    bench.signal()
+    bench.run(evaluating(bench.signal))
     assert bench.ended == [("a query", None)]
 
 
 def test_nothing_is_raised_outside_queries(bench: Bench) -> None:
     frame: FrameType | None = sys._getframe()
-    for _ in range(LOOKS * 2):
+    for _ in range(SIGNALS_PER_STEP * 2):
         bench.guard.check(0, frame)
     assert bench.ended == []

@@ -38,7 +38,7 @@ def test_literals_are_logged_when_enabled() -> None:
 
 
 SYSTEM = r.db("rethinkdb")
-NEW = {"name": SECRET}  # no word in it tells what it is
+NEW = {"name": SECRET}  # no field name marks it as secret
 SECRET_QUERIES = [
     SYSTEM.table("users").get("admin").update({"password": SECRET}),
     SYSTEM.table("users").get("admin").update(r.object("pass" + "word", SECRET)),

@@ -21,7 +21,7 @@ ROW = b"x" * 1024
 
 
 class Rows:
-    """A stream of numbered rows; its reader takes a second for what is in `batch` rows."""
+    """A stream of numbered rows in batches of `batch`."""
 
     def __init__(self, count, batch):
         self.rows = [b"%06d" % number + ROW for number in range(count)]
@@ -39,14 +39,14 @@ class Rows:
 
 
 class Machine:
-    """Where a reader, the server and others share the processors."""
+    """Simulates a long read, the server and other clients that share the CPUs."""
 
     def __init__(self):
         self.now_s = 1000.0
-        self.rested_s = 0.0
+        self.slept_s = 0.0
         self.asked = 0
         self.waited_s = 0.0
-        self.is_short = True  # of processors
+        self.is_short = True  # short of CPU
         self.others_per_s = 200
         self.throttle = ScanThrottle(self, lambda: self.asked, lambda: self.waited_s)
 
@@ -54,19 +54,19 @@ class Machine:
         return self.now_s
 
     def sleep(self, seconds):
-        self.rested_s += seconds
-        self.pass_by(seconds)
+        self.slept_s += seconds
+        self.advance(seconds)
 
-    def pass_by(self, seconds):
+    def advance(self, seconds):
         self.now_s += seconds
         self.asked += seconds * self.others_per_s
         self.waited_s += seconds * 0.05 * self.is_short
 
     def read(self, cursor, responses=None, work_s=0.03):
-        """Asks for batch after batch, and gives their rows; the reader works on each before it asks again."""
+        """Requests batches and returns their rows. The client spends `work_s` before each request."""
         batches = []
         for _ in itertools.count() if responses is None else range(responses):
-            self.pass_by(work_s)
+            self.advance(work_s)
             self.asked += 1
             answer = cursor.next_batch()
             batches.append(answer.items)
@@ -90,12 +90,12 @@ def test_long_read_is_chunked_while_others_wait(machine):
     begin, rest = batches[:LONG_READ_RESPONSES], batches[LONG_READ_RESPONSES:]
     assert sizes(begin) == [1000] * LONG_READ_RESPONSES
     assert max(sizes(rest)) <= 20  # 0.6 of the 30 ms that the reader takes for 1000 rows
-    assert machine.rested_s > 100 * PAUSE_S
+    assert machine.slept_s > 100 * PAUSE_S
 
 
 def test_short_read_is_not_throttled(machine):
     machine.read(ThrottledCursor(Rows(LONG_READ_RESPONSES * 100, 100), machine.throttle))
-    assert machine.rested_s == 0
+    assert machine.slept_s == 0
 
 
 @pytest.mark.parametrize("name, value", [("others_per_s", 0), ("others_per_s", 5), ("is_short", False)])
@@ -103,7 +103,7 @@ def test_no_throttling_without_contention(machine, name, value):
     setattr(machine, name, value)
     batches = machine.read(ThrottledCursor(Rows(20_000, 1000), machine.throttle))
     assert sizes(batches) == [1000] * 20
-    assert machine.rested_s == 0
+    assert machine.slept_s == 0
 
 
 def test_long_reads_do_not_throttle_each_other(machine):
@@ -112,16 +112,16 @@ def test_long_reads_do_not_throttle_each_other(machine):
     for _ in range(19):
         for cursor in cursors:
             assert sizes(machine.read(cursor, 1, work_s=0.01)) == [1000]
-    assert machine.rested_s == 0
+    assert machine.slept_s == 0
 
 
 def test_throttling_ends_with_the_contention(machine):
     cursor = ThrottledCursor(Rows(20_000, 1000), machine.throttle)
     machine.read(cursor, LONG_READ_RESPONSES + 10)
     machine.others_per_s = 0
-    machine.pass_by(SAMPLE_INTERVAL_S)
+    machine.advance(SAMPLE_INTERVAL_S)
     machine.read(cursor, 1)
-    machine.pass_by(THROTTLE_DURATION_S)
+    machine.advance(THROTTLE_DURATION_S)
     left, *others = machine.read(cursor)
     assert 0 < len(left) < 1000
     assert set(sizes(others)) == {1000}
@@ -136,7 +136,6 @@ def test_fast_client_gets_larger_chunks(machine):
 
 
 def test_close_closes_the_wrapped_cursor(machine):
-    """Notes and kinds of answers stay what they were."""
     rows = Rows(5000, 1000)
     cursor = ThrottledCursor(rows, machine.throttle)
     machine.read(cursor, 20)
@@ -156,7 +155,7 @@ def test_all_rows_arrive_once_and_in_order(count, batch, turns):
     found = []
     for is_short, responses in [*turns, (True, None)]:
         machine.is_short = is_short
-        machine.pass_by(THROTTLE_DURATION_S)
+        machine.advance(THROTTLE_DURATION_S)
         batches = machine.read(cursor, responses)
         found += batches
         if len(list(itertools.chain(*found))) == count:
@@ -168,7 +167,7 @@ def test_earlier_queries_do_not_cause_throttling(machine):
     machine.others_per_s = 0
     machine.read(ThrottledCursor(Rows(6000, 1000), machine.throttle))
     machine.others_per_s = 200  # short queries of the only client
-    machine.pass_by(1.0)
+    machine.advance(1.0)
     machine.others_per_s = 0
     machine.read(ThrottledCursor(Rows(20_000, 1000), machine.throttle))
-    assert machine.rested_s == 0
+    assert machine.slept_s == 0

@@ -26,7 +26,7 @@ def stream(*items, notes=()):
 
 
 class Driver:
-    """Performs a session's actions on paper: what was sent, run, interrupted, closed."""
+    """Executes a session's actions by recording what was sent, run, interrupted and closed."""
 
     def __init__(self, frame, responses, **options):
         self.session = Session(QueryContext("admin", ("h", 1), 1, None), INFO, **options)
@@ -38,20 +38,20 @@ class Driver:
         self.closed = []
         self.disconnects = []
 
-    def say(self, token, query):
+    def send(self, token, query):
         self.feed(self.frame(token, query))
 
     def feed(self, data):
         start = self.session.receive_start(data)
         self.perform([Start(*start, False)] if start is not None else self.session.receive(data))
-        self.go_on()
+        self.process_held()
 
-    def go_on(self):
+    def process_held(self):
         while (actions := self.session.process_next()) is not None:
             self.perform(actions)
 
     def feed_late(self, data):
-        """While the server is crowded: nothing is acted on before `go_on`."""
+        """Queues input, as on a busy server, until `process_held` is called."""
         start = self.session.receive_start(data)
         if start is not None:
             self.session.hold_start(*start)
@@ -76,13 +76,13 @@ class Driver:
 
     def finish(self, query, answer=ATOM):
         self.perform(self.session.finished(query, answer))
-        self.go_on()
+        self.process_held()
 
     def fail(self, query, error):
         self.perform(self.session.failed(query, error))
-        self.go_on()
+        self.process_held()
 
-    def heard(self):
+    def take_responses(self):
         data, self.sent = self.sent, b""
         return self.responses(data)
 
@@ -94,13 +94,13 @@ def driver(frame, responses):
 
 def test_query_and_response(driver):
     d = driver()
-    d.say(7, [1, 5])
+    d.send(7, [1, 5])
     assert [query.body for query in d.runs] == [b"[1, 5]"]
-    d.say(8, b"[1,6]")
+    d.send(8, b"[1,6]")
     assert d.runs[1].body == b"[1,6]"
     d.finish(d.runs[1], Response("atom", [b"6"]))
     d.finish(d.runs[0], Response("atom", [b"5"]))
-    assert d.heard() == [(8, {"t": 1, "r": [6]}), (7, {"t": 1, "r": [5]})]
+    assert d.take_responses() == [(8, {"t": 1, "r": [6]}), (7, {"t": 1, "r": [5]})]
     assert d.session.queries == {}
 
 
@@ -109,10 +109,10 @@ def test_held_starts_run_in_order(driver, frame):
     d.feed_late(frame(7, [1, 5]))
     assert d.runs == []
     d.feed_late(frame(8, [1, 6]) + frame(9, [1, 7])[:5])
-    d.go_on()
+    d.process_held()
     assert [(query.token, query.body) for query in d.runs] == [(7, b"[1, 5]"), (8, b"[1, 6]")]
     d.feed_late(frame(9, [1, 7])[5:])
-    d.go_on()
+    d.process_held()
     assert [query.token for query in d.runs] == [7, 8, 9]
 
 
@@ -127,25 +127,25 @@ def test_held_start_waits_while_blocked(driver, frame):
     d = driver()
     d.feed_late(frame(7, [1, 5]))
     d.session.set_blocked(True)
-    d.go_on()
+    d.process_held()
     assert d.runs == []
     d.session.set_blocked(False)
-    d.go_on()
+    d.process_held()
     assert len(d.runs) == 1
 
 
 def test_server_info(driver):
     d = driver()
-    d.say(1, [5])
-    assert d.heard() == [(1, {"t": 5, "r": [{"id": "an id", "name": "a name", "proxy": False}]})]
+    d.send(1, [5])
+    assert d.take_responses() == [(1, {"t": 5, "r": [{"id": "an id", "name": "a name", "proxy": False}]})]
 
 
 def test_malformed_query_keeps_the_connection_open(driver):
     d = driver()
-    d.say(1, b"nonsense")
-    d.say(2, [9])
-    d.say(3, b"[5]")
-    first, second, third = d.heard()
+    d.send(1, b"nonsense")
+    d.send(2, [9])
+    d.send(3, b"[5]")
+    first, second, third = d.take_responses()
     assert first == (1, {"t": 16, "r": ["Client is buggy (failed to deserialize query)."], "b": []})
     assert second == (2, {"t": 16, "r": ["Server could not parse query: Unrecognized QueryType: 9."], "b": []})
     assert third[1]["t"] == 5
@@ -153,154 +153,154 @@ def test_malformed_query_keeps_the_connection_open(driver):
 
 def test_stream_is_continued_to_its_end(driver):
     d = driver()
-    d.say(5, [1, "rows"])
+    d.send(5, [1, "rows"])
     (query,) = d.runs
     d.finish(query, stream(b"1", b"2"))
-    d.say(5, [2])
+    d.send(5, [2])
     assert d.runs == [query, query]
     d.finish(query, Response("sequence", [b"3"]))
-    assert d.heard() == [(5, {"t": 3, "r": [1, 2], "n": []}), (5, {"t": 2, "r": [3], "n": []})]
-    d.say(5, [2])
-    assert d.heard() == [(5, {"t": 16, "r": ["Token 5 not in stream cache."], "b": []})]
-    assert d.closed  # nobody will ask it again
+    assert d.take_responses() == [(5, {"t": 3, "r": [1, 2], "n": []}), (5, {"t": 2, "r": [3], "n": []})]
+    d.send(5, [2])
+    assert d.take_responses() == [(5, {"t": 16, "r": ["Token 5 not in stream cache."], "b": []})]
+    assert d.closed  # the finished cursor is closed
     assert d.session.queries == {}
 
 
 def test_stop_between_batches(driver):
     d = driver()
-    d.say(5, [1, "rows"])
+    d.send(5, [1, "rows"])
     answer = stream(b"1")
     d.finish(d.runs[0], answer)
-    d.heard()
-    d.say(5, [3])
-    assert d.heard() == [(5, END)]
+    d.take_responses()
+    d.send(5, [3])
+    assert d.take_responses() == [(5, END)]
     assert d.closed == [answer.cursor]
-    d.say(5, [3])
-    assert d.heard() == [(5, {"t": 16, "r": ["Token 5 not in stream cache."], "b": []})]
+    d.send(5, [3])
+    assert d.take_responses() == [(5, {"t": 16, "r": ["Token 5 not in stream cache."], "b": []})]
 
 
 def test_stop_of_a_waiting_feed_answers_both_requests(driver):
     d = driver()
-    d.say(5, [1, "feed"])
+    d.send(5, [1, "feed"])
     answer = stream(notes=[1])
     d.finish(d.runs[0], answer)
-    d.say(5, [2])
-    assert d.heard() == [(5, {"t": 3, "r": [], "n": [1]})]
-    d.say(5, [3])
+    d.send(5, [2])
+    assert d.take_responses() == [(5, {"t": 3, "r": [], "n": [1]})]
+    d.send(5, [3])
     assert [(action.query, action.message) for action in d.interrupts] == [(d.runs[0], "")]
-    assert d.heard() == []
+    assert d.take_responses() == []
     d.fail(d.runs[0], Interrupted(""))
-    assert d.heard() == [(5, END), (5, END)]
+    assert d.take_responses() == [(5, END), (5, END)]
     assert d.closed == [answer.cursor]
 
 
 def test_stop_after_the_batch_is_ready(driver):
     d = driver()
-    d.say(5, [1, "rows"])
-    d.say(5, [3])
+    d.send(5, [1, "rows"])
+    d.send(5, [3])
     answer = stream(b"1")
     d.finish(d.runs[0], answer)
-    assert d.heard() == [(5, {"t": 3, "r": [1], "n": []}), (5, END)]
+    assert d.take_responses() == [(5, {"t": 3, "r": [1], "n": []}), (5, END)]
     assert d.closed == [answer.cursor]
     assert d.session.queries == {}
 
 
 def test_stop_of_a_non_stream_query(driver):
     d = driver()
-    d.say(5, [1, "long"])
-    d.say(5, [3])
+    d.send(5, [1, "long"])
+    d.send(5, [3])
     d.fail(d.runs[0], Interrupted(""))
-    assert d.heard() == [(5, END), (5, END)]
+    assert d.take_responses() == [(5, END), (5, END)]
 
 
 def test_early_continue_is_queued(driver):
     d = driver()
-    d.say(5, [1, "rows"])
-    d.say(5, [2])
+    d.send(5, [1, "rows"])
+    d.send(5, [2])
     d.finish(d.runs[0], stream(b"1"))
     assert len(d.runs) == 2
     d.finish(d.runs[1], Response("sequence", [b"2"]))
-    assert d.heard() == [(5, {"t": 3, "r": [1], "n": []}), (5, {"t": 2, "r": [2], "n": []})]
+    assert d.take_responses() == [(5, {"t": 3, "r": [1], "n": []}), (5, {"t": 2, "r": [2], "n": []})]
 
 
 def test_continue_after_the_end(driver):
     d = driver()
-    d.say(5, [1, "rows"])
-    d.say(5, [2])
+    d.send(5, [1, "rows"])
+    d.send(5, [2])
     d.finish(d.runs[0])
-    assert d.heard() == [(5, {"t": 1, "r": [1]}), (5, {"t": 16, "r": ["ERROR: duplicate token 5"], "b": []})]
+    assert d.take_responses() == [(5, {"t": 1, "r": [1]}), (5, {"t": 16, "r": ["ERROR: duplicate token 5"], "b": []})]
 
 
 @pytest.mark.parametrize("query", [[1, 6], [4], b"[1,6]"])
 def test_duplicate_token_is_rejected(driver, query):
     d = driver()
-    d.say(-5, [1, 5])
-    d.say(-5, query)
-    assert d.heard() == [(-5, {"t": 16, "r": ["ERROR: duplicate token -5"], "b": []})]
+    d.send(-5, [1, 5])
+    d.send(-5, query)
+    assert d.take_responses() == [(-5, {"t": 16, "r": ["ERROR: duplicate token -5"], "b": []})]
     d.finish(d.runs[0])
-    assert d.heard() == [(-5, {"t": 1, "r": [1]})]
-    d.say(-5, [1, 6])
+    assert d.take_responses() == [(-5, {"t": 1, "r": [1]})]
+    d.send(-5, [1, 6])
     assert len(d.runs) == 2
 
 
 def test_error_ends_the_query(driver):
     d = driver()
-    d.say(5, [1, "rows"])
+    d.send(5, [1, "rows"])
     answer = stream(b"1")
     d.finish(d.runs[0], answer)
-    d.say(5, [2])
+    d.send(5, [2])
     d.fail(d.runs[0], ReqlUserError("x", (1,)))
-    assert d.heard()[1] == (5, {"t": 18, "e": 5000000, "r": ["x"], "b": [1]})
+    assert d.take_responses()[1] == (5, {"t": 18, "e": 5000000, "r": ["x"], "b": [1]})
     assert d.closed == [answer.cursor]
-    d.say(5, [2])
-    assert d.heard() == [(5, {"t": 16, "r": ["Token 5 not in stream cache."], "b": []})]
+    d.send(5, [2])
+    assert d.take_responses() == [(5, {"t": 16, "r": ["Token 5 not in stream cache."], "b": []})]
 
 
 def test_noreply_wait_covers_earlier_noreply_queries(driver):
     d = driver()
-    d.say(1, [1, "a", {"noreply": True}])
-    d.say(2, [1, "b"])
-    d.say(3, [1, "c", {"noreply": True}])
-    d.say(4, [4])
-    d.say(5, [1, "d", {"noreply": True}])
-    d.say(6, [4])
+    d.send(1, [1, "a", {"noreply": True}])
+    d.send(2, [1, "b"])
+    d.send(3, [1, "c", {"noreply": True}])
+    d.send(4, [4])
+    d.send(5, [1, "d", {"noreply": True}])
+    d.send(6, [4])
     a, b, c, e = d.runs
     d.finish(c)
-    assert d.heard() == []
+    assert d.take_responses() == []
     d.fail(a, ReqlUserError("x"))
-    assert d.heard() == [(4, {"t": 4, "r": []})]
+    assert d.take_responses() == [(4, {"t": 4, "r": []})]
     d.finish(e)
-    assert d.heard() == [(6, {"t": 4, "r": []})]
+    assert d.take_responses() == [(6, {"t": 4, "r": []})]
     d.finish(b)
-    assert d.heard() == [(2, {"t": 1, "r": [1]})]
-    d.say(7, [4])
-    assert d.heard() == [(7, {"t": 4, "r": []})]
+    assert d.take_responses() == [(2, {"t": 1, "r": [1]})]
+    d.send(7, [4])
+    assert d.take_responses() == [(7, {"t": 4, "r": []})]
 
 
 def test_noreply_stream_is_closed_after_its_first_batch(driver):
     d = driver()
-    d.say(1, [1, "rows", {"noreply": True}])
+    d.send(1, [1, "rows", {"noreply": True}])
     answer = stream(b"1")
     d.finish(d.runs[0], answer)
-    assert d.heard() == []
+    assert d.take_responses() == []
     assert d.closed == [answer.cursor]
     assert d.session.queries == {}
 
 
 def test_noreply_in_an_argument_is_ignored(driver):
     d = driver()
-    d.say(1, b'[1,{"noreply":true}]')
+    d.send(1, b'[1,{"noreply":true}]')
     d.finish(d.runs[0])
-    assert d.heard() == [(1, {"t": 1, "r": [1]})]
+    assert d.take_responses() == [(1, {"t": 1, "r": [1]})]
 
 
 def test_max_running_excludes_feeds(driver):
     d = driver(max_running=2)
-    d.say(1, [1, "feed"])
+    d.send(1, [1, "feed"])
     d.finish(d.runs[0], stream(notes=[1]))
-    d.say(1, [2])  # waits for ever
+    d.send(1, [2])  # waits forever
     for token in (2, 3, 4, 5):
-        d.say(token, [1, token])
+        d.send(token, [1, token])
     assert [query.token for query in d.runs] == [1, 1, 2, 3]
     assert len(d.session.held) == 2
     d.finish(d.runs[3])
@@ -308,7 +308,7 @@ def test_max_running_excludes_feeds(driver):
     d.finish(d.runs[2])
     d.finish(d.runs[4])
     d.finish(d.runs[5])
-    assert [token for token, _ in d.heard()] == [1, 3, 2, 4, 5]
+    assert [token for token, _ in d.take_responses()] == [1, 3, 2, 4, 5]
     assert d.session._running == 0
 
 
@@ -317,57 +317,57 @@ def test_one_query_at_a_time(driver):
     d.feed(d.frame(1, [1, "a"]) + d.frame(2, [5]) + d.frame(3, [1, "c"]))
     assert [query.token for query in d.runs] == [1]
     d.finish(d.runs[0])
-    assert [token for token, _ in d.heard()] == [1, 2]
+    assert [token for token, _ in d.take_responses()] == [1, 2]
     assert [query.token for query in d.runs] == [1, 3]
 
 
 def test_blocked_session_starts_nothing(driver):
     d = driver()
     d.session.set_blocked(True)
-    d.say(1, [1, "a"])
-    d.say(2, [5])
+    d.send(1, [1, "a"])
+    d.send(2, [5])
     assert d.runs == []
     d.session.set_blocked(False)
-    d.go_on()
+    d.process_held()
     assert [query.token for query in d.runs] == [1]
-    assert [token for token, _ in d.heard()] == [2]
+    assert [token for token, _ in d.take_responses()] == [2]
 
 
 def test_oversized_query(driver):
     d = driver(max_query_bytes=100)
-    d.say(1, [5])
-    d.say(2, b"x" * 100)
-    d.say(3, [5])
-    assert d.heard()[1:] == [(2, {"t": 16, "r": ["Query size (100) greater than maximum (99)."], "b": []})]
+    d.send(1, [5])
+    d.send(2, b"x" * 100)
+    d.send(3, [5])
+    assert d.take_responses()[1:] == [(2, {"t": 16, "r": ["Query size (100) greater than maximum (99)."], "b": []})]
     assert len(d.disconnects) == 1
     assert d.runs == []
 
 
 def test_kill_a_running_query(driver):
     d = driver()
-    d.say(5, [1, "long"])
+    d.send(5, [1, "long"])
     d.perform(d.session.kill(d.runs[0]))
     assert d.interrupts[0].message == KILLED
     d.fail(d.runs[0], Interrupted(KILLED))
-    assert d.heard() == [(5, {"t": 18, "e": 4200000, "r": [KILLED], "b": []})]
+    assert d.take_responses() == [(5, {"t": 18, "e": 4200000, "r": [KILLED], "b": []})]
 
 
 def test_killed_stream_fails_at_the_next_continue(driver):
     d = driver()
-    d.say(5, [1, "rows"])
+    d.send(5, [1, "rows"])
     d.finish(d.runs[0], stream(b"1"))
-    d.heard()
+    d.take_responses()
     d.perform(d.session.kill(d.runs[0]))
     assert len(d.closed) == 1
-    d.say(5, [2])
-    assert d.heard() == [(5, {"t": 18, "e": 4200000, "r": [KILLED], "b": []})]
-    d.say(5, [2])
-    assert d.heard()[0][1]["t"] == 16
+    d.send(5, [2])
+    assert d.take_responses() == [(5, {"t": 18, "e": 4200000, "r": [KILLED], "b": []})]
+    d.send(5, [2])
+    assert d.take_responses()[0][1]["t"] == 16
 
 
 def test_kill_a_stream_during_a_batch(driver):
     d = driver()
-    d.say(5, [1, "rows"])
+    d.send(5, [1, "rows"])
     d.perform(d.session.kill(d.runs[0]))
     d.finish(d.runs[0], stream(b"1"))
     assert len(d.closed) == 1
@@ -376,30 +376,30 @@ def test_kill_a_stream_during_a_batch(driver):
 
 def test_close_cancels_everything(driver):
     d = driver()
-    d.say(1, [1, "long"])
-    d.say(2, [1, "rows"])
-    d.say(3, [1, "quiet", {"noreply": True}])
+    d.send(1, [1, "long"])
+    d.send(2, [1, "rows"])
+    d.send(3, [1, "quiet", {"noreply": True}])
     d.finish(d.runs[1], stream(b"1"))
-    d.heard()
+    d.take_responses()
     d.perform(d.session.closed())
     assert [action.query.token for action in d.interrupts] == [1, 3]
     assert len(d.closed) == 1
     d.fail(d.runs[0], Interrupted("gone"))
     d.finish(d.runs[2], stream(b"1"))
-    assert d.heard() == []
+    assert d.take_responses() == []
     assert len(d.closed) == 2
     assert d.session.queries == {}
-    d.say(4, [5])
-    assert d.heard() == []
+    d.send(4, [5])
+    assert d.take_responses() == []
 
 
 def test_stop_accepting_still_answers_running_queries(driver):
     d = driver()
-    d.say(1, [1, "a"])
+    d.send(1, [1, "a"])
     d.session.stop_accepting()
-    d.say(2, [1, "b"])
+    d.send(2, [1, "b"])
     d.finish(d.runs[0])
-    assert d.heard() == [(1, {"t": 1, "r": [1]})]
+    assert d.take_responses() == [(1, {"t": 1, "r": [1]})]
     assert len(d.runs) == 1
 
 
@@ -411,7 +411,7 @@ QUERIES = st.sampled_from(
 @settings(max_examples=examples(60))
 @given(st.lists(st.tuples(st.integers(1, 4), QUERIES), max_size=14), st.lists(st.integers(0, 400), max_size=10))
 def test_behaviour_is_independent_of_packet_boundaries(frame, responses, queries, cuts):
-    """As long as outcomes come at the same points of the byte stream: here, at its end."""
+    """Provided that outcomes arrive at the same point of the byte stream: here, at its end."""
     data = b"".join(frame(token, query) for token, query in queries)
     whole = Driver(frame, responses, max_running=3)
     whole.feed(data)
@@ -421,8 +421,8 @@ def test_behaviour_is_independent_of_packet_boundaries(frame, responses, queries
         cut.feed(data[low:high])
         late.feed_late(data[low:high])
         if low % 2:
-            late.go_on()
-    late.go_on()
+            late.process_held()
+    late.process_held()
     for driver in (whole, cut, late):
         while driver.runs:
             query = driver.runs.pop(0)
@@ -432,33 +432,33 @@ def test_behaviour_is_independent_of_packet_boundaries(frame, responses, queries
                 driver.finish(query, stream(notes=[1]))
             else:
                 driver.finish(query)
-    heard = whole.heard()
+    take_responses = whole.take_responses()
     for driver in (cut, late):
-        assert driver.heard() == heard
+        assert driver.take_responses() == take_responses
         assert len(driver.interrupts) == len(whole.interrupts)
         assert driver.session._running == whole.session._running == 0
 
 
 @settings(max_examples=examples(60))
 @given(st.lists(st.tuples(st.integers(1, 3), QUERIES), max_size=20), st.randoms(use_true_random=False))
-def test_slots_and_tokens_are_always_released(frame, responses, queries, dice):
+def test_slots_and_tokens_are_always_released(frame, responses, queries, rng):
     d = Driver(frame, responses, max_running=2)
     for token, query in queries:
-        d.say(token, query)
-        while d.runs and dice.random() < 0.5:
-            end(d, d.runs.pop(dice.randrange(len(d.runs))), dice)
+        d.send(token, query)
+        while d.runs and rng.random() < 0.5:
+            end(d, d.runs.pop(rng.randrange(len(d.runs))), rng)
     while d.runs:
-        end(d, d.runs.pop(), dice)
+        end(d, d.runs.pop(), rng)
     assert d.session._running == 0
     assert not d.session.held
     assert not d.session._noreply
     assert not d.session._waits
     assert all(query.cursor is not None for query in d.session.queries.values())
-    d.heard()
+    d.take_responses()
 
 
-def end(d, query, dice):
-    outcome = dice.choice(["atom", "stream", "feed", "error", "interrupted"])
+def end(d, query, rng):
+    outcome = rng.choice(["atom", "stream", "feed", "error", "interrupted"])
     if outcome == "error":
         d.fail(query, ReqlUserError("x"))
     elif outcome == "interrupted":
@@ -471,16 +471,16 @@ def end(d, query, dice):
 @settings(max_examples=examples(50))
 def test_take_held_returns_the_unprocessed_input(frame, responses, data):
     queries = b"".join(frame(token, [1, "x" * 50 * token]) for token in range(6))
-    places = sorted(data.draw(st.lists(st.integers(0, len(queries)), max_size=5)))
-    pieces = [queries[low:high] for low, high in pairwise([0, *places, len(queries)])]
-    held = data.draw(st.integers(0, len(pieces)))
+    cuts = sorted(data.draw(st.lists(st.integers(0, len(queries)), max_size=5)))
+    chunks = [queries[low:high] for low, high in pairwise([0, *cuts, len(queries)])]
+    held = data.draw(st.integers(0, len(chunks)))
     d = Driver(frame, responses)
-    for number, piece in enumerate(pieces):
+    for number, chunk in enumerate(chunks):
         d.session.set_held(number >= held)
-        d.feed(piece)
+        d.feed(chunk)
     d.session.set_held(True)
     begun = b"".join(frame(query.token, query.body) for query in d.runs)
     assert begun + d.session.take_held() == queries
     d.session.set_held(False)
-    d.say(9, [1, 9])
+    d.send(9, [1, 9])
     assert d.runs[-1].token == 9

@@ -1,4 +1,4 @@
-"""A replica with a log that goes on only when it is told to, so that a test sees each wait."""
+"""A replica whose log advances only under the test's control, which exposes each wait."""
 
 from greenlet import getcurrent, greenlet
 
@@ -18,7 +18,7 @@ class SlowLog:
         self.entries = []
         self.waiting = []
         self.reads = []
-        self.refusal = None  # of proposals
+        self.refusal = None  # the error for proposals
         self.turn_begins = lambda: None
 
     def can_read(self, log_index=0):
@@ -58,7 +58,7 @@ class SlowLog:
         self.waiting = [entry for entry in self.waiting if entry[0] > self.applied_index]
         for done in ready:
             done(error)
-        self.fibers.go_on()
+        self.fibers.run_ready()
 
 
 class NoRows:
@@ -94,7 +94,7 @@ class FakePendingWrites:
 
 
 class FakeFibers:
-    """`wait_for` for greenlets of the test. What may go on goes on at `go_on`, as on a reactor's next turn."""
+    """`wait_for` for the test's greenlets. Woken ones run in `run_ready`, as in a reactor's next iteration."""
 
     def __init__(self):
         self.ready = []
@@ -115,7 +115,7 @@ class FakeFibers:
             raise error
         return value
 
-    def go_on(self):
+    def run_ready(self):
         while self.ready:
             query = self.ready.pop(0)
             if not query.dead:
@@ -123,7 +123,7 @@ class FakeFibers:
 
 
 class Run(greenlet):
-    """A query: runs until it waits; `result` once it has ended."""
+    """A query that runs until it waits. `result` is set once it has ended."""
 
     def __init__(self, function, *arguments):
         super().__init__()

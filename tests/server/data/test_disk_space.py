@@ -17,7 +17,7 @@ DISK = 400_000_000
 
 
 class World:
-    """A disk of 400 MB, and the parts of a server that the watch looks at."""
+    """A 400 MB disk and the server components that the monitor uses."""
 
     def __init__(self, log_bytes=100_000_000):
         self.free = 200_000_000
@@ -89,7 +89,7 @@ def test_write_refusal_has_hysteresis():
     assert "read and deleted, but not written" in world.replica.shortage
     assert world.calls == ["release", "no spares", "flush"]
     assert [(issue.kind, issue.is_critical) for issue in world.space.issues()] == [("disk_full", True)]
-    world.tick(45_000_000)  # not enough more to begin anew
+    world.tick(45_000_000)  # not enough to resume
     assert world.replica.shortage
     world.tick(61_000_000)
     assert world.replica.shortage == ""
@@ -143,7 +143,7 @@ def test_log_leaves_space_to_waiting_rows():
             world.machine.apply([])
         world.tick(100_000_000)
         assert world.should_yield()
-    world.tick(100_000_000)  # a snapshot came, and nobody applies these rows any more
+    world.tick(100_000_000)  # a snapshot has replaced the rows, so nothing retries
     assert not world.should_yield() and world.replica.shortage == ""
 
 

@@ -24,8 +24,8 @@ def world():
     return make_fake_replica()
 
 
-def told(log):
-    """(name, origin, new, keys or kinds) of what is in the log."""
+def logged_writes(log):
+    """Returns (query ID, origin, new rows, keys or kinds) for the writes in the log."""
     reader = OriginReader()
     found = []
     for index, payload in enumerate(log.entries, 1):
@@ -40,7 +40,7 @@ def test_batched_writes_keep_their_origins(world):
     Run(replica.commit, [put(b"b")], "hard")
     Run(replica.commit, [(DELETE_ROW, 1, b"c")], "hard", query(BOB), 0)
     Run(replica.commit, [put(b"d"), put(b"e")], "hard", query(ANNA), 2)
-    assert told(log) == [
+    assert logged_writes(log) == [
         ("1", ANNA, 1, [b"a"]),
         ("1.1", UNKNOWN, 0, [b"b"]),
         ("1.2", BOB, 0, [b"c"]),
@@ -63,7 +63,7 @@ def test_query_has_one_id_across_entries(world):
     for _ in range(4):
         log.apply()
     assert running.ended and running.result is None
-    assert told(log) == [
+    assert logged_writes(log) == [
         ("1", BOB, 0, [b"a"]),
         ("1.1", ANNA, 1, [b"b"]),
         ("1.1", ANNA, 1, [b"c", b"d"]),
@@ -81,7 +81,7 @@ def test_origin_is_redefined_after_a_rejected_entry(world, effects):
     log.refusal = None
     Run(replica.commit, effects, "hard", query(ANNA))
     log.turn()
-    assert {origin for _, origin, _, _ in told(log)} == {ANNA}
+    assert {origin for _, origin, _, _ in logged_writes(log)} == {ANNA}
 
 
 def test_origins_are_redefined_after_losing_leadership(world):
@@ -89,7 +89,7 @@ def test_origins_are_redefined_after_losing_leadership(world):
     Run(replica.commit, [put(b"a")], "hard", query(ANNA))
     log.apply()
     Run(replica.commit, [put(b"b")], "hard", query(BOB))
-    replica.drop()  # the second write is lost with the lead
+    replica.drop()  # the second write is lost with the leadership
     Run(replica.commit, [put(b"c")], "hard", query(ANNA))
     log.turn()
     marks = [decode_stored(payload).effects[0][4] for payload in log.entries]

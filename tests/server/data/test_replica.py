@@ -74,11 +74,11 @@ def test_promise_completes_when_applied(world):
     begin = replica.promise(ROW, "hard")
     log.turn()
     assert pending.staged == [(1, ROW)]
-    told = []
-    begin(told.append)
-    assert told == []
+    outcomes = []
+    begin(outcomes.append)
+    assert outcomes == []
     log.apply()
-    assert told == [None]
+    assert outcomes == [None]
 
 
 def test_soft_promise_waits_only_over_the_backlog_limit(world):
@@ -96,12 +96,12 @@ def test_soft_write_response_follows_feed_delivery(world):
     replica.followed = {2}
     assert replica.promise(ROW, "soft") is None
     replica.followed = {1}
-    told = []
-    replica.promise(ROW, "soft")(told.append)
+    outcomes = []
+    replica.promise(ROW, "soft")(outcomes.append)
     assert Run(replica.commit, ROW, "soft").ended  # more of the query follows
-    assert told == []
+    assert outcomes == []
     log.apply()
-    assert told == [None]
+    assert outcomes == [None]
 
 
 def test_reads_wait_for_soft_writes(world):
@@ -110,7 +110,7 @@ def test_reads_wait_for_soft_writes(world):
     single, majority, outdated = (Run(replica.prepare_read, mode) for mode in ("single", "majority", "outdated"))
     assert [single.ended, majority.ended, outdated.ended] == [False, False, False]
     log.reads[0](None)
-    log.fibers.go_on()
+    log.fibers.run_ready()
     assert not majority.ended
     log.apply()
     assert single.ended
@@ -124,7 +124,7 @@ def test_outdated_get_waits_only_for_its_own_row(world):
     assert Run(replica.commit, ROW, "soft").ended
     assert not Run(replica.prepare_get, "outdated", 1, b"k").ended
     assert Run(replica.prepare_get, "outdated", 1, b"another").result is False
-    log.can_serve = False  # what was written may be lost, and there is nobody to ask
+    log.can_serve = False  # the write may be lost, and there is no leader to confirm it
     assert Run(replica.prepare_get, "outdated", 1, b"k").result is True
     assert Run(replica.prepare_read, "outdated").ended
 
@@ -244,12 +244,12 @@ def test_read_without_a_lease_asks_a_quorum(world):
     reader = Run(lambda: replica.prepare_read("single"))
     assert not reader.ended
     log.reads.pop()(None)
-    log.fibers.go_on()
+    log.fibers.run_ready()
     assert reader.ended
 
 
 def test_expired_lease_serves_no_reads(world):
-    """Who hands over the lead gives up its lease at once: the next leader may take writes in the same moment."""
+    """A leadership transfer ends the lease at once, since the new leader may accept writes immediately."""
     log, _, replica = world
     assert Run(replica.prepare_read, "single").ended
     assert replica.can_read(0)
@@ -266,7 +266,7 @@ def test_writers_are_tracked(world):
 
 
 class Fiber:
-    """One that runs a query."""
+    """A fiber that runs a query."""
 
     item = "a query"
 
@@ -318,5 +318,5 @@ def test_confirm_needs_the_lease(world):
     idle = Run(replica.confirm)
     assert not idle.ended
     log.reads.pop()(None)
-    log.fibers.go_on()
+    log.fibers.run_ready()
     assert idle.ended

@@ -18,7 +18,7 @@ def put(key, row=b"{}"):
 
 
 def effects_of(log):
-    """Without what says whose they are."""
+    """Returns the logged effects without their origin marks."""
     return [[tuple(effect[: 5 - effect[0]]) for effect in decode(payload).effects] for payload in log.entries]
 
 
@@ -55,11 +55,11 @@ def test_shared_entries_are_tracked_until_applied(world):
 
 def test_late_waiter_gets_the_outcome(world):
     log, _, replica = world
-    begin, told = replica.promise(ROW, "hard"), []
+    begin, outcomes = replica.promise(ROW, "hard"), []
     log.turn()
     log.apply()
-    begin(told.append)
-    assert told == [None]
+    begin(outcomes.append)
+    assert outcomes == [None]
 
 
 @pytest.mark.parametrize(
@@ -101,11 +101,11 @@ def test_rejected_batch_fails_all_its_writes(world, error):
     late = replica.promise([put(b"c")], "hard")
     log.refusal = error
     log.turn()
-    log.fibers.go_on()
+    log.fibers.run_ready()
     assert [query.result for query in queries] == [error, error]
-    told = []
-    late(told.append)
-    assert told == [error]
+    outcomes = []
+    late(outcomes.append)
+    assert outcomes == [error]
     assert pending.batched == {}
     log.refusal = None
     again = Run(replica.commit, [put(b"a")], "hard")
@@ -129,7 +129,7 @@ def test_query_that_saw_a_rejected_batch_fails(world, other):
     query = Run(replica.commit, ROW, "hard")
     log.refusal = Overloaded("too much")
     seen = Run(other, replica)
-    log.fibers.go_on()
+    log.fibers.run_ready()
     assert seen.result is log.refusal
     assert query.result is log.refusal
     assert log.entries == []
@@ -139,7 +139,7 @@ def test_drop_rejects_the_open_batch(world):
     log, pending, replica = world
     query = Run(replica.commit, ROW, "hard")
     replica.drop()
-    log.fibers.go_on()
+    log.fibers.run_ready()
     assert isinstance(query.result, NotLeader)
     assert pending.batched == {}
     log.turn()
@@ -151,7 +151,7 @@ def test_batch_is_rejected_after_losing_leadership(world):
     query = Run(replica.commit, ROW, "hard")
     log.can_serve = False
     log.turn()
-    log.fibers.go_on()
+    log.fibers.run_ready()
     assert isinstance(query.result, NotLeader)
     assert log.entries == []
 

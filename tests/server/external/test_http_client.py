@@ -21,7 +21,7 @@ from rewinddb.server.external.http_client import HttpClient, is_public
 
 class Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
-    failures = 0  # answers of 503 that are still to be given
+    failures = 0  # remaining 503 responses
 
     def answer(self):
         body = self.rfile.read(int(self.headers.get("Content-Length") or 0))

@@ -64,7 +64,7 @@ async def test_dead_worker_is_replaced(engines):
 
 async def test_cancellation_kills_the_script(engines):
     running = ask(engines, "while (true) {}", limit_ms=3_600_000)
-    assert await ask(engines, "1", session=2) == [["value", "1"]]  # the other one is at it by now
+    assert await ask(engines, "1", session=2) == [["value", "1"]]  # the first script is running by now
     running.cancel()
     with pytest.raises(CancelledError):
         await running
@@ -87,7 +87,7 @@ async def test_cancellation_during_worker_startup(engines, monkeypatch):
     with pytest.raises(CancelledError):
         await running
     go.set()
-    await deferToThread(engines._threads._threads.shutdown, wait=True)  # returns once the worker has
+    await deferToThread(engines._threads._threads.shutdown, wait=True)  # returns once the worker has exited
 
 
 async def test_one_user_cannot_occupy_all_workers(engines):

@@ -18,7 +18,7 @@ def framed(document: object) -> bytes:
 
 
 def test_replies_are_batched() -> None:
-    """Each time that something leaves wakes the server. A socket of messages keeps apart what is written by itself."""
+    """Each write wakes the server. A SOCK_SEQPACKET socket preserves the boundaries between writes."""
     ours, its = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     with ours, subprocess.Popen([sys.executable, "-I", str(WORKER)], stdin=subprocess.PIPE, stdout=its) as worker:
         its.close()

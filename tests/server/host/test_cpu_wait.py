@@ -26,7 +26,7 @@ def test_wait_grows_under_contention():
     def compete():
         os.sched_setaffinity(0, [processor])  # of this thread alone
         before = cpu_wait_s()
-        while cpu_wait_s() < before + 0.02:  # else the test's time runs out
+        while cpu_wait_s() < before + 0.02:  # otherwise the test times out
             pass
         waits.append(cpu_wait_s() - before)
 

@@ -97,20 +97,20 @@ def test_requested_name_keeps_identity_compatible(tmp_path):
     folder = DataDirectory(tmp_path / "data")
     folder.store_requested_name("alpha")
     folder.begun()
-    told = json.loads((folder.path / "identity.json").read_text())
-    assert set(told) == {
+    document = json.loads((folder.path / "identity.json").read_text())
+    assert set(document) == {
         *("format", "server_id", "cluster_id", "created", "login_secret", "member_id", "cluster_secret", "is_begun"),
         *("name", "peers"),
     }
     folder.close()
-    (folder.path / "identity.json").write_text(json.dumps({**told, "asked_name": "beta"}))
+    (folder.path / "identity.json").write_text(json.dumps({**document, "asked_name": "beta"}))
     again = DataDirectory(folder.path)
     assert again.requested_name == "alpha"
     again.close()
 
 
 class Crash(BaseException):
-    """The process is gone."""
+    """Simulates a crash of the process."""
 
 
 def with_data(path):

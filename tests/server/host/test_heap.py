@@ -25,11 +25,11 @@ if is_shared:
 
 
 def test_threads_share_one_arena():
-    told = subprocess.run([sys.executable, "-c", THREADS], capture_output=True, text=True, check=True, timeout=60)
-    assert told.stderr.count("Arena ") == (platform.libc_ver()[0] == "glibc")
+    result = subprocess.run([sys.executable, "-c", THREADS], capture_output=True, text=True, check=True, timeout=60)
+    assert result.stderr.count("Arena ") == (platform.libc_ver()[0] == "glibc")
 
 
-PIECES = """
+FRAGMENTS = """
 from pathlib import Path
 from rewinddb.server.host.heap import release_free_memory, limit_malloc_arenas
 
@@ -37,9 +37,9 @@ def resident():
     return int(Path("/proc/self/statm").read_text().split()[1]) * 4096
 
 limit_malloc_arenas()
-pieces = [bytes(1000) for _ in range(50_000)]
+fragments = [bytes(1000) for _ in range(50_000)]
 last = bytes(1000)
-pieces.clear()
+fragments.clear()
 before = resident()
 release_free_memory()
 print(before - resident())
@@ -47,12 +47,12 @@ print(before - resident())
 
 
 def test_fragmented_free_memory_is_released():
-    told = subprocess.run([sys.executable, "-c", PIECES], capture_output=True, text=True, check=True, timeout=60)
-    assert int(told.stdout) > 20_000_000 or platform.libc_ver()[0] != "glibc"
+    result = subprocess.run([sys.executable, "-c", FRAGMENTS], capture_output=True, text=True, check=True, timeout=60)
+    assert int(result.stdout) > 20_000_000 or platform.libc_ver()[0] != "glibc"
 
 
 class Process:
-    """A process on a clock that the test holds. What is free stays with it until `release`."""
+    """A process on a fake clock, which retains freed memory until `release`."""
 
     def __init__(self):
         self.now_s = self.cpu_time_s = 0.0

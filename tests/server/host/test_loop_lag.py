@@ -7,7 +7,7 @@ from rewinddb.server.host.loop_lag import BUSY_INTERVAL_S, IDLE_INTERVAL_S, Loop
 
 
 class Late(Clock):
-    """A reactor that can be kept from its timers, and its thread's use of the processor."""
+    """A fake reactor that can stall, with the CPU time of its thread."""
 
     cpu_time_s = 0.0
 
@@ -17,13 +17,13 @@ class Late(Clock):
         self.advance(0)
 
     def work(self, seconds, share):
-        """Short turns that take so much of the processor."""
+        """Runs short iterations that use the fraction `share` of the CPU."""
         for _ in range(round(seconds / BUSY_INTERVAL_S)):
             self.cpu_time_s += BUSY_INTERVAL_S * share
             self.advance(BUSY_INTERVAL_S)
 
-    def looks_in(self, seconds, share):
-        """How often the meter looks."""
+    def samples_in(self, seconds, share):
+        """Returns the number of samples taken in this time."""
         seen, before = 0, list(self.getDelayedCalls())
         for _ in range(round(seconds / BUSY_INTERVAL_S)):
             self.work(BUSY_INTERVAL_S, share)
@@ -37,11 +37,11 @@ def test_sampling_rate_follows_utilization():
     meter = LoopLag(clock, lambda: clock.cpu_time_s)
     meter.start()
     clock.work(1, 0.02)
-    assert 9 <= clock.looks_in(1, 0.02) <= 11
+    assert 9 <= clock.samples_in(1, 0.02) <= 11
     clock.work(0.2, 0.6)
-    assert 99 <= clock.looks_in(1, 0.6) <= 101
+    assert 99 <= clock.samples_in(1, 0.6) <= 101
     clock.work(0.2, 0.02)
-    assert 9 <= clock.looks_in(1, 0.02) <= 11
+    assert 9 <= clock.samples_in(1, 0.02) <= 11
     meter.stop()
 
 

@@ -8,7 +8,7 @@ from rewinddb.server.host.loop_timers import LoopTimers
 
 
 class Loop:
-    """What is used of an event loop, with handles of the real kind."""
+    """The subset of an event loop that the timers use, with real handles."""
 
     def __init__(self):
         self.coming = []

@@ -13,7 +13,7 @@ MIB = 1 << 20
 
 
 def make_group(folder, names, limit, used, inactive):
-    """A control group's folder as the kernel shows it; names: of its files for limit, use, and what of it is left."""
+    """Creates a cgroup directory. `names` are those of the limit file, the usage file and the page cache field."""
     folder.mkdir(parents=True, exist_ok=True)
     (folder / names[0]).write_text(f"{limit}\n")
     (folder / names[1]).write_text(f"{used}\n")
@@ -57,7 +57,7 @@ def test_explicit_size_is_used_with_a_warning_if_too_large(machine, caplog):
 
 @pytest.fixture
 def system(monkeypatch):
-    """What the system tells: 5 GiB are available, and this process has no limits but those that a test sets."""
+    """Simulates 5 GiB of available memory. Returns the resource limits, which a test can set."""
     limits = {}
     monkeypatch.setattr(memory.psutil, "virtual_memory", lambda: SimpleNamespace(available=5 * GIB))
     monkeypatch.setattr(memory.resource, "getrlimit", lambda kind: (limits.get(kind, resource.RLIM_INFINITY), 0))
@@ -70,7 +70,7 @@ def test_machine_memory_without_limits(system, tmp_path):
 
 @pytest.mark.parametrize("kind", [resource.RLIMIT_DATA, resource.RLIMIT_AS])
 def test_rlimit_headroom(system, kind, tmp_path):
-    system[kind] = 1  # it has taken more than that
+    system[kind] = 1  # already exceeded
     assert available_bytes(tmp_path) == 0
     system[kind] = 1 << 60
     assert available_bytes(tmp_path) == 5 * GIB
@@ -105,6 +105,6 @@ def test_cgroup_over_its_limit_has_no_headroom(tmp_path):
 
 
 def test_cgroup_path_outside_the_namespace_terminates(tmp_path):
-    """Where a process was moved out of the namespace that it looks from, the kernel tells a path with dots."""
+    """The kernel reports such a path for a process that was moved out of its cgroup namespace."""
     with_groups(tmp_path, "0::/../elsewhere\n")
     assert available_bytes(tmp_path) > 0

@@ -21,7 +21,7 @@ def test_failing_task_is_retried_and_does_not_block_others(caplog):
     with caplog.at_level(logging.ERROR):
         clock.pump([1, 1, 1])
     assert called == ["first", "second"] * 3
-    assert caplog.text.count("Traceback") == 1  # each failure is told once
+    assert caplog.text.count("Traceback") == 1  # a repeated failure is logged once
     failing[0] = False
     clock.advance(1)
     failing[0] = True

@@ -18,8 +18,8 @@ MESSAGES = [
 ]
 
 
-class Wire:
-    """A transport that keeps what it is given."""
+class FakeTransport:
+    """A transport that records writes."""
 
     def __init__(self):
         self.data = b""
@@ -42,7 +42,7 @@ class Wire:
 
 
 def make(handle_message=None, lost=None):
-    channel, wire = ReaderChannel(handle_message or (lambda *message: None), lost or (lambda: None)), Wire()
+    channel, wire = ReaderChannel(handle_message or (lambda *message: None), lost or (lambda: None)), FakeTransport()
     channel.connection_made(wire)
     return channel, wire
 
@@ -54,14 +54,14 @@ def test_messages_are_independent_of_packet_boundaries(sizes):
     sent = [*MESSAGES, (MessageKind.QUERY, b"x" * 70_000)]
     for kind, body in sent:
         assert sender.send(kind, body)
-    heard = []
-    receiver, _ = make(lambda kind, body: heard.append((kind, body)))
+    received = []
+    receiver, _ = make(lambda kind, body: received.append((kind, body)))
     data = wire.data
     for size in sizes:
         receiver.data_received(data[:size])
         data = data[size:]
     receiver.data_received(data)
-    assert heard == sent
+    assert received == sent
 
 
 def test_send_fails_when_full_or_closed():
@@ -85,5 +85,5 @@ def test_peer_close_is_reported():
         theirs.close()
         return await asyncio.wait_for(lost, 60)
 
-    with ThreadPoolExecutor(1) as threads:  # this one has a loop that runs
+    with ThreadPoolExecutor(1) as threads:  # the main thread already runs a loop
         assert threads.submit(asyncio.run, run()).result()

@@ -8,7 +8,7 @@ from rewinddb.server.readers.read_load import BURST_CONNECTIONS_PER_S, Connectio
 
 
 class Reader:
-    """As the server sees one."""
+    """A fake `ReaderHandle`."""
 
     is_available, is_scanner, is_accepting = True, False, False
 
@@ -21,14 +21,14 @@ class Reader:
 
 @pytest.fixture
 def server():
-    """`second(opened)` lets one pass in which so many clients connect."""
+    """`second(opened)` simulates a second in which `opened` clients connect."""
     clients = SimpleNamespace(connections_total=0, connection_count=1, limits=SimpleNamespace(max_connections=100))
-    crowd, reader = ConnectionBurstDetector(clients, lambda: [7, 8]), Reader()
+    detector, reader = ConnectionBurstDetector(clients, lambda: [7, 8]), Reader()
 
-    def second(opened, leads=True):
+    def second(opened, is_leader=True):
         clients.connections_total += opened
-        crowd.update()
-        crowd.share_listening_sockets([reader], leads)
+        detector.update()
+        detector.share_listening_sockets([reader], is_leader)
         return reader.is_accepting
 
     return SimpleNamespace(second=second, clients=clients, reader=reader)
@@ -57,9 +57,9 @@ def test_burst_detection_has_hysteresis(server):
 
 
 def test_readers_of_a_follower_do_not_accept(server):
-    assert not server.second(BURST_CONNECTIONS_PER_S, leads=False)
+    assert not server.second(BURST_CONNECTIONS_PER_S, is_leader=False)
     assert server.second(BURST_CONNECTIONS_PER_S)
-    assert not server.second(BURST_CONNECTIONS_PER_S, leads=False)
+    assert not server.second(BURST_CONNECTIONS_PER_S, is_leader=False)
 
 
 def test_readers_do_not_accept_near_the_connection_limit(server):

@@ -10,7 +10,7 @@ from tests.server.data.replica_fakes import NoRows
 
 
 class Follower:
-    """Applies so many entries at a time."""
+    """Applies `step` entries per call."""
 
     def __init__(self, step=100):
         self.applied_index = 0
@@ -26,7 +26,7 @@ class Follower:
 
 
 class Fibers:
-    """A clock that goes on while a fiber rests; `meanwhile` is what happens then."""
+    """A clock that advances while a fiber sleeps, and then calls `meanwhile`."""
 
     def __init__(self):
         self.current = object()
@@ -96,7 +96,7 @@ def test_outdated_read_sees_the_applied_index():
 
 
 def test_catch_up_reaches_the_applied_index():
-    """Even while soft writes are under way, and where another server leads."""
+    """This holds even with soft writes in flight, and on a follower."""
     world = World(step=2)
     world.slots[LEASE], world.slots[APPLIED], world.slots[SOFT] = 0, 5, 7
     world.data.catch_up()

@@ -7,13 +7,13 @@ from rewinddb.server.readers.delayed_responses import DelayedResponses, WatchedT
 
 class World:
     def __init__(self):
-        self.asked, self.own, self.changes, self.noted = [], {}, [], []
+        self.requested, self.own, self.changes, self.noted = [], {}, [], []
         self.tables = WatchedTables()
         self.held = DelayedResponses(
             self.tables,
-            lambda *told: self.changes.append(told),
+            lambda *arguments: self.changes.append(arguments),
             lambda log_index: self.own.get(log_index),
-            lambda reader, log_index: self.asked.append((reader, log_index)),
+            lambda reader, log_index: self.requested.append((reader, log_index)),
             self.noted.append,
         )
         self.answered = []
@@ -48,7 +48,7 @@ def test_response_waits_for_watching_readers():
     world.write(6, 2)
     world.write(7, 3)
     assert world.answered == [7]
-    assert sorted(world.asked) == [("a", 5), ("b", 5), ("b", 6)]
+    assert sorted(world.requested) == [("a", 5), ("b", 5), ("b", 6)]
     assert len(world.changes) == 3 and world.noted == [5, 6]
     world.held.on_delivered("b", 5)
     assert world.answered == [7]
@@ -79,7 +79,7 @@ def test_response_waits_for_server_feeds():
 
 
 def test_response_waits_for_server_feeds_that_still_evaluate():
-    """Their hub then knows nothing more of the entry."""
+    """Their hub no longer tracks the entry by then."""
     world = World()
     world.own[5] = own = []
     world.held.watch("a", [1])

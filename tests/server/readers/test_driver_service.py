@@ -58,8 +58,8 @@ class Served(SmallWorld):
         )
         return wire
 
-    def told_name(self):
-        """What SERVER_INFO answers."""
+    def reported_name(self):
+        """The name in the SERVER_INFO response."""
         return json.loads(self.service.clients.server_info)["name"]
 
 
@@ -69,11 +69,11 @@ def served():
 
 
 def test_server_info_follows_renames(served):
-    assert served.told_name() == "small"
+    assert served.reported_name() == "small"
     served.apply((Kind.PUT_SYSTEM, SERVERS, served.server_uuid, {"name": "renamed"}))
-    assert served.told_name() == "renamed"
+    assert served.reported_name() == "renamed"
     served.apply((Kind.DELETE_SYSTEM, SERVERS, served.server_uuid))
-    assert served.told_name() == "small"
+    assert served.reported_name() == "small"
 
 
 def test_deleting_a_user_closes_its_connections(served):
@@ -107,13 +107,13 @@ def test_state_replacement_rechecks_names_users_and_permissions(served):
     served.user = "ann"
     cursor = served.start(T.changes()).cursor
     ann, admin = served.connect("ann"), served.connect("admin")
-    served.machine.on_catalog = None  # a state that is replaced tells of no single effects
+    served.machine.on_catalog = None  # replacing the state reports no individual effects
     served.apply(
         (Kind.PUT_SYSTEM, SERVERS, served.server_uuid, {"name": "renamed"}), (Kind.DELETE_SYSTEM, USERS, "ann")
     )
     assert not ann.is_closed
     served.service.state_replaced()
-    assert served.told_name() == "renamed"
+    assert served.reported_name() == "renamed"
     assert ann.is_closed
     assert not admin.is_closed
     with pytest.raises(ReqlError, match="permission"):

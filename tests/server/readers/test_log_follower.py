@@ -55,22 +55,22 @@ def server(tmp_path):
 
 def follow(server):
     machine = Machine(MemoryEngine(), index_function)
-    told = []
+    reported = []
     machine.watched.add(1)
-    machine.on_changes = lambda index, time_ms, changes: told.append(index)
-    return LogFollower(machine, server.store.directory, (0, server.store.term_runs(0, 1 << 40))), machine, told
+    machine.on_changes = lambda index, time_ms, changes: reported.append(index)
+    return LogFollower(machine, server.store.directory, (0, server.store.term_runs(0, 1 << 40))), machine, reported
 
 
 def test_applies_up_to_the_requested_index(server):
     second = server.put(b"a", 1)
     server.write([], EntryKind.CONF_CHANGE)
     last = server.put(b"a", 2)
-    follower, machine, told = follow(server)
+    follower, machine, reported = follow(server)
     assert follower.follow(second)
-    assert (follower.applied_index, told) == (second, [second])
+    assert (follower.applied_index, reported) == (second, [second])
     assert follower.follow(last)
     assert state_hash(machine.store) == state_hash(server.machine.store)
-    assert told == [second, last]
+    assert reported == [second, last]
     follower.close()
 
 
@@ -102,11 +102,11 @@ def test_resumes_after_a_full_disk(server):
 
 def test_applies_in_bounded_steps(server):
     last = [server.put(b"%d" % number, number, 1000) for number in range(40)][-1]
-    follower, machine, told = follow(server)
+    follower, machine, reported = follow(server)
     steps = 1
     while not follower.follow(last, 5000):
         steps += 1
-    assert steps > 5 and len(told) == 40
+    assert steps > 5 and len(reported) == 40
     assert machine.store.count(1) == 40
     follower.close()
 
@@ -114,7 +114,7 @@ def test_applies_in_bounded_steps(server):
 @pytest.mark.parametrize("is_ahead", [True, False])
 def test_checkpoint_switch_repeats_no_changes(server, is_ahead):
     first = server.put(b"a", 1)
-    follower, machine, told = follow(server)
+    follower, machine, reported = follow(server)
     follower.follow(first)
     follower.begin_switch()
     second = server.put(b"a", 2)
@@ -125,13 +125,13 @@ def test_checkpoint_switch_repeats_no_changes(server, is_ahead):
     old = follower.switch(engine, is_gap=False)
     assert old is not engine and machine.engine is engine
     follower.follow(third)
-    assert told == [first, second, third]
+    assert reported == [first, second, third]
     assert state_hash(machine.store) == state_hash(server.machine.store)
     follower.close()
 
 
 def test_log_gap_is_resolved_by_a_new_checkpoint(server):
-    follower, machine, told = follow(server)
+    follower, machine, reported = follow(server)
     first = server.put(b"a", 1)
     follower.follow(first)
     for number in range(40):
@@ -147,5 +147,5 @@ def test_log_gap_is_resolved_by_a_new_checkpoint(server):
     follower.switch(server.checkpoint(), is_gap=True)
     assert follower.follow(last)
     assert state_hash(machine.store) == state_hash(server.machine.store)
-    assert told == sorted(set(told)) and told[-1] < last
+    assert reported == sorted(set(reported)) and reported[-1] < last
     follower.close()

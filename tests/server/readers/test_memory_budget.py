@@ -29,10 +29,10 @@ def test_process_borrows_and_returns_unused_memory(page):
     assert [process.max_bytes for process in processes] == [1000, 1000, 1000]
     taken[0] = 900
     processes[0].used_bytes()
-    assert [process.max_bytes for process in processes] == [1000, 400, 400]  # an equal part in any case
+    assert [process.max_bytes for process in processes] == [1000, 400, 400]  # an equal share is guaranteed
     taken[1] = 350
     processes[1].used_bytes()
-    assert processes[0].max_bytes == 750 < taken[0]  # so the first one ends a query
+    assert processes[0].max_bytes == 750 < taken[0]  # so the first one must abort a query
 
 
 def test_shared_entry_ring_does_not_overlap_memory_slots(page):

@@ -18,7 +18,7 @@ TABLE = r.table("t")
 
 
 class Clock(InstantFibers):
-    """Fibers whose time goes on with each look. Who waits lets the partners work, one part at a time."""
+    """Fibers whose clock advances on each reading. Waiting runs the peers' parts one at a time."""
 
     def __init__(self, step_s):
         self.step_s = step_s
@@ -37,7 +37,7 @@ class Clock(InstantFibers):
 
 
 class Partner:
-    """Another process, which has time for so many parts. All are done by one evaluator, over the same rows."""
+    """Another process that accepts `parts` parts. All peers share one evaluator and the same rows."""
 
     def __init__(self, world, parts=math.inf):
         self.world = world
@@ -66,7 +66,7 @@ class Partner:
 
 
 class DividedWorld(SmallWorld):
-    """Two worlds in one: `run` divides scans among partners, `run_whole` does not."""
+    """`run` splits scans among peers; `run_whole` scans sequentially."""
 
     def __init__(self, *parts, step_s=0.007):
         super().__init__()
@@ -86,7 +86,7 @@ class DividedWorld(SmallWorld):
 
 
 def outcome(run, query, **optargs):
-    """What a query comes to, numbers with their types, or its error."""
+    """Returns a query's error, or the repr of its result, which preserves number types."""
     try:
         return repr(run(query, **optargs))
     except ReqlError as error:

@@ -20,7 +20,7 @@ from rewinddb.server.readers.placement import (
 
 
 class Counted(Connection):
-    """A connection of which only the counts matter."""
+    """A fake connection with query counts."""
 
     def __init__(self):
         self.handoff_target = None
@@ -49,7 +49,7 @@ def send(handle, known):
 
 @pytest.fixture
 def clients():
-    """Three connections. What a fiber runs is named like its connection here."""
+    """Three connections. A work item is identified by its connection's ID."""
     connections = {number: Counted() for number in range(3)}
     return SimpleNamespace(connections=connections, latencies=SimpleNamespace(inline=0), connection_of=connections.get)
 
@@ -138,7 +138,7 @@ def test_blocking_query_is_separated_from_others(clients, clock):
     assert heavy.handoff_target is None
     ReaderPlacement(clients, send, clock, False, clock.seconds).on_long_step(
         1
-    )  # this is where it belongs: others leave
+    )  # the query stays and the other connections leave
     clock.advance(0)
     assert (gets.moved, heavy.moved) == (1, 0)
 
@@ -177,7 +177,7 @@ def test_low_rate_connection_is_classified_eventually(from_server, clock):
 
 
 class Taker:
-    """A reader that takes all it is given."""
+    """A reader that accepts every connection."""
 
     def __init__(self):
         self.given = []
@@ -188,7 +188,7 @@ class Taker:
 
 
 def test_rebalance_distributes_evenly():
-    """Also of connections with a query under way, which go after its answer."""
+    """This includes connections with a running query, which move after its response."""
     readers = {Taker(): 2, Taker(): 0}
     moved, planned = Counter(), Counter()
 

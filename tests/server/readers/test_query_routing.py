@@ -11,7 +11,7 @@ from rewinddb.server.readers.query_routing import needs_server, root_needs_serve
 TABLE = r.table("t")
 
 
-def asked(query, **optargs):
+def is_routed_to_server(query, **optargs):
     _, raw, options = json.loads(encode(query, **optargs))
     return needs_server(raw, options)
 
@@ -31,8 +31,8 @@ def asked(query, **optargs):
     ],
 )
 def test_reads_run_in_the_reader(query):
-    assert not asked(query)
-    assert not asked(query, read_mode="outdated", db=r.db("test"))
+    assert not is_routed_to_server(query)
+    assert not is_routed_to_server(query, read_mode="outdated", db=r.db("test"))
 
 
 @pytest.mark.parametrize(
@@ -53,12 +53,12 @@ def test_reads_run_in_the_reader(query):
     ],
 )
 def test_other_queries_need_the_server(query):
-    assert asked(query)
+    assert is_routed_to_server(query)
 
 
 @pytest.mark.parametrize("option", [{"read_mode": "majority"}, {"view": "x"}, {"at": "-1m"}, {"db": r.db("rethinkdb")}])
 def test_options_that_need_the_server(option):
-    assert asked(TABLE, **option)
+    assert is_routed_to_server(TABLE, **option)
 
 
 def test_resumed_feed_needs_the_server():

@@ -10,7 +10,7 @@ from rewinddb.server.readers.read_load import SUSTAINED_S, ReadLoadDetector
 
 
 class Counted(Connection):
-    """A connection of which only the counts matter."""
+    """A fake connection with query counts."""
 
     query_count = write_count = 0
 
@@ -20,7 +20,7 @@ class Counted(Connection):
 
 @pytest.fixture
 def server():
-    """A server with two connections. `second` lets one pass, and tells whether readers start."""
+    """A server with two connections. `second` simulates one second and returns whether readers start."""
     clock, worked, waited = Clock(), SimpleNamespace(s=0.0), SimpleNamespace(s=0.0)
     drivers = [Counted(), Counted()]
     clients = SimpleNamespace(connections=dict(enumerate(drivers)))
@@ -55,9 +55,9 @@ def test_cpu_starved_busy_server_starts_readers(server):
     [
         {"reads": (100, 100), "work_s": 0.3},  # the server is not busy
         {"reads": (100, 100), "work_s": 0.1, "wait_s": 0.6},  # but other programs are
-        {"reads": (1000, 0)},  # one driver, whose queries come one after the other
+        {"reads": (1000, 0)},  # a single client with sequential queries
         {"reads": (100, 100), "writes": (200, 200)},
-        {"reads": (100, 100), "can_help": False},  # another server leads
+        {"reads": (100, 100), "can_help": False},  # this server is a follower
         {},
     ],
 )
@@ -80,7 +80,7 @@ def test_separate_short_loads_do_not_add_up(server):
 
 
 def test_queries_of_new_connections_count(server):
-    """Some programs open one for each request."""
+    """Some programs open a connection for each request."""
     for number in range(SUSTAINED_S):
         fresh = {number * 2 + at: Counted() for at in range(2)}
         for connection in fresh.values():

@@ -17,7 +17,7 @@ TABLE = r.table("t")
 
 
 class Scanner:
-    """A reader for scans that answers everything with its own name, or is behind."""
+    """A scan reader that answers every query with its own name, unless it is lagging."""
 
     def __init__(self):
         self.forwarder = self
@@ -46,7 +46,7 @@ def test_long_scan_runs_in_the_scan_reader():
     assert world.run(TABLE.sum("id")) == 1999000
     assert scanner.asked == 2
     assert world.run(r.table("small").update({"sum": TABLE.sum("id")}, non_atomic=True))["replaced"] == 1
-    assert scanner.asked == 2  # it writes nothing
+    assert scanner.asked == 2  # a query that writes is not forwarded
 
 
 def test_reader_forwards_long_scans_if_there_is_a_scan_reader():
@@ -57,7 +57,7 @@ def test_reader_forwards_long_scans_if_there_is_a_scan_reader():
         world.evaluator.cpu_time_s = lambda: 0.0
         assert world.run(TABLE.sum("id")) == 1999000
         world.evaluator.cpu_time_s = itertools.count(0, 0.002).__next__
-        assert len(world.run(TABLE.filter(r.row["id"] >= 0))) == 2000  # whose rows are answered bit by bit
+        assert len(world.run(TABLE.filter(r.row["id"] >= 0))) == 2000  # streamed in batches
         if forwards_scans:
             with pytest.raises(NotLeader):
                 world.run(TABLE.sum("id"))

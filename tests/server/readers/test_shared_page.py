@@ -6,7 +6,7 @@ import sys
 
 from rewinddb.server.readers.shared_page import APPLIED, LEASE, MAX_SLOT_VALUE, SHARED_RING_SLOTS, SharedPage, new_page
 
-LOOK = """
+READ_SLOTS = """
 import sys
 from rewinddb.server.readers.shared_page import SharedPage
 print(list(SharedPage(int(sys.argv[1])).slots[:4]))
@@ -17,7 +17,7 @@ def test_another_process_sees_the_slots():
     handle = new_page()
     page = SharedPage(handle)
     page.slots[APPLIED], page.slots[LEASE] = 17, MAX_SLOT_VALUE
-    command = [sys.executable, "-c", LOOK, str(handle)]
+    command = [sys.executable, "-c", READ_SLOTS, str(handle)]
     seen = subprocess.run(command, pass_fds=[handle], capture_output=True, text=True, check=True)
     assert seen.stdout.strip() == f"[17, 0, 0, {MAX_SLOT_VALUE}]"
     page.close()

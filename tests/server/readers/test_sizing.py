@@ -11,10 +11,10 @@ GIB = 1 << 30
 
 
 @pytest.mark.parametrize(
-    ("wanted", "cache", "available", "cores", "count"),
+    ("requested", "cache", "available", "cores", "count"),
     [
         (0, GIB, 8 * GIB, 8, 0),
-        (3, GIB, 8 * GIB, 1, 3),  # who names a number gets it
+        (3, GIB, 8 * GIB, 1, 3),  # an explicit number is used as given
         ("auto", 3 * GIB, 8 * GIB, 8, 7),
         ("auto", 3 * GIB, 8 * GIB, 1, 0),
         ("auto", 3 * GIB, 8 * GIB, 2, 1),
@@ -24,8 +24,8 @@ GIB = 1 << 30
         ("auto", 7 * GIB, 7 * GIB + (600 << 20), 8, 1),
     ],
 )
-def test_reader_count(wanted, cache, available, cores, count):
-    assert reader_count(wanted, cache, available, cores) == count
+def test_reader_count(requested, cache, available, cores, count):
+    assert reader_count(requested, cache, available, cores) == count
 
 
 @pytest.mark.parametrize(("available", "count"), [(8 * GIB, 7), (GIB, 4), (100 << 20, 0)])
@@ -46,7 +46,7 @@ def test_hard_link_probe_leaves_no_files(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("files", "free", "most"),
+    ("files", "free", "limit"),
     [
         (GIB, 100 * GIB, GIB // 4),
         (40 * GIB, 100 * GIB, 10 * GIB),
@@ -54,8 +54,8 @@ def test_hard_link_probe_leaves_no_files(tmp_path, monkeypatch):
         (40 * GIB, 0, 16 << 20),
     ],
 )
-def test_unshared_limit_shrinks_on_a_full_disk(files, free, most):
-    assert max_unshared_bytes(files, free) == most
+def test_unshared_limit_shrinks_on_a_full_disk(files, free, limit):
+    assert max_unshared_bytes(files, free) == limit
 
 
 def test_concurrently_deleted_file_is_not_counted(tmp_path):

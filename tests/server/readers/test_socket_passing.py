@@ -10,14 +10,14 @@ from rewinddb.server.readers.socket_passing import SocketPassing
 
 def test_sockets_arrive_in_order_with_their_state():
     server, reader = map(SocketPassing, socket.socketpair())
-    known = [None, HandoffState("admin", False), HandoffState("ü" * 3000, True), None, 7]
-    drivers = [socket.socketpair() for _ in known]
-    for (end, _), about in zip(drivers, known, strict=True):
-        assert server.send(end.fileno(), about)
+    states = [None, HandoffState("admin", False), HandoffState("ü" * 3000, True), None, 7]
+    drivers = [socket.socketpair() for _ in states]
+    for (end, _), state in zip(drivers, states, strict=True):
+        assert server.send(end.fileno(), state)
         end.close()
-    for (_, driver), about in zip(drivers, known, strict=True):
-        connection, told = reader.receive()
-        assert told == about
+    for (_, driver), state in zip(drivers, states, strict=True):
+        connection, received = reader.receive()
+        assert received == state
         connection.send(b"hello")
         assert driver.recv(100) == b"hello"
         connection.close()
