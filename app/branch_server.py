@@ -31,7 +31,7 @@ log = logging.getLogger("rewinddb.branches")
 
 EXIT_PARENT_GONE: Final = 3  # exit code: the server is gone
 POLL_INTERVAL_S: Final = 0.02
-DISK_NAME: Final = "What the server leaves to its branches on the disk"
+DISK_NAME: Final = "The disk space available to branches"
 IDLE_CHECKS: Final = 10  # checks for connections per idle timeout
 OOM_SCORE_ADJ: Final = "500"  # of 1000; makes the Linux OOM killer choose this process before the server
 OOM_FILE: Final = Path("/proc/self/oom_score_adj")

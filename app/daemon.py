@@ -78,7 +78,9 @@ def run(settings: Settings) -> int:
         from rewinddb.server.cluster.join import join
 
         if is_separating:
-            raise BadSetting("cluster.as_new_cluster: found true beside a token in cluster.join; allowed: one of them")
+            raise BadSetting(
+                "cluster.as_new_cluster: found true together with a token in cluster.join; allowed: one of them"
+            )
         settings = join(settings, folder, _print_line)
     loop = install_reactor()
     if is_separating or cluster.peers or (settings.bootstrap.vault and not folder.has_cluster):
@@ -115,7 +117,7 @@ def _print_line(line: str) -> None:
         os.dup2(nowhere, sys.stdout.fileno())
         os.close(nowhere)
     except OSError as error:
-        log.warning("standard output takes nothing: %s", error)
+        log.warning("could not write to standard output: %s", error)
 
 
 class Daemon:
@@ -198,7 +200,7 @@ class Daemon:
             return
         self._exit_code = 1
         is_known = isinstance(error, RewindError)
-        log.critical("the server stops: %s", error, exc_info=None if is_known else error)
+        log.critical("fatal error, shutting down: %s", error, exc_info=None if is_known else error)
         self._force_exit_after(FATAL_EXIT_TIMEOUT_S)
         if self._is_stopping:
             self._reactor.callLater(
@@ -209,14 +211,14 @@ class Daemon:
         try:
             self._server.abandon(error, ERROR_GRACE_S).addBoth(lambda _: self._stop_reactor())
         except Exception:
-            log.exception("the server could not stop in good order")
+            log.exception("the server could not shut down cleanly")
             self._stop_reactor()
 
     def _force_exit_after(self, seconds: float) -> None:
         """Forces an exit after `seconds`, because a thread blocked on a failed disk could hang the process forever."""
 
         def end() -> None:
-            log.critical("the server did not end by itself within %.0f s: a disk may not answer", seconds)
+            log.critical("the server did not exit within %.0f s: a disk may be unresponsive", seconds)
             logging.shutdown()
             os._exit(1)
 

@@ -31,7 +31,7 @@ def free_disk_space(folder: DataDirectory) -> None:
         return
     if (folder.path / CHECKPOINTS).exists():
         shutil.rmtree(folder.path / CHECKPOINTS)
-        log.error("the disk was full: the checkpoints of this server were removed so that it can start")
+        log.error("the disk was full: deleted this server's checkpoints so that it can start")
     files = OsFiles()
     for name in files.names(folder.log):
         if is_spare(name):
@@ -50,7 +50,7 @@ def free_disk_space(folder: DataDirectory) -> None:
         removed += 1
     if removed:
         log.error(
-            "the disk was full: %d files of the log before entry %d were removed so that this server can start",
+            "the disk was full: deleted %d log segments before entry %d so that this server can start",
             removed,
             segments[0].first_index,
         )

@@ -28,7 +28,7 @@ def initial_effects(catalog: Catalog, settings: Admin) -> Iterator[Effect]:
     is_given = bool(settings.initial_password or settings.initial_password_file)
     if admin is not None and admin.get("has_password"):
         if is_given:
-            log.info("admin has a password already, so the initial one of the settings is not looked at")
+            log.info("admin already has a password, so the configured initial password is ignored")
         return
     if admin is None or is_given:
         password = initial_password(settings)

@@ -38,8 +38,8 @@ def warn_about_open_port(settings: Settings, port: int, has_password: bool) -> N
     """Logs a warning if the driver port is exposed and `admin` has no password."""
     if not has_password and not is_loopback(settings.driver.address):
         log.warning(
-            "the user admin has no password, and drivers can connect from other machines: anybody who reaches "
-            "%s port %d can read and change everything",
+            "the user admin has no password, and drivers can connect from other machines: anyone who can reach %s "
+            "port %d can read and change all data",
             settings.driver.address,
             port,
         )

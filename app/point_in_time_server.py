@@ -83,7 +83,7 @@ def _serve(made: NewCluster, place: PointInTimeOptions) -> int:
     try:
         daemon = Daemon(load(None, flags), folder, install_reactor())
         when = format_time(made.rebuilt.time_ms)
-        daemon.refuse_writes(f"This server shows the past, as of {when}, and cannot be written to.")
+        daemon.refuse_writes(f"This server is read-only: it serves the data as of {when}.")
         return daemon.run()
     finally:
         folder.close()

@@ -37,9 +37,9 @@ async def reset_password(password: str, evaluator: Evaluator, fibers: FiberPool,
             await setting
         except ReqlError as error:
             if error.message != told:
-                log.warning("the password of admin cannot be set anew yet: %s", error.message)
+                log.warning("could not reset the password of admin yet: %s", error.message)
                 told = error.message
             await deferLater(reactor, RETRY_DELAY_S)
         else:
-            log.warning("the password of admin was set anew: start the server without --reset-password-file next time")
+            log.warning("the password of admin was reset: start the server without --reset-password-file next time")
             return

@@ -41,7 +41,7 @@ def open_storage(
     try:
         machine.replaced.load(folder.rows / REPLACED_NAME, machine.applied_index)
     except (OSError, msgspec.MsgspecError) as error:
-        log.warning("%s cannot be read, and is not needed: %s", folder.rows / REPLACED_NAME, error)
+        log.warning("could not read the cache file %s; continuing without it: %s", folder.rows / REPLACED_NAME, error)
     return machine
 
 
@@ -50,5 +50,5 @@ def close_storage(folder: DataDirectory, machine: Machine) -> None:
     try:
         machine.replaced.save(folder.rows / REPLACED_NAME, machine.engine.applied_index)
     except OSError as error:
-        log.warning("%s could not be written, and is not needed: %s", folder.rows / REPLACED_NAME, error)
+        log.warning("could not write the cache file %s: %s", folder.rows / REPLACED_NAME, error)
     machine.engine.close()

@@ -60,7 +60,7 @@ class Bootstrapper:
         After a failure, backs off and returns None.
         """
         self._discard_staged()
-        self._say(f"No server has data. Looking for backups in {self._url} ...")
+        self._say(f"No server has data. Checking for backups in {self._url} ...")
         code = await self._run_child()
         if code == 0:
             return self._staging.exists()

@@ -69,7 +69,7 @@ def restore_newest(
     if not archive.has_backup:
         raise RewindError(
             f"{archive.url} belongs to the cluster {archive.cluster_id}, but has no backup.",
-            "To start without data, name an empty vault.",
+            "To start without data, use an empty vault.",
         )
     vault = open_at(archive.url)
     sleep(min(max(archive.end_ms / 1000 + QUIET_S - now_s(), 0), QUIET_S))
@@ -98,7 +98,7 @@ def _check_no_writer(vault: Vault, archive: ClusterArchive) -> None:
     if log_end_ms(vault) != archive.end_ms:
         raise RewindError(
             f"The cluster {archive.cluster_id} is still writing into {archive.url}.",
-            "Stop it, or name another vault. To copy a running cluster, use `rewinddb restore --data-dir`.",
+            "Stop it, or use another vault. To copy a running cluster, use `rewinddb restore --data-dir`.",
         )
 
 

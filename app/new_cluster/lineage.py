@@ -72,7 +72,7 @@ def list_cluster_archives(url: str, open_at: Callable[[str], Vault]) -> list[Clu
         has_backup = any(name.endswith("/manifest") for name, _ in vault.names(IMAGES))
         if label is None and has_backup:
             raise AmbiguousLineage(
-                f"{location} has backups, but no {LABEL} that says whose they are.",
+                f"{location} has backups, but no {LABEL} that identifies their cluster.",
                 "Restore it with `rewinddb restore --to latest --vault URL --data-dir DIRECTORY`.",
             )
         if label is not None:
@@ -104,10 +104,10 @@ def current_archive(archives: Sequence[ClusterArchive], url: str, cluster: str =
         if len(successors) > 1:
             raise _ambiguous(f"Several clusters were recovered from {current.cluster_id}", archives)
         if current.end_ms > successors[0].created_ms + CLOCK_SLACK_MS:
-            raise _ambiguous(f"{current.cluster_id} went on after another cluster was recovered from it", archives)
+            raise _ambiguous(f"{current.cluster_id} kept writing after another cluster was recovered from it", archives)
         current = successors[0]
     if any(one.has_backup and one is not current and one.created_ms > current.end_ms for one in archives):
-        raise _ambiguous(f"Another cluster began after the last write of {current.cluster_id}", archives)
+        raise _ambiguous(f"Another cluster was created after the last write of {current.cluster_id}", archives)
     return current
 
 

@@ -57,7 +57,7 @@ def check_empty(data_dir: Path) -> None:
     """Raises BadSetting unless `data_dir` is absent or an empty directory."""
     if data_dir.exists() and (not data_dir.is_dir() or any(data_dir.iterdir())):
         raise BadSetting(
-            f"{data_dir} is there already and not an empty folder.", "Give --data-dir a folder that does not exist."
+            f"{data_dir} already exists and is not an empty directory.", "Use a --data-dir that does not exist."
         )
 
 
@@ -121,7 +121,7 @@ def _lock_staging(data_dir: Path) -> DataDirectory:
 def _check_space(folder: Path, needed: int) -> None:
     free = shutil.disk_usage(folder).free
     if needed + MIN_FREE_BYTES > free:
-        raise DiskFull(f"The restore needs {needed >> 20} MiB and more; {folder.parent} has {free >> 20} MiB free.")
+        raise DiskFull(f"The restore needs more than {needed >> 20} MiB; {folder.parent} has {free >> 20} MiB free.")
 
 
 def _read_catalog(rows: Path) -> Catalog:

@@ -65,14 +65,19 @@ def separate(folder: DataDirectory, say: Callable[[str], None], is_recovery: boo
     update_discovery_state(folder, predecessor=before.cluster_id if is_recovery else "")
     folder.separate(before.name if is_recovery else "")
     last_index, last_ms, others = remove_other_members(folder)
-    say(f"This data folder belongs to a new cluster, {folder.identity.cluster_id}, with this server alone")
+    say(
+        (
+            f"This data directory now belongs to a new cluster, {folder.identity.cluster_id}, with this server as its "
+            "only member"
+        )
+    )
     when = f" of {format_time(last_ms)}" if last_ms else ""
     say(f"It holds everything up to entry {last_index} of the log{when}")
     if others:
         names = " and ".join([", ".join(map(str, others[:-1])), str(others[-1])] if others[1:] else [str(others[0])])
         say(
-            f"What the cluster {before.cluster_id} acknowledged after that is not here. Never start its other "
-            f"members ({names}) for the same applications again: they know nothing of what is written here"
+            f"Writes that the cluster {before.cluster_id} acknowledged after that are lost. Never start its other "
+            f"members ({names}) for the same applications again: they do not replicate this cluster"
         )
 
 

@@ -70,7 +70,7 @@ REMOVED_LINK_GRACE_S: Final = 1.0  # keeps the link to a removed member open so 
 
 REMOVED_ERROR: Final = RewindError(
     "This server was removed from its cluster.",
-    "It can come back only as a new member: with an empty data folder and an invitation.",
+    "It can rejoin only as a new member, with an empty data directory and an invitation.",
 )
 
 
@@ -186,13 +186,13 @@ class Cluster:
             return ""  # it may have joined after the applied index; it must know the secret anyway
         if self._has_left(member):
             return (
-                f"Member {member_id} was removed from the cluster. It can come back only as a new member: with an "
-                "empty data folder and an invitation."
+                f"Member {member_id} was removed from the cluster. It can rejoin only as a new member, with an "
+                "empty data directory and an invitation."
             )
         if member.server_id != server_id:
             return (
-                f"Member {member_id} is another server. A server that lost its disk can come back only as a new "
-                "member: with an empty data folder and an invitation."
+                f"Member {member_id} is another server. A server that lost its disk can rejoin only as a new "
+                "member, with an empty data directory and an invitation."
             )
         return ""
 
@@ -247,7 +247,7 @@ class Cluster:
 
     def log_malformed(self, member: int, error: Exception) -> None:
         """Logs that a member sent something malformed."""
-        log.warning("member %d sent something that cannot be read: %s", member, error)
+        log.warning("member %d sent a malformed message: %s", member, error)
 
     # -- lifecycle
 
@@ -307,7 +307,7 @@ class Cluster:
         before, now = self._previous_leader, self._node.leader_id
         if now is not None and (now != before or self._reported_leaderless):
             self._reported_leaderless = False
-            log.info("member %d leads the cluster", now)
+            log.info("member %d is the leader", now)
         if now is not None and now != before:
             self._previous_leader = now
             self._send_status()  # so that the leader lists a newly started member as ready
@@ -366,14 +366,14 @@ class Cluster:
             return
         members, conf = self.members, self.conf
         if must_step_down(members, conf, self.member_id):
-            self.step_down("it is to vote no more")
+            self.step_down("it is being removed or demoted")
         changes = next_conf_changes(members, conf, self._follower_progress(), core.last_index, self.member_id)
         if not changes:
             return
         try:
             self._pending_change, _ = node.propose_conf_change(ConfChange(tuple(changes)))
         except RewindError as error:
-            log.info("the members cannot be changed now: %s", error)
+            log.info("could not change the Raft configuration yet: %s", error)
             return
         for change in changes:
             log.info("member %d: %s", change.member_id, change.kind.name.lower().replace("_", " "))
@@ -385,7 +385,7 @@ class Cluster:
             and not self._reported_leaderless
         ):
             self._reported_leaderless = True
-            log.warning("nobody leads the cluster: this member cannot reach a majority, or is not heard by it")
+            log.warning("the cluster has no leader: this member and a majority cannot reach each other")
 
     def _check_disk(self) -> None:
         free = self._free_bytes()
@@ -404,9 +404,9 @@ class Cluster:
         self._stepped_down_s = now
         successor = self._successor()
         if successor is None:
-            log.warning("this member should not lead (%s), but no other one can", why)
+            log.warning("this member should step down (%s), but no other member can be the leader", why)
         else:
-            log.info("member %d is to lead instead of this one: %s", successor, why)
+            log.info("transferring leadership to member %d: %s", successor, why)
             self.transfer_to(successor)
 
     def _successor(self) -> int | None:
@@ -491,7 +491,7 @@ class Cluster:
         def ended(result: Any) -> None:
             self._is_updating_document = False
             if isinstance(getattr(result, "value", None), Exception):
-                log.info("this member's own document could not be changed yet: %s", result.value)
+                log.info("could not update this member's document yet: %s", result.value)
 
         try:
             begin().addBoth(ended)

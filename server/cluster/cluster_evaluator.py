@@ -27,7 +27,7 @@ class ClusterEvaluator:
 
     def start(self, body: bytes, context: QueryContext) -> Response | DeferredResponse:
         if not self._leads.can_serve and not accepts_outdated(body, self._fibers.maybe_yield):
-            raise NotLeader("this server does not lead, or has not caught up yet", "Try again in a moment.")
+            raise NotLeader("this server is not the leader, or has not caught up yet", "Try again shortly.")
         fiber = self._fibers.current
         self._writers.discard(fiber)  # internal tasks leave the fiber in the set
         try:

@@ -23,8 +23,8 @@ log = logging.getLogger("rewinddb.server")
 
 PROBATION_S: Final = LinkLimits().retry_max_s + 0.5  # members reconnect to a lost member at least this often
 MISSING_DATA_HINT: Final = (
-    "Look whether its disk is mounted, and start it again. If the disk is lost: remove the member, and start this "
-    "server with an empty folder and a new token (--join). If this is to be a new cluster: start it with "
+    "Check that its disk is mounted, and start it again. If the disk is lost, remove the member and start this "
+    "server with an empty data directory and a new token (--join). To create a new cluster, start it with "
     "--as-new-cluster."
 )
 
@@ -40,7 +40,7 @@ def check_data_expected(settings: Settings) -> None:
     """Raises Unexpected if `server.expect_data` is set and the data directory is not initialized."""
     data_dir = Path(settings.server.data_dir).absolute()
     if settings.server.expect_data and not (data_dir / "identity.json").exists():
-        raise DataMissing(f"There are no data in {data_dir}, but server.expect_data says that there should be.")
+        raise DataMissing(f"There are no data in {data_dir}, but server.expect_data is set.")
 
 
 class DataLossGuard:
@@ -66,7 +66,7 @@ class DataLossGuard:
             self._until_s = now_s + self._probation_s
             if self._probation_s:
                 log.info(
-                    "a new cluster begins here, unless members of another one call within %.1f s", self._probation_s
+                    "founding a new cluster, unless a member of another one connects within %.1f s", self._probation_s
                 )
         self._is_serving = now_s >= self._until_s
         return not self._is_serving
@@ -76,8 +76,8 @@ class DataLossGuard:
         if not self._is_suspect or self._error is not None:
             return
         self._error = DataMissing(
-            f"Member {hello.member_id} of the cluster {hello.cluster_id[:64]} calls this server as its member "
-            f"{hello.to}, but the data folder {self._folder.path} was empty when this server started, so it does not "
+            f"Member {hello.member_id} of the cluster {hello.cluster_id[:64]} expects this server to be its member "
+            f"{hello.to}, but the data directory {self._folder.path} was empty at startup, so this server does not "
             "serve."
         )
         self._folder.refuse(self._error.message)

@@ -85,7 +85,7 @@ def read_peer_key(file: str) -> bytes:
         raise BadSetting(
             f"cluster.secret_file: the first line of {file} has {len(secret)} characters; allowed: {MIN_SECRET_LENGTH} "
             "or more",
-            "Make one with `openssl rand -hex 24`, and give it to all servers.",
+            "Generate one with `openssl rand -hex 24`, and use it on all servers.",
         )
     return peer_key(secret)
 
@@ -116,7 +116,7 @@ def find_cluster(ports: StartupPorts, folder: DataDirectory, bootstrap: Bootstra
             folder, listed=tuple(dict.fromkeys((*names, *earlier))), had_flag=settings.cluster.as_new_cluster
         )
     except OSError as error:  # a full disk must not prevent startup, which frees space
-        log.warning("the present cluster.peers could not be recorded: %s", error)
+        log.warning("could not record the current cluster.peers: %s", error)
     return replace(settings, cluster=replace(settings.cluster, advertise=address)) if address else settings
 
 
@@ -176,10 +176,10 @@ class PeerDiscovery:
         if folder.has_cluster:
             address = await search.find_address(ADDRESS_ATTEMPTS)
             if not address:
-                log.warning("none of cluster.peers leads to this server: others may not find it")
+                log.warning("no entry of cluster.peers resolves to this server: other servers may not find it")
             update_discovery_state(folder, address=address)
             return
-        self.say("Looking for the servers of cluster.peers ...")
+        self.say("Contacting the servers of cluster.peers ...")
         entered = await search.run(None if bootstrap is None else lambda: self._ports.deferred(bootstrap()))
         if entered is None:
             folder.adopt_staged()
@@ -211,7 +211,7 @@ class PeerDiscovery:
                 name, question, ADMISSION_TIMEOUT_S if isinstance(question, AdmissionRequest) else RESPONSE_TIMEOUT_S
             )
         except REQUEST_ERRORS as error:
-            self._log_problem("no answer of", name, str(error) or type(error).__name__)
+            self._log_problem("no response from", name, str(error) or type(error).__name__)
             return None
         self._problems.pop(name, None)
         return answer
@@ -228,10 +228,10 @@ class PeerDiscovery:
         try:
             answer = self._search.answer(decode_peer_request(question))
         except UNDECODABLE:
-            answer = AdmissionRefused("the versions of the servers do not fit")
+            answer = AdmissionRefused("the servers' versions are incompatible")
         except OSError as error:
-            log.error("the data folder takes nothing, so this server can take part in no cluster: %s", error)
-            answer = AdmissionRefused("its disk takes nothing")
+            log.error("cannot write to the data directory, so this server cannot join or found a cluster: %s", error)
+            answer = AdmissionRefused("it cannot write to its disk")
         return succeed(encode_peer_message(answer))
 
     def _refused(self, address: str, problem: str) -> None:

@@ -37,7 +37,7 @@ class DiscoveryClient:
         """Sends a request to the server at `name` and returns its response. Raises one of PROBLEMS."""
         place = split_address(name)
         if place is None:
-            raise BadSetting(f"cluster.peers: {name} is no address")
+            raise BadSetting(f"cluster.peers: {name} is not a valid address")
         async with asyncio.timeout(answer_s):
             reader, writer = await asyncio.open_connection(*place, ssl=self._tls)
             try:

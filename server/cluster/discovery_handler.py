@@ -67,7 +67,7 @@ class DiscoveryHandler:
         try:
             asked = decode_peer_request(question)
         except UNDECODABLE:
-            return succeed(encode_peer_message(AdmissionRefused("the versions of the servers do not fit")))
+            return succeed(encode_peer_message(AdmissionRefused("the servers' versions are incompatible")))
         if not isinstance(asked, AdmissionRequest):
             me = self._cluster.me
             replica = ReplicaState(me.member_id, *self._last_entry(), self._cluster.leader_id is not None)
@@ -79,9 +79,11 @@ class DiscoveryHandler:
     def _refused(self, failure: Failure, asked: AdmissionRequest) -> PeerResponse:
         error = failure.value
         if not isinstance(error, ReqlError | RewindError):
-            log.error("a server that wanted to enter met an error", exc_info=error)
-            return AdmissionRefused("an error, see the log there")
-        log.debug("server %s at %s may not enter yet: %s", asked.server_id[:64], asked.address[:300], error.message)
+            log.error("unexpected error while admitting a server", exc_info=error)
+            return AdmissionRefused("internal error; see that member's log")
+        log.debug(
+            "server %s at %s cannot be admitted yet: %s", asked.server_id[:64], asked.address[:300], error.message
+        )
         return AdmissionRefused(error.message)
 
     def _admit(self, ask: AdmissionRequest) -> Admitted:
@@ -91,14 +93,14 @@ class DiscoveryHandler:
             raise JoinRefused("This member has just started.")
         if cluster.leader_id is None:
             raise JoinRefused(
-                "It has no majority at the moment. If most of its members are lost for good, restart all servers with "
-                "--as-new-cluster (docs/disaster-recovery.md)."
+                "It currently has no majority. If most of its members are permanently lost, restart all servers "
+                "with --as-new-cluster (docs/disaster-recovery.md)."
             )
         is_learner = False
         for member in list(cluster.members.values()):
             if member.address == ask.address and member.server_id != ask.server_id and not member.is_removed:
                 if cluster.status_of(member.member_id) is not None:
-                    raise JoinRefused(f"Member {member.member_id} is there, and has the address {ask.address}.")
+                    raise JoinRefused(f"Member {member.member_id} is still running at the address {ask.address}.")
                 log.warning("member %d lost its disk: the server at its address is empty", member.member_id)
                 cluster.run_query(delete_member(member.member_id))
                 is_learner = member.wanted == LEARNER

@@ -195,9 +195,9 @@ def next_step(
     clusters -= {standing.predecessor for standing in known.values() if standing.predecessor != standing.cluster_id}
     if len(clusters) > 1:
         told = ", ".join(f"{name} to {one.cluster_id}" for name, one in known.items() if one.cluster_id)
-        return Wait(f"The servers of cluster.peers belong to different clusters, so it joins none: {told}")
+        return Wait(f"The servers of cluster.peers belong to different clusters, so this server joins none: {told}")
     if own is None:
-        return Wait(f"None of cluster.peers leads to this server yet: {', '.join(names)}")
+        return Wait(f"No entry of cluster.peers resolves to this server yet: {', '.join(names)}")
     first = own.vote.accepted
     if clusters:
         if first is not None and first.cluster_id in clusters and first.id_of(server_id):
@@ -211,22 +211,24 @@ def _without_cluster(
 ) -> Wait | StartAsFounder | Propose:
     """Returns the next step when no responding server belongs to a cluster."""
     if missing := [name for name in names if name not in known]:
-        return Wait(f"Waits for {', '.join(missing)}: a cluster begins once all of cluster.peers answer")
+        return Wait(f"Waiting for {', '.join(missing)}: founding a cluster needs all servers of cluster.peers")
     if others := [name for name in names if set(known[name].names) != set(names)]:
-        return Wait(f"cluster.peers has other names on {', '.join(others)}: it has to be the same on all servers")
+        return Wait(f"cluster.peers is different on {', '.join(others)}: it must be the same on all servers")
     if len({known[name].bootstraps for name in names}) > 1:
         lacking = ", ".join(name for name in names if not known[name].bootstraps)
-        return Wait(f"bootstrap.vault is not set on {lacking}: it has to be set on all servers or on none")
+        return Wait(f"bootstrap.vault is not set on {lacking}: it must be set on all servers or on none")
     by_id: dict[str, str] = {}
     for name in names:
         other = by_id.setdefault(known[name].server_id, name)
         if other != name:
-            return Wait(f"{other} and {name} in cluster.peers lead to the same server")
+            return Wait(f"{other} and {name} in cluster.peers resolve to the same server")
     first = own.vote.accepted
     if first is not None and len({known[name].vote.accepted_in for name in names}) == 1:
-        return StartAsFounder(first) if first.id_of(own.server_id) else Wait("Waits until the cluster has begun")
+        return (
+            StartAsFounder(first) if first.id_of(own.server_id) else Wait("Waiting for the founding members to start")
+        )
     if known[min(names)].server_id != own.server_id:
-        return Wait(f"Waits for {min(names)}, which begins the cluster")
+        return Wait(f"Waiting for {min(names)}, which founds the cluster")
     return Propose(Ballot(max(known[name].vote.promised.number for name in names) + 1, own.server_id))
 
 

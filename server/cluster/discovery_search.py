@@ -110,7 +110,7 @@ class PeerSearch:
                 if await self._propose(step.ballot):
                     continue
             elif isinstance(step, RequestAdmission) and not self.address:
-                self.report_once(f"Waits until {self._host} leads to this server")
+                self.report_once(f"Waiting until {self._host} resolves to this server")
             elif isinstance(step, RequestAdmission):
                 if (entered := await self._request_admission(step.names)) is not None:
                     return entered
@@ -153,7 +153,7 @@ class PeerSearch:
             if isinstance(answer, Admitted):
                 return answer
             if isinstance(answer, AdmissionRefused):
-                self.report_once(f"Waits until {name} lets this server into its cluster: {answer.reason}")
+                self.report_once(f"Waiting for {name} to admit this server to its cluster: {answer.reason}")
         return None
 
     async def _broadcast(self, question: PeerRequest) -> PeerStates:

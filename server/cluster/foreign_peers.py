@@ -58,7 +58,7 @@ class ForeignPeerMonitor:
         for name, cluster_id in self._found.items():
             if cluster_id not in ("", self._cluster_id):
                 text = (
-                    f"{name} is in cluster.peers, and belongs to another cluster: what is written there is not here. "
-                    "Start the one whose data are not needed with an empty data folder."
+                    f"{name} is in cluster.peers but belongs to another cluster, so its writes are not replicated "
+                    "here. Restart the server whose data are not needed with an empty data directory."
                 )
                 yield Issue("peer_in_other_cluster", name, True, text, {"address": name, "cluster_id": cluster_id})

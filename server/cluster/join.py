@@ -65,12 +65,12 @@ def join(settings: Settings, folder: DataDirectory, say: Callable[[str], None] =
     invitation = decode_token(settings.cluster.join)
     identity = folder.identity
     if identity.cluster_id == invitation.cluster_id:
-        log.info("this server is member %d of the cluster already", identity.member_id)
+        log.info("this server is already member %d of the cluster", identity.member_id)
         return settings
     if identity.is_begun:
         raise RewindError(
-            f"The data folder {folder.path} belongs to another cluster.",
-            "Give an empty one with --data-dir, or start without --join.",
+            f"The data directory {folder.path} belongs to another cluster.",
+            "Use an empty one with --data-dir, or start without --join.",
         )
     if not settings.cluster.port:
         settings = replace(settings, cluster=replace(settings.cluster, port=_free_port(settings.cluster.address)))
@@ -78,8 +78,8 @@ def join(settings: Settings, folder: DataDirectory, say: Callable[[str], None] =
     try:
         membership = _request_membership(settings, invitation, identity.server_id)
     except JoinRefused as error:
-        place = f"The data folder {folder.path} is empty"
-        error.hint = f"{place}: if this server was a member already, look whether its disk is mounted."
+        place = f"The data directory {folder.path} is empty"
+        error.hint = f"{place}: if this server was already a member, check that its disk is mounted."
         raise
     folder.join(invitation.cluster_id, membership.member_id, membership.name, membership.secret, membership.addresses)
     say(f"Joined the cluster as member {membership.member_id}, {membership.name!r}")
@@ -106,13 +106,13 @@ def _request_membership(settings: Settings, invitation: Invitation, server_id: s
             except (OSError, ValueError) as error:
                 if told.get(address) != str(error):
                     told[address] = str(error)
-                    log.warning("no member answers at %s: %s", address, error)
+                    log.warning("no response from the member at %s: %s", address, error)
         if time.monotonic() >= until:
             raise RewindError(
                 "No member of the cluster can be reached: "
                 + "; ".join(f"{address}: {error}" for address, error in told.items())
                 + ".",
-                "Look whether they run, and whether their cluster.address can be reached from here.",
+                "Check that they are running, and that their cluster.address is reachable from here.",
             )
         time.sleep(RETRY_DELAY_S)
 
@@ -120,7 +120,7 @@ def _request_membership(settings: Settings, invitation: Invitation, server_id: s
 def _exchange(address: str, question: bytes, tls: Tls) -> bytes:
     place = split_address(address)
     if place is None:
-        raise ValueError("not an address as host:port")
+        raise ValueError("not a valid host:port")
     with socket.create_connection(place, timeout=5) as plain:
         plain.settimeout(RESPONSE_TIMEOUT_S)
         if not tls.is_on:
@@ -129,7 +129,7 @@ def _exchange(address: str, question: bytes, tls: Tls) -> bytes:
             except OSError:
                 if _speaks_tls(place):
                     raise JoinRefused(
-                        f"{address} speaks TLS, and this server has no `cluster.tls`. {_TLS_HINT}"
+                        f"{address} uses TLS, but this server has no `cluster.tls`. {_TLS_HINT}"
                     ) from None
                 raise
         try:
@@ -137,7 +137,9 @@ def _exchange(address: str, question: bytes, tls: Tls) -> bytes:
                 return _round_trip(secured, question)
         except ssl.SSLError as error:
             if error.reason in _NO_TLS_REASONS:
-                raise JoinRefused(f"{address} speaks no TLS, and this server has `cluster.tls`. {_TLS_HINT}") from error
+                raise JoinRefused(
+                    f"{address} does not use TLS, but this server has `cluster.tls`. {_TLS_HINT}"
+                ) from error
             raise OSError(f"TLS failed: {getattr(error, 'verify_message', '') or error.reason or error}") from error
 
 
@@ -176,7 +178,7 @@ def _read_exactly(connection: socket.socket, size: int) -> bytes:
     while len(data) < size:
         more = connection.recv(size - len(data))
         if not more:
-            raise OSError("the connection was closed without an answer")
+            raise OSError("the connection was closed without a response")
         data += more
     return data
 

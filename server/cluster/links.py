@@ -139,6 +139,6 @@ def cluster_certificate(tls: Tls) -> CertificateOptions | None:
     """Returns the mutual TLS options for links, or None without TLS. Raises BadSetting."""
     if tls.is_on and not tls.ca_file:
         raise BadSetting(
-            "cluster.tls.ca_file: found nothing; allowed: a file, since servers show each other certificates"
+            "cluster.tls.ca_file: found nothing; allowed: a file, since servers verify each other's certificates"
         )
     return load_certificate(tls.certificate_file, tls.key_file, tls.ca_file, is_mutual=True)

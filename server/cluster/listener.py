@@ -218,9 +218,9 @@ class JoinHandler:
             error = failure.value
             known = isinstance(error, ReqlError | RewindError)
             if not known:
-                log.error("a server that wanted to join met an error", exc_info=error)
-            reason = getattr(error, "message", "an error, see this member's log")
-            log.warning("server %s may not join: %s", request.payload.server_id[:64], reason)
+                log.error("unexpected error while handling a join request", exc_info=error)
+            reason = getattr(error, "message", "internal error; see that member's log")
+            log.warning("refused the join request of server %s: %s", request.payload.server_id[:64], reason)
             return encode_refusal(reason)
 
         answered: Deferred[bytes] = self._fibers.run_task(lambda: self._admit(request))

@@ -48,7 +48,7 @@ class MemberRenamer:
 
     def _ask(self) -> None:
         self._cluster.run_query(update_member(self._cluster.member_id, {STARTED_AS: self._requested_name}))
-        log.info("this server is named %s from now on", self._requested_name)
+        log.info("renamed this server to %s", self._requested_name)
         self._done()
 
     def _failed(self, failure: object) -> None:
@@ -57,7 +57,7 @@ class MemberRenamer:
         self._attempts += 1
         is_answer = isinstance(error, RewindError) and not isinstance(error, ReqlError)
         if is_answer or self._attempts >= MAX_ATTEMPTS:
-            log.error("this server cannot be named %s, so it keeps its name: %s", self._requested_name, error)
+            log.error("could not rename this server to %s: %s", self._requested_name, error)
             self._done()
 
     def _done(self) -> None:

@@ -184,13 +184,13 @@ def removal_refusal(member: Member, conf: ConfState, active: Iterable[int]) -> s
         return ""
     left = [voter for voter in conf.voters if voter != member.member_id]
     if not left:
-        return "It is the only member that votes: without it the data are gone."
+        return "It is the only voter, and has the only complete copy of the data."
     alive = sum(voter in set(active) for voter in left)
     needed = len(left) // 2 + 1
     if alive < needed:
         return (
-            f"Of the {len(left)} members that would still vote, only {alive} can be reached, and {needed} are needed. "
-            "Bring others back first, or add new ones."
+            f"Only {alive} of the {len(left)} remaining voters can be reached, and {needed} are needed. Restart the "
+            "others first, or add new members."
         )
     return ""
 

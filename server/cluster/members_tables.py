@@ -103,7 +103,7 @@ def _rename(change: RowChange, members: Mapping[int, Member], member: Member) ->
     """Renames a member that was started with a different name."""
     name = (change.new or {})[STARTED_AS]
     if name.__class__ is not str or not SERVER_NAME.match(name):
-        raise ReqlOpFailedError("The `name` of a member has letters, digits, `_` and `-` only.")
+        raise ReqlOpFailedError("The `name` of a member may contain only letters, digits, `_` and `-`.")
     if name in {other.name for other in members.values() if other is not member and not other.is_removed}:
         raise ReqlOpFailedError(
             f"Cannot rename server `{member.name}` to `{name}` because server `{name}` already exists."
@@ -118,18 +118,18 @@ def _add(cluster: Cluster, change: RowChange, members: Mapping[int, Member]) -> 
     given = change.new or {}
     document = change.catalog.documents(INVITATIONS).get(str(given.get("invitation")))
     if document is None:
-        raise ReqlOpFailedError("Members join with an invitation: `rewinddb member invite` makes one.")
+        raise ReqlOpFailedError("Members join with an invitation: `rewinddb member invite` creates one.")
     server_id = str(given["server_id"])
     if document["used_by"] not in ("", server_id):
         raise ReqlOpFailedError("The invitation was used by another server.")
     known = next((member for member in members.values() if member.server_id == server_id), None)
     if known is not None and known.is_removed:
         raise ReqlOpFailedError(
-            "This server was a member and was removed.  It can come back only with an empty data folder."
+            "This server was removed from the cluster.  It can rejoin only with an empty data directory."
         )
     address = str(given["address"])
     if split_address(address) is None:
-        raise ReqlOpFailedError(f"`{address}` is not an address as host:port.")
+        raise ReqlOpFailedError(f"`{address}` is not a valid host:port.")
     member_id = known.member_id if known is not None else next_member_id(members, cluster.conf)
     member = known or Member(
         member_id,
@@ -173,7 +173,7 @@ def _update(cluster: Cluster, change: RowChange, member: Member) -> Row | None:
     changed = {name for name in {*old, *new} if old.get(name) != new.get(name)}
     if changed & REPORTED_FIELDS:
         if changed - REPORTED_FIELDS:
-            raise ReqlOpFailedError("What a member tells of itself and what is wanted of it are changed one by one.")
+            raise ReqlOpFailedError("The fields that a member reports cannot be changed together with other fields.")
         change.effects.append(with_reported_fields(member, {name: new.get(name) for name in changed}).effect())
         return new
     if changed - OPERATOR_FIELDS:
@@ -191,11 +191,11 @@ def _update(cluster: Cluster, change: RowChange, member: Member) -> Row | None:
             raise ReqlOpFailedError(f"Member {member.member_id} cannot stop voting now.  {reason}")
     if "is_leader" in changed:
         if new["is_leader"] is not True:
-            raise ReqlOpFailedError("To take the lead from a member, set `is_leader` of another one to true.")
+            raise ReqlOpFailedError("To transfer leadership, set `is_leader` of another member to true.")
         if role_of(member.member_id, cluster.conf) != VOTER or wanted != VOTER:
-            raise ReqlOpFailedError(f"Member {member.member_id} does not vote, so it cannot lead.")
+            raise ReqlOpFailedError(f"Member {member.member_id} is not a voter, so it cannot be the leader.")
         if member.member_id not in cluster.active():
-            raise ReqlOpFailedError(f"Member {member.member_id} cannot be reached at the moment.")
+            raise ReqlOpFailedError(f"Member {member.member_id} cannot be reached.")
     if "wanted" in changed:
         change.effects.append(replace(member, wanted=wanted).effect())
     change.after = lambda: _request_change(cluster, change, member.member_id, wanted)
@@ -221,8 +221,8 @@ def _wait_for_change(cluster: Cluster, env: Env, is_done: Callable[[], bool], ro
     while not is_done():
         if waited_s >= CHANGE_TIMEOUT_S:
             raise ReqlOpFailedError(
-                "The change is noted, but not carried out yet: the cluster goes on trying.  "
-                "`rewinddb status` shows how far it is."
+                "The change is recorded but has not taken effect yet; the cluster keeps trying.  `rewinddb status` "
+                "shows its progress."
             )
         env.world.pause(env, POLL_INTERVAL_S)
         waited_s += POLL_INTERVAL_S
@@ -250,9 +250,9 @@ def invitations_table(cluster: Cluster, has_port: bool = True) -> SystemTable:
                 change.effects.append((int(Kind.DELETE_SYSTEM), INVITATIONS, change.key))
             return None
         if change.old is not None:
-            raise ReqlOpFailedError("An invitation is made or deleted, not changed.")
+            raise ReqlOpFailedError("An invitation cannot be changed, only created or deleted.")
         if not has_port:
-            raise ReqlOpFailedError("Nobody can join this server: `cluster.enabled` is false in its settings.")
+            raise ReqlOpFailedError("No server can join: `cluster.enabled` is false on this server.")
         if "key" in change.new:
             return _invite(change, change.new, change.catalog)
         secret = secrets.token_bytes(SECRET_BYTES)
@@ -277,12 +277,12 @@ def _invite(change: RowChange, new: Row, catalog: Catalog) -> Row:
     if unknown or len(key) != 32 or learner.__class__ is not bool or change.key.__class__ is not str:
         raise ReqlOpFailedError("An invitation has `id`, `key` (64 hexadecimal digits), `hours` and `learner`.")
     if hours.__class__ not in (int, float) or not 0 < hours <= MAX_HOURS:
-        raise ReqlOpFailedError(f"An invitation holds for more than 0 and at most {MAX_HOURS} hours.")
+        raise ReqlOpFailedError(f"The `hours` of an invitation must be more than 0 and at most {MAX_HOURS}.")
     now_ms = int(change.env.world.now_s() * 1000)
     held = catalog.documents(INVITATIONS)
     ended = [name for name, document in held.items() if document["ends_ms"] < now_ms]
     if len(held) - len(ended) >= MAX_INVITATIONS:
-        raise ReqlOpFailedError(f"There are {MAX_INVITATIONS} invitations already; delete some.")
+        raise ReqlOpFailedError(f"There are already {MAX_INVITATIONS} invitations; delete some.")
     change.effects += [(int(Kind.DELETE_SYSTEM), INVITATIONS, name) for name in ended]
     document = invitation_document(key, now_ms + int(hours * 3_600_000), learner)
     change.effects.append((int(Kind.PUT_SYSTEM), INVITATIONS, change.key, document))

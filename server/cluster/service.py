@@ -269,7 +269,9 @@ class ClusterService:
         if cluster.enabled:
             self._open_port(cluster)
         elif not self.cluster.is_sole_voter:
-            raise BadSetting("cluster.enabled: found false; allowed: true, since this server's cluster has others")
+            raise BadSetting(
+                "cluster.enabled: found false; allowed: true, since this server's cluster has other members"
+            )
         self.cluster.set_address(advertised_address(self._settings, self.port))
         return self.port
 

@@ -81,14 +81,14 @@ def decode_snapshot_header(snapshot: Snapshot) -> SnapshotHeader:
     try:
         contents = _header_decoder.decode(snapshot.data)
     except UNDECODABLE as error:
-        raise Corrupt(f"A snapshot does not say what it holds: {error}.") from error
+        raise Corrupt(f"The snapshot header cannot be read: {error}.") from error
     if contents.format != FORMAT:
         raise Corrupt(
-            f"A snapshot has the format {contents.format[:100]!r}; this version takes {FORMAT!r}.",
-            "Start the same version on all servers.",
+            f"The snapshot has the format {contents.format[:100]!r}, but this version supports only {FORMAT!r}.",
+            "Run the same version on all servers.",
         )
     if contents.list_bytes > MAX_LIST_BYTES:
-        raise Corrupt(f"A snapshot announces a list of {contents.list_bytes} bytes; the limit is {MAX_LIST_BYTES}.")
+        raise Corrupt(f"The snapshot's file list has {contents.list_bytes} bytes; the limit is {MAX_LIST_BYTES}.")
     return contents
 
 
@@ -199,29 +199,29 @@ class IncomingSnapshot:
         data = (self.folder / LIST_NAME).read_bytes()
         try:
             if blake2b(data, digest_size=HASH_BYTES).digest() != self._contents.list_hash:
-                raise Corrupt("A snapshot's list of files is not the one that was announced.")
+                raise Corrupt("its file list does not match the hash in the header.")
             self._files = _list_decoder.decode(data)
             self._check_list()
         except (Corrupt, *UNDECODABLE) as error:
             self.discard()
-            raise Corrupt(f"A snapshot cannot be taken: {error}") from error
+            raise Corrupt(f"The snapshot is invalid: {error}") from error
 
     def _check_list(self) -> None:
         names = {file.name for file in self._files}
         if len(names) != len(self._files) or names & {LIST_NAME, MARKER_NAME}:
-            raise Corrupt("two files have one name.")
+            raise Corrupt("two files have the same name.")
         for name in names:
             if not _FILE_NAME.fullmatch(name):
-                raise Corrupt(f"{name[:100]!r} is no name of a file.")
+                raise Corrupt(f"{name[:100]!r} is not a valid file name.")
         if self._contents.list_bytes + sum(file.size for file in self._files) != self._size:
-            raise Corrupt("its files are not as long as was announced.")
+            raise Corrupt("its file sizes do not add up to the announced size.")
 
     def write(self, data: bytes) -> None:
         """Appends the next bytes of the stream. Raises OSError or Corrupt."""
         view = memoryview(data)
         while view:
             if not self._left and not self._next_file():
-                raise Corrupt("A snapshot has more bytes than were announced.")
+                raise Corrupt("The snapshot is longer than announced.")
             if self._handle < 0:
                 name = self._files[self._number].name if self._number >= 0 else LIST_NAME
                 flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
@@ -234,13 +234,13 @@ class IncomingSnapshot:
     def seal(self, whole: Path) -> None:
         """Verifies and syncs the complete snapshot, then renames its directory to `whole`. Blocks. Raises Corrupt."""
         if self._left or self._next_file():
-            raise Corrupt("A snapshot ended before all of it was there.")
+            raise Corrupt("The snapshot is incomplete.")
         self._close_file()
         for file in self._files:
             path = self.folder / file.name
             if not path.exists() or path.stat().st_size != file.size or hash_file(path) != file.hash:
                 self.discard()
-                raise Corrupt(f"A snapshot's file {file.name} did not arrive as it was sent.")
+                raise Corrupt(f"The snapshot's file {file.name} was corrupted in transit.")
             self._sync_file(path)
         (self.folder / LIST_NAME).unlink(missing_ok=True)
         (self.folder / MARKER_NAME).write_bytes(_encoder.encode(self.snapshot))

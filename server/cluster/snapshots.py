@@ -122,7 +122,7 @@ class SnapshotManager:
             return made.snapshot
         if self._creating_at is None:
             self._create()
-        raise SnapshotUnavailable("A snapshot is being made.")
+        raise SnapshotUnavailable("A snapshot is being created.")
 
     def keep_from(self) -> int | None:
         """Returns the first log index that a receiver of the current snapshot needs, or None without a snapshot."""
@@ -154,13 +154,13 @@ class SnapshotManager:
             snapshot = Snapshot(index, self._store.term(index), conf, outgoing.data)
             self._cached = _CachedSnapshot(snapshot, outgoing)
             self._schedule_expiry(self._cached)
-            log.info("a snapshot of log position %d is ready: %d bytes", index, outgoing.size)
+            log.info("created a snapshot at log index %d: %d bytes", index, outgoing.size)
 
         def failed(failure: Failure) -> None:
             self._creating_at = None
             shutil.rmtree(folder, ignore_errors=True)
             level = logging.INFO if isinstance(failure.value, Overloaded) else logging.WARNING
-            log.log(level, "a snapshot could not be made: %s", failure.value)
+            log.log(level, "could not create a snapshot: %s", failure.value)
 
         self._in_thread(checkpoint).addCallback(made).addErrback(failed)
 
@@ -192,7 +192,7 @@ class SnapshotManager:
         """Opens a snapshot that `newest` returned. Raises SnapshotUnavailable if it has been released."""
         made = self._cached
         if made is None or made.snapshot != snapshot:
-            raise SnapshotUnavailable(f"The snapshot of log position {snapshot.index} is not kept any more.")
+            raise SnapshotUnavailable(f"The snapshot at log index {snapshot.index} has been deleted.")
         made.readers += 1
         source = made.outgoing.open()
 
@@ -210,7 +210,7 @@ class SnapshotManager:
         """Returns a sink for an incoming snapshot. Raises RewindError or OSError."""
         ship = transfer_id_of(snapshot)
         if ship in self._verifying:
-            raise RewindError("This snapshot has come and is being checked.")
+            raise RewindError("This snapshot has been received and is being verified.")
         if ship in self._verified:
             return SnapshotSink(self, ship, None, size)
         for other in self._folder.glob("in-*"):
@@ -230,7 +230,7 @@ class SnapshotManager:
 
         def failed(failure: Failure) -> None:
             self._verifying.discard(ship)
-            log.warning("a snapshot that came cannot be used: %s", failure.value)
+            log.warning("a received snapshot is unusable: %s", failure.value)
             done(_as_exception(failure))
 
         self._in_thread(lambda: incoming.seal(whole)).addCallbacks(sealed, failed)
@@ -241,20 +241,22 @@ class SnapshotManager:
         """Durably replaces the applied state with a received snapshot, then calls `done`."""
         folder = self._verified.pop(transfer_id_of(snapshot), None)
         if folder is None:
-            done(RewindError(f"The snapshot of log position {snapshot.index} did not come before its message."))
+            done(RewindError(f"The snapshot at log index {snapshot.index} was not received before its Raft message."))
             return
 
         def opened(engine: Engine) -> None:
             try:
                 if engine.applied_index != snapshot.index:
-                    raise Corrupt(f"A snapshot of log position {snapshot.index} holds {engine.applied_index}.")
+                    raise Corrupt(
+                        f"The snapshot at log index {snapshot.index} contains the state at {engine.applied_index}."
+                    )
                 before = self._folders.rows
                 self._folders.use_rows(folder.name)
                 old = self._switch(engine)
             except Exception as error:
                 done(error)
                 return
-            log.info("the rows are now those of a snapshot of log position %d", snapshot.index)
+            log.info("installed a snapshot at log index %d", snapshot.index)
             self._in_thread(lambda: _close_and_remove(old, before))
             self._discard_unused(folder)
             done(None)

@@ -79,9 +79,9 @@ def cluster_issues(system: SystemTables) -> FindIssues:
         if has_leader(servers):
             return
         missing = [server for server in servers if not server.is_reachable]
-        text = "No server leads the cluster: nothing can be written, and reads may be outdated."
+        text = "The cluster has no leader: writes fail, and reads may be outdated."
         if missing:
-            text += f" A majority of its voters is needed. Not reached: {', '.join(server.name for server in missing)}."
+            text += f" A majority of its voters is needed. Unreachable: {', '.join(server.name for server in missing)}."
         yield Issue(LEADERLESS, "", True, text, {"not_reached": [server.identifier(form) for server in missing]})
 
     return find

@@ -82,7 +82,10 @@ def disk_issues(cluster: Cluster) -> Iterator[Issue]:
     """The issues of this server's disk."""
     status = cluster.status()
     if status.is_disk_low:
-        text = f"Its disk is nearly full: {status.free_bytes // 1_000_000} MB are free. Make space, or add some."
+        text = (
+            f"Its disk is nearly full: {status.free_bytes // 1_000_000} MB are free. Free some space, or enlarge "
+            "the disk."
+        )
         yield Issue("disk_nearly_full", "", True, text, {"free_bytes": status.free_bytes})
 
 
