@@ -12,6 +12,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import socket
+import sys
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import replace
@@ -21,7 +23,6 @@ from typing import TYPE_CHECKING, Any, Final
 from twisted.internet.defer import Deferred
 from twisted.internet.task import LoopingCall
 
-from rewinddb.app.from_settings import build_http_client, build_server_info
 from rewinddb.app.inherited import NOTHING_INHERITED, Inherited
 from rewinddb.app.storage_files import open_storage, rocks_settings
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
@@ -56,6 +57,9 @@ from rewinddb.reql.evaluator import ReqlEvaluator
 from rewinddb.reql.feeds.hub import FeedHub
 from rewinddb.server import VERSION
 from rewinddb.server.alerts.service import start_alerting
+from rewinddb.server.cluster.join import server_name
+from rewinddb.server.cluster.join_protocol import TOKEN_PREFIX
+from rewinddb.server.cluster.members import split_address
 from rewinddb.server.cluster.servers import cluster_servers
 from rewinddb.server.cluster.service import ClusterService, open_log, raft_config
 from rewinddb.server.cluster.shared_status import SharedStatus
@@ -71,6 +75,7 @@ from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.log_time import LogTime
 from rewinddb.server.host.loop_timers import LoopTimers
 from rewinddb.server.host.periodic_tasks import PeriodicTasks
+from rewinddb.server.host.ports import reachable_addresses
 from rewinddb.server.host.tls import certificate_issues, load_certificate
 from rewinddb.server.host.work_threads import WorkThreads
 from rewinddb.server.monitoring.audit_log import AuditLog
@@ -80,13 +85,13 @@ from rewinddb.server.monitoring.rates import TrafficTotals
 from rewinddb.server.monitoring.recent_log import RecentLog
 from rewinddb.server.monitoring.service import add_monitoring, disk_issues
 from rewinddb.server.readers.delayed_responses import WatchedTables
-from rewinddb.server.readers.driver_service import DriverService, defaults_of
+from rewinddb.server.readers.driver_service import RETHINKDB_VERSION, DriverService, defaults_of
 from rewinddb.server.readers.publishing import StatePublisher
 from rewinddb.server.readers.reader_queries import ReaderQueries, process_rows
 from rewinddb.server.readers.shared_scans import SharedScans, forwarder_factory
 from rewinddb.server.readers.sizing import MemoryPlan
 from rewinddb.server.readers.supervisor import ReaderSetupFactory, ReaderSupervisor
-from rewinddb.server.system_tables import SystemTables
+from rewinddb.server.system_tables import ServerInfo, SystemTables
 from rewinddb.server.system_tables.users import derive_in_thread
 from rewinddb.storage.machine import MachineListeners
 from rewinddb.storage.pending_writes import PendingWrites
@@ -612,3 +617,37 @@ def _serve_branch(launch: BranchLaunch, channel: Connection) -> None:
     from rewinddb.app.branch_server import serve  # it imports this module
 
     serve(launch, channel)
+
+
+if TYPE_CHECKING:
+    from rewinddb.server.external.http_client import HttpClient
+
+
+def build_server_info(settings: Settings, folder: DataDirectory, cache_bytes: int) -> ServerInfo:
+    hostname, cluster = socket.gethostname(), settings.cluster
+    is_explicit = bool(cluster.advertise) and not cluster.peers  # with peers, the server finds its address itself
+    return ServerInfo(
+        server_id=folder.identity.server_id,
+        name=folder.identity.name or server_name(settings),
+        hostname=hostname,
+        version=f"rethinkdb {RETHINKDB_VERSION} (RewindDB {VERSION})",
+        pid=os.getpid(),
+        argv=tuple("..." if argument.startswith(TOKEN_PREFIX) else argument for argument in sys.argv),
+        started=time.time_ns() // 1_000_000 / 1000,
+        cache_mb=cache_bytes / (1 << 20),
+        addresses=() if is_explicit else reachable_addresses(settings.driver.address),
+        advertised=tuple(
+            split_address(name) or (name.strip("[]"), 0) for name in (cluster.advertise, *cluster.aliases) if name
+        ),
+    )
+
+
+def build_http_client(settings: Settings, reactor: Any) -> HttpClient | None:
+    """Creates the HTTP client for r.http, or returns None if that is disabled."""
+    reql = settings.reql
+    if not reql.http_enabled:
+        return None
+    from rewinddb.server.external.http_client import HttpClient  # slow to import
+
+    agent = f"RewindDB/{VERSION}"
+    return HttpClient(reactor.callFromThread, reql.http_private_addresses, reql.http_max_bytes, agent)

@@ -9,9 +9,8 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from rewinddb.app.initial_data import initial_password
+from rewinddb.app.initial_data import check_initial_password, initial_password
 from rewinddb.app.new_cluster.bootstrap import bootstrap_vault_access
-from rewinddb.app.password_checks import check_initial_password
 from rewinddb.conf.settings import Settings
 from rewinddb.model.errors import BadSetting, FolderInUse, RewindError
 from rewinddb.server.cluster.data_loss_guard import check_data_expected

@@ -19,9 +19,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from rewinddb.app.disk_reserve import free_disk_space
 from rewinddb.app.inherited import NOTHING_INHERITED, Inherited
-from rewinddb.app.password_checks import check_initial_password
+from rewinddb.app.initial_data import check_initial_password
+from rewinddb.app.storage_files import free_disk_space
 from rewinddb.conf.settings import Settings
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.escaping import escape_line

@@ -5,23 +5,33 @@ The driver port opens after all components are ready, and closes before they sto
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterator
 from dataclasses import replace
-from typing import Any
+from typing import Any, Final
 
+import orjson
 from twisted.internet.defer import Deferred, ensureDeferred, maybeDeferred
 from twisted.internet.error import CannotListenError
+from twisted.internet.interfaces import IReactorTime
+from twisted.internet.task import deferLater
 
 from rewinddb.app.assembly import Assembly
-from rewinddb.app.initial_data import initial_effects, read_password_file
+from rewinddb.app.initial_data import check_password, initial_effects, read_password_file, warn_about_open_port
 from rewinddb.app.new_cluster.separation import separation_effects
-from rewinddb.app.password_checks import check_password, warn_about_open_port
-from rewinddb.app.reset_password import reset_password
 from rewinddb.app.storage_files import close_storage
-from rewinddb.model.errors import LeadershipLost, NotLeader
+from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlError
+from rewinddb.proxy.fibers import FiberPool
+from rewinddb.reql.ids import Term
+from rewinddb.reql.permissions import ADMIN, SYSTEM_DB
+from rewinddb.reql.responses import Evaluator, QueryContext
 from rewinddb.server.cluster.discovery_state import read_discovery_state
 from rewinddb.server.host.cpu import stop_cpu_timer
 from rewinddb.server.host.ports import cannot_listen
+
+log = logging.getLogger("rewinddb.server")
+
+RETRY_DELAY_S: Final = 1.0
 
 
 class Lifecycle:
@@ -213,3 +223,23 @@ class Lifecycle:
             reason, advice = error.socketError, " set http.enabled to false,"
             raise cannot_listen("HTTP", "http", http.address, http.port, reason, advice) from error
         server.system_tables.site = replace(server.system_tables.site, http_port=web.port)
+
+
+async def reset_password(password: str, evaluator: Evaluator, fibers: FiberPool, reactor: IReactorTime) -> None:
+    """Implements `--reset-password-file` by an ordinary replicated write, retrying until there is a leader."""
+    users = [Term.TABLE, [[Term.DB, [SYSTEM_DB]], "users"]]
+    body = orjson.dumps([1, [Term.UPDATE, [[Term.GET, [users, ADMIN]], {"password": password}]], {}])
+    context = QueryContext(ADMIN, ("127.0.0.1", 0), 0, fibers)
+    told = ""
+    while True:
+        setting: Deferred[object] = fibers.run_task(lambda: evaluator.start(body, context))
+        try:
+            await setting
+        except ReqlError as error:
+            if error.message != told:
+                log.warning("could not reset the password of admin yet: %s", error.message)
+                told = error.message
+            await deferLater(reactor, RETRY_DELAY_S)
+        else:
+            log.warning("the password of admin was reset: start the server without --reset-password-file next time")
+            return

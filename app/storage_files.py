@@ -1,4 +1,4 @@
-"""Opens the storage engine at startup and closes it at shutdown.
+"""Opens the storage engine at startup, after freeing space on a full disk, and closes it at shutdown.
 
 The file REPLACED_NAME next to the rows is only a cache. Without it, a changefeed that resumes from before the restart
 (`resume_after`) reads more of the log.
@@ -7,20 +7,26 @@ The file REPLACED_NAME next to the rows is only a cache. Without it, a changefee
 from __future__ import annotations
 
 import logging
+import shutil
 from typing import Final
 
 import msgspec
 
+from rewinddb.backup.recovery.checkpoints import CHECKPOINTS_DIR as CHECKPOINTS
 from rewinddb.reql.index_functions import index_function
-from rewinddb.server.data.disk_space import memtable_bytes
+from rewinddb.server.data.disk_space import disk_usage, memtable_bytes, reserved_bytes
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.storage.machine import Machine, MachineListeners
-from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.rocks import RocksEngine, RocksReader
 from rewinddb.storage.rocks_options import RocksSettings
+from rewinddb.wal.files import OsFiles
+from rewinddb.wal.reader import list_segments
+from rewinddb.wal.segment import is_spare
 
 log = logging.getLogger("rewinddb.server")
 
 APPLY_TIME_SLICE_S: Final = 0.002  # time slice for applying packed rows before yielding to queries
+RESERVE_MULTIPLE: Final = 2  # target free space, as a multiple of the reserve
 REPLACED_NAME: Final = "replaced.msgpack"  # see `storage.replaced`
 
 
@@ -52,3 +58,40 @@ def close_storage(folder: DataDirectory, machine: Machine) -> None:
     except OSError as error:
         log.warning("could not write the cache file %s: %s", folder.rows / REPLACED_NAME, error)
     machine.engine.close()
+
+
+def free_disk_space(folder: DataDirectory) -> None:
+    """Frees space on a full disk so that the server can start. Raises OSError or RewindError.
+
+    Checkpoints are deleted first, since only point-in-time recovery needs them. Then WAL segments that are durably
+    applied are deleted, oldest first and no more than startup needs. A vault that lacks them needs a new base backup,
+    and a member gets a snapshot.
+    """
+    free, disk_bytes = disk_usage(folder.path)
+    if free >= reserved_bytes(disk_bytes):
+        return
+    if (folder.path / CHECKPOINTS).exists():
+        shutil.rmtree(folder.path / CHECKPOINTS)
+        log.error("the disk was full: deleted this server's checkpoints so that it can start")
+    files = OsFiles()
+    for name in files.names(folder.log):
+        if is_spare(name):
+            files.remove(folder.log / name)
+    wanted = reserved_bytes(disk_bytes) * RESERVE_MULTIPLE
+    if disk_usage(folder.path)[0] >= wanted or not (folder.rows / "CURRENT").exists():
+        return
+    reader = RocksReader(folder.rows)
+    durable = reader.applied_index
+    reader.close()
+    segments = list_segments(files, folder.log)
+    removed = 0
+    while disk_usage(folder.path)[0] < wanted and len(segments) > 1 and segments[1].first_index <= durable + 1:
+        files.remove(segments.pop(0).path)
+        files.sync_directory(folder.log)
+        removed += 1
+    if removed:
+        log.error(
+            "the disk was full: deleted %d log segments before entry %d so that this server can start",
+            removed,
+            segments[0].first_index,
+        )

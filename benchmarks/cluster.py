@@ -110,7 +110,7 @@ def catch_up(cluster: Cluster, megabytes: int, by_snapshot: bool) -> None:
         during = gets(conn, over.is_set, megabytes * 1000, 600.0)
         took = time.monotonic() - begun
         look.join()
-    was_snapshot = "those of a snapshot" in late.process.output
+    was_snapshot = "installed a snapshot" in late.process.output
     assert was_snapshot == by_snapshot, late.process.output
     click.echo(f"  {megabytes} MB behind, {'by a snapshot' if by_snapshot else 'from the log'}: {took:.1f} s")
     click.echo(f"    point get alone: p50 {before[0]:.2f} ms, p99 {before[1]:.2f} ms")

@@ -205,7 +205,7 @@ def test_branch_has_no_vaults_schedules_or_cluster(serve, tmp_path):
         assert list(SYSTEM.table(name).run(inside)) == [], name
     again = {"name": "main", "url": f"file://{vault}"}
     assert "takes neither vaults nor schedules" in refusal(SYSTEM.table("vaults").insert(again), inside)
-    assert "Nobody can join" in refusal(SYSTEM.table("invitations").insert({}), inside)
+    assert "cluster.enabled" in refusal(SYSTEM.table("invitations").insert({}), inside)
     assert list(SYSTEM.table("current_issues").run(inside)) == []
     ours, theirs = (SYSTEM.table("members")[0].run(one) for one in (conn, inside))
     assert ours["cluster_id"] != theirs["cluster_id"]

@@ -111,12 +111,12 @@ def test_a_member_that_lags_too_far_takes_a_snapshot_while_the_leader_serves(clu
         late.start()
         longest = 0.0
         began = time.monotonic()
-        while "the rows are now those of a snapshot" not in late.process.output and time.monotonic() - began < 60:
+        while "installed a snapshot" not in late.process.output and time.monotonic() - began < 60:
             asked = time.monotonic()
             assert r.table("t").get(int(asked * 1000) % rows).run(conn) is not None
             longest = max(longest, time.monotonic() - asked)
     cluster.wait_for_voters(3)
-    assert "the rows are now those of a snapshot" in late.process.output
+    assert "installed a snapshot" in late.process.output
     with late.connect() as conn:
         outdated = r.table("t", read_mode="outdated")
         wait_until(lambda: outdated.count().run(conn) == rows, "all rows on the member that was late")
@@ -180,7 +180,7 @@ def test_a_member_that_runs_is_removed_and_ends(cluster_of):
         r.table_create("t").run(conn)
         assert r.table("t").insert({"id": 1}).run(conn)["inserted"] == 1
     refused = command(first, "member", "remove", "1", codes=(1,))
-    assert "the only member that votes" in refused
+    assert "only voter" in refused
 
 
 def test_a_restart_of_every_server_is_not_felt_by_clients_of_the_others(cluster_of):

@@ -80,7 +80,7 @@ def test_a_cluster_that_cannot_write_says_so_everywhere_and_at_once(cluster):
     until(lambda: "rewinddb_has_leader 0.0" in web(last, "/metrics"))
     until(lambda: "cluster_unavailable" in told(last)[0] and told(last)[0] == told(last)[1])
     ended = status(last)
-    assert ended.returncode == 1 and "No server leads the cluster" in ended.stdout
+    assert ended.returncode == 1 and "has no leader" in ended.stdout
     with last.connect() as conn:
         asked_s = time.monotonic()
         assert r.table("t").status()["status"]["ready_for_writes"].run(conn) is False

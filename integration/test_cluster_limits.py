@@ -43,7 +43,7 @@ def test_a_token_works_once_and_only_for_an_empty_folder(cluster_of, start, tmp_
     with pytest.raises(StartupFailed, match="member invite"):
         start("--join", "rdb1.nonsense", data_dir=tmp_path / "new")
     changed = token[:-4] + ("aaaa" if token[-4:] != "aaaa" else "bbbb")
-    with pytest.raises(StartupFailed, match=r"not the one that was given out|member invite"):
+    with pytest.raises(StartupFailed, match=r"does not match|member invite"):
         start("--join", changed, data_dir=tmp_path / "new")
     second = start("--join", token, data_dir=tmp_path / "new")
     with pytest.raises(StartupFailed, match="used by another server"):
@@ -68,7 +68,7 @@ def test_a_member_that_lost_its_disk_is_no_member_any_more(cluster_of):
         lost.start()
     # Everything is gone: it would begin a cluster of its own, but the others call it at its address.
     shutil.rmtree(lost.folder)
-    with pytest.raises(StartupFailed, match=f"calls this server as its member {lost.id}"):
+    with pytest.raises(StartupFailed, match=f"to be its member {lost.id}"):
         lost.start()
     others = [one for one in cluster.members if one is not lost]
     assert {row["health"] for row in cluster.rows(others[0].connect()) if row["id"] == lost.id} == {"unreachable"}
@@ -127,7 +127,7 @@ def test_servers_prove_themselves_by_certificates(cluster_of, start, tmp_path):
         text=True,
     )
     try:
-        line = next(line for line in stranger.stdout if "no member answers at" in line)
+        line = next(line for line in stranger.stdout if "no response from the member at" in line)
         assert "alert" in line.lower() or "closed" in line or "reset" in line.lower()
     finally:
         stranger.kill()

@@ -102,7 +102,7 @@ def test_the_last_member_goes_on_alone_when_it_is_told_to(tmp_path):
         assert ran.returncode == 0 and "100 rows exported" in ran.stdout, ran.stderr
         last.process.stop()
         last.start("--as-new-cluster")
-        assert "acknowledged after that is not here" in last.process.output
+        assert "acknowledged after that are lost" in last.process.output
         with last.connect() as conn:
             assert ROWS.count().run(conn) == 100
             assert ROWS.insert({"id": "new"}).run(conn)["inserted"] == 1

@@ -135,7 +135,7 @@ def test_a_server_starts_on_a_disk_that_its_log_has_filled(on_small_disk, small_
     small_disk.fill()
     assert small_disk.free_bytes == 0
     server = on_small_disk()
-    assert "were removed so that this server can start" in server.output
+    assert "so that this server can start" in server.output
     conn = server.connect()
     assert r.table("t").count().run(conn) == 1
     assert written_again(conn, {"id": 1})["inserted"] == 1

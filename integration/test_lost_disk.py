@@ -30,7 +30,7 @@ def test_a_member_without_its_disk_does_not_serve_before_it_is_told_to(cluster):
     member = cluster.followers()[0]
     unmount(member)
     for _ in range(2):  # a supervisor starts it again and again
-        with pytest.raises(StartupFailed, match=r"calls this server as its member .* was empty.*--as-new-cluster"):
+        with pytest.raises(StartupFailed, match=r"to be its member .* was empty.*--as-new-cluster"):
             member.start()
     member.start("--as-new-cluster")
     with member.connect() as conn:
@@ -50,7 +50,7 @@ def test_it_stops_when_the_others_come_later(cluster):
     founder.start()
     cluster.members[1].start()
     assert founder.process.wait() == 1
-    assert "was empty when this server started" in founder.process.output
+    assert "was empty at startup" in founder.process.output
 
 
 def test_an_empty_folder_is_refused_where_data_are_expected(start, tmp_path):

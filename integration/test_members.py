@@ -47,7 +47,7 @@ def test_a_member_is_renamed_by_the_name_it_is_started_with(cluster):
     member.kill()
     member.name = other.name
     member.start()
-    wait_until(lambda: "keeps its name" in member.process.output, "the refusal")
+    wait_until(lambda: "could not rename" in member.process.output, "the refusal")
     assert cluster.row_of("by-hand")["id"] == member.id
 
 

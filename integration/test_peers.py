@@ -156,7 +156,7 @@ def test_three_servers_with_the_same_command_found_one_cluster(peers_of, manifes
     names = first, second, third = peers.names
     begun = peers.begin(*names)
     peers.hosts.tell(first, second)
-    wait_until(lambda: f"Waits for {third}:29015" in peers.servers[first].output, "waiting for the third name")
+    wait_until(lambda: f"Waiting for {third}:29015" in peers.servers[first].output, "waiting for the third name")
     assert (peers.probe(first, "live"), peers.probe(first, "ready")) == ("200", "503")
     peers.hosts.tell(*names)
     for started in begun:
@@ -193,9 +193,9 @@ def test_a_lost_majority_is_founded_anew_by_nobody(peers):
     peers.lose_disk("db2")
     peers.servers["db3"].kill()
     begun = peers.begin("db1", "db2")
-    wait_until(lambda: "Waits for db3:29015" in peers.servers["db1"].output, "waiting for the one that has the data")
+    wait_until(lambda: "Waiting for db3:29015" in peers.servers["db1"].output, "waiting for the one that has the data")
     begun += peers.begin("db3")
-    wait_until(lambda: "It has no majority at the moment" in peers.servers["db1"].output, "the reason")
+    wait_until(lambda: "no majority" in peers.servers["db1"].output, "the reason")
     assert [peers.probe(name, "ready") for name in peers.names] == ["503"] * 3
     assert [peers.probe(name, "live") for name in peers.names] == ["200"] * 3
     assert peers.servers["db1"].stop() == 0, peers.servers["db1"].output

@@ -157,7 +157,7 @@ def test_restore_to_new_cluster(start, server, conn, shop, tmp_path, rng):
         assert r.db("shop").table("notes").get("new").run(c) == {"name": "new", "hooked": True}
         restored.kill()
     _, why = command("restore", "--to", "latest", "--vault", vault, "--data-dir", folder, expect=2)
-    assert "not an empty folder" in why
+    assert "not an empty directory" in why
     assert not list(tmp_path.glob("*.restoring"))
 
 
@@ -322,7 +322,7 @@ def test_at_serves_read_only_past(conn, shop, tmp_path):
             r.db_create("other"),
             shop.table("ring").index_drop("money"),
         ):
-            with pytest.raises(ReqlOpFailedError, match="shows the past"):
+            with pytest.raises(ReqlOpFailedError, match="read-only"):
                 write.run(past)
         assert shop.table("notes").count().run(past) == 300
     finally:

@@ -66,10 +66,10 @@ def separate(folder: DataDirectory, say: Callable[[str], None], is_recovery: boo
     folder.separate(before.name if is_recovery else "")
     last_index, last_ms, others = remove_other_members(folder)
     say(
-        (
+
             f"This data directory now belongs to a new cluster, {folder.identity.cluster_id}, with this server as its "
             "only member"
-        )
+
     )
     when = f" of {format_time(last_ms)}" if last_ms else ""
     say(f"It holds everything up to entry {last_index} of the log{when}")

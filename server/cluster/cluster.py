@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import orjson
 from twisted.internet.defer import Deferred
@@ -25,7 +25,6 @@ from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import LEADERLESS_AFTER_MS, Forwarder
 from rewinddb.reql.responses import ATOM, QueryContext, Response
 from rewinddb.server.cluster.health import member_health, member_metrics
-from rewinddb.server.cluster.leadership_transfer import LeadershipTransfer
 from rewinddb.server.cluster.member_queries import update_member
 from rewinddb.server.cluster.member_status import (
     CONTROL_PREFIX,
@@ -51,7 +50,6 @@ from rewinddb.server.cluster.members import (
     role_of,
     split_address,
 )
-from rewinddb.server.cluster.ports import Links
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.host.loop_lag import LoopLag
 from rewinddb.server.host.loop_timers import LoopTimers
@@ -74,12 +72,65 @@ REMOVED_ERROR: Final = RewindError(
 )
 
 
+class Links(Protocol):
+    """The connections to the other servers (`server.membership.links`)."""
+
+    def send_query(self, member: int, payload: bytes) -> bool:
+        """Sends a non-Raft message to a member. Returns False if there is no link."""
+
+    def set_members(self, addresses: Mapping[int, tuple[str, int]]) -> None:
+        """Sets the members to connect to, and closes other links."""
+
+    def is_linked(self, member: int) -> bool: ...
+    def snapshot_progress(self, member: int) -> tuple[int, int] | None:
+        """Returns (bytes received, total bytes) of a snapshot that is being sent to a member."""
+
+
+WRITE_DRAIN_TIMEOUT_S: Final = 1.0  # no new write starts during this time
+WRITE_DRAIN_POLL_S: Final = 0.01
+
+
+class LeadershipTransfer:
+    """Delays a leadership transfer until running writes have finished. Other writes wait for the next leader.
+
+    A query that writes for longer than WRITE_DRAIN_TIMEOUT_S fails with an error that says that it was partly applied.
+    """
+
+    def __init__(self, node: Node, replica: Replica, reactor: Any) -> None:
+        self._node = node
+        self._replica = replica
+        self._reactor = reactor
+        self._successor = 0
+
+    def transfer_to(self, member_id: int) -> None:
+        """Transfers leadership as soon as that interrupts no query. A later call replaces an earlier one."""
+        self._successor = member_id
+        if not self._replica.is_leaving:
+            self._replica.is_leaving = True
+            self._check(self._reactor.seconds() + WRITE_DRAIN_TIMEOUT_S)
+
+    def _check(self, until_s: float) -> None:
+        if self._node.is_leader and self._replica.has_active_writers and self._reactor.seconds() < until_s:
+            self._reactor.callLater(WRITE_DRAIN_POLL_S, self._check, until_s)
+            return
+        self._node.transfer_leadership(self._successor)  # the node rejects proposals from now on
+        self._replica.is_leaving = False
+
+
 class Cluster:
-    """This server as a member. `about()` returns its details for system tables, `free_bytes()` the WAL disk's space."""
+    """This server as a member of its cluster.
+
+    Args:
+        details: Returns what system tables show about this server.
+        free_bytes: Returns the free space on the WAL's disk. Below `low_bytes`, a leader steps down.
+        indexes_waiting: Returns the number of secondary indexes that are still being built.
+        on_removed: Shuts the server down.
+    """
 
     def __init__(
         self,
         me: LocalMember,
+        *,
         node: Node,
         replica: Replica,
         catalog: Catalog,
@@ -88,7 +139,7 @@ class Cluster:
         fibers: FiberPool,
         reactor: Any,
         timers: LoopTimers,
-        about: Callable[[], dict[str, Any]],
+        details: Callable[[], dict[str, Any]],
         free_bytes: Callable[[], int],
         low_bytes: int,
         indexes_waiting: Callable[[], int],
@@ -107,7 +158,7 @@ class Cluster:
         self._forwarder = forwarder
         self.fibers = fibers
         self._reactor = reactor
-        self._about = about
+        self._details = details
         self._free_bytes = free_bytes
         self._low_bytes = low_bytes
         self._indexes_waiting = indexes_waiting
@@ -453,7 +504,7 @@ class Cluster:
         if self._is_updating_document or self._node.leader_id is None:
             return
         mine = self.members.get(self.member_id)
-        about = self._about()
+        about = self._details()
         told: dict[str, Any] = {
             "address": self.me.address,
             "version": self.me.version,

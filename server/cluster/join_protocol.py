@@ -12,10 +12,9 @@ from __future__ import annotations
 
 import base64
 import binascii
-from collections.abc import Mapping
 from hashlib import sha256
 from struct import Struct
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
@@ -196,28 +195,3 @@ def with_length(data: bytes) -> bytes:
 
 def _session(keys: KeyExchange, peer_public_key: bytes, payload: bytes) -> Session:
     return keys.session(peer_public_key, label=_SESSION_LABEL, transcript=sha256(payload).digest())
-
-
-def invitation_document(key: bytes, ends_ms: int, learner: bool) -> dict[str, Any]:
-    """Returns the system document of an invitation."""
-    return {"key": key.hex(), "ends_ms": ends_ms, "learner": learner, "used_by": ""}
-
-
-def refusal_reason(
-    document: Mapping[str, Any] | None, request: ReceivedJoinRequest, cluster_id: str, now_ms: int
-) -> str:
-    """Returns the reason for refusing a request, or "". `document` is the invitation that it names, if that exists."""
-    payload = request.payload
-    if payload.version != VERSION:
-        return f"it uses protocol version {payload.version}, but this member uses version {VERSION}"
-    if payload.cluster_id != cluster_id:
-        return f"this member belongs to the cluster {cluster_id}, the token to {payload.cluster_id[:64]}"
-    if document is None:
-        return "there is no such invitation"
-    if not request.is_authenticated(bytes.fromhex(document["key"])):
-        return "the token does not match the invitation"
-    if document["ends_ms"] < now_ms:
-        return "the invitation has expired; create a new one"
-    if document["used_by"] not in ("", payload.server_id):
-        return "the invitation was used by another server; create a new one"
-    return ""

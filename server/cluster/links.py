@@ -9,11 +9,9 @@ from typing import Any, Final
 from twisted.internet.ssl import CertificateOptions
 
 from rewinddb.conf.settings import Tls
-from rewinddb.consensus.link_protocol import Hello, LinkIdentity
 from rewinddb.consensus.messages import Kind, Message
 from rewinddb.consensus.node import Node
 from rewinddb.consensus.peers import PeerLinks, _IncomingFactory, is_catching_up
-from rewinddb.consensus.snapshot_transfer import SnapshotStore
 from rewinddb.model.errors import BadSetting
 from rewinddb.proxy.forward import Forwarder
 from rewinddb.server.cluster.listener import ClusterPortFactory, DiscoveryEndpoint, JoinResponder
@@ -100,39 +98,6 @@ class LinkedNode:
         self._node.report_unreachable(member)
         if not self._links.is_linked(member):
             self._forwarder.lost(member)
-
-
-def make_links(
-    cluster_id: str,
-    member_id: int,
-    server_id: str,
-    secret: bytes,
-    member: Callable[[], LinkedNode],
-    *,
-    reactor: Any,
-    contents: SnapshotStore,
-    tls: Tls,
-    admit: Callable[[int, str], str],
-    on_query: Callable[[int, bytes], None],
-    on_incoming_lost: Callable[[int], None],
-    on_other_cluster: Callable[[Hello], None],
-    on_dismissed: Callable[[str], None],
-    soon: Callable[[Callable[[], None]], object],
-) -> ClusterLinks:
-    """Creates a server's links. Raises BadSetting for unusable TLS files."""
-    return ClusterLinks(
-        LinkIdentity(cluster_id, member_id, server_id, secret),
-        member,
-        reactor=reactor,
-        contents=contents,
-        tls=cluster_certificate(tls),
-        admit=admit,
-        on_query=on_query,
-        on_incoming_lost=on_incoming_lost,
-        on_other_cluster=on_other_cluster,
-        on_dismissed=on_dismissed,
-        soon=soon,
-    )
 
 
 def cluster_certificate(tls: Tls) -> CertificateOptions | None:

@@ -19,11 +19,13 @@ from twisted.python.failure import Failure
 
 from rewinddb.consensus.connections import describe_tls_error
 from rewinddb.consensus.handshake import MAC_BYTES, AuthenticationFailed, KeyExchange
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.open_files import DESCRIPTORS
 from rewinddb.proxy.fibers import Timers
 from rewinddb.reql.responses import WaitTimeout
 from rewinddb.server.cluster.cluster import Cluster
+from rewinddb.server.cluster.invitations import STORED_INVITATIONS, InvitationDocument, refusal_reason
 from rewinddb.server.cluster.join_protocol import (
     LENGTH,
     MAGIC,
@@ -32,10 +34,8 @@ from rewinddb.server.cluster.join_protocol import (
     Membership,
     ReceivedJoinRequest,
     encode_refusal,
-    refusal_reason,
 )
 from rewinddb.server.cluster.member_queries import insert_member
-from rewinddb.server.cluster.members import INVITATIONS
 from rewinddb.server.cluster.sealed_exchange import MAGIC as PEER_MAGIC
 from rewinddb.server.cluster.sealed_exchange import WRONG_SECRET, ExchangeServer
 
@@ -201,13 +201,13 @@ class JoinHandler:
         self,
         cluster: Cluster,
         secret: bytes,
-        invitations: Callable[[], dict[str, dict[str, Any]]],
+        catalog: Catalog,
         now_ms: Callable[[], int],
     ) -> None:
         """`now_ms` is the log's clock, by which invitations expire."""
         self._cluster = cluster
         self._secret = secret
-        self._invitations = invitations
+        self._catalog = catalog
         self._now_ms = now_ms
         self._fibers = cluster.fibers
 
@@ -234,11 +234,11 @@ class JoinHandler:
         if reason or document is None:
             raise JoinRefused(reason)
         membership = add_member(cluster, self._secret, payload, payload.invitation_id)
-        return request.grant(KeyExchange(bytes.fromhex(document["key"])), membership)
+        return request.grant(KeyExchange(bytes.fromhex(document.key)), membership)
 
-    def _find(self, invitation_id: str) -> dict[str, Any] | None:
+    def _find(self, invitation_id: str) -> InvitationDocument | None:
         for _ in range(INVITATION_ATTEMPTS):
-            document = self._invitations().get(invitation_id)
+            document = STORED_INVITATIONS.get(self._catalog, invitation_id)
             if document is not None:
                 return document
             with suppress(WaitTimeout):
@@ -271,8 +271,3 @@ def add_member(cluster: Cluster, secret: bytes, payload: JoiningServer, invitati
     addresses.setdefault(cluster.member_id, cluster.me.address)
     log.info("server %s joins as member %d", payload.server_id, row["id"])
     return Membership(row["id"], row["name"], secret, addresses)
-
-
-def invitations_of(catalog: Any) -> Callable[[], dict[str, dict[str, Any]]]:
-    """Returns a function that gives the applied invitations."""
-    return lambda: catalog.documents(INVITATIONS)

@@ -1,9 +1,7 @@
-"""The system tables `members` and `invitations`, which show and change the cluster's membership.
+"""The system table `members`, which shows and changes the cluster's membership.
 
-- `members`: delete a row to remove the member; set `wanted` to "voter" or "learner" to change its role; set `is_leader`
-  to true to make it the leader.
-- `invitations`: insert {"hours", "learner"} to get a join token in the result's `new_val`, or {"id", "key", "hours",
-  "learner"} to admit a server that knows the secret of that key.
+Delete a row to remove the member, set `wanted` to "voter" or "learner" to change its role, or set `is_leader` to true
+to make it the leader.
 
 A write returns once the change has taken effect, or reports that it is still pending. Writes go through the log, so any
 leader can complete them.
@@ -12,26 +10,19 @@ leader can complete them.
 from __future__ import annotations
 
 import re
-import secrets
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
-from rewinddb.model.catalog import Catalog
+import msgspec
+
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.pseudo_time import make_time
 from rewinddb.reql.env import Env
 from rewinddb.server.cluster.cluster import Cluster
-from rewinddb.server.cluster.join_protocol import (
-    SECRET_BYTES,
-    Invitation,
-    encode_token,
-    invitation_document,
-    invitation_key,
-)
+from rewinddb.server.cluster.invitations import STORED_INVITATIONS
 from rewinddb.server.cluster.members import (
-    INVITATIONS,
     LEARNER,
     MEMBERS,
     REMOVED,
@@ -51,8 +42,6 @@ from rewinddb.server.system_tables.server_info import SERVERS
 SERVER_NAME: Final = re.compile(r"[A-Za-z0-9_-]+\Z")
 CHANGE_TIMEOUT_S: Final = 20.0  # how long a write waits for its change, which continues afterwards
 POLL_INTERVAL_S: Final = 0.05
-MAX_HOURS: Final = 24 * 30
-MAX_INVITATIONS: Final = 100
 REPORTED_FIELDS: Final = frozenset({"address", "version", "features", "about"})  # fields that a member reports itself
 STARTED_AS: Final = "started_as"  # also self-reported: the name that the member was started with
 OPERATOR_FIELDS: Final = frozenset({"wanted", "is_leader"})
@@ -116,11 +105,11 @@ def _rename(change: RowChange, members: Mapping[int, Member], member: Member) ->
 def _add(cluster: Cluster, change: RowChange, members: Mapping[int, Member]) -> Row | None:
     """Adds an invited server, on behalf of the member that received its join request."""
     given = change.new or {}
-    document = change.catalog.documents(INVITATIONS).get(str(given.get("invitation")))
+    document = STORED_INVITATIONS.get(change.catalog, str(given.get("invitation")))
     if document is None:
         raise ReqlOpFailedError("Members join with an invitation: `rewinddb member invite` creates one.")
     server_id = str(given["server_id"])
-    if document["used_by"] not in ("", server_id):
+    if document.used_by not in ("", server_id):
         raise ReqlOpFailedError("The invitation was used by another server.")
     known = next((member for member in members.values() if member.server_id == server_id), None)
     if known is not None and known.is_removed:
@@ -137,14 +126,14 @@ def _add(cluster: Cluster, change: RowChange, members: Mapping[int, Member]) -> 
         server_id,
         unique_name(str(given["name"]), members.values(), member_id),
         address,
-        LEARNER if document["learner"] else VOTER,
+        LEARNER if document.learner else VOTER,
         joined_ms=int(change.env.world.now_s() * 1000),
     )
     member = with_reported_fields(member, given)
-    used = {**document, "used_by": server_id}
+    used = msgspec.structs.replace(document, used_by=server_id)
     change.effects += [
         member.effect(),
-        (int(Kind.PUT_SYSTEM), INVITATIONS, str(given["invitation"]), used),
+        STORED_INVITATIONS.put(change.catalog, str(given["invitation"]), used),
     ]
     change.after = lambda: _added_row(cluster, member)
     return {**given, "id": change.key}
@@ -227,63 +216,3 @@ def _wait_for_change(cluster: Cluster, env: Env, is_done: Callable[[], bool], ro
         env.world.pause(env, POLL_INTERVAL_S)
         waited_s += POLL_INTERVAL_S
     return row
-
-
-def invitations_table(cluster: Cluster, has_port: bool = True) -> SystemTable:
-    """Returns `rethinkdb.invitations`. Keys are never shown, and a token only to its creator.
-
-    `has_port` says whether the cluster port is enabled.
-    """
-
-    def rows(env: Env, form: str) -> Iterator[Row]:
-        for invitation_id, document in env.data.catalog.documents(INVITATIONS).items():
-            yield {
-                "id": invitation_id,
-                "ends": make_time(document["ends_ms"] / 1000),
-                "learner": document["learner"],
-                "used_by": document["used_by"] or None,
-            }
-
-    def write(change: RowChange) -> Row | None:
-        if change.new is None:
-            if change.old is not None:
-                change.effects.append((int(Kind.DELETE_SYSTEM), INVITATIONS, change.key))
-            return None
-        if change.old is not None:
-            raise ReqlOpFailedError("An invitation cannot be changed, only created or deleted.")
-        if not has_port:
-            raise ReqlOpFailedError("No server can join: `cluster.enabled` is false on this server.")
-        if "key" in change.new:
-            return _invite(change, change.new, change.catalog)
-        secret = secrets.token_bytes(SECRET_BYTES)
-        row = _invite(change, {**change.new, "key": invitation_key(secret).hex()}, change.catalog)
-        members = [
-            member for member in read_members(change.catalog, cluster.cluster_id).values() if not member.is_removed
-        ]
-        members.sort(key=lambda member: member.member_id != cluster.leader_id)
-        addresses = tuple(member.address for member in members)
-        return {**row, "token": encode_token(Invitation(addresses, cluster.cluster_id, change.key, secret))}
-
-    return SystemTable(INVITATIONS, rows, write=write, changes_catalog=True, admin_only=True)
-
-
-def _invite(change: RowChange, new: Row, catalog: Catalog) -> Row:
-    unknown = set(new) - {"id", "key", "hours", "learner"}
-    hours, learner = new.get("hours", 24), new.get("learner", False)
-    try:
-        key = bytes.fromhex(new["key"])
-    except (KeyError, ValueError, TypeError):
-        key = b""
-    if unknown or len(key) != 32 or learner.__class__ is not bool or change.key.__class__ is not str:
-        raise ReqlOpFailedError("An invitation has `id`, `key` (64 hexadecimal digits), `hours` and `learner`.")
-    if hours.__class__ not in (int, float) or not 0 < hours <= MAX_HOURS:
-        raise ReqlOpFailedError(f"The `hours` of an invitation must be more than 0 and at most {MAX_HOURS}.")
-    now_ms = int(change.env.world.now_s() * 1000)
-    held = catalog.documents(INVITATIONS)
-    ended = [name for name, document in held.items() if document["ends_ms"] < now_ms]
-    if len(held) - len(ended) >= MAX_INVITATIONS:
-        raise ReqlOpFailedError(f"There are already {MAX_INVITATIONS} invitations; delete some.")
-    change.effects += [(int(Kind.DELETE_SYSTEM), INVITATIONS, name) for name in ended]
-    document = invitation_document(key, now_ms + int(hours * 3_600_000), learner)
-    change.effects.append((int(Kind.PUT_SYSTEM), INVITATIONS, change.key, document))
-    return {"id": change.key, "ends": make_time(document["ends_ms"] / 1000), "learner": learner, "used_by": None}

@@ -6,6 +6,7 @@ identity, and only then does the Raft node start.
 
 from __future__ import annotations
 
+import logging
 import os
 import random
 from collections.abc import Callable, Iterator
@@ -19,11 +20,12 @@ from twisted.internet.error import CannotListenError
 from rewinddb.conf.settings import Cluster as ClusterSettings
 from rewinddb.conf.settings import Settings
 from rewinddb.consensus.core import RaftConfig
+from rewinddb.consensus.link_protocol import LinkIdentity
 from rewinddb.consensus.logstore import LogStore, SegmentRetainer
 from rewinddb.consensus.messages import ConfChange, ConfState
 from rewinddb.consensus.node import Node
 from rewinddb.model.effect import Effect
-from rewinddb.model.errors import BadSetting, Corrupt, RewindError
+from rewinddb.model.errors import BadSetting, Corrupt, ReqlError, RewindError
 from rewinddb.model.issue import Issue
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.os_calls import boot_ns
@@ -39,15 +41,15 @@ from rewinddb.server.cluster.discovery_client import DiscoveryClient
 from rewinddb.server.cluster.discovery_handler import DiscoveryHandler
 from rewinddb.server.cluster.discovery_protocol import normalize_peers
 from rewinddb.server.cluster.discovery_state import read_discovery_state
-from rewinddb.server.cluster.foreign_peers import ForeignPeerMonitor
 from rewinddb.server.cluster.initial_log import founding_member_effects, write_initial_entries
+from rewinddb.server.cluster.invitations import invitations_table
 from rewinddb.server.cluster.join import advertised_address, server_name
-from rewinddb.server.cluster.links import ClusterLinks, LinkedNode, make_links
-from rewinddb.server.cluster.listener import DiscoveryEndpoint, JoinHandler, invitations_of
-from rewinddb.server.cluster.member_rename import MemberRenamer
+from rewinddb.server.cluster.links import ClusterLinks, LinkedNode, cluster_certificate
+from rewinddb.server.cluster.listener import DiscoveryEndpoint, JoinHandler
+from rewinddb.server.cluster.member_queries import update_member
 from rewinddb.server.cluster.members import LocalMember
-from rewinddb.server.cluster.members_tables import invitations_table, members_table
-from rewinddb.server.cluster.scale_down import ScaleDownMonitor
+from rewinddb.server.cluster.members_tables import STARTED_AS, members_table
+from rewinddb.server.cluster.peer_monitors import ForeignPeerMonitor, ScaleDownMonitor
 from rewinddb.server.cluster.slow_leader import SlowLeaderDetector
 from rewinddb.server.cluster.snapshot_files import installed_snapshot
 from rewinddb.server.cluster.snapshots import SnapshotManager
@@ -62,6 +64,8 @@ from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
 from rewinddb.wal.async_sync import Loop, open_aio_syncer
 
+log = logging.getLogger("rewinddb.server")
+
 ELECTION_TICKS: Final = 10  # per election timeout
 LEASE_FRACTION: Final = 0.75  # of the election timeout; the rest allows for clock drift
 MAX_MESSAGE_BYTES: Final = 256 << 10
@@ -73,6 +77,7 @@ still allows 100 MiB/s at a round-trip time of 10 ms.
 """
 LOW_DISK_SEGMENTS: Final = 4  # the leader steps down when there is room for fewer WAL segments than this
 POLL_INTERVAL_S: Final = 0.05
+MAX_RENAME_ATTEMPTS: Final = 20  # attempts, one per second; there may be no leader yet
 
 
 def open_log(
@@ -163,16 +168,14 @@ class ClusterService:
             reactor,
         )
         identity = directory.identity
+        secret = bytes.fromhex(identity.cluster_secret)
         self._data_loss_guard = DataLossGuard(settings.cluster, directory, on_fatal)
-        self.links: ClusterLinks = make_links(
-            identity.cluster_id,
-            identity.member_id,
-            identity.server_id,
-            bytes.fromhex(identity.cluster_secret),
+        self.links: ClusterLinks = ClusterLinks(
+            LinkIdentity(identity.cluster_id, identity.member_id, identity.server_id, secret),
             lambda: self._linked_node,
             reactor=reactor,
             contents=self.snapshots,
-            tls=settings.cluster.tls,
+            tls=cluster_certificate(settings.cluster.tls),
             admit=lambda member, server: self.cluster.admit(member, server),
             on_query=self._on_link_message,
             on_incoming_lost=lambda member: self._forwarder.lost(member),
@@ -225,21 +228,21 @@ class ClusterService:
         )
         self.cluster = Cluster(
             me,
-            node,
-            replica,
-            self._machine.catalog,
-            self.links,
-            forwarder,
-            fibers,
-            self._reactor,
-            self._timers,
-            lambda: server_details(server_info()),
-            lambda: _free_bytes(self._directory.log),
-            LOW_DISK_SEGMENTS * self._settings.log.segment_bytes,
-            lambda: len(self._machine.indexes_waiting),
-            propose,
-            self._on_fatal,
-            lambda: self._slow_leader.longest_sync_ms(),
+            node=node,
+            replica=replica,
+            catalog=self._machine.catalog,
+            links=self.links,
+            forwarder=forwarder,
+            fibers=fibers,
+            reactor=self._reactor,
+            timers=self._timers,
+            details=lambda: server_details(server_info()),
+            free_bytes=lambda: _free_bytes(self._directory.log),
+            low_bytes=LOW_DISK_SEGMENTS * self._settings.log.segment_bytes,
+            indexes_waiting=lambda: len(self._machine.indexes_waiting),
+            propose=propose,
+            on_removed=self._on_fatal,
+            longest_sync_ms=lambda: self._slow_leader.longest_sync_ms(),
         )
         self._renamer = MemberRenamer(
             self.cluster, self._directory, self._settings.server.name and server_name(self._settings)
@@ -277,7 +280,7 @@ class ClusterService:
 
     def _open_port(self, cluster: ClusterSettings) -> None:
         secret = bytes.fromhex(self._directory.identity.cluster_secret)
-        host = JoinHandler(self.cluster, secret, invitations_of(self._machine.catalog), self._now_ms)
+        host = JoinHandler(self.cluster, secret, self._machine.catalog, self._now_ms)
         peers = None
         if cluster.secret_file:
             names, key = normalize_peers(cluster.peers, cluster.port), read_peer_key(cluster.secret_file)
@@ -400,6 +403,54 @@ class ClusterService:
         self.snapshots.conf_changed()
         self.cluster.replaced()
         return old
+
+
+class MemberRenamer:
+    """Renames a member that is started with a new `--name`, which is "" if none is set.
+
+    Only a name that differs from the previous startup's counts, so a restart does not undo a rename in `server_config`.
+    """
+
+    def __init__(self, cluster: Cluster, folder: DataDirectory, wished: str) -> None:
+        self._cluster = cluster
+        self._folder = folder
+        self._requested_name = wished if wished != folder.requested_name else ""
+        self._attempts = 0
+        self._is_request_pending = False
+
+    def tick(self) -> None:
+        """Called once per second."""
+        cluster = self._cluster
+        if (
+            not self._requested_name
+            or self._is_request_pending
+            or cluster.leader_id is None
+            or cluster.member_id not in cluster.members
+        ):
+            return
+        if cluster.members[cluster.member_id].first_name == self._requested_name:
+            self._done()  # it joined under this name
+            return
+        self._is_request_pending = True
+        cluster.fibers.run_task(self._ask).addErrback(self._failed)
+
+    def _ask(self) -> None:
+        self._cluster.run_query(update_member(self._cluster.member_id, {STARTED_AS: self._requested_name}))
+        log.info("renamed this server to %s", self._requested_name)
+        self._done()
+
+    def _failed(self, failure: object) -> None:
+        error = getattr(failure, "value", None)
+        self._is_request_pending = False
+        self._attempts += 1
+        is_answer = isinstance(error, RewindError) and not isinstance(error, ReqlError)
+        if is_answer or self._attempts >= MAX_RENAME_ATTEMPTS:
+            log.error("could not rename this server to %s: %s", self._requested_name, error)
+            self._done()
+
+    def _done(self) -> None:
+        self._folder.store_requested_name(self._requested_name)
+        self._requested_name = ""
 
 
 class LinkChannel:

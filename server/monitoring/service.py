@@ -11,21 +11,23 @@ import msgspec
 
 from rewinddb.model.issue import Issue
 from rewinddb.os_calls import wall_seconds
+from rewinddb.reql.env import Env
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.shared_status import SharedStatus
 from rewinddb.server.context import ServerContext
 from rewinddb.server.monitoring.connections import ConnectionSource, connections_table
 from rewinddb.server.monitoring.issues import cluster_issues, log_write_issues, table_availability_issues
 from rewinddb.server.monitoring.jobs_table import JobsTable, QuerySource
-from rewinddb.server.monitoring.member_rpc import MemberRpc
-from rewinddb.server.monitoring.processes import PROCESSES, processes_table
+from rewinddb.server.monitoring.member_rpc import CallMembers, MemberRpc, no_members
 from rewinddb.server.monitoring.rates import TrafficTotals
 from rewinddb.server.monitoring.recent_log import LOGS, RecentLog, logs_table
 from rewinddb.server.monitoring.stats import STATS, StatsTable
-from rewinddb.server.system_tables import Row
+from rewinddb.server.system_tables import Row, SystemTable, SystemTables
+from rewinddb.server.system_tables.table import refuse_writes
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.table_sizes import TableSizes
 
+PROCESSES: Final = "processes"
 WRITE_ERROR: Final = "log_write_error"  # subjects of the status shared between members
 LOCAL_ISSUES: Final = "issues"
 
@@ -76,6 +78,21 @@ def add_monitoring(
     system.add(connections_table(system, connections, wall_seconds, time.monotonic))
     system.add(jobs.definition(), issues.definition(), stats.definition(), logs_table(system, recent_log, rpc.ask))
     return jobs
+
+
+def processes_table(system: SystemTables, own: Callable[[], list[Row]], ask: CallMembers = no_members) -> SystemTable:
+    """The unlisted table of each server's main process and readers. `own` returns the rows of this server."""
+
+    def rows(env: Env, form: str) -> Iterator[Row]:
+        me = system.site.server_id
+        servers = {server.server_id: server for server in system.all_servers(env.data.catalog) if server.is_reachable}
+        told = {**ask(env, PROCESSES, "", servers.keys() - {me}), me: own()}
+        for server_id, processes in told.items():
+            for process in processes:
+                name = servers[server_id].identifier(form)
+                yield {"id": [server_id, process["pid"]], "server": name, **process}
+
+    return SystemTable(PROCESSES, rows, write=refuse_writes(PROCESSES, "system table"))
 
 
 def disk_issues(cluster: Cluster) -> Iterator[Issue]:

@@ -5,24 +5,34 @@ Adding a table takes one `SystemTable` and no other change.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from typing import Final
 
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.errors import ReqlOpFailedError, ReqlResourceLimitError
+from rewinddb.model.keys import primary_key_bytes
 from rewinddb.proxy.auth import Credential
 from rewinddb.reql.env import Env
 from rewinddb.reql.layouts import TaggedServer
+from rewinddb.reql.row_writer import stored_text
 from rewinddb.server.system_tables.db_config import db_config_table
 from rewinddb.server.system_tables.permissions import permissions_table
-from rewinddb.server.system_tables.registry import ServerRegistry
-from rewinddb.server.system_tables.scratch import scratch_table
-from rewinddb.server.system_tables.server_info import ClusterServer, ListServers, Row, ServerInfo, single_server
+from rewinddb.server.system_tables.server_info import (
+    ClusterServer,
+    ListServers,
+    Row,
+    ServerInfo,
+    ServerRegistry,
+    single_server,
+)
 from rewinddb.server.system_tables.servers import cluster_config_table, server_config_table, server_status_table
-from rewinddb.server.system_tables.table import SystemTable, SystemTableSource
+from rewinddb.server.system_tables.table import RowChange, SystemTable, SystemTableSource
 from rewinddb.server.system_tables.table_config import TableConfigTable, planned_row, table_config_row
 from rewinddb.server.system_tables.table_status import has_leader, table_status_row, table_status_table
 from rewinddb.server.system_tables.users import MakeCredential, credentials_table, derive_inline, users_table
 from rewinddb.server.system_tables.writing import WritableSystemTableSource
+
+MAX_SCRATCH_ROWS: Final = 10_000
 
 
 class SystemTables:
@@ -123,3 +133,24 @@ class SystemTables:
     def own(self, catalog: Catalog) -> ClusterServer:
         """This server, with its current configuration."""
         return self._registry.own(catalog)
+
+
+def scratch_table() -> SystemTable:
+    """`_debug_scratch`, an in-memory table that accepts any row, for testing system tables."""
+    held: dict[bytes, Row] = {}
+
+    def rows(env: Env, form: str) -> Iterable[Row]:
+        return held.values()
+
+    def write(change: RowChange) -> Row | None:
+        key = primary_key_bytes(change.key)
+        if change.new is None:
+            held.pop(key, None)
+            return None
+        if key not in held and len(held) >= MAX_SCRATCH_ROWS:
+            raise ReqlResourceLimitError(f"There are {MAX_SCRATCH_ROWS} rows already.")
+        stored_text(change.new)
+        held[key] = change.new
+        return change.new
+
+    return SystemTable("_debug_scratch", rows, write=write, admin_only=True)

@@ -96,3 +96,26 @@ def single_server(site: ServerInfo, catalog: Catalog) -> list[ClusterServer]:
 def database_identifier(catalog: Catalog, table: Table, form: str) -> str:
     """A table's database by name, or by UUID if `form` says so."""
     return table.database if form == "uuid" else catalog.databases_by_uuid[table.database].name
+
+
+@dataclass(slots=True)
+class ServerRegistry:
+    """One per server. `site` is replaced once the ports are known; `list_servers` lists all servers.
+
+    Every server holds a replica of every table, with the same role that it has in the cluster.
+    """
+
+    site: ServerInfo
+    list_servers: ListServers = single_server
+
+    def servers(self, catalog: Catalog) -> list[ClusterServer]:
+        """All servers of the cluster, by id."""
+        return self.list_servers(self.site, catalog)
+
+    def reachable(self, catalog: Catalog) -> list[ClusterServer]:
+        """The reachable servers."""
+        return [server for server in self.servers(catalog) if server.is_reachable]
+
+    def own(self, catalog: Catalog) -> ClusterServer:
+        """This server."""
+        return configured_server(self.site, catalog)

@@ -12,8 +12,7 @@ from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.pseudo_time import make_time
 from rewinddb.reql.env import Env
 from rewinddb.server.system_tables import fields
-from rewinddb.server.system_tables.registry import ServerRegistry
-from rewinddb.server.system_tables.server_info import SERVERS, ClusterServer, Row, ServerInfo
+from rewinddb.server.system_tables.server_info import SERVERS, ClusterServer, Row, ServerInfo, ServerRegistry
 from rewinddb.server.system_tables.table import RowChange, SystemTable
 
 log = logging.getLogger("rewinddb.server")

@@ -18,8 +18,7 @@ from rewinddb.reql.layouts import MAX_SHARDS
 from rewinddb.reql.permissions import require_config
 from rewinddb.reql.terms.indexes import write_hook_row
 from rewinddb.server.system_tables import fields
-from rewinddb.server.system_tables.registry import ServerRegistry
-from rewinddb.server.system_tables.server_info import ClusterServer, Row, database_identifier
+from rewinddb.server.system_tables.server_info import ClusterServer, Row, ServerRegistry, database_identifier
 from rewinddb.server.system_tables.table import RowChange, SystemTable
 
 WRONG_FORMAT = "The change you're trying to make to `rethinkdb.table_config` has the wrong format. "

@@ -10,8 +10,7 @@ from typing import Any
 
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.reql.env import Env
-from rewinddb.server.system_tables.registry import ServerRegistry
-from rewinddb.server.system_tables.server_info import ClusterServer, Row, database_identifier
+from rewinddb.server.system_tables.server_info import ClusterServer, Row, ServerRegistry, database_identifier
 from rewinddb.server.system_tables.table import SystemTable
 
 

@@ -39,5 +39,5 @@ def test_a_damaged_file_is_not_needed(folder, caplog):
     (folder.rows / REPLACED_NAME).write_bytes(b"\x93\x01")
     machine = opened(folder)
     assert machine.replaced.first_index == machine.applied_index + 1
-    assert "is not needed" in caplog.text
+    assert "replaced.msgpack" in caplog.text
     machine.close()

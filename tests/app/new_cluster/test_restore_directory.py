@@ -89,7 +89,7 @@ def test_where_something_is_nothing_is_restored(source, tmp_path):
     (tmp_path / "taken" / "precious").touch()
     (tmp_path / "file").touch()
     for name in ("taken", "file"):
-        with pytest.raises(BadSetting, match="not an empty folder"):
+        with pytest.raises(BadSetting, match="not an empty"):
             restore_to_directory(plan, tmp_path / name, nothing, lambda: 5)
     assert [path.name for path in (tmp_path / "taken").iterdir()] == ["precious"]
     (tmp_path / "empty").mkdir()

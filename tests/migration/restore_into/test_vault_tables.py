@@ -121,7 +121,7 @@ def test_a_moment_is_served_from_a_copy_that_goes(source, tmp_path, monkeypatch)
     settings = daemon.settings
     assert (settings.driver.port, settings.driver.address, settings.http.enabled) == (4711, "127.0.0.9", False)
     assert settings.cluster.port == 0 and settings.server.data_dir == str(made[0].data_dir)
-    assert "cannot be written to" in daemon.why and made[0].rebuilt.rows == 8
+    assert "read-only" in daemon.why and made[0].rebuilt.rows == 8
     assert not list(scratch.iterdir())
     with pytest.raises(KeyboardInterrupt), point_in_time_server.scratch_directory(scratch) as folder:
         assert folder.is_dir()

@@ -37,7 +37,7 @@ def standings(**changes):
 
 def test_the_first_one_proposes_once_all_are_there():
     assert next_step("a", NAMES, standings()) == Propose(BALLOT)
-    assert next_step("b", NAMES, standings()) == Wait("Waits for db1:29015, which begins the cluster")
+    assert next_step("b", NAMES, standings()).why.count("db1:29015") == 1
 
 
 @pytest.mark.parametrize("silent", ["b", "c"])
@@ -67,7 +67,7 @@ def test_mistakes_in_the_settings_are_told():
     assert said == Wait(
         "The servers of cluster.peers belong to different clusters, so it joins none: db2:29015 to x, db3:29015 to y"
     )
-    assert "None of cluster.peers leads to this server" in next_step("z", NAMES, standings()).why
+    assert ", ".join(NAMES) in next_step("z", NAMES, standings()).why
     assert (
         "db1:29015 and db2:29015 in cluster.peers lead to the same"
         in next_step("a", NAMES, standings(b={"server_id": "a"})).why

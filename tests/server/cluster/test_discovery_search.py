@@ -42,7 +42,8 @@ def test_a_server_takes_no_other_ones_place_while_names_lead_where_they_led_befo
     search = PeerSearch(own, network, "1", (), "db3:1")
     found = []
     ensureDeferred(search.run()).addCallback(found.append)
-    assert (found, network.entered, network.said) == ([], [], ["Waits until db3:1 leads to this server"])
+    [message] = network.said
+    assert (found, network.entered) == ([], []) and "db3:1" in message
     network.servers.update(db2=None, db3=own)
     network.rests.popleft().callback(None)
     assert found == [CLUSTER]

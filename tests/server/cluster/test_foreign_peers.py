@@ -3,7 +3,7 @@
 from contextlib import suppress
 
 from rewinddb.server.cluster.discovery_protocol import PeerState
-from rewinddb.server.cluster.foreign_peers import ForeignPeerMonitor
+from rewinddb.server.cluster.peer_monitors import ForeignPeerMonitor
 
 
 class Caller:

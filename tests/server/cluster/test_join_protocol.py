@@ -3,9 +3,11 @@
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from rewinddb.consensus.handshake import MAC_BYTES, KeyExchange
 from rewinddb.model.errors import BadSetting
+from rewinddb.server.cluster.invitations import InvitationDocument, refusal_reason
 from rewinddb.server.cluster.join_protocol import (
     LENGTH,
     MAGIC,
@@ -17,9 +19,7 @@ from rewinddb.server.cluster.join_protocol import (
     decode_token,
     encode_refusal,
     encode_token,
-    invitation_document,
     invitation_key,
-    refusal_reason,
 )
 
 INVITATION = Invitation(("a:1", "b:2"), "cluster", "inv", b"s" * 24)
@@ -90,7 +90,7 @@ def test_the_reason_of_a_refusal_is_told():
         new_request().decode_response(body(encode_refusal("too late")))
 
 
-DOCUMENT = invitation_document(KEY, ends_ms=1000, learner=False)
+DOCUMENT = InvitationDocument(key=KEY.hex(), ends_ms=1000, learner=False)
 
 
 @pytest.mark.parametrize(
@@ -101,8 +101,8 @@ DOCUMENT = invitation_document(KEY, ends_ms=1000, learner=False)
         (DOCUMENT, INVITATION, "other", 0, "belongs to the cluster other"),
         (DOCUMENT, Invitation((), "cluster", "inv", b"guess"), "cluster", 0, "token"),
         (DOCUMENT, INVITATION, "cluster", 1001, "expired"),
-        ({**DOCUMENT, "used_by": "another"}, INVITATION, "cluster", 0, "used by another"),
-        ({**DOCUMENT, "used_by": "server"}, INVITATION, "cluster", 0, ""),
+        (replace(DOCUMENT, used_by="another"), INVITATION, "cluster", 0, "used by another"),
+        (replace(DOCUMENT, used_by="server"), INVITATION, "cluster", 0, ""),
     ],
 )
 def test_who_is_let_in(document, invitation, cluster_id, now_ms, reason):

@@ -3,7 +3,7 @@
 import pytest
 from twisted.internet.task import Clock
 
-from rewinddb.server.cluster.leadership_transfer import POLL_INTERVAL_S, WRITE_DRAIN_TIMEOUT_S, LeadershipTransfer
+from rewinddb.server.cluster.cluster import POLL_INTERVAL_S, WRITE_DRAIN_TIMEOUT_S, LeadershipTransfer
 
 
 class Leader:

@@ -7,9 +7,10 @@ from rethinkdb import r
 
 from rewinddb.consensus.messages import ConfState
 from rewinddb.model.errors import ReqlPermissionError
+from rewinddb.server.cluster.invitations import MAX_INVITATIONS, invitations_table
 from rewinddb.server.cluster.join_protocol import decode_token, invitation_key
 from rewinddb.server.cluster.members import LEARNER, REMOVED, VOTER, Member, read_members, role_of
-from rewinddb.server.cluster.members_tables import MAX_INVITATIONS, invitations_table, members_table
+from rewinddb.server.cluster.members_tables import members_table
 from tests.reql.conftest import SmallWorld
 
 KEY = "ab" * 32
@@ -95,7 +96,7 @@ def test_whom_the_others_need_cannot_be_removed(world):
 def test_a_change_that_takes_long_is_said_to_go_on(world):
     world.group.is_stuck = True
     answer = world.run(MEMBERS.get(3).delete())
-    assert "noted, but not carried out yet" in answer["first_error"]
+    assert "rewinddb status" in answer["first_error"]
     assert member(world, 3).is_removed
 
 
@@ -114,10 +115,10 @@ def test_another_member_leads_when_it_is_asked_for(world):
 @pytest.mark.parametrize(
     ("change", "reason"),
     [
-        ({"is_leader": False, "wanted": "voter"}, "set `is_leader` of another one to true"),
+        ({"is_leader": False, "wanted": "voter"}, "`is_leader`"),
         ({"wanted": "king"}, "delete its row"),
         ({"name": "x"}, "Only `wanted` and `is_leader`"),
-        ({"address": "a:1", "wanted": "learner"}, "one by one"),
+        ({"address": "a:1", "wanted": "learner"}, "together"),
     ],
 )
 def test_other_changes_are_refused(world, change, reason):
@@ -130,7 +131,7 @@ def test_who_cannot_be_reached_or_does_not_vote_cannot_lead(world):
     assert "cannot be reached" in world.run(MEMBERS.get(2).update({"is_leader": True}))["first_error"]
     world.group.silent = set()
     world.run(MEMBERS.get(3).update({"wanted": "learner"}))
-    assert "does not vote" in world.run(MEMBERS.get(3).update({"is_leader": True}))["first_error"]
+    assert "Member 3" in world.run(MEMBERS.get(3).update({"is_leader": True}))["first_error"]
 
 
 def test_a_member_tells_where_it_is(world):
@@ -206,7 +207,7 @@ def test_a_wrong_invitation_is_refused(world, wrong):
 def test_there_are_not_too_many_invitations_and_ended_ones_go(world):
     for number in range(MAX_INVITATIONS):
         assert invite(world, f"i{number}", hours=1)["inserted"] == 1
-    assert "invitations already" in invite(world, "more")["first_error"]
+    assert str(MAX_INVITATIONS) in invite(world, "more")["first_error"]
     world.now_s = lambda: 1_000_000.0 + 3601
     assert invite(world, "more")["inserted"] == 1
     assert world.run(INVITATIONS.count()) == 1

@@ -7,7 +7,7 @@ import pytest
 from rewinddb.server.cluster.discovery_protocol import PeerState
 from rewinddb.server.cluster.discovery_state import read_discovery_state, update_discovery_state
 from rewinddb.server.cluster.members import Member
-from rewinddb.server.cluster.scale_down import ScaleDownMonitor
+from rewinddb.server.cluster.peer_monitors import ScaleDownMonitor
 from rewinddb.server.host.data_directory import DataDirectory
 
 NAMES = ("a", "b")

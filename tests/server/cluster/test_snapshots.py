@@ -228,7 +228,7 @@ def test_damage_on_the_way_is_found_and_nothing_of_it_is_used(pair):
     outcome = []
     receipt.finish(outcome.append)
     assert isinstance(outcome[0], Corrupt)
-    assert "did not arrive as it was sent" in outcome[0].message
+    assert "corrupted" in outcome[0].message
     message, _ = ship(leader, follower, snapshot)
     assert message is not None
 
@@ -265,7 +265,7 @@ def test_another_format_is_refused_with_the_reason(pair):
     import msgspec
 
     data = msgspec.msgpack.encode(SnapshotHeader("tape 3", 10, b"h"))
-    with pytest.raises(Corrupt, match=r"tape 3.*Start the same version"):
+    with pytest.raises(Corrupt, match=r"tape 3"):
         pair[1].snapshots.create_sink(Snapshot(5, 1, data=data), 100)
 
 

@@ -1,8 +1,4 @@
-"""Removes members that were taken out of `cluster.peers` and stopped, as when a StatefulSet is scaled down.
-
-Left as voters, they would count against the majority. A member is removed only if its address was in the list at an
-earlier start, it is unreachable, and every server of the present list confirms that it does not list it.
-"""
+"""Periodic checks that the servers in `cluster.peers` and the members of the cluster are the same."""
 
 from __future__ import annotations
 
@@ -24,10 +20,16 @@ from rewinddb.server.host.data_directory import DataDirectory
 log = logging.getLogger("rewinddb.server")
 
 UNREACHABLE_TICKS: Final = 5  # members report their status each second
+POLL_INTERVAL_S: Final = 60
+FIRST_POLL_S: Final = 5
 
 
 class ScaleDownMonitor:
-    """Removes unlisted members. `names` is this server's `cluster.peers`."""
+    """Removes members that were taken out of `cluster.peers` and stopped, as when a StatefulSet is scaled down.
+
+    Left as voters, they would count against the majority. A member is removed only if its address was in the list at an
+    earlier start, it is unreachable, and every server in `names`, the current list, confirms that it does not list it.
+    """
 
     def __init__(
         self, cluster: Cluster, folder: DataDirectory, names: tuple[str, ...], caller: DiscoveryClient
@@ -99,3 +101,53 @@ class ScaleDownMonitor:
             log.info("member %d cannot be removed yet: %s", member.member_id, error.message)
         else:
             log.warning("member %d was removed: it is stopped, and not in cluster.peers", member.member_id)
+
+
+class ForeignPeerMonitor:
+    """Reports peers that belong to another cluster, as happens if they ran alone before they were given the list.
+
+    Nothing is repaired automatically, because both clusters may hold data that is needed. A peer that does not respond
+    keeps its last known cluster.
+    """
+
+    def __init__(self, names: tuple[str, ...], caller: DiscoveryClient, cluster_id: str) -> None:
+        self._names = names
+        self._client = caller
+        self._cluster_id = cluster_id
+        self._found: dict[str, str] = {}
+        self._wait_s = FIRST_POLL_S
+        self._polling: asyncio.Task[None] | None = None
+
+    def tick(self) -> None:
+        """Called once per second."""
+        self._wait_s -= 1
+        if any(self.issues()):
+            self._wait_s = min(self._wait_s, FIRST_POLL_S)  # during a recovery the mismatch is brief
+        if self._wait_s <= 0 and (self._polling is None or self._polling.done()):
+            self._wait_s = POLL_INTERVAL_S
+            self._polling = asyncio.get_running_loop().create_task(self.look())
+
+    def stop(self) -> None:
+        """Cancels a poll in progress."""
+        if self._polling is not None:
+            self._polling.cancel()
+
+    async def look(self) -> None:
+        """Polls all peers once."""
+        for name in self._names:
+            try:
+                answer = await self._client.ask(name, StateRequest())
+            except REQUEST_ERRORS:
+                continue  # unreachable members have their own issue
+            if isinstance(answer, PeerState):
+                self._found[name] = answer.cluster_id
+
+    def issues(self) -> Iterator[Issue]:
+        """Yields an issue for each peer in another cluster."""
+        for name, cluster_id in self._found.items():
+            if cluster_id not in ("", self._cluster_id):
+                text = (
+                    f"{name} is in cluster.peers but belongs to another cluster, so its writes are not replicated "
+                    "here. Restart the server whose data are not needed with an empty data directory."
+                )
+                yield Issue("peer_in_other_cluster", name, True, text, {"address": name, "cluster_id": cluster_id})
