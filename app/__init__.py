@@ -1,12 +1,14 @@
-"""The server process: assembly of all components, startup and shutdown.
+"""The processes of RewindDB: assembly of all components, startup and shutdown.
 
-    daemon, lifecycle, as_service                             startup, signals, shutdown, fatal errors
-    assemble, applied_changes, web_wiring                     the components and their callbacks
-    check_settings, from_settings, open_ports                 validating and converting settings
-    cluster_entry                                             finding or founding the cluster
-    initial_data, reset_password, stored_rows, disk_reserve   preparing the data directory
-    branch_preloaded, branch_serving, inherited, past_server  servers for branches and for past states
-    server_process                                            a server as a subprocess, for the demo and tests
+    assembly                                    creates the components of a server and connects them
+    daemon, lifecycle, daemonize                startup, signals, shutdown and fatal errors
+    check_settings                              `serve --check-config`
+    cluster_startup, new_cluster/               finding, founding or recovering the cluster
+    initial_data, storage_files                 preparing the data directory
+    worker, worker_fork_server, reader          entry points of worker and reader processes
+    branch_server, branch_preload, inherited    the process that serves a branch
+    point_in_time_server                        a read-only server of a past state
+    server_process                              a server as a subprocess, for the demo and tests
 
 Only the command line imports this package.
 """

@@ -623,12 +623,12 @@ if TYPE_CHECKING:
     from rewinddb.server.external.http_client import HttpClient
 
 
-def build_server_info(settings: Settings, folder: DataDirectory, cache_bytes: int) -> ServerInfo:
+def build_server_info(settings: Settings, directory: DataDirectory, cache_bytes: int) -> ServerInfo:
     hostname, cluster = socket.gethostname(), settings.cluster
     is_explicit = bool(cluster.advertise) and not cluster.peers  # with peers, the server finds its address itself
     return ServerInfo(
-        server_id=folder.identity.server_id,
-        name=folder.identity.name or server_name(settings),
+        server_id=directory.identity.server_id,
+        name=directory.identity.name or server_name(settings),
         hostname=hostname,
         version=f"rethinkdb {RETHINKDB_VERSION} (RewindDB {VERSION})",
         pid=os.getpid(),

@@ -44,18 +44,18 @@ def serve(launch: process.BranchLaunch, channel: Connection) -> None:
     try:
         _init_branch_process(log_file)
         init_process(settings)
-        folder = DataDirectory(Path(settings.server.data_dir))
+        directory = DataDirectory(Path(settings.server.data_dir))
         loop = install_reactor()
         parent = ParentChannel(channel, launch.space_left)
         daemon = Daemon(
-            settings, folder, loop, Inherited(launch.sockets, disk_for_branch(lambda: parent.room), DISK_NAME)
+            settings, directory, loop, Inherited(launch.sockets, disk_for_branch(lambda: parent.room), DISK_NAME)
         )
         if launch.refusal:
             daemon.refuse_writes(launch.refusal)
         daemon.assembly.clients.users.on_next_login = partial(_mark_used, log_file.with_name(USED_FILE))
         parent.follow(daemon, loop, launch.idle_s)
         code = daemon.run()
-        folder.close()
+        directory.close()
     except BaseException:
         logging.getLogger("rewinddb.server").critical("the branch cannot be served", exc_info=True)
     finally:
@@ -97,9 +97,9 @@ class ParentChannel:
         """Handles the parent's commands, and stops the process after `idle_s` without a connection."""
         self._daemon = daemon
         loop.add_reader(self._channel.fileno(), self._on_command)
-        looking = LoopingCall(self._check_idle, idle_s)
-        looking.clock = daemon.assembly.reactor
-        looking.start(idle_s / IDLE_CHECKS, now=False)
+        idle_checks = LoopingCall(self._check_idle, idle_s)
+        idle_checks.clock = daemon.assembly.reactor
+        idle_checks.start(idle_s / IDLE_CHECKS, now=False)
 
     def _check_idle(self, idle_s: float) -> None:
         assembly = self._daemon.assembly
@@ -111,22 +111,22 @@ class ParentChannel:
 
     def _on_command(self) -> None:
         try:
-            word, value = self._channel.recv()
+            command, value = self._channel.recv()
         except (EOFError, OSError):
             os._exit(EXIT_PARENT_GONE)
-        if word == process.SPACE_LEFT:
+        if command == process.SPACE_LEFT:
             self.room = value
-        elif word == process.REOPEN:
+        elif command == process.REOPEN:
             self._daemon.reopen()
-        elif word == process.LINK_ROWS:
+        elif command == process.LINK_ROWS:
             self._link(Path(value))
 
-    def _link(self, folder: Path) -> None:
+    def _link(self, directory: Path) -> None:
         assembly = self._daemon.assembly
         if not assembly.is_started:  # the log has not been replayed yet
-            assembly.reactor.callLater(POLL_INTERVAL_S, self._link, folder)
+            assembly.reactor.callLater(POLL_INTERVAL_S, self._link, directory)
             return
-        assembly.checkpoints.link_rows(folder).addCallbacks(
+        assembly.checkpoints.link_rows(directory).addCallbacks(
             lambda made: self._channel.send((process.ROWS, made)),
             lambda failure: self._channel.send((process.FAILED, str(failure.value))),
         )

@@ -44,18 +44,18 @@ def check_settings(settings: Settings) -> None:
 
 
 def _check_logging(settings: Settings) -> None:
-    told = settings.logging
-    if told.config_file:
-        read_logging_config(told.config_file)
-    elif told.file:
-        _check_writable(Path(told.file), "logging.file")
-    if told.audit_file:
-        _check_writable(Path(told.audit_file), "logging.audit_file")
+    section = settings.logging
+    if section.config_file:
+        read_logging_config(section.config_file)
+    elif section.file:
+        _check_writable(Path(section.file), "logging.file")
+    if section.audit_file:
+        _check_writable(Path(section.audit_file), "logging.audit_file")
 
 
 def _check_writable(path: Path, setting: str) -> None:
-    place = path if path.exists() else path.parent
-    if path.is_dir() or not place.exists() or not os.access(place, os.W_OK):
+    target = path if path.exists() else path.parent
+    if path.is_dir() or not target.exists() or not os.access(target, os.W_OK):
         raise BadSetting(f"{setting}: found {str(path)!r}; allowed: a file that can be written")
 
 

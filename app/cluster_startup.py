@@ -20,30 +20,30 @@ if TYPE_CHECKING:
 
 
 def resolve_cluster(
-    settings: Settings, folder: DataDirectory, loop: asyncio.AbstractEventLoop, say: Callable[[str], None]
+    settings: Settings, directory: DataDirectory, loop: asyncio.AbstractEventLoop, say: Callable[[str], None]
 ) -> Settings:
-    """Returns the updated settings. Raises Stopped or RewindError."""
+    """Returns the updated settings. Raises StartupInterrupted or RewindError."""
     from twisted.internet import reactor
 
     ports = StartupPorts(settings, loop, reactor, say)
-    if folder.identity.is_separating:
-        remove_other_members(folder)  # resume after a crash
+    if directory.identity.is_separating:
+        remove_other_members(directory)  # resume after a crash
     elif settings.cluster.as_new_cluster and settings.cluster.peers:
-        _recover_with_peers(ports, folder)
-    elif settings.cluster.as_new_cluster and (folder.has_cluster or not settings.bootstrap.vault):
-        separate(folder, say)
+        _recover_with_peers(ports, directory)
+    elif settings.cluster.as_new_cluster and (directory.has_cluster or not settings.bootstrap.vault):
+        separate(directory, say)
     with ExitStack() as stack:
         bootstrapper = None
-        if settings.bootstrap.vault and not folder.has_cluster:
+        if settings.bootstrap.vault and not directory.has_cluster:
             from rewinddb.app.new_cluster.bootstrap import Bootstrapper
 
-            bootstrapper = stack.enter_context(closing(Bootstrapper(settings.bootstrap, folder, say)))
+            bootstrapper = stack.enter_context(closing(Bootstrapper(settings.bootstrap, directory, say)))
         if settings.cluster.peers:
-            return find_cluster(ports, folder, None if bootstrapper is None else bootstrapper.attempt)
+            return find_cluster(ports, directory, None if bootstrapper is None else bootstrapper.attempt)
         if bootstrapper is not None and ports.run(_bootstrap_alone(ports, bootstrapper)):
-            folder.adopt_staged()
+            directory.adopt_staged()
         elif bootstrapper is not None and settings.cluster.as_new_cluster:
-            folder.confirm()
+            directory.confirm()
     return settings
 
 
@@ -53,22 +53,22 @@ async def _bootstrap_alone(ports: StartupPorts, bootstrapper: Bootstrapper) -> b
     return is_staged
 
 
-def _recover_with_peers(ports: StartupPorts, folder: DataDirectory) -> None:
+def _recover_with_peers(ports: StartupPorts, directory: DataDirectory) -> None:
     """Handles `--as-new-cluster` when every server may have it. Does nothing for a directory without data."""
-    identity, say = folder.identity, ports.say
-    if not folder.has_cluster or (identity.peers and not identity.is_begun):
+    identity, say = directory.identity, ports.say
+    if not directory.has_cluster or (identity.peers and not identity.is_begun):
         return
-    state = read_log_state(folder)
+    state = read_log_state(directory)
     if state.conf.voters in ((), (identity.member_id,)) and not state.conf.voters_outgoing:
-        separate(folder, say)  # no quorum to lose: this is a copy, or was already separated
+        separate(directory, say)  # no quorum to lose: this is a copy, or was already separated
         return
-    had_flag = read_discovery_state(folder).had_flag
-    is_flag_new = not (folder.is_own_cluster if had_flag is None else had_flag)
-    step = PeerDiscovery(ports, folder).decide_recovery(state.conf, state.raft_term, state.last_index, is_flag_new)
+    had_flag = read_discovery_state(directory).had_flag
+    is_flag_new = not (directory.is_own_cluster if had_flag is None else had_flag)
+    step = PeerDiscovery(ports, directory).decide_recovery(state.conf, state.raft_term, state.last_index, is_flag_new)
     if isinstance(step, FoundNewCluster):
-        separate(folder, say, is_recovery=True)
+        separate(directory, say, is_recovery=True)
     elif isinstance(step, JoinNewCluster):
-        kept = folder.set_aside()
+        kept = directory.set_aside()
         say(f"{step.founder} has founded a new cluster, which this server joins. Its old data are kept in {kept}")
     else:
-        say(f"--as-new-cluster has no effect: {step.why}")
+        say(f"--as-new-cluster has no effect: {step.reason}")

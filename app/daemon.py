@@ -55,8 +55,8 @@ def init_process(settings: Settings) -> None:
     sys.setswitchinterval(GIL_SWITCH_INTERVAL_S)
     limit_malloc_arenas()
     raise_open_file_limit()
-    told = settings.logging
-    log_output.set_up(told.level, told.format, told.file, told.config_file)
+    section = settings.logging
+    log_output.set_up(section.level, section.format, section.file, section.config_file)
     log_output.capture_python_errors()
 
 
@@ -69,11 +69,11 @@ def run(settings: Settings) -> int:
     path = Path(settings.server.data_dir)
     if not (path / "identity.json").exists():
         check_ports_free(settings)  # first, so that a failed start leaves no directory behind
-    folder = DataDirectory(path)
-    if folder.is_new:
-        _print_line(f"Initializing directory {folder.path}")
+    directory = DataDirectory(path)
+    if directory.is_new:
+        _print_line(f"Initializing directory {directory.path}")
     cluster = settings.cluster
-    is_separating = cluster.as_new_cluster or folder.identity.is_separating
+    is_separating = cluster.as_new_cluster or directory.identity.is_separating
     if cluster.join:
         from rewinddb.server.cluster.join import join
 
@@ -81,25 +81,25 @@ def run(settings: Settings) -> int:
             raise BadSetting(
                 "cluster.as_new_cluster: found true together with a token in cluster.join; allowed: one of them"
             )
-        settings = join(settings, folder, _print_line)
+        settings = join(settings, directory, _print_line)
     loop = install_reactor()
-    if is_separating or cluster.peers or (settings.bootstrap.vault and not folder.has_cluster):
+    if is_separating or cluster.peers or (settings.bootstrap.vault and not directory.has_cluster):
         from rewinddb.app.cluster_startup import resolve_cluster
         from rewinddb.server.cluster.startup_ports import StartupInterrupted
 
         try:
-            settings = resolve_cluster(settings, folder, loop, _print_line)
+            settings = resolve_cluster(settings, directory, loop, _print_line)
         except StartupInterrupted:
             _print_line("Server got a signal before it had a cluster; shutting down...")
             return 0
-    if folder.identity.doubt:
-        raise DataMissing(folder.identity.doubt)
-    _print_line(f"Loading data from directory {folder.path}")
-    free_disk_space(folder)
+    if directory.identity.doubt:
+        raise DataMissing(directory.identity.doubt)
+    _print_line(f"Loading data from directory {directory.path}")
+    free_disk_space(directory)
     try:
-        return Daemon(settings, folder, loop).run()
+        return Daemon(settings, directory, loop).run()
     finally:
-        folder.close()
+        directory.close()
 
 
 def _exit_on_sigterm() -> None:
@@ -126,7 +126,7 @@ class Daemon:
     def __init__(
         self,
         settings: Settings,
-        folder: DataDirectory,
+        directory: DataDirectory,
         loop: asyncio.AbstractEventLoop,
         inherited: Inherited = NOTHING_INHERITED,
     ) -> None:
@@ -140,12 +140,14 @@ class Daemon:
         self._reactor: Any = reactor
         self._exit_code = 0
         self._is_stopping = False
-        self.assembly = Assembly(settings, folder, reactor=reactor, loop=loop, on_fatal=self.fail, inherited=inherited)
+        self.assembly = Assembly(
+            settings, directory, reactor=reactor, loop=loop, on_fatal=self.fail, inherited=inherited
+        )
         self._server: Lifecycle = Lifecycle(self.assembly)
 
-    def refuse_writes(self, why: str) -> None:
-        """Makes the server read-only. `why` is the error message for writes."""
-        self._server.refuse_writes(why)
+    def refuse_writes(self, reason: str) -> None:
+        """Makes the server read-only. `reason` is the error message for writes."""
+        self._server.refuse_writes(reason)
 
     def run(self) -> int:
         """Starts the server, serves until it stops, and returns the exit code."""
@@ -158,14 +160,14 @@ class Daemon:
         log.info("stopped", extra={"exit_code": self._exit_code})
         return self._exit_code
 
-    def stop(self, why: str) -> None:
+    def stop(self, reason: str) -> None:
         """Shuts down gracefully. A second call does not wait for queries."""
         if self._is_stopping:
             self._force_exit_after(FORCED_EXIT_TIMEOUT_S)
             self._reactor.callLater(0, self._stop_reactor)
             return
         self._is_stopping = True
-        _print_line(f"Server got {why}; shutting down...")
+        _print_line(f"Server got {reason}; shutting down...")
         timeout_s = self._settings.server.shutdown_timeout_ms / 1000
         self._force_exit_after(timeout_s + FLUSH_TIMEOUT_S)
         drained = self._server.drain(timeout_s)

@@ -15,7 +15,7 @@ from pathlib import Path
 from rewinddb.model.errors import BadSetting, RewindError
 
 
-def switch_user(user: str, group: str, folder: Path) -> None:
+def switch_user(user: str, group: str, directory: Path) -> None:
     """Switches to `user` and `group`, if given. Creates a missing data directory with them as its owner."""
     try:
         account = pwd.getpwnam(user) if user else None
@@ -23,9 +23,9 @@ def switch_user(user: str, group: str, folder: Path) -> None:
     except KeyError as error:
         raise BadSetting(f"--runuser, --rungroup: {error.args[0]}") from error
     try:
-        if not folder.exists():
-            folder.mkdir(parents=True, mode=0o700)
-            os.chown(folder, account.pw_uid if account else -1, group_id)
+        if not directory.exists():
+            directory.mkdir(parents=True, mode=0o700)
+            os.chown(directory, account.pw_uid if account else -1, group_id)
         if group_id >= 0:
             os.setgid(group_id)
         if account is not None:

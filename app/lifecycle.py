@@ -111,9 +111,9 @@ class Lifecycle:
             await server.propose(separation_effects(machine.catalog, *about))
             server.directory.separated()
 
-    def refuse_writes(self, why: str) -> None:
-        """Makes the server read-only for drivers. `why` is the error message for writes."""
-        self._server.replica.refusal = why
+    def refuse_writes(self, reason: str) -> None:
+        """Makes the server read-only for drivers. `reason` is the error message for writes."""
+        self._server.replica.refusal = reason
 
     def announcements(self) -> Iterator[str]:
         """Yields the startup lines in RethinkDB's order. Programs wait for the last one."""
@@ -230,15 +230,15 @@ async def reset_password(password: str, evaluator: Evaluator, fibers: FiberPool,
     users = [Term.TABLE, [[Term.DB, [SYSTEM_DB]], "users"]]
     body = orjson.dumps([1, [Term.UPDATE, [[Term.GET, [users, ADMIN]], {"password": password}]], {}])
     context = QueryContext(ADMIN, ("127.0.0.1", 0), 0, fibers)
-    told = ""
+    last_error = ""
     while True:
         setting: Deferred[object] = fibers.run_task(lambda: evaluator.start(body, context))
         try:
             await setting
         except ReqlError as error:
-            if error.message != told:
+            if error.message != last_error:
                 log.warning("could not reset the password of admin yet: %s", error.message)
-                told = error.message
+                last_error = error.message
             await deferLater(reactor, RETRY_DELAY_S)
         else:
             log.warning("the password of admin was reset: start the server without --reset-password-file next time")

@@ -35,17 +35,17 @@ class PointInTimeOptions:
 
 def serve_point_in_time(
     planned: RestorePlan | PartialRestorePlan,
-    place: PointInTimeOptions,
+    options: PointInTimeOptions,
     progress: Progress,
     now_ms: Callable[[], int],
     on_ready: Callable[[NewCluster], None],
 ) -> int:
     """Restores the target, builds its indexes and serves it until stopped. Returns the exit code."""
-    with scratch_directory(place.scratch) as scratch:
-        made = restore_to_directory(planned, scratch / "data", progress, now_ms)
-        build_indexes(made.data_dir / "rows", progress)
-        on_ready(made)
-        return _serve(made, place)
+    with scratch_directory(options.scratch) as scratch:
+        cluster = restore_to_directory(planned, scratch / "data", progress, now_ms)
+        build_indexes(cluster.data_dir / "rows", progress)
+        on_ready(cluster)
+        return _serve(cluster, options)
 
 
 @contextmanager
@@ -64,7 +64,7 @@ def scratch_directory(parent: Path | None) -> Iterator[Path]:
         signal.signal(signal.SIGTERM, before)
 
 
-def _serve(made: NewCluster, place: PointInTimeOptions) -> int:
+def _serve(cluster: NewCluster, options: PointInTimeOptions) -> int:
     from rewinddb.app.daemon import Daemon
     from rewinddb.server.host import log_output
     from rewinddb.server.host.data_directory import DataDirectory
@@ -73,17 +73,17 @@ def _serve(made: NewCluster, place: PointInTimeOptions) -> int:
     sys.setrecursionlimit(RECURSION_LIMIT)
     log_output.set_up("warning", "text", "", "")
     flags: dict[str, Any] = {
-        "server.data_dir": str(made.data_dir),
-        "driver.port": place.driver_port,
-        "driver.address": place.address,
+        "server.data_dir": str(cluster.data_dir),
+        "driver.port": options.driver_port,
+        "driver.address": options.address,
         "cluster.port": 0,
         "http.enabled": False,
     }
-    folder = DataDirectory(made.data_dir)
+    directory = DataDirectory(cluster.data_dir)
     try:
-        daemon = Daemon(load(None, flags), folder, install_reactor())
-        when = format_time(made.rebuilt.time_ms)
+        daemon = Daemon(load(None, flags), directory, install_reactor())
+        when = format_time(cluster.rebuilt.time_ms)
         daemon.refuse_writes(f"This server is read-only: it serves the data as of {when}.")
         return daemon.run()
     finally:
-        folder.close()
+        directory.close()

@@ -30,64 +30,66 @@ RESERVE_MULTIPLE: Final = 2  # target free space, as a multiple of the reserve
 REPLACED_NAME: Final = "replaced.msgpack"  # see `storage.replaced`
 
 
-def rocks_settings(folder: DataDirectory, cache_bytes: int, compression: str) -> RocksSettings:
+def rocks_settings(directory: DataDirectory, cache_bytes: int, compression: str) -> RocksSettings:
     """Returns the storage engine's settings for a data directory."""
-    return RocksSettings(cache_bytes, memtable_bytes(folder.path), compression=compression, is_main=True)
+    return RocksSettings(cache_bytes, memtable_bytes(directory.path), compression=compression, is_main=True)
 
 
 def open_storage(
-    folder: DataDirectory,
+    directory: DataDirectory,
     rocks: RocksSettings,
     listeners: MachineListeners | None = None,
     watched: set[int] | None = None,
 ) -> Machine:
     """Opens the storage engine and its state machine. Raises RewindError."""
-    engine = RocksEngine(folder.rows, rocks)
+    engine = RocksEngine(directory.rows, rocks)
     machine = Machine(engine, index_function, listeners=listeners, watched=watched, time_slice_s=APPLY_TIME_SLICE_S)
     try:
-        machine.replaced.load(folder.rows / REPLACED_NAME, machine.applied_index)
+        machine.replaced.load(directory.rows / REPLACED_NAME, machine.applied_index)
     except (OSError, msgspec.MsgspecError) as error:
-        log.warning("could not read the cache file %s; continuing without it: %s", folder.rows / REPLACED_NAME, error)
+        log.warning(
+            "could not read the cache file %s; continuing without it: %s", directory.rows / REPLACED_NAME, error
+        )
     return machine
 
 
-def close_storage(folder: DataDirectory, machine: Machine) -> None:
+def close_storage(directory: DataDirectory, machine: Machine) -> None:
     """Closes the storage engine, which must no longer be in use."""
     try:
-        machine.replaced.save(folder.rows / REPLACED_NAME, machine.engine.applied_index)
+        machine.replaced.save(directory.rows / REPLACED_NAME, machine.engine.applied_index)
     except OSError as error:
-        log.warning("could not write the cache file %s: %s", folder.rows / REPLACED_NAME, error)
+        log.warning("could not write the cache file %s: %s", directory.rows / REPLACED_NAME, error)
     machine.engine.close()
 
 
-def free_disk_space(folder: DataDirectory) -> None:
+def free_disk_space(directory: DataDirectory) -> None:
     """Frees space on a full disk so that the server can start. Raises OSError or RewindError.
 
     Checkpoints are deleted first, since only point-in-time recovery needs them. Then WAL segments that are durably
     applied are deleted, oldest first and no more than startup needs. A vault that lacks them needs a new base backup,
     and a member gets a snapshot.
     """
-    free, disk_bytes = disk_usage(folder.path)
+    free, disk_bytes = disk_usage(directory.path)
     if free >= reserved_bytes(disk_bytes):
         return
-    if (folder.path / CHECKPOINTS).exists():
-        shutil.rmtree(folder.path / CHECKPOINTS)
+    if (directory.path / CHECKPOINTS).exists():
+        shutil.rmtree(directory.path / CHECKPOINTS)
         log.error("the disk was full: deleted this server's checkpoints so that it can start")
     files = OsFiles()
-    for name in files.names(folder.log):
+    for name in files.names(directory.log):
         if is_spare(name):
-            files.remove(folder.log / name)
-    wanted = reserved_bytes(disk_bytes) * RESERVE_MULTIPLE
-    if disk_usage(folder.path)[0] >= wanted or not (folder.rows / "CURRENT").exists():
+            files.remove(directory.log / name)
+    target_bytes = reserved_bytes(disk_bytes) * RESERVE_MULTIPLE
+    if disk_usage(directory.path)[0] >= target_bytes or not (directory.rows / "CURRENT").exists():
         return
-    reader = RocksReader(folder.rows)
+    reader = RocksReader(directory.rows)
     durable = reader.applied_index
     reader.close()
-    segments = list_segments(files, folder.log)
+    segments = list_segments(files, directory.log)
     removed = 0
-    while disk_usage(folder.path)[0] < wanted and len(segments) > 1 and segments[1].first_index <= durable + 1:
+    while disk_usage(directory.path)[0] < target_bytes and len(segments) > 1 and segments[1].first_index <= durable + 1:
         files.remove(segments.pop(0).path)
-        files.sync_directory(folder.log)
+        files.sync_directory(directory.log)
         removed += 1
     if removed:
         log.error(

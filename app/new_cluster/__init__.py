@@ -1,9 +1,8 @@
-"""Starts a new cluster from existing data: a restore, a branch, or a member that leaves its cluster.
+"""Starts a new cluster from existing data: a restore, or a member that leaves its cluster.
 
     separation                 `--as-new-cluster`: keeps a directory's data under new IDs, without other members
-    restored                   `restore --data-dir`: restores a recovery target into a new data directory
+    restore_directory          `restore --data-dir`: restores a recovery target into a new data directory
     bootstrap, bootstrap_job   `bootstrap.vault`: restores instead of starting empty
-    new_log                    the first log entry after copied data
     lineage                    where in a vault the new cluster keeps its backups
 
 Invariant: the new cluster can never be mistaken for the old one.

@@ -45,10 +45,10 @@ def bootstrap_vault_access(settings: Bootstrap) -> VaultAccess:
 class Bootstrapper:
     """Restores into the staging directory of an empty data directory. `DataDirectory.adopt_staged` activates it."""
 
-    def __init__(self, settings: Bootstrap, folder: DataDirectory, say: Callable[[str], None]) -> None:
+    def __init__(self, settings: Bootstrap, directory: DataDirectory, say: Callable[[str], None]) -> None:
         """Raises BadSetting."""
         self._url = bootstrap_vault_access(settings).url
-        self._staging = folder.path / STAGING
+        self._staging = directory.path / STAGING
         self._request = BootstrapRequest(settings, str(self._staging))
         self._say = say
         self._backoff = Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S)

@@ -1,7 +1,7 @@
 """The child process that restores the newest state of `bootstrap.vault` into a staging directory.
 
-It reads a `BootstrapRequest` from the first line of standard input and exits when that is closed. Its output is shown to the
-operator. The exit code is 0 if the vault was restored or is empty; the staging directory exists only in the first case.
+It reads a `BootstrapRequest` from the first line of standard input and exits when that is closed. Its output is shown
+to the operator. The exit code is 0 if the vault was restored or is empty; only a restore creates the staging directory.
 """
 
 from __future__ import annotations

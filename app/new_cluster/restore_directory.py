@@ -76,33 +76,33 @@ def restore_to_directory(
     began_s = time.monotonic()
     data_dir = data_dir.absolute()
     check_empty(data_dir)
-    folder = _lock_staging(data_dir)
+    directory = _lock_staging(data_dir)
     try:
-        _check_space(folder.path, planned.stored_bytes)
+        _check_space(directory.path, planned.stored_bytes)
         not_back = None
         if isinstance(planned, PartialRestorePlan):
-            rebuilt, not_back = rebuild_from_partial_backups(planned, folder.rows, progress)
+            rebuilt, not_back = rebuild_from_partial_backups(planned, directory.rows, progress)
         else:
             with suggesting_workarounds(planned):
-                rebuilt = rebuild(planned.source, folder.rows, progress, workers=max_worker_count())
-        catalog = _read_catalog(folder.rows)
+                rebuilt = rebuild(planned.source, directory.rows, progress, workers=max_worker_count())
+        catalog = _read_catalog(directory.rows)
         check_definitions(_table_definitions(catalog))
-        cluster_id = folder.identity.cluster_id
+        cluster_id = directory.identity.cluster_id
         if predecessor:
             effects = successor_effects(catalog, cluster_id, rebuilt.log_index, now_ms(), predecessor)
         else:
             effects = copy_effects(catalog, cluster_id)
-        create_log(folder.log, rebuilt.log_index, rebuilt.raft_term, effects, now_ms())
-        sync_path(folder.path)
+        create_log(directory.log, rebuilt.log_index, rebuilt.raft_term, effects, now_ms())
+        sync_path(directory.path)
         check_empty(data_dir)
-        folder.path.rename(data_dir)
+        directory.path.rename(data_dir)
         sync_path(data_dir.parent)
     except BaseException:
-        shutil.rmtree(folder.path, ignore_errors=True)
+        shutil.rmtree(directory.path, ignore_errors=True)
         raise
     finally:
-        folder.close()
-    identity = folder.identity
+        directory.close()
+    identity = directory.identity
     seconds = time.monotonic() - began_s
     return NewCluster(
         data_dir, identity.cluster_id, identity.server_id, rebuilt, len(catalog.tables), seconds, not_back
@@ -111,17 +111,17 @@ def restore_to_directory(
 
 def _lock_staging(data_dir: Path) -> DataDirectory:
     """Locks the staging directory next to `data_dir` and removes the leftovers of an interrupted restore."""
-    folder = DataDirectory(data_dir.with_name(data_dir.name + ".restoring"))
-    for entry in folder.path.iterdir():
+    directory = DataDirectory(data_dir.with_name(data_dir.name + ".restoring"))
+    for entry in directory.path.iterdir():
         if entry.name not in ("lock", "identity.json"):
             shutil.rmtree(entry, ignore_errors=True)
-    return folder
+    return directory
 
 
-def _check_space(folder: Path, needed: int) -> None:
-    free = shutil.disk_usage(folder).free
+def _check_space(directory: Path, needed: int) -> None:
+    free = shutil.disk_usage(directory).free
     if needed + MIN_FREE_BYTES > free:
-        raise DiskFull(f"The restore needs more than {needed >> 20} MiB; {folder.parent} has {free >> 20} MiB free.")
+        raise DiskFull(f"The restore needs more than {needed >> 20} MiB; {directory.parent} has {free >> 20} MiB free.")
 
 
 def _read_catalog(rows: Path) -> Catalog:

@@ -52,24 +52,22 @@ READ_BYTES: Final = 8 << 20
 FIRST_BACKUP: Final = "new cluster"  # `requested_by` and `schedule` of that job
 
 
-def separate(folder: DataDirectory, say: Callable[[str], None], is_recovery: bool = False) -> None:
+def separate(directory: DataDirectory, say: Callable[[str], None], is_recovery: bool = False) -> None:
     """Turns a directory into a new cluster, unless that was done before. Raises Corrupt, DiskFull or SyncFailed.
 
     With `is_recovery`, the old cluster is known to have lost its quorum. The new one is then its successor, and is
     created even if the directory was separated before.
     """
-    if not is_recovery and (folder.is_new or folder.is_own_cluster):
-        folder.confirm()
+    if not is_recovery and (directory.is_new or directory.is_own_cluster):
+        directory.confirm()
         return
-    before = folder.identity
-    update_discovery_state(folder, predecessor=before.cluster_id if is_recovery else "")
-    folder.separate(before.name if is_recovery else "")
-    last_index, last_ms, others = remove_other_members(folder)
+    before = directory.identity
+    update_discovery_state(directory, predecessor=before.cluster_id if is_recovery else "")
+    directory.separate(before.name if is_recovery else "")
+    last_index, last_ms, others = remove_other_members(directory)
     say(
-
-            f"This data directory now belongs to a new cluster, {folder.identity.cluster_id}, with this server as its "
-            "only member"
-
+        f"This data directory now belongs to a new cluster, {directory.identity.cluster_id}, with this server as its "
+        "only member"
     )
     when = f" of {format_time(last_ms)}" if last_ms else ""
     say(f"It holds everything up to entry {last_index} of the log{when}")
@@ -91,18 +89,18 @@ class LogEnd:
     last_ms: int
 
 
-def read_log_state(folder: DataDirectory) -> LogEnd:
+def read_log_state(directory: DataDirectory) -> LogEnd:
     """Reads the end of a stopped server's log. Raises Corrupt."""
-    with _opened_log(folder) as (_, state):
+    with _opened_log(directory) as (_, state):
         return state
 
 
 @contextmanager
-def _opened_log(folder: DataDirectory) -> Iterator[tuple[LogStore, LogEnd]]:
-    engine = RocksEngine(folder.rows, RocksSettings(cache_bytes=8 << 20))
+def _opened_log(directory: DataDirectory) -> Iterator[tuple[LogStore, LogEnd]]:
+    engine = RocksEngine(directory.rows, RocksSettings(cache_bytes=8 << 20))
     applied_index = engine.applied_index
     engine.close()
-    store = LogStore(folder.log, applied_index, installed=installed_snapshot(folder.rows))
+    store = LogStore(directory.log, applied_index, installed=installed_snapshot(directory.rows))
     try:
         last_index, last_ms = store.last_index(), 0
         changes = []
@@ -119,22 +117,22 @@ def _opened_log(folder: DataDirectory) -> Iterator[tuple[LogStore, LogEnd]]:
         raise store.failed
 
 
-def remove_other_members(folder: DataDirectory) -> tuple[int, int, list[int]]:
+def remove_other_members(directory: DataDirectory) -> tuple[int, int, list[int]]:
     """Appends entries that remove all other members from the Raft configuration.
 
     Returns the previous last index, its timestamp or 0, and the removed members.
     """
-    with _opened_log(folder) as (store, state):
+    with _opened_log(directory) as (store, state):
         hard_state, conf, last_index = store.initial_state()[0], state.conf, state.last_index
-        me, raft_term = folder.identity.member_id, hard_state.raft_term + 1
+        me, raft_term = directory.identity.member_id, hard_state.raft_term + 1
         steps = [
             Entry(last_index + number, raft_term, EntryKind.CONF_CHANGE_V2, encode_conf_change(change))
             for number, change in enumerate(changes_to_single_member(me, conf), 1)
         ]
         if steps:
             store.append(steps, HardState(raft_term, me, steps[-1].index), None)
-    everybody = {*conf.voters, *conf.voters_outgoing, *conf.learners, *conf.learners_next}
-    return last_index, state.last_ms, sorted(everybody - {me})
+    members = {*conf.voters, *conf.voters_outgoing, *conf.learners, *conf.learners_next}
+    return last_index, state.last_ms, sorted(members - {me})
 
 
 def changes_to_single_member(me: int, conf: ConfState) -> Iterator[ConfChange]:
@@ -172,9 +170,15 @@ def separation_effects(
             effects += [(int(Kind.DELETE_SYSTEM), collection, key) for key in catalog.documents(collection)]
     vaults = catalog.documents(VAULTS)
     for key, vault in vaults.items():
-        place = cluster_location(vault["url"], cluster_id, predecessor)
-        if place != vault["url"]:
-            new = {"url": place, "claimed": False, "missing": None, "since_index": log_index, "noted_index": log_index}
+        location = cluster_location(vault["url"], cluster_id, predecessor)
+        if location != vault["url"]:
+            new = {
+                "url": location,
+                "claimed": False,
+                "missing": None,
+                "since_index": log_index,
+                "noted_index": log_index,
+            }
             effects.append((int(Kind.PUT_SYSTEM), VAULTS, key, {**vault, **new, "label": None}))
     if active := sorted(vault["name"] for vault in vaults.values() if not vault["pause"]):
         job, _ = backup_document(cluster_id, {"vaults": active}, catalog, now_ms, FIRST_BACKUP)

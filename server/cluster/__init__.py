@@ -1,14 +1,16 @@
 """Cluster membership: founding a cluster, joining it, changing its members, and messages between them.
 
-    cluster, cluster_wiring                     this server as a member, and its assembly
-    members, members_tables, member_queries     member documents and the system tables that change them
-    join, join_protocol, join_listener          joining with a token
-    find_cluster, peer_search, first_members    discovery and founding with `cluster.peers`
-    founding, recovery                          guards against founding by mistake; recovery after quorum loss
-    links, ports                                connections to the other members
+    service, cluster                            the components of a member, and its periodic work
+    members, members_tables, member_queries     member documents and the system table that changes them
+    invitations, join, join_protocol            joining with a token
+    discovery*, sealed_exchange, initial_log    finding or founding a cluster with `cluster.peers`
+    peer_monitors                               mismatches between `cluster.peers` and the members
+    data_loss_guard, quorum_recovery            guards against founding by mistake; recovery after quorum loss
+    new_log                                     the log of a cluster that starts from copied data
+    listener, links, startup_ports              the cluster port and connections to the other members
     member_status, shared_status, health        status reports
     snapshots, snapshot_files                   Raft snapshots
-    leadership_transfer, slow_leader            moving leadership
+    slow_leader                                 makes a slow leader step down
     cluster_evaluator                           whether a query may run on this member
     servers                                     the members as RethinkDB's system tables show them
 

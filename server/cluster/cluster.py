@@ -73,7 +73,7 @@ REMOVED_ERROR: Final = RewindError(
 
 
 class Links(Protocol):
-    """The connections to the other servers (`server.membership.links`)."""
+    """The connections to the other servers (`server.cluster.links`)."""
 
     def send_query(self, member: int, payload: bytes) -> bool:
         """Sends a non-Raft message to a member. Returns False if there is no link."""
@@ -216,7 +216,10 @@ class Cluster:
 
     def active(self) -> list[int]:
         """Returns the responsive members, this one first. Meaningful only on the leader."""
-        return [self.member_id, *(member for member, reach in self._follower_progress().items() if reach.is_active)]
+        return [
+            self.member_id,
+            *(member for member, followers in self._follower_progress().items() if followers.is_active),
+        ]
 
     def _follower_progress(self) -> dict[int, FollowerProgress]:
         core = self._node.core
@@ -289,8 +292,8 @@ class Cluster:
         """Returns the status fields of a member's row in `rethinkdb.members`."""
         member_id, core = member.member_id, self._node.core
         status = self.status_of(member_id)
-        is_told_by_leader = core.is_leader and member_id != self.member_id
-        progress = core.tracker.progress.get(member_id) if is_told_by_leader else None
+        is_tracked = core.is_leader and member_id != self.member_id
+        progress = core.tracker.progress.get(member_id) if is_tracked else None
         health = member_health(member, self.conf, status, progress, self._links.is_linked(member_id))
         shipped = self._links.snapshot_progress(member_id)
         clock = {"clock_ahead_ms": self._member_statuses.ahead_ms(member_id)} if status is not None else {}
@@ -340,8 +343,8 @@ class Cluster:
         self._check_own_removal()
 
     def _check_own_removal(self) -> None:
-        mine = self.members.get(self.member_id)
-        if mine is not None and self._has_left(mine):
+        own = self.members.get(self.member_id)
+        if own is not None and self._has_left(own):
             self._on_removed(REMOVED_ERROR)
 
     def conf_changed(self) -> None:
@@ -447,7 +450,7 @@ class Cluster:
         if is_low and self._node.is_leader and not self.is_sole_voter:
             self.step_down("its disk is nearly full")
 
-    def step_down(self, why: str) -> None:
+    def step_down(self, reason: str) -> None:
         """Transfers leadership to another member, if a suitable one exists."""
         now = self._reactor.seconds()
         if now - self._stepped_down_s < STEP_DOWN_INTERVAL_S:
@@ -455,23 +458,23 @@ class Cluster:
         self._stepped_down_s = now
         successor = self._successor()
         if successor is None:
-            log.warning("this member should step down (%s), but no other member can be the leader", why)
+            log.warning("this member should step down (%s), but no other member can be the leader", reason)
         else:
-            log.info("transferring leadership to member %d: %s", successor, why)
+            log.info("transferring leadership to member %d: %s", successor, reason)
             self.transfer_to(successor)
 
     def _successor(self) -> int | None:
-        reach = self._follower_progress()
-        poor, unready = [], []
-        for member in reach:
+        followers = self._follower_progress()
+        unfit, unready = [], []
+        for member in followers:
             status = self.status_of(member)
             wanted = self.members[member].wanted if member in self.members else LEARNER
             if status is None or status.is_disk_low or wanted != "voter":
-                poor.append(member)
+                unfit.append(member)
             elif status.indexes_waiting:
                 unready.append(member)
-        best = choose_successor(self.conf, reach, [*poor, *unready], self.member_id)
-        return best if best is not None else choose_successor(self.conf, reach, poor, self.member_id)
+        best = choose_successor(self.conf, followers, [*unfit, *unready], self.member_id)
+        return best if best is not None else choose_successor(self.conf, followers, unfit, self.member_id)
 
     def transfer_to(self, member_id: int) -> None:
         """Transfers leadership to a member as soon as that interrupts no query."""
@@ -487,14 +490,14 @@ class Cluster:
             return done
         self.transfer_to(successor)
 
-        def look() -> None:
-            is_over = not self._node.is_leader and self._node.leader_id is not None
-            if is_over or self._reactor.seconds() >= until:
+        def poll() -> None:
+            is_done = not self._node.is_leader and self._node.leader_id is not None
+            if is_done or self._reactor.seconds() >= until:
                 done.callback(None)
             else:
-                self._reactor.callLater(POLL_INTERVAL_S, look)
+                self._reactor.callLater(POLL_INTERVAL_S, poll)
 
-        look()
+        poll()
         return done
 
     # -- this member's own document
@@ -503,15 +506,15 @@ class Cluster:
         """Keeps this member's document up to date, and creates it on the founding server."""
         if self._is_updating_document or self._node.leader_id is None:
             return
-        mine = self.members.get(self.member_id)
+        own = self.members.get(self.member_id)
         about = self._details()
-        told: dict[str, Any] = {
+        reported: dict[str, Any] = {
             "address": self.me.address,
             "version": self.me.version,
             "features": list(FEATURES),
             "about": about,
         }
-        if mine is None:
+        if own is None:
             if not (self._node.can_serve and self.is_sole_voter):
                 return
             first = Member(
@@ -526,26 +529,26 @@ class Cluster:
                 about=about,
             )
             self._run(lambda: self._propose([*delete_foreign_members(self._catalog, self.cluster_id), first.effect()]))
-        elif mine.is_removed or told == {
-            "address": mine.address,
-            "version": mine.version,
-            "features": list(mine.features),
-            "about": mine.about,
+        elif own.is_removed or reported == {
+            "address": own.address,
+            "version": own.version,
+            "features": list(own.features),
+            "about": own.about,
         }:
             return
         else:
-            self._run(lambda: self.fibers.run_task(lambda: self.run_query(update_member(self.member_id, told))))
+            self._run(lambda: self.fibers.run_task(lambda: self.run_query(update_member(self.member_id, reported))))
 
-    def _run(self, begin: Callable[[], Deferred[Any]]) -> None:
+    def _run(self, start: Callable[[], Deferred[Any]]) -> None:
         self._is_updating_document = True
 
-        def ended(result: Any) -> None:
+        def finished(result: Any) -> None:
             self._is_updating_document = False
             if isinstance(getattr(result, "value", None), Exception):
                 log.info("could not update this member's document yet: %s", result.value)
 
         try:
-            begin().addBoth(ended)
+            start().addBoth(finished)
         except NotLeader:
             self._is_updating_document = False
 

@@ -37,7 +37,7 @@ class DataMissing(RewindError):
 
 
 def check_data_expected(settings: Settings) -> None:
-    """Raises Unexpected if `server.expect_data` is set and the data directory is not initialized."""
+    """Raises DataMissing if `server.expect_data` is set and the data directory is not initialized."""
     data_dir = Path(settings.server.data_dir).absolute()
     if settings.server.expect_data and not (data_dir / "identity.json").exists():
         raise DataMissing(f"There are no data in {data_dir}, but server.expect_data is set.")
@@ -46,10 +46,10 @@ def check_data_expected(settings: Settings) -> None:
 class DataLossGuard:
     """Watches for members of another cluster that take this server for one of theirs. `on_fatal` shuts it down."""
 
-    def __init__(self, settings: Cluster, folder: DataDirectory, on_fatal: Callable[[RewindError], None]) -> None:
+    def __init__(self, settings: Cluster, directory: DataDirectory, on_fatal: Callable[[RewindError], None]) -> None:
         self._on_fatal = on_fatal
-        self._folder = folder
-        self._is_suspect = folder.is_new and not folder.identity.peers and not folder.is_own_cluster
+        self._directory = directory
+        self._is_suspect = directory.is_new and not directory.identity.peers and not directory.is_own_cluster
         # No member would call a random port, or the default address and port.
         usual = Cluster()
         is_known = settings.port != 0 and (settings.port, settings.address) != (usual.port, usual.address)
@@ -58,8 +58,8 @@ class DataLossGuard:
         self._is_serving = False
         self._error: DataMissing | None = None
 
-    def waits(self, now_s: float) -> bool:
-        """Whether to keep waiting for such calls before serving. Raises Unexpected if there was one."""
+    def is_waiting(self, now_s: float) -> bool:
+        """Whether to keep waiting for such calls before serving. Raises DataMissing if there was one."""
         if self._error is not None:
             raise self._error
         if self._until_s is None:
@@ -71,15 +71,15 @@ class DataLossGuard:
         self._is_serving = now_s >= self._until_s
         return not self._is_serving
 
-    def called_by(self, hello: Hello) -> None:
+    def on_foreign_member(self, hello: Hello) -> None:
         """Called when a member of another cluster connects."""
         if not self._is_suspect or self._error is not None:
             return
         self._error = DataMissing(
             f"Member {hello.member_id} of the cluster {hello.cluster_id[:64]} expects this server to be its member "
-            f"{hello.to}, but the data directory {self._folder.path} was empty at startup, so this server does not "
+            f"{hello.to}, but the data directory {self._directory.path} was empty at startup, so this server does not "
             "serve."
         )
-        self._folder.refuse(self._error.message)
+        self._directory.refuse(self._error.message)
         if self._is_serving:
             self._on_fatal(self._error)

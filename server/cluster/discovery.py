@@ -55,7 +55,7 @@ from rewinddb.server.host.data_directory import SECRET_BYTES, DataDirectory
 log = logging.getLogger("rewinddb.server")
 
 BootstrapAttempt = Callable[[], Coroutine[Any, Any, bool | None]]
-"""`peer_search.Bootstrap` as an asyncio coroutine."""
+"""`discovery_search.RestoreAttempt` as an asyncio coroutine."""
 
 MIN_SECRET_LENGTH: Final = 16
 POLL_INTERVAL_S: Final = 0.5
@@ -65,14 +65,14 @@ NO_CLUSTER: Final = "This server belongs to no cluster yet."
 ADDRESS_ATTEMPTS: Final = 6  # attempts of an existing member to find its own address
 
 
-def founding_proposal(folder: DataDirectory) -> ClusterProposal | None:
+def founding_proposal(directory: DataDirectory) -> ClusterProposal | None:
     """Returns the founding proposal of this directory's cluster, if this server was one of several founders."""
-    first, identity = read_discovery_state(folder).vote.accepted, folder.identity
-    is_one = first is not None and (first.cluster_id, first.id_of(identity.server_id)) == (
+    proposal, identity = read_discovery_state(directory).vote.accepted, directory.identity
+    is_founder = proposal is not None and (proposal.cluster_id, proposal.id_of(identity.server_id)) == (
         identity.cluster_id,
         identity.member_id,
     )
-    return first if is_one else None
+    return proposal if is_founder else None
 
 
 def read_peer_key(file: str) -> bytes:
@@ -97,23 +97,23 @@ def peer_for_hostname(names: tuple[str, ...]) -> str:
     return found[0] if len(found) == 1 else ""
 
 
-def find_cluster(ports: StartupPorts, folder: DataDirectory, bootstrap: BootstrapAttempt | None = None) -> Settings:
+def find_cluster(ports: StartupPorts, directory: DataDirectory, bootstrap: BootstrapAttempt | None = None) -> Settings:
     """Waits until the directory belongs to a cluster and returns the updated settings.
 
-    Raises Stopped or RewindError.
+    Raises StartupInterrupted or RewindError.
     """
     settings = ports.settings
     names = normalize_peers(settings.cluster.peers, settings.cluster.port)
     known = settings.cluster.advertise or peer_for_hostname(names)
-    address = known or read_discovery_state(folder).address
-    if not folder.has_cluster or not (settings.cluster.advertise or address in names):
-        PeerDiscovery(ports, folder).find(bootstrap)
-        address = known or read_discovery_state(folder).address
-    note, first = read_discovery_state(folder), founding_proposal(folder)
-    earlier = note.listed or ([] if first is None else [member.address for member in first.members])
+    address = known or read_discovery_state(directory).address
+    if not directory.has_cluster or not (settings.cluster.advertise or address in names):
+        PeerDiscovery(ports, directory).find(bootstrap)
+        address = known or read_discovery_state(directory).address
+    state, proposal = read_discovery_state(directory), founding_proposal(directory)
+    earlier = state.listed or ([] if proposal is None else [member.address for member in proposal.members])
     try:
         update_discovery_state(
-            folder, listed=tuple(dict.fromkeys((*names, *earlier))), had_flag=settings.cluster.as_new_cluster
+            directory, listed=tuple(dict.fromkeys((*names, *earlier))), had_flag=settings.cluster.as_new_cluster
         )
     except OSError as error:  # a full disk must not prevent startup, which frees space
         log.warning("could not record the current cluster.peers: %s", error)
@@ -121,38 +121,38 @@ def find_cluster(ports: StartupPorts, folder: DataDirectory, bootstrap: Bootstra
 
 
 class PeerDiscovery:
-    """Runs a `PeerSearch` with real ports, clocks and files. Implements `Surroundings`."""
+    """Runs a `PeerSearch` with real ports, clocks and files. Implements `DiscoveryIO`."""
 
-    def __init__(self, ports: StartupPorts, folder: DataDirectory) -> None:
-        settings, identity = ports.settings, folder.identity
+    def __init__(self, ports: StartupPorts, directory: DataDirectory) -> None:
+        settings, identity = ports.settings, directory.identity
         self._ports = ports
-        self._folder = folder
+        self._directory = directory
         self.say = ports.say
         self._key = read_peer_key(settings.cluster.secret_file)
         self._client = DiscoveryClient(self._key, settings.cluster.tls)
         self._problems: dict[str, str] = {}
-        names, note = normalize_peers(settings.cluster.peers, settings.cluster.port), read_discovery_state(folder)
-        standing = PeerState(
+        names, state = normalize_peers(settings.cluster.peers, settings.cluster.port), read_discovery_state(directory)
+        peer_state = PeerState(
             identity.server_id,
             server_name(settings) if settings.server.name else "",
             names,
-            identity.cluster_id if folder.has_cluster else "",
-            note.vote,
-            predecessor=note.predecessor,
+            identity.cluster_id if directory.has_cluster else "",
+            state.vote,
+            predecessor=state.predecessor,
             bootstraps=bool(settings.bootstrap.vault),
         )
-        self._search = PeerSearch(standing, self, VERSION, FEATURES, peer_for_hostname(names))
+        self._search = PeerSearch(peer_state, self, VERSION, FEATURES, peer_for_hostname(names))
 
     def find(self, bootstrap: BootstrapAttempt | None) -> None:
-        """Gives an empty directory a cluster, and records this server's address. Raises Stopped or RewindError."""
+        """Gives an empty directory a cluster, and records this server's address. Raises StartupInterrupted or RewindError."""
         self._ports.run(self._find(bootstrap), self._listener())
 
     def decide_recovery(
         self, conf: ConfState, raft_term: int, last_index: int, is_flag_new: bool
     ) -> ResumeMembership | FoundNewCluster | JoinNewCluster:
-        """Decides what a member with `--as-new-cluster` and this log does. Raises Stopped or RewindError."""
-        replica = ReplicaState(self._folder.identity.member_id, raft_term, last_index, is_recovering=True)
-        self._search.standing = msgspec.structs.replace(self._search.standing, replica=replica)
+        """Decides what a member with `--as-new-cluster` and this log does. Raises StartupInterrupted or RewindError."""
+        replica = ReplicaState(self._directory.identity.member_id, raft_term, last_index, is_recovering=True)
+        self._search.peer_state = msgspec.structs.replace(self._search.peer_state, replica=replica)
         return self._ports.run(self._decide_recovery(conf, is_flag_new), self._listener())
 
     async def _decide_recovery(
@@ -163,52 +163,54 @@ class PeerDiscovery:
         seen: dict[str, PeerState] = {}
         while True:
             has_waited = time.monotonic() >= until_s
-            seen |= {name: standing for name, standing in (await search.look()).items() if standing is not None}
-            step = recovery_step(search.standing, conf, seen, has_waited, is_flag_new)
+            seen |= {name: peer_state for name, peer_state in (await search.poll()).items() if peer_state is not None}
+            step = recovery_step(search.peer_state, conf, seen, has_waited, is_flag_new)
             if not isinstance(step, Wait):
                 await self._ports.sleep(LINGER_S)
                 return step
-            search.report_once(step.why)
-            await self.rest()
+            search.report_once(step.reason)
+            await self.pause()
 
     async def _find(self, bootstrap: BootstrapAttempt | None) -> None:
-        folder, search = self._folder, self._search
-        if folder.has_cluster:
+        directory, search = self._directory, self._search
+        if directory.has_cluster:
             address = await search.find_address(ADDRESS_ATTEMPTS)
             if not address:
                 log.warning("no entry of cluster.peers resolves to this server: other servers may not find it")
-            update_discovery_state(folder, address=address)
+            update_discovery_state(directory, address=address)
             return
         self.say("Contacting the servers of cluster.peers ...")
-        entered = await search.run(None if bootstrap is None else lambda: self._ports.deferred(bootstrap()))
-        if entered is None:
-            folder.adopt_staged()
-            folder.rename_server(default_name(search.standing.name, search.address))
-            update_discovery_state(folder, address=search.address, vote=AcceptorState())
-            self.say(f"This server founds the cluster {folder.identity.cluster_id} with the restored data")
+        admitted = await search.run(None if bootstrap is None else lambda: self._ports.deferred(bootstrap()))
+        if admitted is None:
+            directory.adopt_staged()
+            directory.rename_server(default_name(search.peer_state.name, search.address))
+            update_discovery_state(directory, address=search.address, vote=AcceptorState())
+            self.say(f"This server founds the cluster {directory.identity.cluster_id} with the restored data")
             return
-        update_discovery_state(folder, address=search.address)
-        folder.join(entered.cluster_id, entered.member_id, entered.name, entered.secret, dict(entered.addresses))
-        self.say(f"This server is member {entered.member_id}, {entered.name!r}, of the cluster {entered.cluster_id}")
+        update_discovery_state(directory, address=search.address)
+        directory.join(
+            admitted.cluster_id, admitted.member_id, admitted.name, admitted.secret, dict(admitted.addresses)
+        )
+        self.say(f"This server is member {admitted.member_id}, {admitted.name!r}, of the cluster {admitted.cluster_id}")
 
-    # -- the `Surroundings` interface
+    # -- the `DiscoveryIO` interface
 
-    def ask(self, name: str, question: PeerRequest) -> Deferred[PeerResponse | None]:
-        return self._ports.deferred(self._ask(name, question))
+    def send(self, name: str, request: PeerRequest) -> Deferred[PeerResponse | None]:
+        return self._ports.deferred(self._send(name, request))
 
-    def keep(self, vote: AcceptorState) -> None:
-        update_discovery_state(self._folder, address=self._search.address, vote=vote)
+    def store_vote(self, vote: AcceptorState) -> None:
+        update_discovery_state(self._directory, address=self._search.address, vote=vote)
 
-    def rest(self) -> Deferred[None]:
+    def pause(self) -> Deferred[None]:
         return self._ports.sleep(POLL_INTERVAL_S)
 
     def new_cluster(self) -> tuple[str, bytes]:
         return str(uuid4()), os.urandom(SECRET_BYTES)
 
-    async def _ask(self, name: str, question: PeerRequest) -> PeerResponse | None:
+    async def _send(self, name: str, request: PeerRequest) -> PeerResponse | None:
         try:
-            answer = await self._client.ask(
-                name, question, ADMISSION_TIMEOUT_S if isinstance(question, AdmissionRequest) else RESPONSE_TIMEOUT_S
+            answer = await self._client.send(
+                name, request, ADMISSION_TIMEOUT_S if isinstance(request, AdmissionRequest) else RESPONSE_TIMEOUT_S
             )
         except REQUEST_ERRORS as error:
             self._log_problem("no response from", name, str(error) or type(error).__name__)
@@ -224,9 +226,9 @@ class PeerDiscovery:
             _RefusingLinkFactory(), lambda asked: succeed(no_token), self._ports.reactor, self._refused, peers
         )
 
-    def _answer(self, question: bytes) -> Deferred[bytes]:
+    def _answer(self, request: bytes) -> Deferred[bytes]:
         try:
-            answer = self._search.answer(decode_peer_request(question))
+            answer = self._search.answer(decode_peer_request(request))
         except UNDECODABLE:
             answer = AdmissionRefused("the servers' versions are incompatible")
         except OSError as error:

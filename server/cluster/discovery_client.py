@@ -22,7 +22,7 @@ from rewinddb.server.cluster.sealed_exchange import HELLO_BYTES, WRONG_SECRET, E
 
 RESPONSE_TIMEOUT_S: Final = 3.0
 REQUEST_ERRORS: Final = (OSError, EOFError, RewindError, *UNDECODABLE)
-"""The errors that `ask` raises when it gets no valid response."""
+"""The errors that `send` raises when it gets no valid response."""
 
 
 class DiscoveryClient:
@@ -33,23 +33,23 @@ class DiscoveryClient:
         self._key = key
         self._tls = client_tls_context(tls) if tls.is_on else None
 
-    async def ask(self, name: str, question: PeerRequest, answer_s: float = RESPONSE_TIMEOUT_S) -> PeerResponse:
+    async def send(self, name: str, request: PeerRequest, timeout_s: float = RESPONSE_TIMEOUT_S) -> PeerResponse:
         """Sends a request to the server at `name` and returns its response. Raises one of PROBLEMS."""
-        place = split_address(name)
-        if place is None:
+        address = split_address(name)
+        if address is None:
             raise BadSetting(f"cluster.peers: {name} is not a valid address")
-        async with asyncio.timeout(answer_s):
-            reader, writer = await asyncio.open_connection(*place, ssl=self._tls)
+        async with asyncio.timeout(timeout_s):
+            reader, writer = await asyncio.open_connection(*address, ssl=self._tls)
             try:
-                caller = ExchangeClient(KeyExchange(self._key))
-                writer.write(caller.hello)
+                client = ExchangeClient(KeyExchange(self._key))
+                writer.write(client.hello)
                 writer.write(
-                    caller.encrypt_request(await reader.readexactly(HELLO_BYTES), encode_peer_message(question))
+                    client.encrypt_request(await reader.readexactly(HELLO_BYTES), encode_peer_message(request))
                 )
                 size = LENGTH.unpack(await reader.readexactly(LENGTH.size))[0]
                 if size > MAX_BYTES:
                     raise AuthenticationFailed
-                return decode_peer_response(caller.decrypt_response(await reader.readexactly(size)))
+                return decode_peer_response(client.decrypt_response(await reader.readexactly(size)))
             except AuthenticationFailed:
                 raise RewindError(WRONG_SECRET) from None
             finally:

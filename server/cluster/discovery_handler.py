@@ -62,31 +62,31 @@ class DiscoveryHandler:
         self._secret = secret
         self._names = names
 
-    def answer(self, question: bytes) -> Deferred[bytes]:
+    def answer(self, data: bytes) -> Deferred[bytes]:
         """Returns the encoded response to a request. Never fails."""
         try:
-            asked = decode_peer_request(question)
+            request = decode_peer_request(data)
         except UNDECODABLE:
             return succeed(encode_peer_message(AdmissionRefused("the servers' versions are incompatible")))
-        if not isinstance(asked, AdmissionRequest):
+        if not isinstance(request, AdmissionRequest):
             me = self._cluster.me
             replica = ReplicaState(me.member_id, *self._last_entry(), self._cluster.leader_id is not None)
             about = me.server_id, me.name, self._names, me.cluster_id
             return succeed(encode_peer_message(PeerState(*about, replica=replica, predecessor=self._predecessor)))
-        entering: Deferred[Any] = self._cluster.fibers.run_task(lambda: self._admit(asked))
-        return entering.addErrback(self._refused, asked).addCallback(encode_peer_message)
+        admitting: Deferred[Any] = self._cluster.fibers.run_task(lambda: self._admit(request))
+        return admitting.addErrback(self._refused, request).addCallback(encode_peer_message)
 
-    def _refused(self, failure: Failure, asked: AdmissionRequest) -> PeerResponse:
+    def _refused(self, failure: Failure, request: AdmissionRequest) -> PeerResponse:
         error = failure.value
         if not isinstance(error, ReqlError | RewindError):
             log.error("unexpected error while admitting a server", exc_info=error)
             return AdmissionRefused("internal error; see that member's log")
         log.debug(
-            "server %s at %s cannot be admitted yet: %s", asked.server_id[:64], asked.address[:300], error.message
+            "server %s at %s cannot be admitted yet: %s", request.server_id[:64], request.address[:300], error.message
         )
         return AdmissionRefused(error.message)
 
-    def _admit(self, ask: AdmissionRequest) -> Admitted:
+    def _admit(self, request: AdmissionRequest) -> Admitted:
         """Runs in a fiber. Raises JoinRefused or the leader's error."""
         cluster = self._cluster
         if cluster.member_id not in cluster.members:
@@ -98,9 +98,9 @@ class DiscoveryHandler:
             )
         is_learner = False
         for member in list(cluster.members.values()):
-            if member.address == ask.address and member.server_id != ask.server_id and not member.is_removed:
+            if member.address == request.address and member.server_id != request.server_id and not member.is_removed:
                 if cluster.status_of(member.member_id) is not None:
-                    raise JoinRefused(f"Member {member.member_id} is still running at the address {ask.address}.")
+                    raise JoinRefused(f"Member {member.member_id} is still running at the address {request.address}.")
                 log.warning("member %d lost its disk: the server at its address is empty", member.member_id)
                 cluster.run_query(delete_member(member.member_id))
                 is_learner = member.wanted == LEARNER
@@ -109,6 +109,6 @@ class DiscoveryHandler:
         cluster.run_query(
             insert_invitation({"id": invitation, "key": key, "hours": INVITATION_HOURS, "learner": is_learner})
         )
-        joined = add_member(cluster, self._secret, ask, invitation)
+        joined = add_member(cluster, self._secret, request, invitation)
         cluster.run_query(delete_invitation(invitation))
         return Admitted(cluster.cluster_id, joined.member_id, joined.name, self._secret, joined.addresses)

@@ -159,9 +159,9 @@ PeerStates = Mapping[str, PeerState | None]
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """Nothing can be done yet. `why` is shown to the operator."""
+    """Nothing can be done yet. `reason` is shown to the operator."""
 
-    why: str
+    reason: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -186,23 +186,25 @@ class Propose:
 
 
 def next_step(
-    server_id: str, names: tuple[str, ...], standings: PeerStates
+    server_id: str, names: tuple[str, ...], peer_states: PeerStates
 ) -> Wait | RequestAdmission | StartAsFounder | Propose:
-    """Returns the next step of a server without a cluster. `standings` holds fresh responses for all `names`."""
-    known = {name: standing for name, standing in standings.items() if standing is not None}
-    own = next((standing for standing in known.values() if standing.server_id == server_id), None)
-    clusters = {standing.cluster_id for standing in known.values()} - {""}
-    clusters -= {standing.predecessor for standing in known.values() if standing.predecessor != standing.cluster_id}
+    """Returns the next step of a server without a cluster. `peer_states` holds fresh responses for all `names`."""
+    known = {name: peer_state for name, peer_state in peer_states.items() if peer_state is not None}
+    own = next((peer_state for peer_state in known.values() if peer_state.server_id == server_id), None)
+    clusters = {peer_state.cluster_id for peer_state in known.values()} - {""}
+    clusters -= {
+        peer_state.predecessor for peer_state in known.values() if peer_state.predecessor != peer_state.cluster_id
+    }
     if len(clusters) > 1:
-        told = ", ".join(f"{name} to {one.cluster_id}" for name, one in known.items() if one.cluster_id)
-        return Wait(f"The servers of cluster.peers belong to different clusters, so this server joins none: {told}")
+        listing = ", ".join(f"{name} to {one.cluster_id}" for name, one in known.items() if one.cluster_id)
+        return Wait(f"The servers of cluster.peers belong to different clusters, so this server joins none: {listing}")
     if own is None:
         return Wait(f"No entry of cluster.peers resolves to this server yet: {', '.join(names)}")
-    first = own.vote.accepted
+    proposal = own.vote.accepted
     if clusters:
-        if first is not None and first.cluster_id in clusters and first.id_of(server_id):
-            return StartAsFounder(first)
-        return RequestAdmission(tuple(name for name, standing in known.items() if standing.cluster_id in clusters))
+        if proposal is not None and proposal.cluster_id in clusters and proposal.id_of(server_id):
+            return StartAsFounder(proposal)
+        return RequestAdmission(tuple(name for name, peer_state in known.items() if peer_state.cluster_id in clusters))
     return _without_cluster(own, names, known)
 
 
@@ -222,27 +224,29 @@ def _without_cluster(
         other = by_id.setdefault(known[name].server_id, name)
         if other != name:
             return Wait(f"{other} and {name} in cluster.peers resolve to the same server")
-    first = own.vote.accepted
-    if first is not None and len({known[name].vote.accepted_in for name in names}) == 1:
+    proposal = own.vote.accepted
+    if proposal is not None and len({known[name].vote.accepted_in for name in names}) == 1:
         return (
-            StartAsFounder(first) if first.id_of(own.server_id) else Wait("Waiting for the founding members to start")
+            StartAsFounder(proposal)
+            if proposal.id_of(own.server_id)
+            else Wait("Waiting for the founding members to start")
         )
     if known[min(names)].server_id != own.server_id:
         return Wait(f"Waiting for {min(names)}, which founds the cluster")
     return Propose(Ballot(max(known[name].vote.promised.number for name in names) + 1, own.server_id))
 
 
-def choose_proposal(ballot: Ballot, answers: PeerStates, cluster_id: str, secret: bytes) -> ClusterProposal | None:
+def choose_proposal(ballot: Ballot, responses: PeerStates, cluster_id: str, secret: bytes) -> ClusterProposal | None:
     """Returns the value to propose in a ballot, or None unless all servers have promised.
 
     The most recently accepted value may have been chosen, so it is proposed again. Otherwise a new cluster is.
     """
-    promised = {name: standing for name, standing in answers.items() if standing is not None}
-    if len(promised) < len(answers) or any(
-        standing.cluster_id or standing.vote.promised != ballot for standing in promised.values()
+    promised = {name: peer_state for name, peer_state in responses.items() if peer_state is not None}
+    if len(promised) < len(responses) or any(
+        peer_state.cluster_id or peer_state.vote.promised != ballot for peer_state in promised.values()
     ):
         return None
-    latest = max((standing.vote for standing in promised.values()), key=lambda vote: vote.accepted_in)
+    latest = max((peer_state.vote for peer_state in promised.values()), key=lambda vote: vote.accepted_in)
     if latest.accepted is not None:
         return latest.accepted
     names = _unique_names(promised)
@@ -250,11 +254,11 @@ def choose_proposal(ballot: Ballot, answers: PeerStates, cluster_id: str, secret
     return ClusterProposal(cluster_id, secret, tuple(members))
 
 
-def _unique_names(standings: Mapping[str, PeerState]) -> dict[str, str]:
+def _unique_names(peer_states: Mapping[str, PeerState]) -> dict[str, str]:
     """Assigns a unique server name to each address."""
     found: dict[str, str] = {}
-    for number, address in enumerate(sorted(standings), 1):
-        name = default_name(standings[address].name, address)
+    for number, address in enumerate(sorted(peer_states), 1):
+        name = default_name(peer_states[address].name, address)
         found[address] = name if name not in found.values() else f"{name}_{number}"
     return found
 

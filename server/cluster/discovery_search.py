@@ -39,13 +39,13 @@ RestoreAttempt = Callable[[], Awaitable[bool | None]]
 class DiscoveryIO(Protocol):
     """The I/O that a search needs."""
 
-    def ask(self, name: str, question: PeerRequest) -> Deferred[PeerResponse | None]:
+    def send(self, name: str, request: PeerRequest) -> Deferred[PeerResponse | None]:
         """Sends a request to the server at `name`. Gives None if it does not respond. Never fails."""
 
-    def keep(self, vote: AcceptorState) -> None:
+    def store_vote(self, vote: AcceptorState) -> None:
         """Writes the vote to disk."""
 
-    def rest(self) -> Deferred[None]:
+    def pause(self) -> Deferred[None]:
         """Waits before the next poll."""
 
     def say(self, text: str) -> None:
@@ -56,17 +56,17 @@ class DiscoveryIO(Protocol):
 
 
 class PeerSearch:
-    """One server's search. `standing` is its own state, `host` the entry of `cluster.peers` that matches its host name.
+    """One server's search. `peer_state` is its own state, `host` the peer that matches its host name.
 
     Right after a restart, stale DNS records may lead another server's name to this one. So if `host` is known, no other
     name is accepted as this server's address.
     """
 
     def __init__(
-        self, standing: PeerState, surroundings: DiscoveryIO, program: str, features: Iterable[str], host: str = ""
+        self, peer_state: PeerState, io: DiscoveryIO, program: str, features: Iterable[str], host: str = ""
     ) -> None:
-        self.standing = standing
-        self._io = surroundings
+        self.peer_state = peer_state
+        self._io = io
         self._program = program
         self._features = tuple(features)
         self._host = host
@@ -74,19 +74,21 @@ class PeerSearch:
         self.address = ""
         """The entry of `cluster.peers` that leads to this server, once known."""
 
-    def answer(self, question: PeerRequest) -> PeerResponse:
+    def answer(self, request: PeerRequest) -> PeerResponse:
         """Handles a request from another server or from this one. Propagates errors from storing the vote."""
-        vote = self.standing.vote
-        if isinstance(question, PrepareRequest):
-            vote = vote.promise(question.ballot)
-        elif isinstance(question, AcceptRequest):
-            vote = vote.accept(question.ballot, question.cluster)
-        elif isinstance(question, AdmissionRequest):
-            return AdmissionRefused("It is starting." if self.standing.cluster_id else "It belongs to no cluster yet.")
-        if vote is not self.standing.vote:
-            self._io.keep(vote)
-            self.standing = replace(self.standing, vote=vote)
-        return self.standing
+        vote = self.peer_state.vote
+        if isinstance(request, PrepareRequest):
+            vote = vote.promise(request.ballot)
+        elif isinstance(request, AcceptRequest):
+            vote = vote.accept(request.ballot, request.cluster)
+        elif isinstance(request, AdmissionRequest):
+            return AdmissionRefused(
+                "It is starting." if self.peer_state.cluster_id else "It belongs to no cluster yet."
+            )
+        if vote is not self.peer_state.vote:
+            self._io.store_vote(vote)
+            self.peer_state = replace(self.peer_state, vote=vote)
+        return self.peer_state
 
     async def run(self, bootstrap: RestoreAttempt | None = None) -> Admitted | None:
         """Returns this server's membership, or None if it must found a cluster with restored data.
@@ -96,11 +98,11 @@ class PeerSearch:
         """
         is_restored: bool | None = None if bootstrap is not None else False
         while True:
-            standings = await self._broadcast(StateRequest())
-            self.address = self._own_address(standings)
-            step = next_step(self.standing.server_id, self.standing.names, standings)
+            peer_states = await self._broadcast(StateRequest())
+            self.address = self._own_address(peer_states)
+            step = next_step(self.peer_state.server_id, self.peer_state.names, peer_states)
             if isinstance(step, StartAsFounder):
-                return step.cluster.admission_of(self.standing.server_id)
+                return step.cluster.admission_of(self.peer_state.server_id)
             if isinstance(step, Propose):
                 if bootstrap is not None and is_restored is None:
                     is_restored = await bootstrap()
@@ -112,27 +114,27 @@ class PeerSearch:
             elif isinstance(step, RequestAdmission) and not self.address:
                 self.report_once(f"Waiting until {self._host} resolves to this server")
             elif isinstance(step, RequestAdmission):
-                if (entered := await self._request_admission(step.names)) is not None:
-                    return entered
+                if (admitted := await self._request_admission(step.names)) is not None:
+                    return admitted
             else:
-                self.report_once(step.why)
-            await self._io.rest()
+                self.report_once(step.reason)
+            await self._io.pause()
 
-    async def look(self) -> PeerStates:
+    async def poll(self) -> PeerStates:
         """Polls all peers."""
         return await self._broadcast(StateRequest())
 
-    async def find_address(self, looks: int) -> str:
-        """Returns the name that leads to this server, or "" if `looks` polls find none."""
-        for _ in range(looks):
+    async def find_address(self, attempts: int) -> str:
+        """Returns the name that leads to this server, or "" if `attempts` polls find none."""
+        for _ in range(attempts):
             if address := self._own_address(await self._broadcast(StateRequest())):
                 return address
-            await self._io.rest()
+            await self._io.pause()
         return ""
 
-    def _own_address(self, standings: PeerStates) -> str:
-        mine = self.standing.server_id
-        here = [name for name, one in standings.items() if one is not None and one.server_id == mine]
+    def _own_address(self, peer_states: PeerStates) -> str:
+        mine = self.peer_state.server_id
+        here = [name for name, one in peer_states.items() if one is not None and one.server_id == mine]
         return next((name for name in here if self._host in ("", name)), "")
 
     async def _propose(self, ballot: Ballot) -> bool:
@@ -144,22 +146,22 @@ class PeerSearch:
 
     async def _request_admission(self, names: Iterable[str]) -> Admitted | None:
         """Requests admission from each member in turn."""
-        own = self.standing
-        question = AdmissionRequest(
+        own = self.peer_state
+        request = AdmissionRequest(
             own.server_id, default_name(own.name, self.address), self.address, self._program, self._features
         )
         for name in names:
-            answer = await self._io.ask(name, question)
+            answer = await self._io.send(name, request)
             if isinstance(answer, Admitted):
                 return answer
             if isinstance(answer, AdmissionRefused):
                 self.report_once(f"Waiting for {name} to admit this server to its cluster: {answer.reason}")
         return None
 
-    async def _broadcast(self, question: PeerRequest) -> PeerStates:
-        names = self.standing.names
-        answers = await gatherResults([self._io.ask(name, question) for name in names])
-        return {name: one if isinstance(one, PeerState) else None for name, one in zip(names, answers, strict=True)}
+    async def _broadcast(self, request: PeerRequest) -> PeerStates:
+        names = self.peer_state.names
+        responses = await gatherResults([self._io.send(name, request) for name in names])
+        return {name: one if isinstance(one, PeerState) else None for name, one in zip(names, responses, strict=True)}
 
     def report_once(self, text: str) -> None:
         """Shows a status message unless it repeats the last one."""

@@ -27,15 +27,15 @@ class DiscoveryState(msgspec.Struct, frozen=True):
     predecessor: str = ""
 
 
-def read_discovery_state(folder: DataDirectory) -> DiscoveryState:
+def read_discovery_state(directory: DataDirectory) -> DiscoveryState:
     """Reads the directory's note, or returns an empty one."""
-    text = folder.peer_state
+    text = directory.peer_state
     return msgspec.json.decode(text, type=DiscoveryState) if text else DiscoveryState()
 
 
-def update_discovery_state(folder: DataDirectory, **changes: Any) -> None:
+def update_discovery_state(directory: DataDirectory, **changes: Any) -> None:
     """Changes fields of the note durably. Raises OSError."""
-    before = read_discovery_state(folder)
+    before = read_discovery_state(directory)
     after = msgspec.structs.replace(before, **changes)
     if after != before:
-        folder.store_peer_state(msgspec.json.encode(after).decode())
+        directory.store_peer_state(msgspec.json.encode(after).decode())

@@ -24,16 +24,16 @@ from rewinddb.server.cluster.members import Member
 from rewinddb.server.host.data_directory import FIRST_MEMBER, DataDirectory
 
 
-def write_initial_entries(folder: DataDirectory) -> None:
+def write_initial_entries(directory: DataDirectory) -> None:
     """Starts a founder's log with the entries that add the other founders as voters.
 
     Servers that join later replay the log from its start, and initially know only the first member.
     """
-    first = founding_proposal(folder)
-    if first is None:
+    proposal = founding_proposal(directory)
+    if proposal is None:
         return
-    store = LogStore(folder.log)
-    ids = range(FIRST_MEMBER + 1, len(first.members) + 1)
+    store = LogStore(directory.log)
+    ids = range(FIRST_MEMBER + 1, len(proposal.members) + 1)
     try:
         if not store.initial_state()[1].voters:
             store.bootstrap(ConfState(voters=(FIRST_MEMBER, *ids)))
@@ -47,10 +47,12 @@ def write_initial_entries(folder: DataDirectory) -> None:
         raise store.failed
 
 
-def founding_member_effects(folder: DataDirectory, now_ms: int) -> Iterator[Effect]:
+def founding_member_effects(directory: DataDirectory, now_ms: int) -> Iterator[Effect]:
     """Yields the founders' member documents, or nothing if a single server founded the cluster."""
-    first = founding_proposal(folder)
-    if first is None:
+    proposal = founding_proposal(directory)
+    if proposal is None:
         return
-    for number, one in enumerate(first.members, FIRST_MEMBER):
-        yield Member(number, first.cluster_id, one.server_id, one.name, one.address, joined_ms=now_ms).effect()
+    for number, founder in enumerate(proposal.members, FIRST_MEMBER):
+        yield Member(
+            number, proposal.cluster_id, founder.server_id, founder.name, founder.address, joined_ms=now_ms
+        ).effect()

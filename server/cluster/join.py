@@ -42,10 +42,10 @@ _TLS_HINT: Final = "Set it on all servers of a cluster, or on none."
 
 def advertised_address(settings: Settings, port: int) -> str:
     """Returns the host:port that this server advertises to the other members."""
-    told = settings.cluster.advertise
-    if split_address(told) is not None:
-        return told
-    address = told or settings.cluster.address
+    advertise = settings.cluster.advertise
+    if split_address(advertise) is not None:
+        return advertise
+    address = advertise or settings.cluster.address
     if address in ("0.0.0.0", "::", "all"):
         address = socket.gethostname()
     return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
@@ -53,23 +53,23 @@ def advertised_address(settings: Settings, port: int) -> str:
 
 def server_name(settings: Settings) -> str:
     """Returns the configured server name or the host name, restricted to the characters that RethinkDB allows."""
-    wished = settings.server.name or socket.gethostname()
-    return "".join(c if c.isascii() and (c.isalnum() or c == "-") else "_" for c in wished) or "server"
+    requested = settings.server.name or socket.gethostname()
+    return "".join(c if c.isascii() and (c.isalnum() or c == "-") else "_" for c in requested) or "server"
 
 
-def join(settings: Settings, folder: DataDirectory, say: Callable[[str], None] = click.echo) -> Settings:
+def join(settings: Settings, directory: DataDirectory, say: Callable[[str], None] = click.echo) -> Settings:
     """Joins the cluster of `cluster.join` unless already a member, and returns the updated settings.
 
     Raises BadSetting for an invalid token, JoinRefused or RewindError.
     """
     invitation = decode_token(settings.cluster.join)
-    identity = folder.identity
+    identity = directory.identity
     if identity.cluster_id == invitation.cluster_id:
         log.info("this server is already member %d of the cluster", identity.member_id)
         return settings
     if identity.is_begun:
         raise RewindError(
-            f"The data directory {folder.path} belongs to another cluster.",
+            f"The data directory {directory.path} belongs to another cluster.",
             "Use an empty one with --data-dir, or start without --join.",
         )
     if not settings.cluster.port:
@@ -78,20 +78,22 @@ def join(settings: Settings, folder: DataDirectory, say: Callable[[str], None] =
     try:
         membership = _request_membership(settings, invitation, identity.server_id)
     except JoinRefused as error:
-        place = f"The data directory {folder.path} is empty"
-        error.hint = f"{place}: if this server was already a member, check that its disk is mounted."
+        is_empty = f"The data directory {directory.path} is empty"
+        error.hint = f"{is_empty}: if this server was already a member, check that its disk is mounted."
         raise
-    folder.join(invitation.cluster_id, membership.member_id, membership.name, membership.secret, membership.addresses)
+    directory.join(
+        invitation.cluster_id, membership.member_id, membership.name, membership.secret, membership.addresses
+    )
     say(f"Joined the cluster as member {membership.member_id}, {membership.name!r}")
     return settings
 
 
 def _request_membership(settings: Settings, invitation: Invitation, server_id: str) -> Membership:
     until = time.monotonic() + JOIN_TIMEOUT_S
-    told: dict[str, str] = {}
+    errors: dict[str, str] = {}
     while True:
         for address in invitation.addresses:
-            question = JoinRequest(
+            request = JoinRequest(
                 invitation,
                 server_id=server_id,
                 name=server_name(settings),
@@ -100,41 +102,41 @@ def _request_membership(settings: Settings, invitation: Invitation, server_id: s
                 features=list(FEATURES),
             )
             try:
-                return question.decode_response(_exchange(address, question.to_bytes(), settings.cluster.tls))
+                return request.decode_response(_exchange(address, request.to_bytes(), settings.cluster.tls))
             except JoinRefused:
                 raise
             except (OSError, ValueError) as error:
-                if told.get(address) != str(error):
-                    told[address] = str(error)
+                if errors.get(address) != str(error):
+                    errors[address] = str(error)
                     log.warning("no response from the member at %s: %s", address, error)
         if time.monotonic() >= until:
             raise RewindError(
                 "No member of the cluster can be reached: "
-                + "; ".join(f"{address}: {error}" for address, error in told.items())
+                + "; ".join(f"{address}: {error}" for address, error in errors.items())
                 + ".",
                 "Check that they are running, and that their cluster.address is reachable from here.",
             )
         time.sleep(RETRY_DELAY_S)
 
 
-def _exchange(address: str, question: bytes, tls: Tls) -> bytes:
-    place = split_address(address)
-    if place is None:
+def _exchange(address: str, request: bytes, tls: Tls) -> bytes:
+    endpoint = split_address(address)
+    if endpoint is None:
         raise ValueError("not a valid host:port")
-    with socket.create_connection(place, timeout=5) as plain:
+    with socket.create_connection(endpoint, timeout=5) as plain:
         plain.settimeout(RESPONSE_TIMEOUT_S)
         if not tls.is_on:
             try:
-                return _round_trip(plain, question)
+                return _round_trip(plain, request)
             except OSError:
-                if _speaks_tls(place):
+                if _speaks_tls(endpoint):
                     raise JoinRefused(
                         f"{address} uses TLS, but this server has no `cluster.tls`. {_TLS_HINT}"
                     ) from None
                 raise
         try:
             with client_tls_context(tls).wrap_socket(plain) as secured:
-                return _round_trip(secured, question)
+                return _round_trip(secured, request)
         except ssl.SSLError as error:
             if error.reason in _NO_TLS_REASONS:
                 raise JoinRefused(
@@ -153,20 +155,20 @@ def client_tls_context(tls: Tls) -> ssl.SSLContext:
     return context
 
 
-def _speaks_tls(place: tuple[str, int]) -> bool:
+def _speaks_tls(endpoint: tuple[str, int]) -> bool:
     """Whether a port that closed a plain connection without responding expects TLS."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE  # no data is sent on this connection
     try:
-        with socket.create_connection(place, timeout=5) as plain, context.wrap_socket(plain):
+        with socket.create_connection(endpoint, timeout=5) as plain, context.wrap_socket(plain):
             return True
     except OSError:
         return False
 
 
-def _round_trip(connection: socket.socket, question: bytes) -> bytes:
-    connection.sendall(question)
+def _round_trip(connection: socket.socket, request: bytes) -> bytes:
+    connection.sendall(request)
     length = LENGTH.unpack(_read_exactly(connection, LENGTH.size))[0]
     if length > MAX_BYTES:
         raise JoinRefused(NOT_A_MEMBER)

@@ -31,11 +31,11 @@ class ClusterLinks(PeerLinks):
         self, address: str, port: int, answer: JoinResponder, reactor: Any, peers: DiscoveryEndpoint | None
     ) -> int:
         """Accepts connections of members and of servers that join; returns the port. Raises CannotListenError."""
-        join_listener = ClusterPortFactory(_IncomingFactory(self), answer, reactor, self.log_refusal, peers)
+        factory = ClusterPortFactory(_IncomingFactory(self), answer, reactor, self.log_refusal, peers)
         if self._tls is None:
-            self._port = reactor.listenTCP(port, join_listener, interface=address)
+            self._port = reactor.listenTCP(port, factory, interface=address)
         else:
-            self._port = reactor.listenSSL(port, join_listener, self._tls, interface=address)
+            self._port = reactor.listenSSL(port, factory, self._tls, interface=address)
         return int(self._port.getHost().port)
 
     def is_linked(self, member: int) -> bool:
@@ -84,9 +84,9 @@ class LinkedNode:
         core, now_s = self._node.core, self._links.reactor.seconds()
         elapsed_s = now_s - self._sampled_s
         if elapsed_s >= RATE_WINDOW_S:
-            asked = self._queries()
-            self._is_busy = asked - self._query_count >= BUSY_QUERIES_PER_S * elapsed_s
-            self._query_count, self._sampled_s = asked, now_s
+            count = self._queries()
+            self._is_busy = count - self._query_count >= BUSY_QUERIES_PER_S * elapsed_s
+            self._query_count, self._sampled_s = count, now_s
         committed = core.log.committed
         if committed != self._committed or committed == core.last_index:
             self._committed, self._committed_s = committed, now_s

@@ -91,8 +91,8 @@ class ClusterPortFactory(Factory):
 class ClusterPortConnection(TwistedProtocol):
     """A connection whose protocol is not yet known. Once it is a link, data goes directly to the link."""
 
-    def __init__(self, join_listener: ClusterPortFactory, addr: Any) -> None:
-        self._factory = join_listener
+    def __init__(self, factory: ClusterPortFactory, addr: Any) -> None:
+        self._factory = factory
         self._addr = addr
         self._data = b""
         self._is_unidentified = True
@@ -113,13 +113,13 @@ class ClusterPortConnection(TwistedProtocol):
             if self._data.startswith(MAGIC):
                 self._read_join_request()
             elif self._data.startswith(PEER_MAGIC) and self._factory.peers is not None:
-                hear = partial(
+                receive = partial(
                     self._read_discovery_request,
                     self._factory.peers,
                     ExchangeServer(KeyExchange(self._factory.peers.key)),
                 )
-                self.dataReceived = hear  # type: ignore[method-assign]
-                hear(self._data)
+                self.dataReceived = receive  # type: ignore[method-assign]
+                receive(self._data)
             else:
                 self._hand_to_link()
 
@@ -223,8 +223,8 @@ class JoinHandler:
             log.warning("refused the join request of server %s: %s", request.payload.server_id[:64], reason)
             return encode_refusal(reason)
 
-        answered: Deferred[bytes] = self._fibers.run_task(lambda: self._admit(request))
-        return answered.addErrback(failed)
+        response: Deferred[bytes] = self._fibers.run_task(lambda: self._admit(request))
+        return response.addErrback(failed)
 
     def _admit(self, request: ReceivedJoinRequest) -> bytes:
         """Runs in a fiber. Raises JoinRefused or the leader's error."""
@@ -264,8 +264,8 @@ class JoiningServer(Protocol):
 def add_member(cluster: Cluster, secret: bytes, payload: JoiningServer, invitation_id: str) -> Membership:
     """Adds a member through the leader. Runs in a fiber. Raises the leader's error."""
     about = {"address": payload.address, "version": payload.program, "features": list(payload.features)}
-    told = {"invitation": invitation_id, "server_id": payload.server_id, "name": payload.name, **about}
-    row = cluster.run_query(insert_member(told))["changes"][0]["new_val"]
+    fields = {"invitation": invitation_id, "server_id": payload.server_id, "name": payload.name, **about}
+    row = cluster.run_query(insert_member(fields))["changes"][0]["new_val"]
     addresses = {member.member_id: member.address for member in cluster.members.values() if not member.is_removed}
     addresses.pop(row["id"], None)
     addresses.setdefault(cluster.member_id, cluster.me.address)

@@ -1,7 +1,7 @@
 """The status report that each member sends to the others every second, outside Raft.
 
 It serves monitoring and the leader's choice of a successor. Correctness never depends on it, and a report older than
-FRESH_S counts as unknown.
+STATUS_TTL_S counts as unknown.
 """
 
 from __future__ import annotations
@@ -70,5 +70,5 @@ class MemberStatuses:
 
     def of(self, member: int, fresh_s: float = STATUS_TTL_S) -> MemberStatus | None:
         """Returns a member's status if it is at most `fresh_s` old, or else None."""
-        heard = self._received.get(member)
-        return heard[1] if heard is not None and self._seconds() - heard[0] <= fresh_s else None
+        received = self._received.get(member)
+        return received[1] if received is not None and self._seconds() - received[0] <= fresh_s else None

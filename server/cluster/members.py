@@ -141,7 +141,7 @@ class FollowerProgress:
 
 
 def next_conf_changes(
-    members: Mapping[int, Member], conf: ConfState, reach: Mapping[int, FollowerProgress], last_index: int, me: int
+    members: Mapping[int, Member], conf: ConfState, progress: Mapping[int, FollowerProgress], last_index: int, me: int
 ) -> list[MemberChange]:
     """Returns the next Raft configuration changes for the leader `me`, or none during a joint configuration.
 
@@ -152,27 +152,27 @@ def next_conf_changes(
     changes = []
     for member in sorted(members.values(), key=lambda member: member.member_id):
         member_id = member.member_id
-        change = _needed_change(member, role_of(member_id, conf), reach.get(member_id), last_index)
+        change = _needed_change(member, role_of(member_id, conf), progress.get(member_id), last_index)
         if change is not None and (member_id != me or change is ChangeKind.ADD_VOTER):
             changes.append(MemberChange(change, member_id))
     return changes
 
 
-def _needed_change(member: Member, role: str, reach: FollowerProgress | None, last_index: int) -> ChangeKind | None:
+def _needed_change(member: Member, role: str, progress: FollowerProgress | None, last_index: int) -> ChangeKind | None:
     if member.is_removed:
         return ChangeKind.REMOVE if role else None
     if not role or (role == VOTER and member.wanted == LEARNER):
         return ChangeKind.ADD_LEARNER
     if role == member.wanted:
         return None
-    is_near = reach is not None and reach.is_active and reach.match + CAUGHT_UP_ENTRIES >= last_index
+    is_near = progress is not None and progress.is_active and progress.match + CAUGHT_UP_ENTRIES >= last_index
     return ChangeKind.ADD_VOTER if is_near else None
 
 
 def must_step_down(members: Mapping[int, Member], conf: ConfState, me: int) -> bool:
     """Whether the leader must transfer leadership because it is to be removed or demoted."""
-    mine = members.get(me)
-    return mine is not None and mine.wanted != VOTER and me in conf.voters
+    own = members.get(me)
+    return own is not None and own.wanted != VOTER and me in conf.voters
 
 
 def removal_refusal(member: Member, conf: ConfState, active: Iterable[int]) -> str:
@@ -196,18 +196,18 @@ def removal_refusal(member: Member, conf: ConfState, active: Iterable[int]) -> s
 
 
 def choose_successor(
-    conf: ConfState, reach: Mapping[int, FollowerProgress], unfit: Iterable[int], me: int
+    conf: ConfState, progress: Mapping[int, FollowerProgress], unfit: Iterable[int], me: int
 ) -> int | None:
     """Returns the responsive voter with the longest log, other than `me` and `unfit`."""
-    bad = {me, *unfit}
-    fit = [voter for voter in conf.voters if voter not in bad and voter in reach and reach[voter].is_active]
-    return max(fit, key=lambda voter: (reach[voter].match, -voter), default=None)
+    excluded = {me, *unfit}
+    fit = [voter for voter in conf.voters if voter not in excluded and voter in progress and progress[voter].is_active]
+    return max(fit, key=lambda voter: (progress[voter].match, -voter), default=None)
 
 
-def with_reported_fields(member: Member, told: Mapping[str, Any]) -> Member:
+def with_reported_fields(member: Member, reported: Mapping[str, Any]) -> Member:
     """Returns the member updated with the details that it reported at startup."""
-    fresh = {name: told[name] for name in ("address", "version", "about") if name in told}
-    return replace(member, **fresh, features=tuple(told.get("features", member.features)))
+    fresh = {name: reported[name] for name in ("address", "version", "about") if name in reported}
+    return replace(member, **fresh, features=tuple(reported.get("features", member.features)))
 
 
 def split_address(address: str) -> tuple[str, int] | None:

@@ -104,11 +104,11 @@ def _rename(change: RowChange, members: Mapping[int, Member], member: Member) ->
 
 def _add(cluster: Cluster, change: RowChange, members: Mapping[int, Member]) -> Row | None:
     """Adds an invited server, on behalf of the member that received its join request."""
-    given = change.new or {}
-    document = STORED_INVITATIONS.get(change.catalog, str(given.get("invitation")))
+    fields = change.new or {}
+    document = STORED_INVITATIONS.get(change.catalog, str(fields.get("invitation")))
     if document is None:
         raise ReqlOpFailedError("Members join with an invitation: `rewinddb member invite` creates one.")
-    server_id = str(given["server_id"])
+    server_id = str(fields["server_id"])
     if document.used_by not in ("", server_id):
         raise ReqlOpFailedError("The invitation was used by another server.")
     known = next((member for member in members.values() if member.server_id == server_id), None)
@@ -116,7 +116,7 @@ def _add(cluster: Cluster, change: RowChange, members: Mapping[int, Member]) -> 
         raise ReqlOpFailedError(
             "This server was removed from the cluster.  It can rejoin only with an empty data directory."
         )
-    address = str(given["address"])
+    address = str(fields["address"])
     if split_address(address) is None:
         raise ReqlOpFailedError(f"`{address}` is not a valid host:port.")
     member_id = known.member_id if known is not None else next_member_id(members, cluster.conf)
@@ -124,19 +124,19 @@ def _add(cluster: Cluster, change: RowChange, members: Mapping[int, Member]) -> 
         member_id,
         cluster.cluster_id,
         server_id,
-        unique_name(str(given["name"]), members.values(), member_id),
+        unique_name(str(fields["name"]), members.values(), member_id),
         address,
         LEARNER if document.learner else VOTER,
         joined_ms=int(change.env.world.now_s() * 1000),
     )
-    member = with_reported_fields(member, given)
+    member = with_reported_fields(member, fields)
     used = msgspec.structs.replace(document, used_by=server_id)
     change.effects += [
         member.effect(),
-        STORED_INVITATIONS.put(change.catalog, str(given["invitation"]), used),
+        STORED_INVITATIONS.put(change.catalog, str(fields["invitation"]), used),
     ]
     change.after = lambda: _added_row(cluster, member)
-    return {**given, "id": change.key}
+    return {**fields, "id": change.key}
 
 
 def _added_row(cluster: Cluster, member: Member) -> Row:
@@ -192,19 +192,19 @@ def _update(cluster: Cluster, change: RowChange, member: Member) -> Row | None:
 
 
 def _request_change(cluster: Cluster, change: RowChange, member_id: int, wanted: str) -> Row | None:
-    wants_lead = bool((change.new or {}).get("is_leader"))
-    if wants_lead and cluster.leader_id != member_id:
+    is_transfer = bool((change.new or {}).get("is_leader"))
+    if is_transfer and cluster.leader_id != member_id:
         cluster.transfer_to(member_id)
 
     def is_done() -> bool:
-        leads = cluster.leader_id == member_id or not wants_lead
+        leads = cluster.leader_id == member_id or not is_transfer
         return leads and (role_of(member_id, cluster.conf) == wanted or cluster.leader_id != cluster.member_id)
 
     return _wait_for_change(cluster, change.env, is_done, change.new)
 
 
 def _wait_for_change(cluster: Cluster, env: Env, is_done: Callable[[], bool], row: Row | None) -> Row | None:
-    """Waits until `is_done`. Raises ReqlOpFailedError after WAIT_S."""
+    """Waits until `is_done`. Raises ReqlOpFailedError after CHANGE_TIMEOUT_S."""
     cluster.reconcile()
     waited_s = 0.0
     while not is_done():

@@ -53,14 +53,14 @@ def copy_effects(catalog: Catalog, cluster_id: str, keeps_schedules: bool = True
     return effects
 
 
-def create_log(folder: Path, log_index: int, raft_term: int, effects: list[Effect], now_ms: int) -> None:
+def create_log(directory: Path, log_index: int, raft_term: int, effects: list[Effect], now_ms: int) -> None:
     """Creates a single-member log for data as of `log_index`, with one entry that holds `effects`.
 
     The entry has a later raft_term than the restored one, so that no entry of the new cluster shares both index and
     raft_term with one of the old. Raises DiskFull or SyncFailed.
     """
     snapshot = Snapshot(log_index, raft_term, ConfState(voters=(FIRST_MEMBER,)))
-    store = LogStore(folder, log_index, installed=snapshot)
+    store = LogStore(directory, log_index, installed=snapshot)
     new_term = raft_term + 1
     first = Entry(log_index + 1, new_term, data=encode(effects, now_ms))
     store.append([first], HardState(new_term, FIRST_MEMBER, log_index), None)

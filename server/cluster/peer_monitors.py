@@ -32,13 +32,13 @@ class ScaleDownMonitor:
     """
 
     def __init__(
-        self, cluster: Cluster, folder: DataDirectory, names: tuple[str, ...], caller: DiscoveryClient
+        self, cluster: Cluster, directory: DataDirectory, names: tuple[str, ...], client: DiscoveryClient
     ) -> None:
         self._cluster = cluster
-        self._folder = folder
+        self._directory = directory
         self._names = names
-        self._client = caller
-        self._dropped = set(read_discovery_state(folder).listed) - set(names) if names else set()
+        self._client = client
+        self._dropped = set(read_discovery_state(directory).listed) - set(names) if names else set()
         self._unreachable_ticks: dict[int, int] = {}
         self._removing: asyncio.Task[None] | None = None
 
@@ -49,16 +49,16 @@ class ScaleDownMonitor:
             return
         members = self._members()
         if not members:  # forget these addresses: a later member at one of them must not be removed
-            update_discovery_state(self._folder, listed=self._names)
+            update_discovery_state(self._directory, listed=self._names)
             self._dropped.clear()
         ticks = self._unreachable_ticks = {
             member.member_id: self._unreachable_ticks.get(member.member_id, 0) + 1
             for member in members
             if cluster.status_of(member.member_id) is None
         }
-        gone = [member for member in members if ticks.get(member.member_id, 0) >= UNREACHABLE_TICKS]
-        if gone and cluster.leader_id == cluster.member_id and (self._removing is None or self._removing.done()):
-            self._removing = asyncio.get_running_loop().create_task(self._remove(gone[0]))
+        stopped = [member for member in members if ticks.get(member.member_id, 0) >= UNREACHABLE_TICKS]
+        if stopped and cluster.leader_id == cluster.member_id and (self._removing is None or self._removing.done()):
+            self._removing = asyncio.get_running_loop().create_task(self._remove(stopped[0]))
 
     def stop(self) -> None:
         """Cancels a removal in progress."""
@@ -78,7 +78,7 @@ class ScaleDownMonitor:
         """Whether all listed servers answer, as members of this cluster whose lists lack the address."""
         for name in self._names:
             try:
-                answer = await self._client.ask(name, StateRequest())
+                answer = await self._client.send(name, StateRequest())
             except REQUEST_ERRORS:
                 return False
             if not isinstance(answer, PeerState) or answer.cluster_id != self._cluster.cluster_id:
@@ -110,9 +110,9 @@ class ForeignPeerMonitor:
     keeps its last known cluster.
     """
 
-    def __init__(self, names: tuple[str, ...], caller: DiscoveryClient, cluster_id: str) -> None:
+    def __init__(self, names: tuple[str, ...], client: DiscoveryClient, cluster_id: str) -> None:
         self._names = names
-        self._client = caller
+        self._client = client
         self._cluster_id = cluster_id
         self._found: dict[str, str] = {}
         self._wait_s = FIRST_POLL_S
@@ -125,18 +125,18 @@ class ForeignPeerMonitor:
             self._wait_s = min(self._wait_s, FIRST_POLL_S)  # during a recovery the mismatch is brief
         if self._wait_s <= 0 and (self._polling is None or self._polling.done()):
             self._wait_s = POLL_INTERVAL_S
-            self._polling = asyncio.get_running_loop().create_task(self.look())
+            self._polling = asyncio.get_running_loop().create_task(self.poll())
 
     def stop(self) -> None:
         """Cancels a poll in progress."""
         if self._polling is not None:
             self._polling.cancel()
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         """Polls all peers once."""
         for name in self._names:
             try:
-                answer = await self._client.ask(name, StateRequest())
+                answer = await self._client.send(name, StateRequest())
             except REQUEST_ERRORS:
                 continue  # unreachable members have their own issue
             if isinstance(answer, PeerState):

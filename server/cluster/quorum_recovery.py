@@ -17,7 +17,7 @@ from rewinddb.server.cluster.discovery_protocol import PeerState, Wait
 class ResumeMembership:
     """Start normally, as a member of the existing cluster."""
 
-    why: str
+    reason: str
 
 
 @dataclass(frozen=True, slots=True)

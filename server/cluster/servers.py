@@ -15,8 +15,8 @@ from rewinddb.server.system_tables.server_info import ClusterServer, ServerInfo,
 _REPORTED_FIELDS: Final = frozenset(ServerInfo.__dataclass_fields__) - {"server_id", "name"}
 
 
-def cluster_servers(cluster: Cluster, site: ServerInfo, catalog: Catalog) -> list[ClusterServer]:
-    """Returns all members, sorted by server ID. `site` describes this server and may be newer than its document."""
+def cluster_servers(cluster: Cluster, info: ServerInfo, catalog: Catalog) -> list[ClusterServer]:
+    """Returns all members, sorted by server ID. `info` describes this server and may be newer than its document."""
     members, conf = cluster.members, cluster.conf
     ids = {member_id: member.server_id for member_id, member in members.items()}
     found = []
@@ -28,7 +28,7 @@ def cluster_servers(cluster: Cluster, site: ServerInfo, catalog: Catalog) -> lis
         links = cluster.linked_members(member_id)
         found.append(
             configured_server(
-                site if is_own else _server_info(member),
+                info if is_own else _server_info(member),
                 catalog,
                 is_voter=role == "voter",
                 is_leader=member_id == cluster.leader_id,
@@ -36,20 +36,20 @@ def cluster_servers(cluster: Cluster, site: ServerInfo, catalog: Catalog) -> lis
                 connected_to=frozenset(ids[other] for other in links or () if other in ids),
             )
         )
-    return sorted(found, key=lambda server: server.server_id) or single_server(site, catalog)
+    return sorted(found, key=lambda server: server.server_id) or single_server(info, catalog)
 
 
 def _server_info(member: Member) -> ServerInfo:
     """Builds another server's `ServerInfo` from its member document."""
-    nothing: dict[str, Any] = dict.fromkeys(_REPORTED_FIELDS, 0) | {
+    defaults: dict[str, Any] = dict.fromkeys(_REPORTED_FIELDS, 0) | {
         "hostname": "",
         "version": member.version,
         "argv": (),
     }
-    told = {name: value for name, value in member.about.items() if name in _REPORTED_FIELDS}
+    reported = {name: value for name, value in member.about.items() if name in _REPORTED_FIELDS}
     host = member.address.rpartition(":")[0].strip("[]")
-    advertised = tuple(map(tuple, told.pop("advertised", ())))
-    addresses = tuple(told.pop("addresses", ())) or (() if advertised else (host,))
-    argv = tuple(told.pop("argv", ()))
-    fields = {**nothing, **told, "argv": argv, "addresses": addresses, "advertised": advertised}
+    advertised = tuple(map(tuple, reported.pop("advertised", ())))
+    addresses = tuple(reported.pop("addresses", ())) or (() if advertised else (host,))
+    argv = tuple(reported.pop("argv", ()))
+    fields = {**defaults, **reported, "argv": argv, "addresses": addresses, "advertised": advertised}
     return ServerInfo(server_id=member.server_id, name=member.name, **fields)

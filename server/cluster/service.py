@@ -179,7 +179,7 @@ class ClusterService:
             admit=lambda member, server: self.cluster.admit(member, server),
             on_query=self._on_link_message,
             on_incoming_lost=lambda member: self._forwarder.lost(member),
-            on_other_cluster=self._data_loss_guard.called_by,
+            on_other_cluster=self._data_loss_guard.on_foreign_member,
             on_dismissed=self._on_removed_by_peer,
             soon=partial(timers.callLater, 0),
         )
@@ -280,21 +280,21 @@ class ClusterService:
 
     def _open_port(self, cluster: ClusterSettings) -> None:
         secret = bytes.fromhex(self._directory.identity.cluster_secret)
-        host = JoinHandler(self.cluster, secret, self._machine.catalog, self._now_ms)
+        join_handler = JoinHandler(self.cluster, secret, self._machine.catalog, self._now_ms)
         peers = None
         if cluster.secret_file:
             names, key = normalize_peers(cluster.peers, cluster.port), read_peer_key(cluster.secret_file)
-            caller, predecessor = DiscoveryClient(key, cluster.tls), read_discovery_state(self._directory).predecessor
+            client, predecessor = DiscoveryClient(key, cluster.tls), read_discovery_state(self._directory).predecessor
             peers = DiscoveryEndpoint(
                 key, DiscoveryHandler(self.cluster, secret, names, self._last_entry, predecessor).answer
             )
             self._peer_checks = (
-                ForeignPeerMonitor(names, caller, self.cluster.cluster_id),
-                ScaleDownMonitor(self.cluster, self._directory, names, caller),
+                ForeignPeerMonitor(names, client, self.cluster.cluster_id),
+                ScaleDownMonitor(self.cluster, self._directory, names, client),
             )
         try:
             self.port = self.links.listen_on_cluster_port(
-                cluster.address, cluster.port, host.answer, self._reactor, peers
+                cluster.address, cluster.port, join_handler.answer, self._reactor, peers
             )
         except CannotListenError as error:
             reason = error.socketError
@@ -370,7 +370,7 @@ class ClusterService:
 
     async def wait_for_data_loss_check(self) -> None:
         """Waits until it is safe to found a new cluster here (see `data_loss_guard`). Raises DataMissing."""
-        while self._data_loss_guard.waits(self._reactor.seconds()):
+        while self._data_loss_guard.is_waiting(self._reactor.seconds()):
             await self.sleep(POLL_INTERVAL_S)
 
     # -- internals
@@ -411,10 +411,10 @@ class MemberRenamer:
     Only a name that differs from the previous startup's counts, so a restart does not undo a rename in `server_config`.
     """
 
-    def __init__(self, cluster: Cluster, folder: DataDirectory, wished: str) -> None:
+    def __init__(self, cluster: Cluster, directory: DataDirectory, requested: str) -> None:
         self._cluster = cluster
-        self._folder = folder
-        self._requested_name = wished if wished != folder.requested_name else ""
+        self._directory = directory
+        self._requested_name = requested if requested != directory.requested_name else ""
         self._attempts = 0
         self._is_request_pending = False
 
@@ -432,9 +432,9 @@ class MemberRenamer:
             self._done()  # it joined under this name
             return
         self._is_request_pending = True
-        cluster.fibers.run_task(self._ask).addErrback(self._failed)
+        cluster.fibers.run_task(self._rename).addErrback(self._failed)
 
-    def _ask(self) -> None:
+    def _rename(self) -> None:
         self._cluster.run_query(update_member(self._cluster.member_id, {STARTED_AS: self._requested_name}))
         log.info("renamed this server to %s", self._requested_name)
         self._done()
@@ -443,13 +443,13 @@ class MemberRenamer:
         error = getattr(failure, "value", None)
         self._is_request_pending = False
         self._attempts += 1
-        is_answer = isinstance(error, RewindError) and not isinstance(error, ReqlError)
-        if is_answer or self._attempts >= MAX_RENAME_ATTEMPTS:
+        is_refusal = isinstance(error, RewindError) and not isinstance(error, ReqlError)
+        if is_refusal or self._attempts >= MAX_RENAME_ATTEMPTS:
             log.error("could not rename this server to %s: %s", self._requested_name, error)
             self._done()
 
     def _done(self) -> None:
-        self._folder.store_requested_name(self._requested_name)
+        self._directory.store_requested_name(self._requested_name)
         self._requested_name = ""
 
 

@@ -40,16 +40,16 @@ class SharedStatus:
 
     def of(self, member: int, subject: str) -> Any:
         """Returns a member's recent value for a subject, or None."""
-        told_s, values = self._received.get(member, (0.0, {}))
-        return values.get(subject) if values and self._seconds() - told_s <= STATUS_TTL_S else None
+        received_s, values = self._received.get(member, (0.0, {}))
+        return values.get(subject) if values and self._seconds() - received_s <= STATUS_TTL_S else None
 
     def all_of(self, subject: str) -> dict[int, tuple[float, Any]]:
         """Returns all recent values for a subject: member -> (age in seconds, value)."""
         now_s = self._seconds()
         return {
-            member: (now_s - told_s, values[subject])
-            for member, (told_s, values) in self._received.items()
-            if subject in values and now_s - told_s <= STATUS_TTL_S
+            member: (now_s - received_s, values[subject])
+            for member, (received_s, values) in self._received.items()
+            if subject in values and now_s - received_s <= STATUS_TTL_S
         }
 
     def _on_message(self, member: int, message: bytes) -> None:

@@ -12,7 +12,7 @@ from typing import Final
 from rewinddb.server.cluster.cluster import Cluster
 
 WINDOW_S: Final = 20
-MAX_SLOW_S: Final = 14  # slow seconds within LOOKED_BACK_S that trigger a transfer
+MAX_SLOW_S: Final = 14  # slow seconds within WINDOW_S that trigger a transfer
 SYNC_HISTORY_S: Final = 60
 STALL_MS: Final = 250.0  # a second is slow if it has a longer event loop stall or fsync
 HEALTHY_MS: Final = 100.0  # a healthy member has no stall or fsync this long in a minute

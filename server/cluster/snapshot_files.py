@@ -68,10 +68,10 @@ def hash_file(path: Path) -> bytes:
     return digest.digest()
 
 
-def list_files(folder: Path) -> list[SnapshotFile]:
+def list_files(directory: Path) -> list[SnapshotFile]:
     """Lists and hashes the files of a checkpoint, largest first."""
     found = [
-        SnapshotFile(path.name, path.stat().st_size, hash_file(path)) for path in folder.iterdir() if path.is_file()
+        SnapshotFile(path.name, path.stat().st_size, hash_file(path)) for path in directory.iterdir() if path.is_file()
     ]
     return sorted(found, key=lambda file: (-file.size, file.name))
 
@@ -95,8 +95,8 @@ def decode_snapshot_header(snapshot: Snapshot) -> SnapshotHeader:
 class OutgoingSnapshot:
     """A checkpoint directory as a stream."""
 
-    def __init__(self, folder: Path, files: list[SnapshotFile]) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path, files: list[SnapshotFile]) -> None:
+        self.directory = directory
         self._files = files
         self._list = _encoder.encode(files)
         self._starts = list(accumulate((file.size for file in files), initial=len(self._list)))
@@ -105,7 +105,7 @@ class OutgoingSnapshot:
         self.data = _encoder.encode(SnapshotHeader(FORMAT, len(self._list), list_hash))
 
     def open(self) -> SnapshotReader:
-        """Opens the stream for reading (the `Source` port of consensus/snapshot_transfer)."""
+        """Opens the stream for reading (the `SnapshotSource` port of consensus/snapshot_transfer)."""
         return SnapshotReader(self)
 
 
@@ -137,7 +137,7 @@ class SnapshotReader:
 
     def _open(self, number: int) -> None:
         self._close_file()
-        path = self._outgoing.folder / self._outgoing._files[number].name
+        path = self._outgoing.directory / self._outgoing._files[number].name
         self._handle = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         self._number = number
 
@@ -155,8 +155,8 @@ class SnapshotReader:
 class IncomingSnapshot:
     """Writes a stream into a directory. `offset` counts the bytes received, including those of earlier attempts."""
 
-    def __init__(self, folder: Path, snapshot: Snapshot, size: int) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path, snapshot: Snapshot, size: int) -> None:
+        self.directory = directory
         self.snapshot = snapshot
         self._size = size
         self._contents = decode_snapshot_header(snapshot)
@@ -165,12 +165,12 @@ class IncomingSnapshot:
         self._left = self._contents.list_bytes  # bytes remaining in the current file
         self._handle = -1
         self.offset = 0
-        folder.mkdir(parents=True, exist_ok=True, mode=0o700)
+        directory.mkdir(parents=True, exist_ok=True, mode=0o700)
         self._resume()
 
     def _resume(self) -> None:
         """Computes the offset from the files on disk. Deletes any file that is too long."""
-        path = self.folder / LIST_NAME
+        path = self.directory / LIST_NAME
         while True:
             have = path.stat().st_size if path.exists() else 0
             if have > self._left:
@@ -180,7 +180,7 @@ class IncomingSnapshot:
             self._left -= have
             if self._left or not self._next_file():
                 return
-            path = self.folder / self._files[self._number].name
+            path = self.directory / self._files[self._number].name
 
     def _next_file(self) -> bool:
         """Advances to the next non-empty file once the current one is complete. Returns False if there is none."""
@@ -192,11 +192,11 @@ class IncomingSnapshot:
             self._left = self._files[self._number].size
             if self._left:
                 return True
-            (self.folder / self._files[self._number].name).touch(mode=0o600)
+            (self.directory / self._files[self._number].name).touch(mode=0o600)
         return False
 
     def _read_list(self) -> None:
-        data = (self.folder / LIST_NAME).read_bytes()
+        data = (self.directory / LIST_NAME).read_bytes()
         try:
             if blake2b(data, digest_size=HASH_BYTES).digest() != self._contents.list_hash:
                 raise Corrupt("its file list does not match the hash in the header.")
@@ -225,29 +225,29 @@ class IncomingSnapshot:
             if self._handle < 0:
                 name = self._files[self._number].name if self._number >= 0 else LIST_NAME
                 flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
-                self._handle = os.open(self.folder / name, flags, 0o600)
+                self._handle = os.open(self.directory / name, flags, 0o600)
             written = os.write(self._handle, view[: self._left])
             self._left -= written
             self.offset += written
             view = view[written:]
 
-    def seal(self, whole: Path) -> None:
-        """Verifies and syncs the complete snapshot, then renames its directory to `whole`. Blocks. Raises Corrupt."""
+    def seal(self, verified: Path) -> None:
+        """Verifies and syncs the complete snapshot, then moves it to `verified`. Blocks. Raises Corrupt."""
         if self._left or self._next_file():
             raise Corrupt("The snapshot is incomplete.")
         self._close_file()
         for file in self._files:
-            path = self.folder / file.name
+            path = self.directory / file.name
             if not path.exists() or path.stat().st_size != file.size or hash_file(path) != file.hash:
                 self.discard()
                 raise Corrupt(f"The snapshot's file {file.name} was corrupted in transit.")
             self._sync_file(path)
-        (self.folder / LIST_NAME).unlink(missing_ok=True)
-        (self.folder / MARKER_NAME).write_bytes(_encoder.encode(self.snapshot))
-        sync_path(self.folder / MARKER_NAME)
-        sync_path(self.folder)
-        self.folder.rename(whole)
-        sync_path(whole.parent)
+        (self.directory / LIST_NAME).unlink(missing_ok=True)
+        (self.directory / MARKER_NAME).write_bytes(_encoder.encode(self.snapshot))
+        sync_path(self.directory / MARKER_NAME)
+        sync_path(self.directory)
+        self.directory.rename(verified)
+        sync_path(verified.parent)
 
     def _sync_file(self, path: Path) -> None:
         """Syncs a file and discards the snapshot on failure, because a retried fsync would skip the lost pages."""
@@ -260,7 +260,7 @@ class IncomingSnapshot:
     def discard(self) -> None:
         """Deletes what was received."""
         self._close_file()
-        shutil.rmtree(self.folder, ignore_errors=True)
+        shutil.rmtree(self.directory, ignore_errors=True)
 
     def _close_file(self) -> None:
         if self._handle >= 0:
@@ -272,9 +272,9 @@ class IncomingSnapshot:
         self._close_file()
 
 
-def installed_snapshot(folder: Path) -> Snapshot | None:
+def installed_snapshot(directory: Path) -> Snapshot | None:
     """Returns the snapshot that a storage directory was installed from, or None. Raises Corrupt."""
-    path = folder / MARKER_NAME
+    path = directory / MARKER_NAME
     try:
         return _snapshot_decoder.decode(path.read_bytes())
     except FileNotFoundError:

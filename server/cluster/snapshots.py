@@ -86,7 +86,7 @@ class SnapshotManager:
         self,
         machine: Machine,
         store: LogStore,
-        folders: DataDirectory,
+        data_directory: DataDirectory,
         conf: Callable[[], ConfState],
         open_engine: Callable[[Path], Engine],
         switch: Callable[[Engine], Engine],
@@ -95,14 +95,14 @@ class SnapshotManager:
     ) -> None:
         self._machine = machine
         self._store = store
-        self._folders = folders
+        self._data_directory = data_directory
         self._conf = conf
         self._open_engine = open_engine
         self._switch = switch
         self._reactor = reactor
         self._in_thread = in_thread or in_low_priority_thread(reactor)
-        self._folder = folders.path / "snapshots"
-        self._folder.mkdir(exist_ok=True, mode=0o700)
+        self._directory = data_directory.path / "snapshots"
+        self._directory.mkdir(exist_ok=True, mode=0o700)
         self._cached: _CachedSnapshot | None = None
         self._creating_at: int | None = None
         self._conf_changes = 0
@@ -117,9 +117,9 @@ class SnapshotManager:
 
         If there is none, starts one and raises SnapshotUnavailable.
         """
-        made = self._cached
-        if made is not None and made.snapshot.index >= self._store.first_index() - 1:
-            return made.snapshot
+        cached = self._cached
+        if cached is not None and cached.snapshot.index >= self._store.first_index() - 1:
+            return cached.snapshot
         if self._creating_at is None:
             self._create()
         raise SnapshotUnavailable("A snapshot is being created.")
@@ -138,18 +138,18 @@ class SnapshotManager:
         self._release()
         self._creating_at = self._machine.applied_index
         conf, changes = self._conf(), self._conf_changes
-        folder = self._folder / f"made-{self._creating_at}"
+        directory = self._directory / f"made-{self._creating_at}"
 
         def checkpoint() -> tuple[int, OutgoingSnapshot]:
-            shutil.rmtree(folder, ignore_errors=True)
-            index = self._machine.checkpoint(folder)
-            return index, OutgoingSnapshot(folder, list_files(folder))
+            shutil.rmtree(directory, ignore_errors=True)
+            index = self._machine.checkpoint(directory)
+            return index, OutgoingSnapshot(directory, list_files(directory))
 
-        def made(result: tuple[int, OutgoingSnapshot]) -> None:
+        def cached(result: tuple[int, OutgoingSnapshot]) -> None:
             self._creating_at = None
             index, outgoing = result
             if changes != self._conf_changes or index < self._store.first_index() - 1:
-                shutil.rmtree(folder, ignore_errors=True)  # the next request creates a new one
+                shutil.rmtree(directory, ignore_errors=True)  # the next request creates a new one
                 return
             snapshot = Snapshot(index, self._store.term(index), conf, outgoing.data)
             self._cached = _CachedSnapshot(snapshot, outgoing)
@@ -158,50 +158,50 @@ class SnapshotManager:
 
         def failed(failure: Failure) -> None:
             self._creating_at = None
-            shutil.rmtree(folder, ignore_errors=True)
+            shutil.rmtree(directory, ignore_errors=True)
             level = logging.INFO if isinstance(failure.value, Overloaded) else logging.WARNING
             log.log(level, "could not create a snapshot: %s", failure.value)
 
-        self._in_thread(checkpoint).addCallback(made).addErrback(failed)
+        self._in_thread(checkpoint).addCallback(cached).addErrback(failed)
 
-    def _schedule_expiry(self, made: _CachedSnapshot) -> None:
-        if made.expiry is not None and made.expiry.active():
-            made.expiry.cancel()
-        made.expiry = self._reactor.callLater(OUTGOING_TTL_S, self._expire, made)
+    def _schedule_expiry(self, cached: _CachedSnapshot) -> None:
+        if cached.expiry is not None and cached.expiry.active():
+            cached.expiry.cancel()
+        cached.expiry = self._reactor.callLater(OUTGOING_TTL_S, self._expire, cached)
 
-    def _expire(self, made: _CachedSnapshot) -> None:
-        if made is self._cached and not made.readers:
+    def _expire(self, cached: _CachedSnapshot) -> None:
+        if cached is self._cached and not cached.readers:
             self._release()
 
     def _release(self) -> None:
         """Releases the current snapshot. Its files are deleted once it has no readers."""
-        made, self._cached = self._cached, None
-        if made is None:
+        cached, self._cached = self._cached, None
+        if cached is None:
             return
-        if made.expiry is not None and made.expiry.active():
-            made.expiry.cancel()
-        if not made.readers:
-            self._discard(made.outgoing.folder)
+        if cached.expiry is not None and cached.expiry.active():
+            cached.expiry.cancel()
+        if not cached.readers:
+            self._discard(cached.outgoing.directory)
 
-    def _discard(self, folder: Path) -> None:
-        self._in_thread(lambda: shutil.rmtree(folder, ignore_errors=True))
+    def _discard(self, directory: Path) -> None:
+        self._in_thread(lambda: shutil.rmtree(directory, ignore_errors=True))
 
     # -- the port `SnapshotStore` of consensus/snapshot_transfer
 
     def open(self, snapshot: Snapshot) -> SnapshotReader:
         """Opens a snapshot that `newest` returned. Raises SnapshotUnavailable if it has been released."""
-        made = self._cached
-        if made is None or made.snapshot != snapshot:
+        cached = self._cached
+        if cached is None or cached.snapshot != snapshot:
             raise SnapshotUnavailable(f"The snapshot at log index {snapshot.index} has been deleted.")
-        made.readers += 1
-        source = made.outgoing.open()
+        cached.readers += 1
+        source = cached.outgoing.open()
 
         def closed() -> None:
-            made.readers -= 1
-            if made is self._cached:
-                self._schedule_expiry(made)
-            elif not made.readers:
-                self._discard(made.outgoing.folder)
+            cached.readers -= 1
+            if cached is self._cached:
+                self._schedule_expiry(cached)
+            elif not cached.readers:
+                self._discard(cached.outgoing.directory)
 
         source.on_close = closed
         return source
@@ -213,19 +213,19 @@ class SnapshotManager:
             raise RewindError("This snapshot has been received and is being verified.")
         if ship in self._verified:
             return SnapshotSink(self, ship, None, size)
-        for other in self._folder.glob("in-*"):
+        for other in self._directory.glob("in-*"):
             if other.name != f"in-{ship.hex()}":
                 self._discard(other)
-        return SnapshotSink(self, ship, IncomingSnapshot(self._folder / f"in-{ship.hex()}", snapshot, size), size)
+        return SnapshotSink(self, ship, IncomingSnapshot(self._directory / f"in-{ship.hex()}", snapshot, size), size)
 
     def check(self, ship: bytes, incoming: IncomingSnapshot, done: Done) -> None:
         """Verifies a fully received snapshot, then calls `done` with None or the error."""
-        whole = self._folders.path / f"rows-{incoming.snapshot.index}-{ship.hex()[:8]}"
+        verified = self._data_directory.path / f"rows-{incoming.snapshot.index}-{ship.hex()[:8]}"
         self._verifying.add(ship)
 
         def sealed(_: None) -> None:
             self._verifying.discard(ship)
-            self._verified[ship] = whole
+            self._verified[ship] = verified
             done(None)
 
         def failed(failure: Failure) -> None:
@@ -233,14 +233,14 @@ class SnapshotManager:
             log.warning("a received snapshot is unusable: %s", failure.value)
             done(_as_exception(failure))
 
-        self._in_thread(lambda: incoming.seal(whole)).addCallbacks(sealed, failed)
+        self._in_thread(lambda: incoming.seal(verified)).addCallbacks(sealed, failed)
 
     # -- installing
 
     def install(self, snapshot: Snapshot, done: Done) -> None:
         """Durably replaces the applied state with a received snapshot, then calls `done`."""
-        folder = self._verified.pop(transfer_id_of(snapshot), None)
-        if folder is None:
+        directory = self._verified.pop(transfer_id_of(snapshot), None)
+        if directory is None:
             done(RewindError(f"The snapshot at log index {snapshot.index} was not received before its Raft message."))
             return
 
@@ -250,40 +250,40 @@ class SnapshotManager:
                     raise Corrupt(
                         f"The snapshot at log index {snapshot.index} contains the state at {engine.applied_index}."
                     )
-                before = self._folders.rows
-                self._folders.use_rows(folder.name)
+                before = self._data_directory.rows
+                self._data_directory.use_rows(directory.name)
                 old = self._switch(engine)
             except Exception as error:
                 done(error)
                 return
             log.info("installed a snapshot at log index %d", snapshot.index)
             self._in_thread(lambda: _close_and_remove(old, before))
-            self._discard_unused(folder)
+            self._discard_unused(directory)
             done(None)
 
-        self._in_thread(lambda: self._open_engine(folder)).addCallbacks(
+        self._in_thread(lambda: self._open_engine(directory)).addCallbacks(
             opened, lambda failure: done(_as_exception(failure))
         )
 
     def _discard_unused(self, used: Path) -> None:
-        for folder in self._verified.values():
-            if folder != used:
-                self._discard(folder)
+        for directory in self._verified.values():
+            if directory != used:
+                self._discard(directory)
         self._verified.clear()
 
     def _remove_leftovers(self) -> None:
         """Deletes what an earlier process left. Incomplete snapshots stay for a day."""
         oldest_s = time.time() - PARTIAL_TTL_S
-        for folder in self._folder.iterdir():
-            if folder.name.startswith("made-") or folder.stat().st_mtime < oldest_s:
-                shutil.rmtree(folder, ignore_errors=True)
-        for folder in self._folders.path.glob("rows*"):
-            if folder.is_dir() and folder != self._folders.rows:
-                shutil.rmtree(folder, ignore_errors=True)
+        for directory in self._directory.iterdir():
+            if directory.name.startswith("made-") or directory.stat().st_mtime < oldest_s:
+                shutil.rmtree(directory, ignore_errors=True)
+        for directory in self._data_directory.path.glob("rows*"):
+            if directory.is_dir() and directory != self._data_directory.rows:
+                shutil.rmtree(directory, ignore_errors=True)
 
 
 class SnapshotSink:
-    """One attempt to receive a snapshot (the `Sink` port of consensus/snapshot_transfer)."""
+    """One attempt to receive a snapshot (the `SnapshotSink` port of consensus/snapshot_transfer)."""
 
     def __init__(self, snapshots: SnapshotManager, ship: bytes, incoming: IncomingSnapshot | None, size: int) -> None:
         self._snapshots = snapshots
@@ -309,9 +309,9 @@ class SnapshotSink:
             self._incoming.close()
 
 
-def _close_and_remove(engine: Engine, folder: Path) -> None:
+def _close_and_remove(engine: Engine, directory: Path) -> None:
     engine.close()
-    shutil.rmtree(folder, ignore_errors=True)
+    shutil.rmtree(directory, ignore_errors=True)
 
 
 def _as_exception(failure: Failure) -> Exception:

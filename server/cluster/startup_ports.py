@@ -34,17 +34,17 @@ class StartupPorts:
         self.reactor = reactor
         self.say = say
 
-    def run(self, work: Coroutine[Deferred[Any], Any, T], for_servers: Factory | None = None) -> T:
-        """Runs `work` while the HTTP port answers health probes and `for_servers` serves the cluster port.
+    def run(self, work: Coroutine[Deferred[Any], Any, T], cluster_factory: Factory | None = None) -> T:
+        """Runs `work` while the HTTP port answers health probes and `cluster_factory` serves the cluster port.
 
-        Raises Stopped or RewindError.
+        Raises StartupInterrupted or RewindError.
         """
         cluster, http = self.settings.cluster, self.settings.http
         ports = []
         try:
-            if for_servers is not None:
+            if cluster_factory is not None:
                 tls = cluster_certificate(cluster.tls)
-                ports.append(self._listen("other servers", "cluster", cluster, tls, for_servers))
+                ports.append(self._listen("other servers", "cluster", cluster, tls, cluster_factory))
             if http.enabled:
                 from rewinddb.proxy.probes import probes_site  # Twisted's web server is slow to import
 
@@ -79,10 +79,14 @@ class StartupPorts:
                 self.loop.remove_signal_handler(number)
                 signal.signal(number, handler)
 
-    def _listen(self, whom: str, section: str, place: Cluster | Http, tls: Any, factory: Factory) -> Any:
+    def _listen(
+        self, description: str, section: str, section_settings: Cluster | Http, tls: Any, factory: Factory
+    ) -> Any:
         try:
             if tls is None:
-                return self.reactor.listenTCP(place.port, factory, interface=place.address)
-            return self.reactor.listenSSL(place.port, factory, tls, interface=place.address)
+                return self.reactor.listenTCP(section_settings.port, factory, interface=section_settings.address)
+            return self.reactor.listenSSL(section_settings.port, factory, tls, interface=section_settings.address)
         except CannotListenError as error:
-            raise cannot_listen(whom, section, place.address, place.port, error.socketError) from error
+            raise cannot_listen(
+                description, section, section_settings.address, section_settings.port, error.socketError
+            ) from error

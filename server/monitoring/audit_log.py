@@ -122,8 +122,8 @@ def last_audited_index(path: Path, cluster_id: str) -> int:
             file.write(b"\n")
     for line in reversed(tail.splitlines()):
         try:
-            told = json.loads(line)
-            return int(told["log_index"]) if told["cluster"] == cluster_id else 0
+            record = json.loads(line)
+            return int(record["log_index"]) if record["cluster"] == cluster_id else 0
         except (ValueError, LookupError, TypeError):
             continue  # truncated, or not an audit record
     return 0

@@ -92,26 +92,26 @@ def table_availability_issues(system: SystemTables) -> FindIssues:
 
     def find(catalog: Catalog, form: str) -> Iterator[Issue]:
         servers = system.all_servers(catalog)
-        is_led = has_leader(servers)
-        if is_led and all(server.is_reachable for server in servers):
+        is_available = has_leader(servers)
+        if is_available and all(server.is_reachable for server in servers):
             return
-        can = (
+        availability = (
             "all operations, but some replicas are not ready"
-            if is_led
+            if is_available
             else "outdated reads, but not up-to-date reads or writes"
         )
-        late = "".join(
+        not_ready = "".join(
             f"\n {server.name} ({'primary' if server.is_leader else 'secondary'} replica)"
             for server in servers
-            if not (is_led and server.is_reachable)
+            if not (is_available and server.is_reachable)
         )
         for table in catalog.tables.values():
             name = f"{database_identifier(catalog, table, 'name')}.{table.name}"
             yield Issue(
                 "table_availability",
                 table.uuid,
-                not is_led,
-                f"Table `{name}` is available for {can}.\nThe servers that are not ready are:{late}",
+                not is_available,
+                f"Table `{name}` is available for {availability}.\nThe servers that are not ready are:{not_ready}",
                 {
                     "db": database_identifier(catalog, table, form),
                     "table": table.uuid if form == "uuid" else table.name,

@@ -22,8 +22,8 @@ def share_leader_issues(
 
     def find(catalog: Catalog, form: str) -> Iterator[Issue]:
         leader = cluster.leader_id
-        told = None if leader is None or leader == cluster.member_id else shared_status.of(leader, subject)
-        yield from found() if told is None else (Issue(*fields) for fields in told)
+        received = None if leader is None or leader == cluster.member_id else shared_status.of(leader, subject)
+        yield from found() if received is None else (Issue(*fields) for fields in received)
 
     shared_status.publish(subject, lambda: [list(astuple(issue)) for issue in found()])
     return find

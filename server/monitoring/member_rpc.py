@@ -1,6 +1,6 @@
 """Requests per-server statistics from the other members when a system table is read.
 
-    requester ──► ASK: number, subject, about        responder ──► TOLD: number, its statistics
+    requester ──► REQUEST: ID, subject, about        responder ──► RESPONSE: ID, its statistics
 
 All servers are queried in parallel, with a short timeout. A server that has not replied by then is omitted.
 """
@@ -32,18 +32,18 @@ def no_members(env: Env, subject: str, about: str, server_ids: Collection[str]) 
 
 
 class MemberRequest(msgspec.Struct, array_like=True, frozen=True):
-    """A request. The requester assigns `number` to match the reply."""
+    """A request. The requester assigns `request_id` to match the reply."""
 
-    number: int
+    request_id: int
     subject: str
     about: str
 
 
 class MemberResponse(msgspec.Struct, array_like=True, frozen=True):
-    """The reply to request `number`."""
+    """The reply to request `request_id`."""
 
-    number: int
-    figures: Any
+    request_id: int
+    metrics: Any
 
 
 _encoder: Final = msgspec.msgpack.Encoder()
@@ -54,54 +54,56 @@ _responses: Final = msgspec.msgpack.Decoder(MemberResponse)
 class MemberRpc:
     """Sends requests to the other members and answers theirs. One per server."""
 
-    def __init__(self, links: Cluster) -> None:
-        self._links = links
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
         self._subjects: dict[str, Callable[[str], Any]] = {}
         self._pending: dict[int, _PendingCall] = {}
         self._last_request_id = 0
-        links.add_handler(REQUEST, self._answer)
-        links.add_handler(RESPONSE, self._on_message)
+        cluster.add_handler(REQUEST, self._on_request)
+        cluster.add_handler(RESPONSE, self._on_response)
 
-    def publish(self, subject: str, figures: Callable[[str], Any]) -> None:
-        """Registers the handler of a subject. `figures(about)` must return a MessagePack-encodable value."""
-        self._subjects[subject] = figures
+    def publish(self, subject: str, metrics: Callable[[str], Any]) -> None:
+        """Registers the handler of a subject. `metrics(about)` must return a MessagePack-encodable value."""
+        self._subjects[subject] = metrics
 
-    def ask(self, env: Env, subject: str, about: str, server_ids: Collection[str]) -> Mapping[str, Any]:
+    def call(self, env: Env, subject: str, about: str, server_ids: Collection[str]) -> Mapping[str, Any]:
         """Implements `CallMembers`. Must run inside a query."""
-        members = {member: one.server_id for member, one in self._links.members.items() if one.server_id in server_ids}
+        members = {
+            member: one.server_id for member, one in self._cluster.members.items() if one.server_id in server_ids
+        }
         if not members:
             return {}
         self._last_request_id += 1
-        number = self._last_request_id
-        question = REQUEST + _encoder.encode(MemberRequest(number, subject, about))
-        asked = self._pending[number] = _PendingCall(members)
+        request_id = self._last_request_id
+        request = REQUEST + _encoder.encode(MemberRequest(request_id, subject, about))
+        pending = self._pending[request_id] = _PendingCall(members)
 
         def begin(done: DoneCallback) -> None:
-            asked.done = done
+            pending.done = done
             for member in members:
-                if not self._links.send(member, question):
-                    asked.skip(member)
+                if not self._cluster.send(member, request):
+                    pending.skip(member)
 
         try:
             with suppress(WaitTimeout):
                 env.fibers.wait_for(begin, RPC_TIMEOUT_S)
         finally:
-            del self._pending[number]
-        return asked.told
+            del self._pending[request_id]
+        return pending.results
 
-    def _answer(self, member: int, message: bytes) -> None:
-        question = _requests.decode(message[len(REQUEST) :])
-        figures = self._subjects.get(question.subject)
-        if figures is not None:  # an unknown subject comes from a newer version
-            self._links.send(
-                member, RESPONSE + _encoder.encode(MemberResponse(question.number, figures(question.about)))
+    def _on_request(self, member: int, message: bytes) -> None:
+        request = _requests.decode(message[len(REQUEST) :])
+        metrics = self._subjects.get(request.subject)
+        if metrics is not None:  # an unknown subject comes from a newer version
+            self._cluster.send(
+                member, RESPONSE + _encoder.encode(MemberResponse(request.request_id, metrics(request.about)))
             )
 
-    def _on_message(self, member: int, message: bytes) -> None:
-        answer = _responses.decode(message[len(RESPONSE) :])
-        asked = self._pending.get(answer.number)
-        if asked is not None:
-            asked.add_answer(member, answer.figures)
+    def _on_response(self, member: int, message: bytes) -> None:
+        response = _responses.decode(message[len(RESPONSE) :])
+        pending = self._pending.get(response.request_id)
+        if pending is not None:
+            pending.add_response(member, response.metrics)
 
 
 class _PendingCall:
@@ -109,12 +111,12 @@ class _PendingCall:
 
     def __init__(self, members: dict[int, str]) -> None:
         self._awaited = members.copy()
-        self.told: dict[str, Any] = {}
+        self.results: dict[str, Any] = {}
         self.done: DoneCallback | None = None
 
-    def add_answer(self, member: int, figures: Any) -> None:
+    def add_response(self, member: int, metrics: Any) -> None:
         if member in self._awaited:
-            self.told[self._awaited[member]] = figures
+            self.results[self._awaited[member]] = metrics
             self.skip(member)
 
     def skip(self, member: int) -> None:

@@ -96,12 +96,12 @@ class RecentLog(logging.Handler):
         self.write_error = str(sys.exc_info()[1])
 
 
-def logs_table(system: SystemTables, recent: RecentLog, ask: CallMembers = no_members) -> SystemTable:
+def logs_table(system: SystemTables, recent: RecentLog, call_members: CallMembers = no_members) -> SystemTable:
     def rows(env: Env, form: str) -> Iterator[Row]:
         own = system.site.server_id
         servers = {server.server_id: server for server in system.all_servers(env.data.catalog) if server.is_reachable}
-        told = {**ask(env, LOGS, "", servers.keys() - {own}), own: list(recent.lines)}
-        for server_id, lines in told.items():
+        results = {**call_members(env, LOGS, "", servers.keys() - {own}), own: list(recent.lines)}
+        for server_id, lines in results.items():
             server = servers[server_id].identifier(form)
             for line in map(LogLine._make, lines):
                 yield {

@@ -70,24 +70,26 @@ def add_monitoring(
     issues.add(lambda catalog, form: _issues_of_servers(cluster, shared_status, local_issues))
     shared_status.publish(LOCAL_ISSUES, lambda: msgspec.to_builtins(list(local_issues())))
     shared_status.publish(WRITE_ERROR, lambda: recent_log.write_error)
-    stats = StatsTable(system, context.replica, traffic, context.clients, sizes, shares, cluster.stalls, rpc.ask)
-    rpc.publish(STATS, stats.figures)
+    stats = StatsTable(system, context.replica, traffic, context.clients, sizes, shares, cluster.stalls, rpc.call)
+    rpc.publish(STATS, stats.metrics)
     rpc.publish(LOGS, lambda about: list(recent_log.lines))
     rpc.publish(PROCESSES, lambda about: processes())
-    system.add(processes_table(system, processes, rpc.ask))
+    system.add(processes_table(system, processes, rpc.call))
     system.add(connections_table(system, connections, wall_seconds, time.monotonic))
-    system.add(jobs.definition(), issues.definition(), stats.definition(), logs_table(system, recent_log, rpc.ask))
+    system.add(jobs.definition(), issues.definition(), stats.definition(), logs_table(system, recent_log, rpc.call))
     return jobs
 
 
-def processes_table(system: SystemTables, own: Callable[[], list[Row]], ask: CallMembers = no_members) -> SystemTable:
+def processes_table(
+    system: SystemTables, own: Callable[[], list[Row]], call_members: CallMembers = no_members
+) -> SystemTable:
     """The unlisted table of each server's main process and readers. `own` returns the rows of this server."""
 
     def rows(env: Env, form: str) -> Iterator[Row]:
         me = system.site.server_id
         servers = {server.server_id: server for server in system.all_servers(env.data.catalog) if server.is_reachable}
-        told = {**ask(env, PROCESSES, "", servers.keys() - {me}), me: own()}
-        for server_id, processes in told.items():
+        results = {**call_members(env, PROCESSES, "", servers.keys() - {me}), me: own()}
+        for server_id, processes in results.items():
             for process in processes:
                 name = servers[server_id].identifier(form)
                 yield {"id": [server_id, process["pid"]], "server": name, **process}

@@ -50,7 +50,7 @@ class StatsTable:
         sizes: Callable[[], dict[str, int]],
         shares: Callable[[], Mapping[int, float]],
         stalls: LoopLag,
-        ask: CallMembers = no_members,
+        call_members: CallMembers = no_members,
     ) -> None:
         self._system = system
         self._data = data
@@ -59,14 +59,14 @@ class StatsTable:
         self._sizes = sizes
         self._shares = shares
         self._stalls = stalls
-        self._ask = ask
+        self._call_members = call_members
 
     def definition(self) -> SystemTable:
         return SystemTable(STATS, self._rows, self._row, is_listed=True)
 
     # -- local statistics
 
-    def figures(self, about: str) -> dict[str, Row]:
+    def metrics(self, about: str) -> dict[str, Row]:
         """This server's statistics for one subject, or for EVERYTHING."""
         found = {}
         if about in (SERVER, EVERYTHING):
@@ -117,20 +117,20 @@ class StatsTable:
         """Collects the statistics of those `servers` that reply."""
         ids = {server.server_id for server in servers}
         own = self._system.site.server_id
-        told = dict(self._ask(env, STATS, about, ids - {own}))
-        return {**told, own: self.figures(about)} if own in ids else told
+        results = dict(self._call_members(env, STATS, about, ids - {own}))
+        return {**results, own: self.metrics(about)} if own in ids else results
 
     def _rows(self, env: Env, form: str) -> Iterator[Row]:
         catalog = env.data.catalog
         servers = [server for server in self._system.all_servers(catalog) if server.is_reachable]
-        told = self._collect(env, EVERYTHING, servers)
-        yield _cluster_row(told)
+        results = self._collect(env, EVERYTHING, servers)
+        yield _cluster_row(results)
         for server in servers:
-            yield _server_row(told, server, form)
+            yield _server_row(results, server, form)
         for table in catalog.tables.values():
-            yield _table_row(told, catalog, table, form)
+            yield _table_row(results, catalog, table, form)
             for server in servers:
-                yield _table_on_server_row(told, catalog, table, server, form)
+                yield _table_on_server_row(results, catalog, table, server, form)
 
     def _row(self, env: Env, key: Any, form: str) -> Row | None:
         if key.__class__ is not list or not key:
@@ -159,24 +159,24 @@ class StatsTable:
         return None
 
 
-def _cluster_row(told: StatsByServer) -> Row:
-    engines = [figures[SERVER] for figures in told.values() if SERVER in figures]
+def _cluster_row(results: StatsByServer) -> Row:
+    engines = [metrics[SERVER] for metrics in results.values() if SERVER in metrics]
     return {"id": ["cluster"], "query_engine": _sums(engines, _CLUSTER_FIELDS)}
 
 
-def _server_row(told: StatsByServer, server: ClusterServer, form: str) -> Row:
+def _server_row(results: StatsByServer, server: ClusterServer, form: str) -> Row:
     row = {"id": [SERVER, server.server_id], "server": server.identifier(form)}
-    engine = told.get(server.server_id, {}).get(SERVER)
+    engine = results.get(server.server_id, {}).get(SERVER)
     return {**row, "error": TIMEOUT_MESSAGE} if engine is None else {**row, "query_engine": engine}
 
 
-def _reactor_row(told: StatsByServer, server: ClusterServer, form: str) -> Row:
+def _reactor_row(results: StatsByServer, server: ClusterServer, form: str) -> Row:
     row = {"id": [REACTOR, server.server_id], "server": server.identifier(form)}
-    return {**row, **told.get(server.server_id, {}).get(REACTOR, {"error": TIMEOUT_MESSAGE})}
+    return {**row, **results.get(server.server_id, {}).get(REACTOR, {"error": TIMEOUT_MESSAGE})}
 
 
-def _table_row(told: StatsByServer, catalog: Catalog, table: Table, form: str) -> Row:
-    engines = [figures[table.uuid]["query_engine"] for figures in told.values() if table.uuid in figures]
+def _table_row(results: StatsByServer, catalog: Catalog, table: Table, form: str) -> Row:
+    engines = [metrics[table.uuid]["query_engine"] for metrics in results.values() if table.uuid in metrics]
     return {
         "db": database_identifier(catalog, table, form),
         "id": ["table", table.uuid],
@@ -185,13 +185,15 @@ def _table_row(told: StatsByServer, catalog: Catalog, table: Table, form: str) -
     }
 
 
-def _table_on_server_row(told: StatsByServer, catalog: Catalog, table: Table, server: ClusterServer, form: str) -> Row:
+def _table_on_server_row(
+    results: StatsByServer, catalog: Catalog, table: Table, server: ClusterServer, form: str
+) -> Row:
     return {
         "db": database_identifier(catalog, table, form),
         "id": ["table_server", table.uuid, server.server_id],
         "server": server.identifier(form),
         "table": table.uuid if form == "uuid" else table.name,
-        **told.get(server.server_id, {}).get(table.uuid, {"error": TIMEOUT_MESSAGE}),
+        **results.get(server.server_id, {}).get(table.uuid, {"error": TIMEOUT_MESSAGE}),
     }
 
 

@@ -1,9 +1,10 @@
 """The system tables of the `rethinkdb` database, used by drivers, tools and monitors.
 
-    table       the table definition and its read path      writing    the write path
-    table_list  the list of all system tables               site       a server's information about itself
-    fields      validation of rows that users write         registry   state shared by all tables
-    databases  configs  statuses  servers  accounts  grants  scratch    the individual tables
+    table, writing        the definition of a system table, and its read and write paths
+    collection            all system tables of a server
+    server_info           what the tables show about servers
+    fields, row_parser    validation of written rows: with RethinkDB's messages, and for RewindDB's own tables
+    db_config, table_config, table_status, servers, users, permissions    the individual tables
 
 Names, IDs, row shapes and messages are RethinkDB's. RewindDB's additional tables are unlisted but accessible by name.
 """

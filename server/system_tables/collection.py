@@ -137,20 +137,20 @@ class SystemTables:
 
 def scratch_table() -> SystemTable:
     """`_debug_scratch`, an in-memory table that accepts any row, for testing system tables."""
-    held: dict[bytes, Row] = {}
+    stored: dict[bytes, Row] = {}
 
     def rows(env: Env, form: str) -> Iterable[Row]:
-        return held.values()
+        return stored.values()
 
     def write(change: RowChange) -> Row | None:
         key = primary_key_bytes(change.key)
         if change.new is None:
-            held.pop(key, None)
+            stored.pop(key, None)
             return None
-        if key not in held and len(held) >= MAX_SCRATCH_ROWS:
+        if key not in stored and len(stored) >= MAX_SCRATCH_ROWS:
             raise ReqlResourceLimitError(f"There are {MAX_SCRATCH_ROWS} rows already.")
         stored_text(change.new)
-        held[key] = change.new
+        stored[key] = change.new
         return change.new
 
     return SystemTable("_debug_scratch", rows, write=write, admin_only=True)

@@ -42,12 +42,12 @@ class FieldReader:
 
 
 @contextmanager
-def error_prefix(place: str) -> Iterator[None]:
-    """Prefixes the message of a ReqlOpFailedError with `place`."""
+def error_prefix(prefix: str) -> Iterator[None]:
+    """Prefixes the message of a ReqlOpFailedError with `prefix`."""
     try:
         yield
     except ReqlOpFailedError as error:
-        raise ReqlOpFailedError(f"{place}{error.message}") from error
+        raise ReqlOpFailedError(f"{prefix}{error.message}") from error
 
 
 def name(value: Any, what: str) -> str:

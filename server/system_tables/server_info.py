@@ -72,15 +72,15 @@ class ClusterServer:
         return self.server_id if form == "uuid" else self.name
 
 
-def configured_server(site: ServerInfo, catalog: Catalog, **seen: Any) -> ClusterServer:
-    """A server with its current configuration. `seen` supplies further `ClusterServer` fields."""
+def configured_server(site: ServerInfo, catalog: Catalog, **status: Any) -> ClusterServer:
+    """A server with its current configuration. `status` supplies further `ClusterServer` fields."""
     changed: Mapping[str, Any] = catalog.documents(SERVERS).get(site.server_id, {})
     name = changed.get("name", site.name)
     return ClusterServer(
         site if name == site.name else replace(site, name=name),
         tuple(changed.get("tags", (DEFAULT_TAG,))),
         changed.get("cache_size_mb", "auto"),
-        **seen,
+        **status,
     )
 
 

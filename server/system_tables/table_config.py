@@ -109,33 +109,33 @@ class TableConfigTable:
         if change.new is None:
             change.effects.append((int(Kind.DROP_TABLE), table.table_id))
             return None
-        wanted = self._read(change, table)
-        if wanted.database != table.database:
-            require_config(change.env, wanted.database)
-        if wanted.primary_key != table.primary_key:
+        config = self._read(change, table)
+        if config.database != table.database:
+            require_config(change.env, config.database)
+        if config.primary_key != table.primary_key:
             raise ReqlOpFailedError("It's illegal to change a table's primary key")
         databases = change.catalog.databases_by_uuid
-        is_moved = (wanted.database, wanted.name) != (table.database, table.name)
-        if is_moved and wanted.name in databases[wanted.database].tables:
-            new = f"{databases[wanted.database].name}.{wanted.name}"
+        is_moved = (config.database, config.name) != (table.database, table.name)
+        if is_moved and config.name in databases[config.database].tables:
+            new = f"{databases[config.database].name}.{config.name}"
             old = f"{databases[table.database].name}.{table.name}"
             raise ReqlOpFailedError(f"Can't rename table `{old}` to `{new}` because table `{new}` already exists.")
-        now = {"durability": "hard", "shards": 1, "write_acks": "majority", **table.options}
-        now |= {"name": table.name, "database": table.database}
-        asked = {name: getattr(wanted, name) for name in ("name", "database", "durability", "write_acks", "shards")}
-        changes = {name: value for name, value in asked.items() if now[name] != value}
+        current = {"durability": "hard", "shards": 1, "write_acks": "majority", **table.options}
+        current |= {"name": table.name, "database": table.database}
+        requested = {name: getattr(config, name) for name in ("name", "database", "durability", "write_acks", "shards")}
+        changes = {name: value for name, value in requested.items() if current[name] != value}
         if changes:
             change.effects.append((int(Kind.ALTER_TABLE), table.table_id, changes))
         return change.new
 
     def _create(self, change: RowChange) -> Row:
-        wanted = self._read(change, None)
-        require_config(change.env, wanted.database)
-        database = change.catalog.databases_by_uuid[wanted.database]
-        if wanted.name in database.tables:
-            raise ReqlOpFailedError(f"Table `{database.name}.{wanted.name}` already exists.")
-        options = {"durability": wanted.durability, "write_acks": wanted.write_acks, "shards": wanted.shards}
-        table = Table(change.unused(), change.key, database.uuid, wanted.name, wanted.primary_key, options)
+        config = self._read(change, None)
+        require_config(change.env, config.database)
+        database = change.catalog.databases_by_uuid[config.database]
+        if config.name in database.tables:
+            raise ReqlOpFailedError(f"Table `{database.name}.{config.name}` already exists.")
+        options = {"durability": config.durability, "write_acks": config.write_acks, "shards": config.shards}
+        table = Table(change.unused(), change.key, database.uuid, config.name, config.primary_key, options)
         change.effects.append(
             (int(Kind.CREATE_TABLE), table.table_id, table.uuid, database.uuid, table.name, table.primary_key, options)
         )
@@ -150,7 +150,7 @@ class TableConfigTable:
         given = row.require("name")
         with fields.error_prefix("In `name`: "):
             name = fields.name(given, "table name")
-        wanted = RequestedConfig(name, fields.database(row.require("db"), change.catalog, change.form).uuid)
+        config = RequestedConfig(name, fields.database(row.require("db"), change.catalog, change.form).uuid)
         given = row.require("id")
         with fields.error_prefix("In `id`: "):
             fields.uuid(given)
@@ -158,18 +158,18 @@ class TableConfigTable:
         if table is not None or "primary_key" in row:
             given = row.require("primary_key")
             with fields.error_prefix("In `primary_key`: "):
-                wanted.primary_key = fields.string(given)
+                config.primary_key = fields.string(given)
         if table is not None or "shards" in row:
             given = row.require("shards")
             with fields.error_prefix("In `shards`: "):
-                wanted.shards = self._shards(given, change)
+                config.shards = self._shards(given, change)
         if table is not None or "write_acks" in row:
-            wanted.write_acks = _choice(row, "write_acks", ("single", "majority"))
+            config.write_acks = _choice(row, "write_acks", ("single", "majority"))
         if table is not None or "durability" in row:
-            wanted.durability = _choice(row, "durability", ("soft", "hard"))
+            config.durability = _choice(row, "durability", ("soft", "hard"))
         _check_write_hook(row, table)
         row.end()
-        return wanted
+        return config
 
     def _shards(self, given: Any, change: RowChange) -> int:
         servers = self._registry.servers(change.catalog)

@@ -44,8 +44,8 @@ def derive_in_thread(env: Env, password: str, iterations: int | None) -> Credent
     """A MakeCredential that moves expensive key derivation to a thread, so that other queries keep running."""
     if iterations is None or iterations <= CHEAP_ITERATIONS:
         return derive_inline(env, password, iterations)
-    made: Credential = env.fibers.wait(threads.deferToThread(make_credential, password, iterations))
-    return made
+    credential: Credential = env.fibers.wait(threads.deferToThread(make_credential, password, iterations))
+    return credential
 
 
 def users_table(make: MakeCredential) -> SystemTable:
@@ -96,27 +96,29 @@ def _updated_document(change: RowChange, document: dict[str, Any] | None, make: 
         raise ReqlOpFailedError("Expected a field named `password`.")
     reject_unexpected_keys(set(new) - {"id", "password", *LIMITS})
     limits = _limits(change.key, new)
-    wanted = new["password"]
-    if wanted is None and document is not None and document.get(LOCKED):
-        wanted = True  # keep the current password
+    requested = new["password"]
+    if requested is None and document is not None and document.get(LOCKED):
+        requested = True  # keep the current password
     iterations = None
-    if wanted.__class__ is bool:
+    if requested.__class__ is bool:
         has_password = document is not None and bool(document.get("has_password"))
-        if wanted and not has_password:
+        if requested and not has_password:
             raise ReqlOpFailedError(
                 "Expected an object or string to set the password, or `false` to keep it unset, got true."
             )
-        if document is not None and wanted == has_password:
+        if document is not None and requested == has_password:
             changed = {**{field: value for field, value in document.items() if field not in LIMITS}, **limits}
             return document if changed == document else changed
-        wanted = ""
-    elif d.type_name(wanted) == "OBJECT":
-        wanted, iterations = _parse_password_object(wanted)
-    elif wanted.__class__ is not str:
-        raise ReqlOpFailedError(f"Expected an object, string or boolean for `password`, got {d.print_datum(wanted)}.")
-    credential = make(change.env, wanted, iterations)
+        requested = ""
+    elif d.type_name(requested) == "OBJECT":
+        requested, iterations = _parse_password_object(requested)
+    elif requested.__class__ is not str:
+        raise ReqlOpFailedError(
+            f"Expected an object, string or boolean for `password`, got {d.print_datum(requested)}."
+        )
+    credential = make(change.env, requested, iterations)
     others = {field: value for field, value in (document or {}).items() if field not in LIMITS}
-    return {**credential.applied_to(others), "has_password": wanted != "", **limits}
+    return {**credential.applied_to(others), "has_password": requested != "", **limits}
 
 
 def _limits(name: str, new: Row) -> dict[str, int]:
@@ -133,11 +135,11 @@ def _limits(name: str, new: Row) -> dict[str, int]:
     return {field: int(value) for field, value in limits.items()}
 
 
-def _parse_password_object(wanted: dict[str, Any]) -> tuple[str, int]:
+def _parse_password_object(requested: dict[str, Any]) -> tuple[str, int]:
     """(password, iterations) of the long form of a password."""
-    if "iterations" not in wanted:
+    if "iterations" not in requested:
         raise ReqlOpFailedError("Expected a field named `iterations`.")
-    given = wanted["iterations"]
+    given = requested["iterations"]
     try:
         iterations = d.to_int(given) if d.is_number(given) else 0
     except ReqlError:
@@ -148,12 +150,12 @@ def _parse_password_object(wanted: dict[str, Any]) -> tuple[str, int]:
         )
     if iterations > MAX_ITERATIONS:
         raise ReqlOpFailedError(f"Expected `iterations` to be at most {MAX_ITERATIONS}, got {iterations}.")
-    if "password" not in wanted:
+    if "password" not in requested:
         raise ReqlOpFailedError("Expected a field named `password`.")
-    password = wanted["password"]
+    password = requested["password"]
     if password.__class__ is not str:
         raise ReqlOpFailedError(f"Expected `password` to be a string, got {d.print_datum(password)}.")
-    reject_unexpected_keys(set(wanted) - {"iterations", "password"})
+    reject_unexpected_keys(set(requested) - {"iterations", "password"})
     return password, iterations
 
 

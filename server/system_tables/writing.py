@@ -49,24 +49,24 @@ class SystemTableWriter:
         self.require_permission()
         stats = self._stats
         stats.was_used = True
-        tried = _RowWrite(self, key_from_bytes(key), key, decide, is_key_generated)
+        attempt = _RowWrite(self, key_from_bytes(key), key, decide, is_key_generated)
         try:
             if self._source.definition.changes_catalog:
-                self._env.data.change_catalog(tried.make, self._env.query)
+                self._env.data.change_catalog(attempt.make, self._env.query)
             else:
-                tried.make(self._env.data.catalog, None)
-            if tried.change is not None and tried.change.after is not None:
+                attempt.make(self._env.data.catalog, None)
+            if attempt.change is not None and attempt.change.after is not None:
                 self._notify_feeds()
-                tried.result = tried.change.after()
+                attempt.result = attempt.change.after()
         except ReqlPermissionError:
             raise
         except ReqlRuntimeError as error:
             stats.add_error(error.message)
             if stats.return_changes == ALWAYS_CHANGES:
-                stats.add_change({"old_val": tried.old, "new_val": tried.old, "error": error.message})
+                stats.add_change({"old_val": attempt.old, "new_val": attempt.old, "error": error.message})
             return
         self._notify_feeds()
-        old, new, result = tried.old, tried.new, tried.result
+        old, new, result = attempt.old, attempt.new, attempt.result
         outcome = _outcome(old, None if result is None else new)
         stats.counts[outcome] += 1
         if self._source.definition.is_audited and outcome in _CHANGES:

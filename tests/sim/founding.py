@@ -45,7 +45,7 @@ class Disk:
 
     server_id: str
     vote: AcceptorState = field(default_factory=AcceptorState)
-    entered: Admitted | None = None
+    admitted: Admitted | None = None
 
 
 class Process:
@@ -55,30 +55,30 @@ class Process:
         self.world, self.disk, self.name = world, disk, name
         self.is_alive = True
         self.search: PeerSearch | None = None
-        if disk.entered is None:
-            standing = PeerState(disk.server_id, "", world.names, vote=disk.vote)
-            self.search = PeerSearch(standing, self, "1", ())
+        if disk.admitted is None:
+            peer_state = PeerState(disk.server_id, "", world.names, vote=disk.vote)
+            self.search = PeerSearch(peer_state, self, "1", ())
             ensureDeferred(self.search.run()).addCallbacks(self._entered, world.broken)
 
-    def _entered(self, entered: Admitted) -> None:
-        self.world.world.log(f"{self.disk.server_id} is member {entered.member_id} of {entered.cluster_id}")
+    def _entered(self, admitted: Admitted) -> None:
+        self.world.world.log(f"{self.disk.server_id} is member {admitted.member_id} of {admitted.cluster_id}")
         assert self.search is not None
-        first = self.search.standing.vote.accepted
-        self.disk.entered, self.search = entered, None
-        if first is not None and first.cluster_id == entered.cluster_id:
+        first = self.search.peer_state.vote.accepted
+        self.disk.admitted, self.search = admitted, None
+        if first is not None and first.cluster_id == admitted.cluster_id:
             self.world.clusters.setdefault(first.cluster_id, Voters.of(first))
 
     # -- what the search needs
 
-    def ask(self, name: str, question: PeerRequest) -> Deferred[PeerResponse | None]:
+    def send(self, name: str, request: PeerRequest) -> Deferred[PeerResponse | None]:
         done: Deferred[PeerResponse | None] = Deferred()
-        self.world.carry(self, name, encode_peer_message(question), done)
+        self.world.carry(self, name, encode_peer_message(request), done)
         return done
 
-    def keep(self, vote: AcceptorState) -> None:
+    def store_vote(self, vote: AcceptorState) -> None:
         self.disk.vote = vote
 
-    def rest(self) -> Deferred[None]:
+    def pause(self) -> Deferred[None]:
         done: Deferred[None] = Deferred()
         self.world.later(self, self.world.world.rng.uniform(0.2, 1.0), done.callback, None)
         return done
@@ -89,13 +89,13 @@ class Process:
     def new_cluster(self) -> tuple[str, bytes]:
         return f"cluster {next(self.world.numbers)}", b"secret"
 
-    def answer(self, question: PeerRequest) -> PeerResponse:
+    def answer(self, request: PeerRequest) -> PeerResponse:
         if self.search is not None:
-            return self.search.answer(question)
-        assert self.disk.entered is not None
-        if isinstance(question, AdmissionRequest):
-            return self.world.let_in(self, question)
-        return PeerState(self.disk.server_id, "", self.world.names, self.disk.entered.cluster_id)
+            return self.search.answer(request)
+        assert self.disk.admitted is not None
+        if isinstance(request, AdmissionRequest):
+            return self.world.let_in(self, request)
+        return PeerState(self.disk.server_id, "", self.world.names, self.disk.admitted.cluster_id)
 
 
 @dataclass
@@ -147,7 +147,7 @@ class Founding:
     def later(self, process: Process, delay: float, call: Any, *arguments: Any) -> None:
         self.world.after(delay, lambda: call(*arguments) if process.is_alive else None)
 
-    def carry(self, caller: Process, name: str, question: bytes, done: Deferred[PeerResponse | None]) -> None:
+    def carry(self, caller: Process, name: str, request: bytes, done: Deferred[PeerResponse | None]) -> None:
         def end(answer: PeerResponse | None) -> None:
             if not done.called:
                 done.callback(answer)
@@ -156,7 +156,7 @@ class Founding:
             called = self.at.get(name)
             if called is None or not called.is_alive or self.is_cut(called, caller):
                 return
-            answer = encode_peer_message(called.answer(decode_peer_request(question)))
+            answer = encode_peer_message(called.answer(decode_peer_request(request)))
             if not self.is_lost():
                 self.later(caller, self.delay(), lambda: end(decode_peer_response(answer)))
 
@@ -180,28 +180,28 @@ class Founding:
     def running(self, cluster_id: str) -> list[Process]:
         """The voters of a cluster that run."""
         voters = {server_id for server_id, _ in self.clusters[cluster_id].members.values()}
-        return [one for one in self.processes if one.is_alive and one.disk.server_id in voters and one.disk.entered]
+        return [one for one in self.processes if one.is_alive and one.disk.server_id in voters and one.disk.admitted]
 
     def could_serve(self, cluster_id: str) -> bool:
         return len(self.running(cluster_id)) * 2 > len(self.clusters[cluster_id].members)
 
-    def let_in(self, member: Process, ask: AdmissionRequest) -> PeerResponse:
+    def let_in(self, member: Process, send: AdmissionRequest) -> PeerResponse:
         """As a cluster does: whoever is at the address now takes the place of who was there."""
-        assert member.disk.entered is not None
-        cluster_id = member.disk.entered.cluster_id
+        assert member.disk.admitted is not None
+        cluster_id = member.disk.admitted.cluster_id
         voters = self.clusters[cluster_id]
         reached = [one for one in self.running(cluster_id) if not self.is_cut(one, member)]
         if len(reached) * 2 <= len(voters.members):
             return AdmissionRefused("nobody leads")
-        known = next((number for number, (server, _) in voters.members.items() if server == ask.server_id), 0)
+        known = next((number for number, (server, _) in voters.members.items() if server == send.server_id), 0)
         if not known:
-            gone = [number for number, (_, address) in voters.members.items() if address == ask.address]
-            for number in gone:
+            stopped = [number for number, (_, address) in voters.members.items() if address == send.address]
+            for number in stopped:
                 del voters.members[number]
             known, voters.next_id = voters.next_id, voters.next_id + 1
-            voters.members[known] = (ask.server_id, ask.address)
+            voters.members[known] = (send.server_id, send.address)
         others = {number: address for number, (_, address) in voters.members.items() if number != known}
-        return Admitted(cluster_id, known, ask.name, b"secret", others)
+        return Admitted(cluster_id, known, send.name, b"secret", others)
 
     def check(self) -> None:
         serving = [cluster_id for cluster_id in self.clusters if self.could_serve(cluster_id)]
@@ -245,7 +245,7 @@ class Founding:
     @property
     def is_one(self) -> bool:
         """Whether all names lead to members of one cluster that can serve."""
-        ids = {one.disk.entered.cluster_id if one.disk.entered else "" for one in self.at.values()}
+        ids = {one.disk.admitted.cluster_id if one.disk.admitted else "" for one in self.at.values()}
         return len(self.at) == len(self.names) and len(ids) == 1 and "" not in ids and self.could_serve(ids.pop())
 
     @property

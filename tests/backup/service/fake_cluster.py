@@ -103,20 +103,20 @@ class FakeMember(FakeServer):
         me = LocalMember(member.cluster_id, member.member_id, member.server_id, member.name, member.address, "1.0", {})
         self.cluster = Cluster(
             me,
-            self.log,  # type: ignore[arg-type]
-            self.data,
-            self.machine.catalog,
-            FakeLinks(members, member.member_id),
-            None,  # type: ignore[arg-type]
-            self.fibers,
-            self.clock,
-            self.clock,  # type: ignore[arg-type]
-            dict,
-            lambda: self.free_bytes,
-            LOW_BYTES,
-            lambda: self.indexes_waiting,
-            self.propose,
-            lambda error: None,
+            node=self.log,  # type: ignore[arg-type]
+            replica=self.data,
+            catalog=self.machine.catalog,
+            links=FakeLinks(members, member.member_id),
+            forwarder=None,  # type: ignore[arg-type]
+            fibers=self.fibers,
+            reactor=self.clock,
+            timers=self.clock,  # type: ignore[arg-type]
+            details=dict,
+            free_bytes=lambda: self.free_bytes,
+            low_bytes=LOW_BYTES,
+            indexes_waiting=lambda: self.indexes_waiting,
+            propose=self.propose,
+            on_removed=lambda error: None,
         )
         monkeypatch.setattr(image_wiring, "time", SimpleNamespace(monotonic=self.clock.seconds))
         self.images = wire_images(self.service, self.cluster, self.clock)

@@ -39,20 +39,20 @@ def test_a_pod_has_one_of_the_names(monkeypatch, host, own):
 @pytest.fixture
 def founded(tmp_path):
     """The folder of the second of three servers that have founded a cluster."""
-    folder = DataDirectory(tmp_path / "data")
-    assert not folder.has_cluster
-    ids = ("a", folder.identity.server_id, "c")
+    directory = DataDirectory(tmp_path / "data")
+    assert not directory.has_cluster
+    ids = ("a", directory.identity.server_id, "c")
     first = ClusterProposal(
         "k", b"secret", tuple(FoundingMember(one, f"db{at}", f"db{at}:1") for at, one in enumerate(ids, 1))
     )
-    folder.store_peer_state(
+    directory.store_peer_state(
         msgspec.json.encode(DiscoveryState("db2:1", AcceptorState(Ballot(1, "a"), Ballot(1, "a"), first))).decode()
     )
-    assert founding_proposal(folder) is None  # it is accepted, not begun
-    entered = first.admission_of(folder.identity.server_id)
-    folder.join(entered.cluster_id, entered.member_id, entered.name, entered.secret, entered.addresses)
-    yield folder
-    folder.close()
+    assert founding_proposal(directory) is None  # it is accepted, not begun
+    admitted = first.admission_of(directory.identity.server_id)
+    directory.join(admitted.cluster_id, admitted.member_id, admitted.name, admitted.secret, admitted.addresses)
+    yield directory
+    directory.close()
 
 
 @pytest.mark.parametrize("entries", [0, 1, 2])

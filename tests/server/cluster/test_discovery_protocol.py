@@ -26,7 +26,7 @@ CLUSTER = ClusterProposal(
 )
 
 
-def standings(**changes):
+def peer_states(**changes):
     """All three servers, without a cluster; `a={...}` changes what that one says, `a=None` silences it."""
     found = {}
     for server_id, name in zip("abc", NAMES, strict=True):
@@ -36,43 +36,43 @@ def standings(**changes):
 
 
 def test_the_first_one_proposes_once_all_are_there():
-    assert next_step("a", NAMES, standings()) == Propose(BALLOT)
-    assert next_step("b", NAMES, standings()).why.count("db1:29015") == 1
+    assert next_step("a", NAMES, peer_states()) == Propose(BALLOT)
+    assert next_step("b", NAMES, peer_states()).reason.count("db1:29015") == 1
 
 
 @pytest.mark.parametrize("silent", ["b", "c"])
 def test_nothing_begins_while_one_is_silent(silent):
-    step = next_step("a", NAMES, standings(**{silent: None}))
-    assert isinstance(step, Wait) and f"db{'abc'.index(silent) + 1}" in step.why
+    step = next_step("a", NAMES, peer_states(**{silent: None}))
+    assert isinstance(step, Wait) and f"db{'abc'.index(silent) + 1}" in step.reason
 
 
 def test_who_has_accepted_does_not_begin_before_all_have():
     accepted = {"vote": AcceptorState(BALLOT, BALLOT, CLUSTER)}
-    assert next_step("a", NAMES, standings(a=accepted, b=accepted)) == Propose(Ballot(2, "a"))
-    assert next_step("a", NAMES, standings(a=accepted, b=accepted, c=accepted)) == StartAsFounder(CLUSTER)
-    assert isinstance(next_step("a", NAMES, standings(a=accepted, b=accepted, c=None)), Wait)
+    assert next_step("a", NAMES, peer_states(a=accepted, b=accepted)) == Propose(Ballot(2, "a"))
+    assert next_step("a", NAMES, peer_states(a=accepted, b=accepted, c=accepted)) == StartAsFounder(CLUSTER)
+    assert isinstance(next_step("a", NAMES, peer_states(a=accepted, b=accepted, c=None)), Wait)
 
 
 def test_a_cluster_that_is_there_is_entered():
     member = {"cluster_id": "c"}
-    assert next_step("a", NAMES, standings(b=member, c=None)) == RequestAdmission(("db2:29015",))
+    assert next_step("a", NAMES, peer_states(b=member, c=None)) == RequestAdmission(("db2:29015",))
     own = {"vote": AcceptorState(BALLOT, BALLOT, CLUSTER)}
-    assert next_step("a", NAMES, standings(a=own, b=member, c=None)) == StartAsFounder(
+    assert next_step("a", NAMES, peer_states(a=own, b=member, c=None)) == StartAsFounder(
         CLUSTER
     )  # it belongs to it already
 
 
 def test_mistakes_in_the_settings_are_told():
-    said = next_step("a", NAMES, standings(b={"cluster_id": "x"}, c={"cluster_id": "y"}))
+    said = next_step("a", NAMES, peer_states(b={"cluster_id": "x"}, c={"cluster_id": "y"}))
     assert said == Wait(
         "The servers of cluster.peers belong to different clusters, so it joins none: db2:29015 to x, db3:29015 to y"
     )
-    assert ", ".join(NAMES) in next_step("z", NAMES, standings()).why
+    assert ", ".join(NAMES) in next_step("z", NAMES, peer_states()).reason
     assert (
         "db1:29015 and db2:29015 in cluster.peers lead to the same"
-        in next_step("a", NAMES, standings(b={"server_id": "a"})).why
+        in next_step("a", NAMES, peer_states(b={"server_id": "a"})).reason
     )
-    assert "other names on db3:29015" in next_step("a", NAMES, standings(c={"names": NAMES[:2]})).why
+    assert "other names on db3:29015" in next_step("a", NAMES, peer_states(c={"names": NAMES[:2]})).reason
 
 
 def test_a_promise_excludes_earlier_ballots():
@@ -88,15 +88,15 @@ def test_what_all_may_have_accepted_is_proposed_again():
     later = Ballot(2, "z")
     old = {"vote": AcceptorState(later, BALLOT, CLUSTER)}
     none = {"vote": AcceptorState(later)}
-    assert choose_proposal(later, standings(a=none, b=old, c=none), "new", b"") == CLUSTER
-    made = choose_proposal(later, standings(a=none, b={**none, "name": "db1"}, c=none), "new", b"")
+    assert choose_proposal(later, peer_states(a=none, b=old, c=none), "new", b"") == CLUSTER
+    made = choose_proposal(later, peer_states(a=none, b={**none, "name": "db1"}, c=none), "new", b"")
     assert [(one.server_id, one.name) for one in made.members] == [("a", "db1"), ("b", "db1_2"), ("c", "db3")]
 
 
 @pytest.mark.parametrize("other", [None, {}, {"cluster_id": "c"}, {"vote": AcceptorState(Ballot(3, "x"))}])
 def test_nothing_is_proposed_without_the_promise_of_each(other):
     promised = {"vote": AcceptorState(BALLOT)}
-    assert choose_proposal(BALLOT, standings(a=promised, b=promised, c=other), "new", b"") is None
+    assert choose_proposal(BALLOT, peer_states(a=promised, b=promised, c=other), "new", b"") is None
 
 
 def test_names_become_addresses():
@@ -108,9 +108,9 @@ def test_names_become_addresses():
 
 
 def test_no_cluster_begins_while_only_some_servers_have_a_bootstrap_vault():
-    assert isinstance(next_step("a", NAMES, standings(b={"bootstraps": True})), Wait)
+    assert isinstance(next_step("a", NAMES, peer_states(b={"bootstraps": True})), Wait)
 
 
 def test_an_empty_server_joins_the_successor_of_a_lost_cluster():
-    found = standings(b={"cluster_id": "old"}, c={"cluster_id": "new", "predecessor": "old"})
+    found = peer_states(b={"cluster_id": "old"}, c={"cluster_id": "new", "predecessor": "old"})
     assert next_step("a", NAMES, found) == RequestAdmission((NAMES[2],))

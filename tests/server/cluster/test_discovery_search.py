@@ -18,16 +18,16 @@ class Network:
         self.servers = servers
         self.rests = deque()
         self.said = []
-        self.entered = []
+        self.admitted = []
 
-    def ask(self, name, question):
+    def send(self, name, request):
         server = self.servers[name.partition(":")[0]]
-        if isinstance(question, AdmissionRequest) and server.cluster_id:
-            self.entered.append(question)
+        if isinstance(request, AdmissionRequest) and server.cluster_id:
+            self.admitted.append(request)
             return succeed(CLUSTER)
         return succeed(server)
 
-    def rest(self):
+    def pause(self):
         self.rests.append(Deferred())
         return self.rests[-1]
 
@@ -43,11 +43,11 @@ def test_a_server_takes_no_other_ones_place_while_names_lead_where_they_led_befo
     found = []
     ensureDeferred(search.run()).addCallback(found.append)
     [message] = network.said
-    assert (found, network.entered) == ([], []) and "db3:1" in message
+    assert (found, network.admitted) == ([], []) and "db3:1" in message
     network.servers.update(db2=None, db3=own)
     network.rests.popleft().callback(None)
     assert found == [CLUSTER]
-    assert [(asked.server_id, asked.name, asked.address) for asked in network.entered] == [("c", "db3", "db3:1")]
+    assert [(asked.server_id, asked.name, asked.address) for asked in network.admitted] == [("c", "db3", "db3:1")]
 
 
 def test_restored_data_found_a_cluster_only_if_there_is_still_none():

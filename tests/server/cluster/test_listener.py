@@ -17,11 +17,11 @@ class Link(Protocol):
     """A link that keeps what it hears."""
 
     def __init__(self):
-        self.heard = b""
+        self.received = b""
         self.was_lost = False
 
     def dataReceived(self, data):
-        self.heard += data
+        self.received += data
 
     def connectionLost(self, reason=None):
         self.was_lost = True
@@ -65,7 +65,7 @@ def test_a_member_goes_on_to_its_link_and_is_heard_there():
         visitor.dataReceived(part)
     visitor.dataReceived(b" again")
     (link,) = visit.links.made
-    assert link.heard == b"\x10\x00\x00\x00hello again"
+    assert link.received == b"\x10\x00\x00\x00hello again"
     assert link.transport is transport
     visitor.connectionLost()
     assert link.was_lost

@@ -14,18 +14,18 @@ NAMES = ("a", "b")
 
 
 class Caller(dict):
-    async def ask(self, name, question):
+    async def send(self, name, request):
         if self[name] is None:
             raise ConnectionRefusedError
         return self[name]
 
 
 @pytest.fixture
-def folder(tmp_path):
-    folder = DataDirectory(tmp_path / "data")
-    update_discovery_state(folder, listed=(*NAMES, "dropped"))
-    yield folder
-    folder.close()
+def directory(tmp_path):
+    directory = DataDirectory(tmp_path / "data")
+    update_discovery_state(directory, listed=(*NAMES, "dropped"))
+    yield directory
+    directory.close()
 
 
 def cluster_of(*addresses):
@@ -33,15 +33,15 @@ def cluster_of(*addresses):
     return SimpleNamespace(cluster_id="k", member_id=1, leader_id=2, members=members, status_of=lambda member: None)
 
 
-def test_a_member_that_was_never_listed_is_left_alone(folder):
+def test_a_member_that_was_never_listed_is_left_alone(directory):
     cluster = cluster_of(*NAMES, "dropped", "joined by token")
-    dropped = ScaleDownMonitor(cluster, folder, NAMES, Caller())
+    dropped = ScaleDownMonitor(cluster, directory, NAMES, Caller())
     dropped.tick()
     assert [issue.info["member"] for issue in dropped.issues()] == ["dropped"]
     del cluster.members[3]
     dropped.tick()
     cluster.members[5] = Member(5, "k", "later", "later", "dropped")
-    assert list(dropped.issues()) == [] and read_discovery_state(folder).listed == NAMES
+    assert list(dropped.issues()) == [] and read_discovery_state(directory).listed == NAMES
 
 
 @pytest.mark.parametrize(
@@ -54,8 +54,10 @@ def test_a_member_that_was_never_listed_is_left_alone(folder):
         (None, False),
     ],
 )
-def test_every_listed_server_has_to_confirm(folder, answer, expected):
-    caller = Caller(a=PeerState("a", "", NAMES, "k"), b=answer)
+def test_every_listed_server_has_to_confirm(directory, answer, expected):
+    client = Caller(a=PeerState("a", "", NAMES, "k"), b=answer)
     with pytest.raises(StopIteration) as ended:
-        ScaleDownMonitor(cluster_of(*NAMES, "dropped"), folder, NAMES, caller).is_dropped_by_all("dropped").send(None)
+        ScaleDownMonitor(cluster_of(*NAMES, "dropped"), directory, NAMES, client).is_dropped_by_all("dropped").send(
+            None
+        )
     assert ended.value.value is expected

@@ -22,8 +22,8 @@ class Cluster:
     def status_of(self, member):
         return SimpleNamespace(stall_ms=self.other_ms, sync_ms=self.other_sync_ms)
 
-    def step_down(self, why):
-        self.reasons.append(why)
+    def step_down(self, reason):
+        self.reasons.append(reason)
 
 
 @pytest.fixture

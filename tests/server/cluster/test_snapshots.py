@@ -51,15 +51,15 @@ class Server:
     """A store with its folder and its snapshots; threads run at once."""
 
     def __init__(self, path):
-        self.folder = DataDirectory(path)
-        self.machine = Machine(RocksEngine(self.folder.rows, SMALL))
+        self.directory = DataDirectory(path)
+        self.machine = Machine(RocksEngine(self.directory.rows, SMALL))
         self.log = Log()
         self.conf = ConfState(voters=(1,))
         self.clock = Clock()
         self.snapshots = SnapshotManager(
             self.machine,
             self.log,
-            self.folder,
+            self.directory,
             lambda: self.conf,
             lambda path: RocksEngine(path, SMALL),
             self.machine.switch,
@@ -94,7 +94,7 @@ class Server:
 
     def close(self):
         self.machine.close()
-        self.folder.close()
+        self.directory.close()
 
 
 @pytest.fixture
@@ -157,12 +157,12 @@ def test_the_rows_are_the_new_ones_after_a_restart_too_and_say_what_they_came_wi
     snapshot = leader.newest()
     ship(leader, follower, snapshot)
     install(follower, snapshot)
-    assert installed_snapshot(follower.folder.rows) == snapshot
+    assert installed_snapshot(follower.directory.rows) == snapshot
     follower.close()
     again = pair[1] = Server(tmp_path / "follower")
     assert again.machine.applied_index == snapshot.index
-    assert again.folder.rows.name == f"rows-{snapshot.index}-{again.folder.rows.name[-8:]}"
-    assert not (again.folder.path / "rows").exists()
+    assert again.directory.rows.name == f"rows-{snapshot.index}-{again.directory.rows.name[-8:]}"
+    assert not (again.directory.path / "rows").exists()
 
 
 @pytest.mark.parametrize("words", [1, 2, 3, 5, 8])
@@ -235,11 +235,11 @@ def test_damage_on_the_way_is_found_and_nothing_of_it_is_used(pair):
 
 @pytest.mark.parametrize("name", ["../../evil", "a/b", "", ".hidden", "x" * 200, "installed.snapshot", "files.list"])
 def test_names_that_lead_elsewhere_are_refused(tmp_path, name):
-    folder = tmp_path / "source"
-    folder.mkdir()
-    (folder / "one").write_bytes(b"1234")
-    files = [file.__class__(name, file.size, file.hash) for file in list_files(folder)]
-    outgoing = OutgoingSnapshot(folder, files)
+    directory = tmp_path / "source"
+    directory.mkdir()
+    (directory / "one").write_bytes(b"1234")
+    files = [file.__class__(name, file.size, file.hash) for file in list_files(directory)]
+    outgoing = OutgoingSnapshot(directory, files)
     incoming = IncomingSnapshot(tmp_path / "in" / "here", Snapshot(5, 1, data=outgoing.data), outgoing.size)
     with pytest.raises(Corrupt):
         incoming.write(outgoing.open().read(0, 1 << 20) + b"1234")
@@ -247,12 +247,12 @@ def test_names_that_lead_elsewhere_are_refused(tmp_path, name):
 
 
 def test_empty_files_come_too(tmp_path):
-    folder = tmp_path / "source"
-    folder.mkdir()
-    (folder / "full").write_bytes(b"1234")
+    directory = tmp_path / "source"
+    directory.mkdir()
+    (directory / "full").write_bytes(b"1234")
     for name in ("none", "nothing"):
-        (folder / name).touch()
-    outgoing = OutgoingSnapshot(folder, list_files(folder))
+        (directory / name).touch()
+    outgoing = OutgoingSnapshot(directory, list_files(directory))
     incoming = IncomingSnapshot(tmp_path / "in", Snapshot(5, 1, data=outgoing.data), outgoing.size)
     source = outgoing.open()
     while incoming.offset < outgoing.size:
@@ -286,11 +286,11 @@ def test_a_change_of_the_membership_meanwhile_makes_the_snapshot_void(pair):
     leader.fill(100)
     checkpoint = leader.machine.checkpoint
 
-    def with_a_change(folder):
+    def with_a_change(directory):
         leader.snapshots.conf_changed()
         leader.conf = ConfState(voters=(1,), learners=(2,))
         leader.machine.checkpoint = checkpoint
-        return checkpoint(folder)
+        return checkpoint(directory)
 
     leader.machine.checkpoint = with_a_change
     for _ in range(2):
@@ -312,7 +312,7 @@ def test_the_log_behind_a_snapshot_is_kept_while_somebody_reads_it_and_a_while_l
     assert leader.snapshots.keep_from() == snapshot.index + 1
     leader.clock.advance(OUTGOING_TTL_S)
     assert leader.snapshots.keep_from() is None
-    assert not list((leader.folder.path / "snapshots").iterdir())
+    assert not list((leader.directory.path / "snapshots").iterdir())
     with pytest.raises(SnapshotUnavailable):
         leader.snapshots.open(snapshot)
 

@@ -35,15 +35,15 @@ class Three:
             if receiver != silent:
                 self.ends[receiver].hearers[message[:2]](sender, message)
 
-    def ask(self, subject: str, *server_ids: str) -> list[Any]:
+    def call(self, subject: str, *server_ids: str) -> list[Any]:
         """The list gets what they told."""
         out: list[Any] = []
         env = SimpleNamespace(fibers=self.pool)
 
         def work(item: Item) -> Any:
-            return self.inquiries[1].ask(env, subject, "x", server_ids)
+            return self.inquiries[1].call(env, subject, "x", server_ids)
 
-        self.pool.run(work, Item(), lambda item, told, error: out.append(told if error is None else error))
+        self.pool.run(work, Item(), lambda item, results, error: out.append(results if error is None else error))
         return out
 
 
@@ -68,23 +68,23 @@ class End:
 
 def test_all_that_are_asked_tell() -> None:
     three = Three()
-    out = three.ask("names", "b", "c")
+    out = three.call("names", "b", "c")
     assert not out
     three.deliver()
     assert out == [{"b": {"x": "of 2"}, "c": {"x": "of 3"}}]
-    assert three.ask("names") == [{}]
+    assert three.call("names") == [{}]
     assert not three.wire
 
 
 def test_who_is_silent_is_left_out_after_a_while() -> None:
     three = Three()
-    out = three.ask("names", "b", "c")
+    out = three.call("names", "b", "c")
     three.deliver(silent=3)
     assert not out
     three.clock.advance(RPC_TIMEOUT_S)
     assert out == [{"b": {"x": "of 2"}}]
-    late = three.ask("names", "b")
-    three.inquiries[3]._links.send(1, b"\xc1T\x92\x01\xa1x")  # an answer to the first question
+    late = three.call("names", "b")
+    three.inquiries[3]._cluster.send(1, b"\xc1T\x92\x01\xa1x")  # an answer to the first question
     three.deliver()
     assert late == [{"b": {"x": "of 2"}}]
 
@@ -92,12 +92,12 @@ def test_who_is_silent_is_left_out_after_a_while() -> None:
 def test_who_cannot_be_reached_is_not_waited_for() -> None:
     three = Three()
     three.unlinked = {2, 3}
-    assert three.ask("names", "b", "c") == [{}]
+    assert three.call("names", "b", "c") == [{}]
 
 
 def test_a_subject_of_a_newer_version_is_not_answered() -> None:
     three = Three()
-    out = three.ask("weather", "b")
+    out = three.call("weather", "b")
     three.deliver()
     three.clock.advance(RPC_TIMEOUT_S)
     assert out == [{}]

@@ -114,8 +114,8 @@ def test_lines_of_other_servers_are_there_too() -> None:
     here, there = (RecentLog(lambda at=at: at * 1_000_000_000, 0, lambda: 0.0) for at in (7, 5))
     here.note("here")
     there.note("there")
-    told = msgspec.msgpack.decode(msgspec.msgpack.encode(list(there.lines)))
-    world.system.add(logs_table(world.system, here, lambda env, subject, about, ids: dict.fromkeys(ids, told)))
+    results = msgspec.msgpack.decode(msgspec.msgpack.encode(list(there.lines)))
+    world.system.add(logs_table(world.system, here, lambda env, subject, about, ids: dict.fromkeys(ids, results)))
     rows = world.run(LOGS.order_by("timestamp").pluck("id", "message", "server", "uptime"))
     assert rows == [
         {"id": ["1970-01-01T00:00:05.000000000", other.server_id], "message": "there", "server": "beta", "uptime": 5},

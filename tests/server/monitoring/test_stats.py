@@ -112,8 +112,8 @@ def test_datadog_servers_and_tables(world: Watched) -> None:
         "written_docs_total": 10,
     }
     tables = world.run(STATS.filter(kind == "table").eq_join(key, SYSTEM.table("table_config")))
-    told = {row["right"]["name"]: row["left"]["query_engine"] for row in tables}
-    assert told == {
+    results = {row["right"]["name"]: row["left"]["query_engine"] for row in tables}
+    assert results == {
         "t": {"read_docs_per_sec": 15, "written_docs_per_sec": 0},
         "u": {"read_docs_per_sec": 0, "written_docs_per_sec": 5},
     }

@@ -234,7 +234,7 @@ def with_stats(cluster: Cluster, answers: Callable[[str], Any]) -> Any:
 
     def ask(env: Any, subject: str, about: str, server_ids: Any) -> Any:
         assert (subject, set(server_ids) - {IDS[2]}) == ("stats", set())
-        return {IDS[2]: gamma.figures(about)} if server_ids and answers(about) else {}
+        return {IDS[2]: gamma.metrics(about)} if server_ids and answers(about) else {}
 
     cluster.system.add(stats_of(ask).definition())
     return SYSTEM.table("stats")
