@@ -5,7 +5,7 @@
     check_settings                              `serve --check-config`
     cluster_startup, new_cluster/               finding, founding or recovering the cluster
     initial_data, storage_files                 preparing the data directory
-    worker, worker_fork_server, reader          entry points of worker and reader processes
+    worker, reader                              entry points of worker and reader processes
     branch_server, branch_preload, inherited    the process that serves a branch
     point_in_time_server                        a read-only server of a past state
     server_process                              a server as a subprocess, for the demo and tests

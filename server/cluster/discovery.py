@@ -144,7 +144,7 @@ class PeerDiscovery:
         self._search = PeerSearch(peer_state, self, VERSION, FEATURES, peer_for_hostname(names))
 
     def find(self, bootstrap: BootstrapAttempt | None) -> None:
-        """Gives an empty directory a cluster, and records this server's address. Raises StartupInterrupted or RewindError."""
+        """Finds or founds a cluster, and records this server's address. Raises StartupInterrupted or RewindError."""
         self._ports.run(self._find(bootstrap), self._listener())
 
     def decide_recovery(

@@ -33,7 +33,7 @@ class RowChange:
 
     Attributes:
         old, new: The current and the requested row; None for an absent row.
-        key_is_made: The insert generated the primary key.
+        is_key_generated: The insert generated the primary key.
         form: The identifier format, "name" or "uuid".
         catalog: The latest catalog, which cannot change during the write.
         unused: Allocates a table or index ID.
@@ -77,8 +77,8 @@ class SystemTable:
         changes_catalog: `write` produces effects, so it runs under the catalog lock.
         admin_only: Other users cannot access it, even with a grant.
         is_open: Every user may access it; `rows` and `write` check the user themselves.
-        only_grows: Rows disappear only by expiring, which changefeeds do not report.
-        is_noted: The log records who changes its rows, although they are not in the catalog.
+        is_append_only: Rows disappear only by expiring, which changefeeds do not report.
+        is_audited: The log records who changes its rows, although they are not in the catalog.
     """
 
     name: str

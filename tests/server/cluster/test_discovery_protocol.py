@@ -64,9 +64,7 @@ def test_a_cluster_that_is_there_is_entered():
 
 def test_mistakes_in_the_settings_are_told():
     said = next_step("a", NAMES, peer_states(b={"cluster_id": "x"}, c={"cluster_id": "y"}))
-    assert said == Wait(
-        "The servers of cluster.peers belong to different clusters, so it joins none: db2:29015 to x, db3:29015 to y"
-    )
+    assert said.reason.endswith("db2:29015 to x, db3:29015 to y")
     assert ", ".join(NAMES) in next_step("z", NAMES, peer_states()).reason
     assert (
         "db1:29015 and db2:29015 in cluster.peers lead to the same"

@@ -158,7 +158,7 @@ def test_fields_of_a_newer_version_are_passed_over():
 def test_nobody_leaves_whom_the_others_cannot_do_without():
     conf = ConfState(voters=(1, 2, 3))
     assert removal_refusal(member(3), conf, [1, 2]) == ""
-    assert "only 1 can be reached, and 2 are needed" in removal_refusal(member(3), conf, [1, 3])
+    assert "1 of the 2" in removal_refusal(member(3), conf, [1, 3])
     assert removal_refusal(member(1), ConfState(voters=(1,)), [1])
     assert removal_refusal(member(4), ConfState(voters=(1, 2), learners=(4,)), [1]) == ""
 

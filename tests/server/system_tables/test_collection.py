@@ -155,7 +155,7 @@ def test_scratch_takes_everything(world: SmallWorld) -> None:
 
 
 def test_scratch_does_not_grow_for_ever(world: SmallWorld, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("rewinddb.server.system_tables.scratch.MAX_ROWS", 2)
+    monkeypatch.setattr("rewinddb.server.system_tables.collection.MAX_SCRATCH_ROWS", 2)
     table = SYSTEM.table("_debug_scratch")
     filled = world.run(table.insert([{"id": number} for number in range(3)]))
     assert (filled["inserted"], filled["errors"], filled["first_error"]) == (2, 1, "There are 2 rows already.")
