@@ -18,5 +18,5 @@ def test_record_round_trip(tmp_path):
 def test_unreadable_record_is_corrupt(tmp_path, text):
     if text is not None:
         (tmp_path / RECORD_FILE).write_text(text)
-    with pytest.raises(Corrupt, match="branch.json"):
+    with pytest.raises(Corrupt, match=RECORD_FILE):
         read_record(tmp_path)
