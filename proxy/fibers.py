@@ -76,7 +76,7 @@ class _Failed:
 class Fiber:
     """One run of a function. `interruption` is raised in it when it next waits or yields."""
 
-    __slots__ = ("__weakref__", "allocated_bytes", "deadline", "done", "interruption", "item", "switch", "wait", "work")
+    __slots__ = ("__weakref__", "allocated_bytes", "done", "interruption", "item", "switch", "wait", "work")
 
     def __init__(self, pool: FiberPool) -> None:
         self.switch = greenlet(pool._loop).switch
@@ -86,7 +86,6 @@ class Fiber:
         self.done: Any = None
         self.interruption: Interrupted | None = None
         self.wait: _Wait | None = None  # set while the fiber is blocked
-        self.deadline: DelayedCall | None = None
 
     def interrupt(self, interruption: Interrupted) -> None:
         """Raises `interruption` where the fiber waits, or when it next waits or yields."""
@@ -188,21 +187,16 @@ class FiberPool:
         item.fiber = promise = _PendingResponse(self, item, answer.answer, done)
         answer.begin(promise.done)
 
-    def run(
-        self, work: Callable[[Any], Any], item: WorkItem, done: CompletionCallback, deadline_s: float | None = None
-    ) -> None:
+    def run(self, work: Callable[[Any], Any], item: WorkItem, done: CompletionCallback) -> None:
         """Runs `work(item)` in a fiber until it first suspends. Calls `done(item, result, error)` when it ends.
 
-        The error is a ReqlError, or Interrupted after `interrupt` or the deadline (on the `seconds` clock).
+        The error is a ReqlError, or Interrupted after `interrupt`.
         """
         fiber = self._idle.pop() if self._idle else Fiber(self)
         item.fiber = fiber
         fiber.item = item
         fiber.done = done
         fiber.work = work
-        if deadline_s is not None:
-            left_s = max(0.0, deadline_s - self.seconds())
-            fiber.deadline = self._timers.callLater(left_s, self.interrupt, item, "Query exceeded its deadline.")
         self._continue(fiber)
 
     def run_task(self, work: Callable[[], T]) -> defer.Deferred[T]:
@@ -352,10 +346,6 @@ class FiberPool:
         item, done, result = fiber.item, fiber.done, self._result
         fiber.item = fiber.done = fiber.interruption = item.fiber = self._result = None
         fiber.allocated_bytes = 0
-        if fiber.deadline is not None:
-            if fiber.deadline.active():
-                fiber.deadline.cancel()
-            fiber.deadline = None
         if len(self._idle) < _MAX_IDLE:
             self._idle.append(fiber)
         if type(result) is _Failed:

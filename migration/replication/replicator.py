@@ -30,7 +30,7 @@ from rewinddb.model.origin import WritingQuery
 from rewinddb.model.row_digests import row_digest
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.reql.responses import Interrupted
-from rewinddb.server.data.read_only import WriteRestrictions
+from rewinddb.server.data.replica import WriteRestrictions
 from rewinddb.server.jobs.launcher import Worker, WorkerLauncher
 
 log = logging.getLogger("rewinddb.server")

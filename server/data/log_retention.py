@@ -33,8 +33,8 @@ class LogRetention:
 
     def first_index(self) -> int | None:
         """Returns the first entry to retain, or None if nothing is needed."""
-        wanted = (self._retained(), *(need() for need in self.needs))
-        first = min((index for index in wanted if index is not None), default=None)
+        needed = (self._retained(), *(need() for need in self.needs))
+        first = min((index for index in needed if index is not None), default=None)
         return None if first is None else max(first, self.newest(self._limit()) or 0)
 
     def _retained(self) -> int | None:
@@ -47,8 +47,8 @@ class CatchUpRetention:
     `slowest` returns the last entry that all other members have, or None if this server is alone or not the leader.
     """
 
-    def __init__(self, kept: LogRetention, size: int, slowest: Callable[[], int | None]) -> None:
-        self._kept = kept
+    def __init__(self, retention: LogRetention, size: int, slowest: Callable[[], int | None]) -> None:
+        self._retention = retention
         self._size = size
         self._slowest = slowest
 
@@ -57,4 +57,4 @@ class CatchUpRetention:
         slowest = self._slowest()
         if slowest is None:
             return None
-        return max(slowest + 1, self._kept.newest(self._size) or 0)
+        return max(slowest + 1, self._retention.newest(self._size) or 0)

@@ -9,7 +9,7 @@ Runs on the reactor thread, inside fibers.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
 from itertools import count
 from typing import Any, Final
@@ -23,8 +23,7 @@ from rewinddb.reql.historical_permissions import with_permission_effects
 from rewinddb.reql.responses import DoneCallback
 from rewinddb.server.data.catalog_lock import CatalogLock
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows, ReplicatedLog, RetainedEntries, SnapshotRows
-from rewinddb.server.data.read_only import WriteRestrictions
-from rewinddb.server.data.snapshot_reads import SnapshotReadData
+from rewinddb.server.data.read_only_data import DirectReads
 
 MAX_SOFT_UNAPPLIED_BYTES: Final = 32 << 20  # with more unapplied bytes, a soft write waits like a hard one
 
@@ -41,6 +40,46 @@ EFFECT_BYTES: Final = 64  # the size of an effect, excluding its row
 
 Subscribe = Callable[[DoneCallback], object]
 """Arranges for `done` to be called once the writes are applied, or with the error."""
+
+
+class WriteRestrictions:
+    """Makes tables and databases read-only for all but one fiber.
+
+    The check runs wherever effects enter the log, whether they come from a query, a job or a system table.
+
+    Attributes:
+        reasons: The error message, by table ID or database UUID.
+        exempt_fiber: The fiber that is exempt.
+    """
+
+    def __init__(self) -> None:
+        self.reasons: Mapping[int | str, str] = {}
+        self.exempt_fiber: Any = None
+
+    def check(self, effects: Iterable[Effect], fiber: Any) -> None:
+        """Raises ReqlOpFailedError if the fiber may not make these changes."""
+        if self.exempt_fiber is not None and fiber is self.exempt_fiber:
+            return
+        for effect in effects:
+            reason = self.reasons.get(effect[1])
+            if reason is not None:
+                raise ReqlOpFailedError(reason)
+
+
+class SnapshotReadData(DirectReads):
+    """A `Data` implementation that reads rows from a snapshot and delegates everything else to the live data.
+
+    It serves queries that write while they read, whose scans would otherwise see their own writes and might never end.
+    """
+
+    def __init__(self, live: Any, rows: SnapshotRows) -> None:
+        super().__init__(rows)
+        self._live = live
+        self.index_ready = rows.index_ready
+        self.close = rows.close
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._live, name)
 
 
 class WriteBatch:

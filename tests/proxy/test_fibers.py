@@ -39,9 +39,9 @@ class Bench:
         self.pool = FiberPool(self.reactor, lambda: self.now)
         self.ended = []
 
-    def run(self, work, item=None, **options):
+    def run(self, work, item=None):
         item = item or Item()
-        self.pool.run(lambda item: work(), item, self.done, **options)
+        self.pool.run(lambda item: work(), item, self.done)
         return item
 
     def done(self, item, result, error):
@@ -289,16 +289,6 @@ def test_except_exception_does_not_catch_interruptions(bench):
 
     bench.pool.interrupt(bench.run(work), "killed")
     assert isinstance(bench.ended[0], Interrupted)
-
-
-def test_deadlines(bench):
-    bench.run(lambda: bench.pool.wait_for(lambda done: None), deadline_s=bench.now + 10)
-    bench.run(lambda: "quick", deadline_s=bench.now + 10)
-    bench.reactor.advance(9.9)
-    assert bench.ended == ["quick"]
-    bench.reactor.advance(0.2)
-    assert isinstance(bench.ended[1], Interrupted)
-    assert bench.reactor.getDelayedCalls() == []
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@ from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Kind, expand_packed
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.model.row_digests import row_digest
-from rewinddb.server.data.read_only import WriteRestrictions
+from rewinddb.server.data.replica import WriteRestrictions
 
 TABLE = {"id": "22222222-2222-4222-8222-222222222222", "db": "shop", "name": "users", "primary_key": "id"}
 TABLE |= {"durability": "hard", "write_acks": "majority", "indexes": [], "write_hook": None, "chosen": "shop.users"}

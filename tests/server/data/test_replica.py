@@ -4,10 +4,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rewinddb.model.effect import PUT_ROW, PUT_ROWS, decode, decode_stored, with_rows
-from rewinddb.model.errors import LeadershipLost, NotLeader
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Kind, decode, decode_stored, with_rows
+from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlOpFailedError
 from rewinddb.model.packed_rows import pack_rows
-from rewinddb.server.data.replica import MAX_SOFT_UNAPPLIED_BYTES, Replica
+from rewinddb.server.data.replica import MAX_SOFT_UNAPPLIED_BYTES, Replica, WriteRestrictions
 from tests.server.data.replica_fakes import (
     ROW,
     FakeFibers,
@@ -320,3 +320,16 @@ def test_confirm_needs_the_lease(world):
     log.reads.pop()(None)
     log.fibers.run_ready()
     assert idle.ended
+
+
+def test_only_the_exempt_fiber_may_write():
+    read_only = WriteRestrictions()
+    read_only.reasons = {7: "a copy", "uuid": "holds copies"}
+    for effect in ((PUT_ROW, 7, b"k", b"{}"), (DELETE_ROW, 7, b"k"), (int(Kind.DROP_DATABASE), "uuid")):
+        for fiber in (None, "another"):
+            with pytest.raises(ReqlOpFailedError, match="cop"):
+                read_only.check([(PUT_ROW, 8, b"k", b"{}"), effect], fiber)
+        read_only.exempt_fiber = "keeper"
+        read_only.check([effect], "keeper")
+        read_only.exempt_fiber = None
+    read_only.check([(PUT_ROW, 8, b"k", b"{}"), (int(Kind.PUT_SYSTEM), "users", "uuid", {})], None)

@@ -1,4 +1,4 @@
-"""Ports are checked before the data directory is created."""
+"""Checks of the listening ports, and the addresses at which they are reachable."""
 
 import socket
 
@@ -6,7 +6,7 @@ import pytest
 
 from rewinddb.conf.settings import load
 from rewinddb.model.errors import RewindError
-from rewinddb.server.host.ports import check_ports_free
+from rewinddb.server.host.ports import check_ports_free, reachable_addresses
 
 
 @pytest.mark.parametrize(("section", "whom"), [("driver", "drivers"), ("cluster", "other servers"), ("http", "HTTP")])
@@ -25,3 +25,19 @@ def test_disabled_port_is_not_checked():
     with socket.create_server(("127.0.0.1", 0)) as other:
         flags = {"driver.port": 0, "cluster.port": 0, "http.port": other.getsockname()[1], "http.enabled": False}
         check_ports_free(load(None, flags))
+
+
+def test_specific_address() -> None:
+    assert reachable_addresses("10.1.2.3") == ("10.1.2.3",)
+    assert reachable_addresses("localhost") == ("localhost", "127.0.0.1")
+
+
+@pytest.mark.parametrize("address", ["0.0.0.0", "::", ""])
+def test_wildcard_address_lists_interfaces_without_dns(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(*arguments: object) -> None:
+        raise AssertionError("nothing is to be resolved")
+
+    monkeypatch.setattr(socket, "getaddrinfo", refuse)
+    found = reachable_addresses(address)
+    assert found[:2] == (socket.gethostname(), "127.0.0.1")
+    assert len(set(found)) == len(found)

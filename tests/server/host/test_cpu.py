@@ -1,12 +1,49 @@
-"""Tuning of the scheduler time slice."""
+"""CPU wait time and tuning of the scheduler time slice."""
 
+import os
 import platform
+import subprocess
+import sys
+import threading
 from pathlib import Path
 from threading import Thread
 
 from twisted.internet.task import Clock
 
-from rewinddb.server.host.cpu import DEFAULT_SLICE_S, LONG_SLICE_S, SHORT_SLICE_S, TimeSliceTuner, set_slice
+from rewinddb.server.host.cpu import DEFAULT_SLICE_S, LONG_SLICE_S, SHORT_SLICE_S, TimeSliceTuner, cpu_wait_s, set_slice
+
+
+def test_wait_is_in_seconds(tmp_path):
+    schedstat = tmp_path / "schedstat"
+    schedstat.write_text("8123077183 1500000000 24839\n")
+    assert cpu_wait_s(schedstat) == 1.5
+
+
+def test_missing_schedstat_is_zero(tmp_path):
+    assert cpu_wait_s(tmp_path / "none") == 0.0
+
+
+def test_wait_grows_under_contention():
+    processor = min(os.sched_getaffinity(0))
+    busy = f"import os; os.sched_setaffinity(0, [{processor}]); print(flush=True)\nwhile True: pass"
+    waits = []
+
+    def compete():
+        os.sched_setaffinity(0, [processor])  # of this thread alone
+        before = cpu_wait_s()
+        while cpu_wait_s() < before + 0.02:  # otherwise the test times out
+            pass
+        waits.append(cpu_wait_s() - before)
+
+    with subprocess.Popen([sys.executable, "-c", busy], stdout=subprocess.PIPE) as other:
+        try:
+            other.stdout.readline()
+            thread = threading.Thread(target=compete, daemon=True)
+            thread.start()
+            thread.join()
+        finally:
+            other.kill()
+    assert waits[0] >= 0.02
 
 
 def test_slice_follows_load_and_scans():
