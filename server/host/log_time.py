@@ -14,7 +14,7 @@ from typing import Any, Final, Protocol
 import msgspec
 from twisted.internet.defer import Deferred
 
-from rewinddb.backup.vaults.recovery_target import format_time
+from rewinddb.cli.output.py model.formatting.py server.monitoring.recent_log import format_time
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import EntryKind
 from rewinddb.consensus.node import Node
