@@ -145,7 +145,11 @@ def restore(
 )
 @export_option
 @click.option(
-    "--format", "form", type=click.Choice(["json", "csv", "ndjson"]), default="json", help="Format of the files. [json]"
+    "--format",
+    "file_format",
+    type=click.Choice(["json", "csv", "ndjson"]),
+    default="json",
+    help="Format of the files. [json]",
 )
 @click.option("--fields", metavar="FIELD,...", help="Only these fields; required for CSV.")
 @click.option("--delimiter", metavar="CHARACTER", help="CSV field delimiter; '\\t' is a tab. [,]")
@@ -156,7 +160,7 @@ def restore(
 def export(
     directory: Path | None,
     selected: tuple[str, ...],
-    form: str,
+    file_format: str,
     fields: str | None,
     delimiter: str | None,
     spreadsheet: bool,
@@ -170,23 +174,23 @@ def export(
 
     output = Output(flags)
     with output.errors(name_options=False):
-        folder = (directory or default_export_directory()).absolute()
-        if folder.exists():
-            raise BadSetting(f"--directory value already exists: {folder}")
+        destination = (directory or default_export_directory()).absolute()
+        if destination.exists():
+            raise BadSetting(f"--directory value already exists: {destination}")
         selection = Selection.parse(selected)
         if fields and (len(selection.wanted) != 1 or selection.wanted[0].table is None):
             raise BadSetting("The --fields option can only be used when exporting a single table")
-        if form == "csv" and not fields:
+        if file_format == "csv" and not fields:
             raise BadSetting("CSV files require the '--fields' option to be specified.")
-        if form != "csv" and delimiter:
+        if file_format != "csv" and delimiter:
             raise BadSetting("--delimiter option is only valid for CSV file formats")
-        if form != "csv" and spreadsheet:
+        if file_format != "csv" and spreadsheet:
             raise BadSetting("--spreadsheet option is only valid for CSV file formats")
         options = ExportOptions(
             target=pop_connection_params(flags),
-            folder=folder,
+            directory=destination,
             selection=selection,
-            form=form,
+            file_format=file_format,
             fields=parse_field_names(fields),
             delimiter=parse_delimiter(delimiter),
             for_spreadsheet=spreadsheet,
@@ -196,7 +200,7 @@ def export(
         )
         summary = run(options, output.notice)
     lines = [f"    {summary.line()}", f"  Done ({summary.seconds:.2f} seconds)"]
-    _finish(output, lines, directory=str(folder), **asdict(summary))
+    _finish(output, lines, directory=str(destination), **asdict(summary))
 
 
 @click.command("import", cls=SectionedCommand, epilog=_EXIT_CODES)
@@ -207,7 +211,7 @@ def export(
 @click.option("--table", metavar="DB.TABLE", help="Table to load --file into.")
 @import_option
 @click.option(
-    "--format", "form", type=click.Choice(["json", "csv", "tsv", "ndjson"]), help="Format of --file. [by name]"
+    "--format", "file_format", type=click.Choice(["json", "csv", "tsv", "ndjson"]), help="Format of --file. [by name]"
 )
 @click.option("--encoding", metavar="NAME", help="Such as windows-1252, latin-1 or utf-16. [detected]")
 @click.option("--fields", metavar="FIELD,...", help="Only these fields of --file.")
@@ -223,7 +227,7 @@ def import_(
     file: Path | None,
     table: str | None,
     selected: tuple[str, ...],
-    form: str | None,
+    file_format: str | None,
     encoding: str | None,
     fields: str | None,
     pkey: str | None,
@@ -240,7 +244,7 @@ def import_(
     output = Output(flags)
     only_for_file = {
         "--table": table,
-        "--format": form,
+        "--format": file_format,
         "--fields": fields,
         "--pkey": pkey,
         "--skip-lines": skip_lines,
@@ -254,11 +258,11 @@ def import_(
             loading["create"]["primary_key"] = pkey
         options = ImportOptions(
             target=pop_connection_params(flags),
-            folder=directory,
+            directory=directory,
             file=file,
             table=parse_table_option(table) if table else None,
             selection=Selection.parse(selected),
-            form=form,
+            file_format=file_format,
             fields=parse_field_names(fields),
             encoding=parse_encoding(encoding) if encoding else None,
             delimiter=parse_delimiter(delimiter) if delimiter else None,

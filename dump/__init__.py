@@ -1,13 +1,14 @@
 """RethinkDB-compatible tools: `dump`, `restore`, `export`, `import` and `index-rebuild`.
 
-    commands                               the command line
-    dump, exports, source                  reading from a server
-    restore_archive, imports, loading      writing rows to a server
-    schema, accounts, undoing              creating tables, indexes and users; cleanup after a failure
-    layout, codec, tar_input, tar_output   the archive format
-    row_text, csv_rows, text_input         parsing JSON and CSV files
-    index_rebuild                          rebuilding outdated indexes
-    older_servers                          compatibility with RethinkDB 2.3
+    dump, exports, source                              reading from a server
+    restore_archive, imports, loader                   writing rows to a server
+    schema, accounts, cleanup                          creating tables, indexes and users; cleanup after a failure
+    archive_format, codec, tar_reader, tar_writer      the archive format
+    table_files, file_types, text_decoder, encodings   finding, recognizing and decoding users' files
+    json_splitter, wrapped_rows, csv_*, projection     parsing JSON and CSV, and selecting fields
+    index_rebuild                                      rebuilding outdated indexes
+    server_versions, stored_functions                  index and hook functions across server versions
+    driver_client, progress                            connections and progress bars, also used by other packages
 
 Rows stay JSON text throughout, and an archive's content is validated before it reaches a server.
 """

@@ -43,7 +43,7 @@ def restore_accounts(
         if not isinstance(name, str) or name == _ADMIN:
             continue
         if name in present and not force:
-            notify(f"NOTE: the user `{name}` exists and was left as it is; --force replaces users.")
+            notify(f"NOTE: the user `{name}` exists and was not changed; --force replaces users.")
             continue
         try:
             _write_user(session, name, user, warn)
@@ -73,7 +73,7 @@ def _write_user(session: DriverSession, name: str, user: dict[str, Any], warn: C
         if not limits:
             raise
         _expect_no_errors(session.run(f"user {name}", users.insert(row, conflict="replace")))
-        warn(f"The server does not take what limits the user `{name}`: {', '.join(sorted(limits))}.")
+        warn(f"The server rejected the limits of the user `{name}`: {', '.join(sorted(limits))}.")
     if password is False:
         return
     if isinstance(credentials, dict):
@@ -85,7 +85,7 @@ def _write_user(session: DriverSession, name: str, user: dict[str, Any], warn: C
                 return
             except ToolFailed:
                 continue
-        warn(f"The server does not take the password of `{name}`; it has a random one now.")
+        warn(f"The server rejected the password of `{name}`; it has a random one now.")
         return
     warn(f"The archive does not hold the password of `{name}`; it has a random one now.")
 
@@ -129,6 +129,6 @@ def _grant(
         warn(f"The permissions of `{user}` on {where} were not restored: {error}")
 
 
-def _expect_no_errors(answer: Any) -> None:
-    if isinstance(answer, dict) and answer.get("errors"):
-        raise ToolFailed(str(answer.get("first_error")))
+def _expect_no_errors(result: Any) -> None:
+    if isinstance(result, dict) and result.get("errors"):
+        raise ToolFailed(str(result.get("first_error")))

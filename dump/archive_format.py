@@ -46,7 +46,7 @@ def parse_member_path(path: str) -> ArchivePath | None:
     """Parses a member's path. Returns None for a member to ignore. Raises UnfitArchive for an unsafe path."""
     suffix = re.search(r"\.[A-Za-z]+$", path)
     parts = path.split("/")
-    while len(parts) > 1 and parts[0] == ".":  # tar czf FILE ./FOLDER
+    while len(parts) > 1 and parts[0] == ".":  # tar czf FILE ./DIRECTORY
         parts = parts[1:]
     if is_macos_metadata(parts):
         return None
@@ -55,11 +55,11 @@ def parse_member_path(path: str) -> ArchivePath | None:
     if suffix is None or suffix[0] not in (".info", *DATA_SUFFIXES):
         return None
     if any(part in ("", ".", "..") for part in parts):
-        raise UnfitArchive(f"The archive has a member with a path that leads elsewhere: {path!r}.")
+        raise UnfitArchive(f"The archive has a member with an unsafe path: {path!r}.")
     if len(parts) != 3:
         raise UnfitArchive(
             f"Error: Archive file has an unexpected directory structure: {path!r}.",
-            "Its files are to be FOLDER/DATABASE/TABLE.json and .info; pack the folder that holds the databases.",
+            "It must have DIRECTORY/DATABASE/TABLE.json and .info; archive the directory that holds the databases.",
         )
     top, database, file_name = parts
     table = file_name.removesuffix(suffix[0])

@@ -23,22 +23,22 @@ class CreatedObjects:
 
     Attributes:
         databases, tables: those that it created, with their IDs.
-        filled: all tables that receive rows, including existing ones.
+        loaded: all tables that receive rows, including existing ones.
     """
 
     databases: dict[str, str] = field(default_factory=dict)
     tables: dict[TableName, str] = field(default_factory=dict)
-    filled: list[LoadedTable] = field(default_factory=list)
+    loaded: list[LoadedTable] = field(default_factory=list)
     all_rows_loaded: bool = False
 
-    def record_databases(self, answer: Any) -> None:
+    def record_databases(self, result: Any) -> None:
         """Records the IDs in a result of `db_create`."""
-        for change in _new_configs(answer):
+        for change in _new_configs(result):
             self.databases[change["name"]] = change["id"]
 
-    def record_table(self, name: TableName, answer: Any) -> None:
+    def record_table(self, name: TableName, result: Any) -> None:
         """Records the ID in a result of `table_create`. If that was lost, the table has no ID and is never dropped."""
-        self.tables[name] = next((change["id"] for change in _new_configs(answer)), "")
+        self.tables[name] = next((change["id"] for change in _new_configs(result)), "")
 
     def drop(self, target: ConnectionParams) -> None:
         """Drops the created objects that still have their IDs, and forgets the dropped tables. Raises ToolFailed."""
@@ -46,8 +46,8 @@ class CreatedObjects:
         try:
             for name, id in list(self.tables.items()):
                 database = r.db(name.database)
-                is_there = r.db_list().contains(name.database) & database.table_list().contains(name.table)
-                is_ours = is_there & (database.table(name.table).info()["id"] == id)
+                exists = r.db_list().contains(name.database) & database.table_list().contains(name.table)
+                is_ours = exists & (database.table(name.table).info()["id"] == id)
                 session.run(f"drop table: {name}", r.branch(is_ours, database.table_drop(name.table), None))
                 if id:
                     del self.tables[name]
@@ -62,7 +62,7 @@ class CreatedObjects:
         """Returns a hint about --force, or "" if that would duplicate rows."""
         return (
             ""
-            if any(table.has_generated_keys for table in self.filled)
+            if any(table.has_generated_keys for table in self.loaded)
             else f" Or run it again with --force, which {what}."
         )
 
@@ -76,29 +76,28 @@ def drop_on_failure(
         yield
     except BaseException:
         if created.all_rows_loaded:
-            warn(
-                f"All rows were loaded; what failed came after them, such as indexes.{created.force_hint('makes the rest')}"
-            )
+            hint = created.force_hint("completes it")
+            warn(f"All rows were loaded, but a later step failed, such as creating indexes.{hint}")
             raise
         if not keep:
             try:
                 created.drop(target)
             except ToolFailed as error:
-                warn(f"What was loaded could not be dropped: {error}")
+                warn(f"The partly loaded tables could not be dropped: {error}")
         if created.tables:
             warn(
-                f"These tables are there, but not whole: {_format_names(created.tables)}. Drop them before you try again."
+                f"These tables are incomplete: {_format_names(created.tables)}. Drop them before you try again."
                 f"{created.force_hint('replaces their rows')}"
             )
-        filled = [table for table in created.filled if not table.is_new and table.rows_written]
-        if filled:
-            listed = ", ".join(f"{table.name} ({table.rows_written})" for table in filled)
-            warn(f"Tables that were there before hold some of the new rows: {listed}.")
+        loaded = [table for table in created.loaded if not table.is_new and table.rows_written]
+        if loaded:
+            listed = ", ".join(f"{table.name} ({table.rows_written})" for table in loaded)
+            warn(f"Existing tables hold some of the new rows: {listed}.")
         raise
 
 
-def _new_configs(answer: Any) -> list[dict[str, Any]]:
-    changes = answer.get("config_changes") or [] if isinstance(answer, dict) else []
+def _new_configs(result: Any) -> list[dict[str, Any]]:
+    changes = result.get("config_changes") or [] if isinstance(result, dict) else []
     return [change["new_val"] for change in changes if change.get("new_val")]
 
 

@@ -145,9 +145,9 @@ def open_decompressed(raw: IO[bytes], name: str = "The archive", *, is_archive: 
     start = content.peek()
     if detect_compression(start) is not None:
         raise UnfitArchive(
-            f"{name} is packed twice: {detect_compression(start)} inside {compression}.", "Unpack it once."
+            f"{name} is compressed twice: {detect_compression(start)} inside {compression}.", "Decompress it once."
         )
-    reject_unsupported_type(start, f"What is packed in {name}", is_archive)
+    reject_unsupported_type(start, f"The content of {name}", is_archive)
     return content
 
 
@@ -274,7 +274,7 @@ class _ErrorTranslatingReader(io.BufferedIOBase, IO[bytes]):
             return start + self._stream.read(size if size < 0 else size - len(start))
         except (OSError, EOFError, zlib.error, lzma.LZMAError, zstandard.ZstdError, MemoryError) as error:
             raise UnfitArchive(
-                f"{self._name} is cut off or damaged: {str(error).rstrip('.')}.", TRUNCATED_HINT
+                f"{self._name} is truncated or damaged: {str(error).rstrip('.')}.", TRUNCATED_HINT
             ) from error
 
 

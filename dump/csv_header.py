@@ -53,7 +53,7 @@ def check_header(
     check_distinct(names, name)
     if len(names) > 1 or is_delimiter_given:
         return
-    other = next((mark for mark in DELIMITERS if mark in names[0]), None)
+    other = next((separator for separator in DELIMITERS if separator in names[0]), None)
     if other is None and _SPACED.search(names[0]):
         raise UnfitArchive(
             f"The first line of {name} has no comma: {names[0][:_MAX_EXCERPT]!r}. {_SPACES_HINT}"
@@ -65,19 +65,19 @@ def check_header(
             'remove the quotes around them, and write "" in them as "; if it is one name, add --delimiter \',\'.'
         )
     if other is not None:
-        said = format_delimiter(other)
+        quoted = format_delimiter(other)
         raise UnfitArchive(
             f"The first line of {name} has no comma: {names[0][:_MAX_EXCERPT]!r}. If its names are separated by "
-            f"{said}, add --delimiter {said}; if it is one name, add --delimiter ','."
+            f"{quoted}, add --delimiter {quoted}; if it is one name, add --delimiter ','."
         )
 
 
 def check_distinct(names: list[str], name: str) -> None:
     """Raises UnfitArchive if two columns have the same name."""
-    twice = next((field for field, count in Counter(names).items() if field and count > 1), None)
-    if twice is not None:
+    duplicate = next((field for field, count in Counter(names).items() if field and count > 1), None)
+    if duplicate is not None:
         raise UnfitArchive(
-            f"The first line of {name} names two columns '{twice}'.",
+            f"The first line of {name} names two columns '{duplicate}'.",
             f"Name all columns: {_custom_header_option(names)}.",
         )
 
@@ -93,15 +93,16 @@ def check_delimiter(names: list[str], first: list[str], name: str, delimiter: st
             f"The first lines of {name} are {names[0][:_MAX_EXCERPT]!r} and {first[0][:_MAX_EXCERPT]!r}. "
             f"{_SPACES_HINT}If they are one column, name it with --custom-header."
         )
-    for mark in DELIMITERS:
-        if mark == delimiter or mark not in names[0] or mark not in first[0]:
+    for separator in DELIMITERS:
+        if separator == delimiter or separator not in names[0] or separator not in first[0]:
             continue
-        count = sum(field.count(mark) for field in names)
-        if count >= len(names) - 1 and count == sum(field.count(mark) for field in first):
+        count = sum(field.count(separator) for field in names)
+        if count >= len(names) - 1 and count == sum(field.count(separator) for field in first):
+            likely = format_delimiter(separator)
             raise UnfitArchive(
-                f"The fields of {name} are separated by {format_delimiter(mark)}, not by {format_delimiter(delimiter)}: its first line is "
-                f"{delimiter.join(names)[:_MAX_EXCERPT]!r}.",
-                f"Use --delimiter {format_delimiter(mark)}; if they are not, name the columns with --custom-header.",
+                f"The fields of {name} are separated by {likely}, not by {format_delimiter(delimiter)}: "
+                f"its first line is {delimiter.join(names)[:_MAX_EXCERPT]!r}.",
+                f"Use --delimiter {likely}; if they are not, name the columns with --custom-header.",
             )
 
 
@@ -118,7 +119,7 @@ def unnamed_column_error(fields: list[str], columns: list[str], line: int, name:
 
 def column_count_error(fields: list[str], columns: list[str], line: int, name: str, is_first: bool) -> UnfitArchive:
     """Returns the error for a record with the wrong number of fields. `is_first` marks the first data record."""
-    hint = "Look for a quote or a separator that is missing or too much."
+    hint = "Look for a quote or a separator that is missing or extra."
     if len(columns) == 1 or (is_first and len(fields) > len(columns) and _could_be_names(fields)):
         hint = _skip_lines_hint(line)
     elif len(fields) == len(columns) + 1:

@@ -82,21 +82,25 @@ def detect_layout(
         UnfitArchive: the given delimiter is clearly wrong, or the layout is ambiguous.
     """
     default = delimiter or ","
-    marks = [mark for mark in dict.fromkeys(default + DELIMITERS) if any(mark in line for line in lines)]
+    separators = [
+        separator for separator in dict.fromkeys(default + DELIMITERS) if any(separator in line for line in lines)
+    ]
     found = {}
-    for mark in marks if columns != 1 else ():
-        candidates = _candidates(_records(lines, mark, is_complete), mark, columns, may_have_title)
-        if (best := max(candidates, key=lambda one: one.share, default=None)) is not None:
-            found[mark] = best
+    for separator in separators if columns != 1 else ():
+        candidates = _candidates(_records(lines, separator, is_complete), separator, columns, may_have_title)
+        if (best := max(candidates, key=lambda candidate: candidate.share, default=None)) is not None:
+            found[separator] = best
     usual = found.pop(default, None)
-    rivals = [one for one in found.values() if usual is None or _beats(one, usual)]
+    rivals = [candidate for candidate in found.values() if usual is None or _beats(candidate, usual)]
     if not rivals:
         return CsvLayout(default) if usual is None else _require_certain(usual, name, first_line)
-    top = max(one.share for one in rivals)
-    best, *tied = (one for one in rivals if one.share == top)
-    tied = [one for one in tied if not _beats(best, one)]
+    top = max(candidate.share for candidate in rivals)
+    best, *tied = (candidate for candidate in rivals if candidate.share == top)
+    tied = [candidate for candidate in tied if not _beats(best, candidate)]
     if tied:
-        flags = " or ".join(f"--delimiter {format_delimiter(one.layout.delimiter)}" for one in (best, *tied))
+        flags = " or ".join(
+            f"--delimiter {format_delimiter(candidate.layout.delimiter)}" for candidate in (best, *tied)
+        )
         raise UnfitArchive(f"The fields of {name} can be separated in more than one way.", f"Add {flags}.")
     if delimiter is not None:
         right = format_delimiter(best.layout.delimiter)
@@ -117,15 +121,15 @@ def _require_certain(candidate: _LayoutCandidate, name: str, first_line: int) ->
     return candidate.layout
 
 
-def _beats(one: _LayoutCandidate, other: _LayoutCandidate) -> bool:
+def _beats(candidate: _LayoutCandidate, other: _LayoutCandidate) -> bool:
     """Whether a delimiter is evidently better than another one that also fits."""
-    if one.share != other.share:
-        return one.share > other.share
-    if one.is_certain != other.is_certain:
-        return one.is_certain
-    if one.header.is_prose != other.header.is_prose:
+    if candidate.share != other.share:
+        return candidate.share > other.share
+    if candidate.is_certain != other.is_certain:
+        return candidate.is_certain
+    if candidate.header.is_prose != other.header.is_prose:
         return other.header.is_prose
-    return one.layout.title_lines < other.layout.title_lines
+    return candidate.layout.title_lines < other.layout.title_lines
 
 
 def _records(lines: Sequence[str], delimiter: str, is_complete: bool) -> list[_SampleRecord]:

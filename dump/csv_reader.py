@@ -33,11 +33,11 @@ def _loose_record(delimiter: str) -> re.Pattern[str]:
     It uses atomic groups because Python before 3.11.5 mishandles `)*+` when the repeated group fails after its first
     character.
     """
-    mark = re.escape(delimiter)
-    follower = rf"[ ;\t|]{_QUOTED}(?![^ ;\t|{mark}\r\n])"
-    after = rf'(?>(?:{follower}|[^" ;\t|{mark}\r\n]++|(?!{mark})[ ;\t|])*)'
-    field = rf' *+(?>(?:{_QUOTED}{after}|[^"{mark}\r\n][^{mark}\r\n]*+)?)'
-    return re.compile(rf"{field}(?:{mark}{field})*+[\r\n]*")
+    separator = re.escape(delimiter)
+    follower = rf"[ ;\t|]{_QUOTED}(?![^ ;\t|{separator}\r\n])"
+    after = rf'(?>(?:{follower}|[^" ;\t|{separator}\r\n]++|(?!{separator})[ ;\t|])*)'
+    field = rf' *+(?>(?:{_QUOTED}{after}|[^"{separator}\r\n][^{separator}\r\n]*+)?)'
+    return re.compile(rf"{field}(?:{separator}{field})*+[\r\n]*")
 
 
 class CsvReader:
@@ -128,11 +128,11 @@ class CsvReader:
         if "unexpected end" in reason or "field larger" in reason:
             raise self._input_error(first, "a quote is opened and never closed")
         if last > first:
-            raise self._input_error(first, f"a quote is opened, and what it holds ends in the middle of line {last}")
+            raise self._input_error(first, f"a quote is opened, and the quoted text ends in the middle of line {last}")
         if '\\"' in self._current:
             raise self._input_error(first, 'a quote is written as \\"; in CSV it is ""')
         if not _loose_record(delimiter).fullmatch(self._current):
-            raise self._input_error(first, 'a text in quotes has quotes in it; in CSV each of those is ""')
+            raise self._input_error(first, 'a quoted field contains quotes; in CSV each of those is ""')
         fields = next(csv.reader([self._current], delimiter=delimiter, skipinitialspace=self._skips_spaces), [])
         if fields and fields[-1].endswith(("\n", "\r")):
             raise self._input_error(first, "a quote is opened and never closed")
@@ -145,24 +145,24 @@ class CsvReader:
     def _read_lines(self, read: Callable[[int], bytes]) -> Iterator[str]:
         """Yields the lines with their terminators."""
         decoder = codecs.getincrementaldecoder("utf-8")()
-        begun: list[str] = []  # chunks of an unfinished line
+        partial_line: list[str] = []  # chunks of an unfinished line
         length = 0
         while True:
             chunk = read(_READ_BYTES)
             text = decoder.decode(chunk, final=not chunk)
-            if chunk and not _LINE_END.search(text) and not (begun and begun[-1].endswith("\r")):
-                begun.append(text)
+            if chunk and not _LINE_END.search(text) and not (partial_line and partial_line[-1].endswith("\r")):
+                partial_line.append(text)
                 length += len(text)
                 if length > MAX_LINE_CHARACTERS:
                     raise UnfitArchive(
                         f"The file {self._name} has a line of more than {MAX_LINE_CHARACTERS} characters."
                     )
                 continue
-            lines = io.StringIO("".join([*begun, text]), newline="").readlines()
-            begun = []
+            lines = io.StringIO("".join([*partial_line, text]), newline="").readlines()
+            partial_line = []
             if chunk and not lines[-1].endswith("\n"):  # a trailing CR may be the first half of CRLF
-                begun = [lines.pop()]
-            length = sum(map(len, begun))
+                partial_line = [lines.pop()]
+            length = sum(map(len, partial_line))
             yield from lines
             if not chunk:
                 return

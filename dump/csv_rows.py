@@ -51,31 +51,32 @@ def csv_rows(
     """
     text = CsvReader(read, name)
     text.skip(skip_lines or 0)
-    said = text.read_separator_line()
-    if delimiter is not None and said not in (None, delimiter):
+    declared = text.read_separator_line()
+    if delimiter is not None and declared not in (None, delimiter):
         raise UnfitArchive(
-            f"The first line of {name} says that {format_delimiter(said)} separates the fields, not {format_delimiter(delimiter)}.",
-            f"Use --delimiter {format_delimiter(said)}.",
+            f"The first line of {name} says that {format_delimiter(declared)} separates the fields, "
+            f"not {format_delimiter(delimiter)}.",
+            f"Use --delimiter {format_delimiter(declared)}.",
         )
     lines, is_complete = text.peek()
     layout = detect_layout(
         lines,
         name,
         is_complete=is_complete,
-        delimiter=delimiter or said,
+        delimiter=delimiter or declared,
         columns=None if header is None else len(header),
         may_have_title=skip_lines is None and header is None and not is_exported,
         first_line=text.line + 1,
     )
-    used = layout.delimiter
+    effective = layout.delimiter
     text.skip(layout.title_lines)
-    if used != (delimiter or said or ","):
-        note(f"{name} is read with {format_delimiter(used)} between its fields.")
+    if effective != (delimiter or declared or ","):
+        note(f"{name} is read with {format_delimiter(effective)} between its fields.")
     if layout.title_lines:
         note(f"{name} has the names of its columns in line {text.line + 1}; the lines above it are skipped.")
-    if has_header and used != " ":
-        text.detect_padding(used)
-    records = text.records(used)
+    if has_header and effective != " ":
+        text.detect_padding(effective)
+    records = text.records(effective)
     columns = list(header) if header is not None else None
     names: list[str] = []  # the header in the file
     if has_header:
@@ -93,11 +94,11 @@ def csv_rows(
                 check_distinct(columns, name)
             else:
                 check_header(
-                    columns, first, name, is_delimiter_given=(delimiter or said) is not None, is_quoted=is_quoted
+                    columns, first, name, is_delimiter_given=(delimiter or declared) is not None, is_quoted=is_quoted
                 )
             if first is not None:
-                if not is_exported and used == (delimiter or said or ","):
-                    check_delimiter(columns, first, name, used)
+                if not is_exported and effective == (delimiter or declared or ","):
+                    check_delimiter(columns, first, name, effective)
                 records = chain([first], records)
     if len(names) > 1:
         records = (fields for fields in records if fields[-1:] != names[-1:] or not _is_repeated_header(names, fields))

@@ -38,7 +38,7 @@ RECONNECT_TIMEOUT_S = 30.0
 _RECONNECT_INTERVAL_S = 0.2
 PLACEHOLDER = f"put-in-{secrets.token_hex(16)}"
 _PARTIAL, _SEQUENCE = 3, 2
-CONNECT_TIMEOUT_S = 2.5  # timeout for connecting and logging in; BUSY_S applies if the server is only busy
+CONNECT_TIMEOUT_S = 2.5  # for connecting and logging in; the longer timeout applies if the server is only busy
 BUSY_CONNECT_TIMEOUT_S = 20.0
 HANDSHAKE_PROBE_TIMEOUT_S = 1.0
 HANDSHAKE_MAGIC = VersionDummy.Version.V1_0.to_bytes(4, "little")
@@ -62,7 +62,7 @@ class ConnectionParams:
         tls = {"ca_certs": self.tls_cert} if self.tls_cert else None
         if not self.user.isascii():
             raise ToolFailed(
-                f"The Python driver cannot log in as {self.user!r}: it takes user names in ASCII only.",
+                f"The Python driver cannot log in as {self.user!r}: it supports only ASCII user names.",
                 "Use another user.",
             )
         # The driver encodes passwords as Latin-1 but the server expects UTF-8, so pass the UTF-8 bytes as Latin-1.
@@ -79,20 +79,20 @@ class ConnectionParams:
             hint = ""
             cause = error.__cause__ or error.__context__
             if isinstance(error, ReqlAuthError):
-                hint = "--user names the user, --password asks for the password, --password-file reads it."
+                hint = "Check --user, and give the password with --password or --password-file."
                 if self.password is not None and self.password != self.password.strip():  # as `echo` writes on Windows
                     hint = "The password that was given begins or ends with white space. " + hint
             elif isinstance(cause, ConnectionRefusedError):
-                hint = "No server runs there; --connect HOST:PORT names another."
+                hint = "No server is listening there; check --connect HOST:PORT."
             elif isinstance(error, ReqlTimeoutError) or type(cause) in PROTOCOL_ERRORS:
                 raise ServerUnreachable(
-                    f"Unable to connect to server: {self.host}:{self.port} does not answer as a driver port does.",
-                    "A server prints its ports when it starts; the driver port is 28015 unless it was told otherwise.",
+                    f"Unable to connect to server: {self.host}:{self.port} does not respond like a driver port.",
+                    "A server prints its ports when it starts; the driver port is 28015 by default.",
                 ) from error
             elif tls is None and "closed" in error.message:
-                hint = "It may be another port than the driver port. If the server speaks TLS, give --tls-cert."
+                hint = "It may not be the driver port. If the server uses TLS, give --tls-cert."
             elif "WRONG_VERSION_NUMBER" in error.message:
-                hint = "The server does not speak TLS there: leave out --tls-cert."
+                hint = "The server does not use TLS on that port: leave out --tls-cert."
             failed = ToolFailed if isinstance(error, ReqlAuthError) else ServerUnreachable
             raise failed(f"Unable to connect to server: {error.message.rstrip('.')}.", hint) from error
 
@@ -101,10 +101,10 @@ class ConnectionParams:
         try:
             with socket.create_connection((self.host, self.port), HANDSHAKE_PROBE_TIMEOUT_S) as plain:
                 context = ssl.create_default_context(cafile=self.tls_cert) if self.tls_cert else None
-                link = context.wrap_socket(plain, server_hostname=self.host) if context else plain
-                with link:
-                    link.sendall(HANDSHAKE_MAGIC)
-                    return link.recv(1) == b"{"
+                stream = context.wrap_socket(plain, server_hostname=self.host) if context else plain
+                with stream:
+                    stream.sendall(HANDSHAKE_MAGIC)
+                    return stream.recv(1) == b"{"
         except OSError:
             return False
 
@@ -139,31 +139,31 @@ class DriverSession:
         return self._connection
 
     def _reconnect(self) -> Any:
-        until = time.monotonic() + RECONNECT_TIMEOUT_S
+        deadline_s = time.monotonic() + RECONNECT_TIMEOUT_S
         while True:
             try:
                 return self.target.connect()
             except ServerUnreachable:
-                if time.monotonic() > until:
+                if time.monotonic() > deadline_s:
                     raise
             time.sleep(_RECONNECT_INTERVAL_S)
 
-    def run(self, what: str, query: Any, **options: Any) -> Any:
+    def run(self, action: str, query: Any, **options: Any) -> Any:
         """Runs an idempotent query and returns its result, with a stream as a list.
 
-        After a lost connection the query is retried, for TRIES attempts in all. Raises ToolFailed, with `what` as
+        After a lost connection the query is retried,
         context unless it is empty.
         """
         for attempt in range(MAX_ATTEMPTS):
             try:
-                answer = query.run(self.connection, **self.options, **options)
-                return answer if isinstance(answer, list | dict | str | int | float | None) else list(answer)
+                result = query.run(self.connection, **self.options, **options)
+                return result if isinstance(result, list | dict | str | int | float | None) else list(result)
             except CONNECTION_ERRORS as error:
                 self.close()
                 if attempt == MAX_ATTEMPTS - 1:
-                    raise ToolFailed(f"Connection error during '{what or 'the query'}': {error.message}") from error
+                    raise ToolFailed(f"Connection error during '{action or 'the query'}': {error.message}") from error
             except ReqlError as error:
-                raise ToolFailed(f"{what}: {error.message}" if what else error.message) from error
+                raise ToolFailed(f"{action}: {error.message}" if action else error.message) from error
         raise AssertionError("unreachable")
 
     def close(self) -> None:
@@ -177,10 +177,10 @@ def enable_keepalive(connection: Any) -> None:
 
     The driver has no option for this, and a connection that only receives would never notice.
     """
-    wire = get_socket(connection)
+    sock = get_socket(connection)
     for option, value in (("TCP_KEEPIDLE", 10), ("TCP_KEEPINTVL", 5), ("TCP_KEEPCNT", 4)):
         if hasattr(socket, option):
-            wire.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
+            sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
 
 
 def abort_connection(connection: Any) -> None:
@@ -241,7 +241,7 @@ def read_rows(
 
 
 def run_with_rows(connection: Any, make_query: Callable[[str], Any], rows: Sequence[bytes], **options: Any) -> Any:
-    """Runs `make_query(mark)` with `mark` replaced by an array of the rows. Raises the driver's errors.
+    """Runs `make_query(mark)` with `placeholder` replaced by an array of the rows. Raises the driver's errors.
 
     Each row is sent as a literal, `[1, row]`, which RethinkDB accepts unchanged, nested arrays included. The driver
     would wrap each of those in a term.
@@ -251,7 +251,7 @@ def run_with_rows(connection: Any, make_query: Callable[[str], Any], rows: Seque
 
 
 def substitute_placeholder(term: str) -> dict[str, Any]:
-    """Returns the run option that replaces MARK in a query with the JSON text `term`."""
+    """Returns the run option that replaces PLACEHOLDER in a query with the JSON text `term`."""
 
     class Splice(ReQLEncoder):  # type: ignore[misc]
         def encode(self, message: Any) -> str:

@@ -95,13 +95,13 @@ def default_top_directory() -> str:
 
 def dump(options: DumpOptions, notify: Callable[[str], None]) -> DumpSummary:
     """Writes the archive; `notify` receives notices. On RewindError, no archive is left."""
-    began = time.monotonic()
+    started_s = time.monotonic()
     with (
         open_source(options.target, options.selection, notify, options.outdated) as source,
         open_destination(options.file) as raw,
     ):
         summary = _write(options, source, raw)
-    summary.seconds = time.monotonic() - began
+    summary.seconds = time.monotonic() - started_s
     return summary
 
 
@@ -192,7 +192,7 @@ def _check_counts(source: DumpSource, sums: dict[str, TableChecksum]) -> None:
         if count != sums[str(table.name)].rows:
             raise ToolFailed(
                 f"{table.name} has {count} rows, but {sums[str(table.name)].rows} were read.",
-                "The archive was not made; please report this.",
+                "No archive was written; please report this.",
             )
 
 

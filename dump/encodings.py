@@ -83,14 +83,14 @@ class EncodingDetection:
         """Returns a hint that shows one word as each candidate decodes it."""
         shown = self.candidates[:_MAX_SUGGESTIONS]
         if not shown:
-            return "Name what it is in with --encoding, such as utf-16."
-        position = max(range(len(shown[0].words)), key=lambda at: len({one.words[at] for one in shown}))
+            return "Name its encoding with --encoding, such as utf-16."
+        position = max(range(len(shown[0].words)), key=lambda at: len({candidate.words[at] for candidate in shown}))
         choices = [
-            f"--encoding {name} ({ENCODINGS[name]}) reads {one.words[position][:_MAX_EXCERPT]!r}"
-            for one in shown
-            for name in one.encodings[:1]
+            f"--encoding {name} ({ENCODINGS[name]}) reads {candidate.words[position][:_MAX_EXCERPT]!r}"
+            for candidate in shown
+            for name in candidate.encodings[:1]
         ]
-        return f"Choose what reads right: {'; '.join(choices)}; or name another one."
+        return f"Choose the encoding that gives the right text: {'; '.join(choices)}; or name another one."
 
 
 def detect_encoding(sample: bytes, among: Iterable[str] = ENCODINGS) -> EncodingDetection:
@@ -103,10 +103,10 @@ def detect_encoding(sample: bytes, among: Iterable[str] = ENCODINGS) -> Encoding
             by_words.setdefault(decoded, EncodingCandidate(decoded)).encodings.append(name)
     shares = {decoded: sum(map(_is_plausible, decoded)) / len(decoded) for decoded in by_words}
     best = max(shares.values(), default=0.0)
-    candidates = [one for one in by_words.values() if shares[one.words] >= _PLAUSIBLE * best]
+    candidates = [candidate for candidate in by_words.values() if shares[candidate.words] >= _PLAUSIBLE * best]
     _rank(candidates, b" ".join(words))
     if b"\r" in sample and b"\n" not in sample:  # only classic Mac programs end lines with CR
-        candidates.sort(key=lambda one: "mac-roman" not in one.encodings)
+        candidates.sort(key=lambda candidate: "mac-roman" not in candidate.encodings)
     if not candidates or shares[candidates[0].words] < max(best, _PLAUSIBLE):
         return EncodingDetection(candidates, is_clear=False)
     first, *others = candidates
@@ -121,16 +121,18 @@ def _rank(candidates: list[EncodingCandidate], text: bytes) -> None:
         return
     import chardet  # loads its language models, which UTF-8 files never need
 
-    names = [name for one in candidates for name in one.encodings]
+    names = [name for candidate in candidates for name in candidate.encodings]
     results = chardet.detect_all(
         text, ignore_threshold=True, compat_names=False, include_encodings=names, no_match_encoding=names[0]
     )
     for result in results:
         words = _decode(text.split(b" "), result["encoding"]) if result["encoding"] else None
-        for one in candidates:
-            if one.words == words:
-                one.confidence = max(one.confidence, result["confidence"])
-    candidates.sort(key=lambda one: -one.confidence * (_WESTERN_PRIOR if "windows-1252" in one.encodings else 1))
+        for candidate in candidates:
+            if candidate.words == words:
+                candidate.confidence = max(candidate.confidence, result["confidence"])
+    candidates.sort(
+        key=lambda candidate: -candidate.confidence * (_WESTERN_PRIOR if "windows-1252" in candidate.encodings else 1)
+    )
 
 
 def _decode(words: list[bytes], encoding: str) -> tuple[str, ...] | None:

@@ -1,4 +1,4 @@
-"""`rewinddb export`: writes tables as files, `<folder>/<db>/<table>.json|csv|ndjson` and `.info`.
+"""`rewinddb export`: writes tables as files, `<directory>/<db>/<table>.json|csv|ndjson` and `.info`.
 
 The directory is written under a temporary name and renamed when it is complete. `rewinddb import` reads all formats,
 and `rethinkdb import` reads csv and json.
@@ -39,16 +39,16 @@ class ExportOptions:
     """Options of an export.
 
     Attributes:
-        folder: must not exist.
-        form: json, csv or ndjson.
+        directory: must not exist.
+        file_format: json, csv or ndjson.
         fields: export only these; for csv, in this order.
         for_spreadsheet: escape csv values that a spreadsheet would evaluate as formulas.
     """
 
     target: ConnectionParams
-    folder: Path
+    directory: Path
     selection: Selection
-    form: str = "json"
+    file_format: str = "json"
     fields: tuple[str, ...] | None = None
     delimiter: str = ","
     for_spreadsheet: bool = False
@@ -63,14 +63,14 @@ def default_export_directory() -> Path:
 
 def export(options: ExportOptions, notify: Callable[[str], None]) -> DumpSummary:
     """Writes the directory; `notify` receives notices. On RewindError, no directory is left."""
-    began = time.monotonic()
+    started_s = time.monotonic()
     with open_source(options.target, options.selection, notify, options.outdated) as source:
         is_one_point = source.view is not None  # read now: closing the source clears the view
         try:
-            options.folder.parent.mkdir(parents=True, exist_ok=True)
-            partial = Path(tempfile.mkdtemp(prefix=f"{options.folder.name}_partial_", dir=options.folder.parent))
+            options.directory.parent.mkdir(parents=True, exist_ok=True)
+            partial = Path(tempfile.mkdtemp(prefix=f"{options.directory.name}_partial_", dir=options.directory.parent))
         except OSError as error:
-            raise _write_error(options.folder, error) from error
+            raise _write_error(options.directory, error) from error
         streams = TablePrefetcher(source, options.clients)
         try:
             total = sum(table.rows_estimate for table in source.tables)
@@ -83,9 +83,9 @@ def export(options: ExportOptions, notify: Callable[[str], None]) -> DumpSummary
             partial.chmod(0o755)
             for path in (*partial.rglob("*"), partial):
                 sync_path(path)
-            rename_durably(partial, options.folder)
+            rename_durably(partial, options.directory)
         except OSError as error:
-            raise _write_error(options.folder, error) from error
+            raise _write_error(options.directory, error) from error
         finally:
             streams.stop()
             shutil.rmtree(partial, ignore_errors=True)
@@ -95,24 +95,24 @@ def export(options: ExportOptions, notify: Callable[[str], None]) -> DumpSummary
         indexes=sum(len(table.indexes) for table in source.tables),
         hooks=sum(table.hook is not None for table in source.tables),
         is_one_point=is_one_point,
-        seconds=time.monotonic() - began,
+        seconds=time.monotonic() - started_s,
     )
 
 
-def _write_error(folder: Path, error: OSError) -> ToolFailed:
-    return ToolFailed(f"Cannot write {folder}: {error.strerror or error}.")
+def _write_error(directory: Path, error: OSError) -> ToolFailed:
+    return ToolFailed(f"Cannot write {directory}: {error.strerror or error}.")
 
 
 def _write_table(
     options: ExportOptions,
-    folder: Path,
+    directory: Path,
     table: SourceTable,
     batches: Iterator[list[bytes]],
     bar: ProgressBar,
     notify: Callable[[str], None],
 ) -> int:
     """Writes a table's data and .info files and returns its row count."""
-    database = folder / table.name.database
+    database = directory / table.name.database
     database.mkdir(exist_ok=True)
     info = encode_info(table.info, table.indexes, table.hook, table.settings)
     (database / f"{table.name.table}.info").write_bytes(info)
@@ -126,9 +126,9 @@ def _write_table(
             yield batch
 
     fields = None if options.fields is None else Projection(options.fields)
-    with (database / f"{table.name.table}.{options.form}").open("wb") as file:
+    with (database / f"{table.name.table}.{options.file_format}").open("wb") as file:
         for text in encode_rows(
-            counted(), options.form, fields, options.delimiter, for_spreadsheet=options.for_spreadsheet
+            counted(), options.file_format, fields, options.delimiter, for_spreadsheet=options.for_spreadsheet
         ):
             file.write(text)
     if fields is not None and fields.missing and count:
@@ -138,21 +138,21 @@ def _write_table(
 
 def encode_rows(
     batches: Iterator[list[bytes]],
-    form: str,
+    file_format: str,
     fields: Projection | None,
     delimiter: str,
     *,
     for_spreadsheet: bool = False,
 ) -> Iterator[bytes]:
     """Yields the content of a table's file in chunks, from the JSON texts of its rows."""
-    if form == "csv":
+    if file_format == "csv":
         if for_spreadsheet:
             yield BOM_UTF8  # otherwise Excel reads the file as Windows-1252
         yield from _encode_csv(
             batches, fields or Projection(()), delimiter, _escape_formula if for_spreadsheet else str
         )
         return
-    separator, begin, end = (b"\n", b"", b"\n") if form == "ndjson" else (b",\n", b"[\n", b"\n]\n")
+    separator, begin, end = (b"\n", b"", b"\n") if file_format == "ndjson" else (b",\n", b"[\n", b"\n]\n")
     is_first = True
     for batch in batches:
         rows = [remove_line_breaks(row) for row in batch] if fields is None else list(map(fields.apply, batch))
@@ -161,7 +161,7 @@ def encode_rows(
             is_first = False
     if not is_first:
         yield end
-    elif form == "json":
+    elif file_format == "json":
         yield b"[\n]\n"
 
 

@@ -17,21 +17,21 @@ _UNSUPPORTED_TYPES: Final = (
     (
         b"PK\x03\x04",
         "a zip archive",
-        "Unpack it, and load its folder with `rewinddb import -d FOLDER`.",
-        "Unpack it first; an Excel workbook (.xlsx), which is a zip archive, too, is to be saved as CSV UTF-8.",
+        "Unpack it, and load its directory with `rewinddb import -d DIRECTORY`.",
+        "Unpack it first. If it is an Excel workbook (.xlsx), which is also a zip archive, save it as CSV UTF-8.",
     ),
     (b"PK\x05\x06", "an empty zip archive", "", ""),
     (b"7z\xbc\xaf\x27\x1c", "a 7z archive", "Unpack it first.", "Unpack it first."),
     (b"Rar!\x1a\x07", "a rar archive", "Unpack it first.", "Unpack it first."),
-    (b"\x04\x22\x4d\x18", "packed with lz4", "Unpack it first.", "Unpack it first."),
-    (b"\x1f\x9d", "packed with compress (.Z)", "Unpack it first.", "Unpack it first."),
-    (b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1", "a workbook or document of Microsoft Office", "", "Save it as CSV UTF-8."),
-    (b"SQLite format 3\0", "a database of SQLite", "", _EXPORT_HINT),
+    (b"\x04\x22\x4d\x18", "compressed with lz4", "Unpack it first.", "Unpack it first."),
+    (b"\x1f\x9d", "compressed with compress (.Z)", "Unpack it first.", "Unpack it first."),
+    (b"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1", "a Microsoft Office workbook or document", "", "Save it as CSV UTF-8."),
+    (b"SQLite format 3\0", "an SQLite database", "", _EXPORT_HINT),
     (b"PAR1\x15", "a Parquet file", "", _EXPORT_HINT),
     (b"%PDF-", "a PDF", "", _EXPORT_HINT),
 )
 _MARKUP_PREFIXES: Final = (b"<!doctype", b"<html", b"<head", b"<?xml")
-_DOWNLOAD_HINT: Final = "If it was downloaded, the server sent an error or a login page in place of the file."
+_DOWNLOAD_HINT: Final = "If it was downloaded, the server sent an error or a login page instead of the file."
 _COMPRESSION_MAGIC: Final = (
     (b"\x1f\x8b", "gz"),
     (b"\x28\xb5\x2f\xfd", "zst"),
@@ -42,7 +42,7 @@ _COMPRESSION_MAGIC: Final = (
 
 def detect_compression(start: bytes) -> str | None:
     """Returns "gz", "zst", "bz2" or "xz", or None if the file has no supported compression."""
-    name = next((name for mark, name in _COMPRESSION_MAGIC if start.startswith(mark)), None)
+    name = next((name for magic, name in _COMPRESSION_MAGIC if start.startswith(magic)), None)
     return None if name == "bz2" and not start[3:4].isdigit() else name
 
 
@@ -52,11 +52,11 @@ def reject_unsupported_type(start: bytes, name: str, is_archive: bool) -> None:
     `name` is used in the message. `is_archive` says whether a dump archive is expected, rather than a text file of
     rows.
     """
-    for mark, what, for_restore, for_import in _UNSUPPORTED_TYPES:
-        if start.startswith(mark):
-            wanted = "restore takes the archives of `rewinddb dump` and `rethinkdb dump` (tar.gz)"
-            said = f"{name} is {what}; {wanted}." if is_archive else f"{name} is {what}."
-            raise UnfitArchive(said, for_restore if is_archive else for_import)
+    for magic, description, for_restore, for_import in _UNSUPPORTED_TYPES:
+        if start.startswith(magic):
+            expected = "restore takes the archives of `rewinddb dump` and `rethinkdb dump` (tar.gz)"
+            message = f"{name} is {description}; {expected}." if is_archive else f"{name} is {description}."
+            raise UnfitArchive(message, for_restore if is_archive else for_import)
     text = start.removeprefix(b"\xef\xbb\xbf").lstrip()
     if text[:9].lower().startswith(_MARKUP_PREFIXES):
         raise UnfitArchive(

@@ -23,14 +23,13 @@ from rewinddb.dump.csv_rows import csv_rows
 from rewinddb.dump.driver_client import DriverSession, server_version
 from rewinddb.dump.json_splitter import json_rows
 from rewinddb.dump.loader import BATCH_ROWS, DuplicateKey, LoadedTable, LoadOptions, RowLoader
-from rewinddb.dump.pandas_json import reject_pandas_table
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.projection import Projection, decode_row
 from rewinddb.dump.restore_archive import RestoreSummary
 from rewinddb.dump.schema import TableLoadPlan, check_counts, prepare_tables, restore_hooks, restore_indexes
 from rewinddb.dump.table_files import TableFile, describe_file, scan_export_directory
 from rewinddb.dump.text_decoder import TextDecoder
-from rewinddb.dump.wrapped_rows import unwrap_rows
+from rewinddb.dump.wrapped_rows import reject_pandas_table, unwrap_rows
 from rewinddb.model.errors import BadSetting, ToolFailed, UnfitArchive
 from rewinddb.model.selection import TableName
 
@@ -39,20 +38,20 @@ _MONGODB_KEYS = ("$oid", "$date", "$numberLong")  # keys that mongoexport writes
 
 @dataclass(frozen=True, kw_only=True)
 class ImportOptions(LoadOptions):
-    """Options of an import: either `folder`, or `file` and `table`.
+    """Options of an import: either `directory`, or `file` and `table`.
 
     Attributes:
-        form: json, ndjson, csv or tsv; None to infer it from the name of `file`.
+        file_format: json, ndjson, csv or tsv; None to infer it from the name of `file`.
         encoding: as `encoding_named` returns it; None to detect it.
         delimiter, skip_lines: for csv; None to detect them.
         header: names of the csv columns.
         has_header: whether the csv has a header line.
     """
 
-    folder: Path | None = None
+    directory: Path | None = None
     file: Path | None = None
     table: TableName | None = None
-    form: str | None = None
+    file_format: str | None = None
     fields: tuple[str, ...] | None = None
     encoding: str | None = None
     delimiter: str | None = None
@@ -63,7 +62,7 @@ class ImportOptions(LoadOptions):
 
 def import_files(options: ImportOptions, warn: Callable[[str], None], notify: Callable[[str], None]) -> RestoreSummary:
     """Runs the import. `warn` receives what was skipped, `notify` notices. Raises RewindError."""
-    began = time.monotonic()
+    started_s = time.monotonic()
     session = DriverSession(options.target)
     try:
         _, version = server_version(session)
@@ -89,7 +88,7 @@ def import_files(options: ImportOptions, warn: Callable[[str], None], notify: Ca
             summary.hooks = len(restore_hooks(session, plans, version, warn))
     finally:
         session.close()
-    summary.seconds = time.monotonic() - began
+    summary.seconds = time.monotonic() - started_s
     return summary
 
 
@@ -97,32 +96,32 @@ def _find_files(options: ImportOptions, warn: Callable[[str], None]) -> list[Tab
     """Returns the files to load. Raises ToolFailed if there are none or a selected table is missing."""
     if options.file is not None:
         assert options.table is not None
-        file = describe_file(options.file, options.table, options.form)
-        if file.form in ("json", "ndjson") and (options.delimiter or options.header or not options.has_header):
+        file = describe_file(options.file, options.table, options.file_format)
+        if file.file_format in ("json", "ndjson") and (options.delimiter or options.header or not options.has_header):
             raise BadSetting("--delimiter, --no-header and --custom-header are only valid for CSV file formats")
-        if file.form in ("json", "ndjson") and options.skip_lines is not None:
+        if file.file_format in ("json", "ndjson") and options.skip_lines is not None:
             raise BadSetting("--skip-lines is only valid for CSV file formats")
         return [file]
-    assert options.folder is not None
-    found, others = scan_export_directory(options.folder, options.selection)
+    assert options.directory is not None
+    found, others = scan_export_directory(options.directory, options.selection)
     for path in others:
         warn(f"Not imported: {path}")
     for file in found:
         if file.info is None:
             warn(f"Not imported, because there is no {file.table.table}.info beside it: {file.path}")
     files = [file for file in found if file.info is not None]
-    for wanted in options.selection.wanted:
-        if not any(wanted in (file.table, TableName(file.table.database)) for file in files):
-            raise ToolFailed(f"{options.folder} does not have {wanted}.")
+    for selected in options.selection.wanted:
+        if not any(selected in (file.table, TableName(file.table.database)) for file in files):
+            raise ToolFailed(f"{options.directory} does not have {selected}.")
     if not files:
         tables = (path for path in others if path.suffix != ".info" and path.with_suffix(".info").is_file())
         if (table := next(tables, None)) is not None:
             raise ToolFailed(
-                f"{options.folder} does not hold folders of databases.", f"Use -d {table.absolute().parent.parent}"
+                f"{options.directory} has no database directories.", f"Use -d {table.absolute().parent.parent}"
             )
         raise ToolFailed(
-            f"There is nothing to import in {options.folder}.",
-            "It has to hold DATABASE/TABLE.json (or .csv) and DATABASE/TABLE.info, as `rewinddb export` writes them.",
+            f"There is nothing to import in {options.directory}.",
+            "It must contain DATABASE/TABLE.json (or .csv) and DATABASE/TABLE.info, as `rewinddb export` writes them.",
         )
     return files
 
@@ -140,8 +139,8 @@ def _plan_file(options: ImportOptions, file: TableFile, note: Callable[[str], No
     documents = list(map(decode_row, rows))
     likely = _likely_key(documents, key)
     if likely is not None and "primary_key" in options.create:
-        said = f"No row of {file.path.name} has the field {key!r}."
-        raise UnfitArchive(said, f"Use --pkey {shlex.quote(likely)}.")
+        message = f"No row of {file.path.name} has the field {key!r}."
+        raise UnfitArchive(message, f"Use --pkey {shlex.quote(likely)}.")
     return TableLoadPlan(file.table, file.table, info, all(key in document for document in documents))
 
 
@@ -169,12 +168,12 @@ def _likely_mistakes(documents: list[dict[str, Any]], key: str) -> Iterator[str]
         for field, value in document.items():
             if value.__class__ is dict and len(value) == 1 and not value.keys().isdisjoint(_MONGODB_KEYS):
                 yield (
-                    f"{next(iter(value))} of MongoDB in {field!r}, which is stored as an object: "
-                    "docs/dump-and-restore.md says how to make a value of it."
+                    f"MongoDB's {next(iter(value))} in {field!r}, which is stored as an object: "
+                    "docs/dump-and-restore.md explains how to convert it."
                 )
                 return
             if value.__class__ is int and int(float(value)) != value:
-                yield f"{value} in {field!r}, which is stored as {int(float(value))}: write such long numbers as texts."
+                yield f"{value} in {field!r}, which is stored as {int(float(value))}: write such numbers as strings."
                 return
 
 
@@ -227,11 +226,11 @@ def _read_rows(
         with file.path.open("rb") as raw:
             unpacked = open_decompressed(cast(IO[bytes], CountingReader(raw, on_read)), name, is_archive=False)
             text = TextDecoder(unpacked.read, name, options.encoding, note=note)
-            if file.form in ("csv", "tsv"):
+            if file.file_format in ("csv", "tsv"):
                 batches = csv_rows(
                     text.read,
                     name,
-                    delimiter=options.delimiter or ("\t" if file.form == "tsv" else None),
+                    delimiter=options.delimiter or ("\t" if file.file_format == "tsv" else None),
                     header=options.header,
                     has_header=options.has_header,
                     skip_lines=options.skip_lines,
@@ -239,7 +238,7 @@ def _read_rows(
                     note=note,
                 )
             else:
-                is_empty_table = file.form == "ndjson" and file.info is not None  # `export` writes an empty file
+                is_empty_table = file.file_format == "ndjson" and file.info is not None  # `export` writes an empty file
                 batches = json_rows(text.read, name, options.row_bytes_max, may_be_empty=is_empty_table)
                 if file.info is None:  # files from `export` hold rows, whatever they look like
                     batches = _unwrap_container(batches, _primary_key(options, file), name, note)

@@ -37,7 +37,7 @@ class _Rebuild:
     table: TableName
     name: str
     function: Any
-    shown: int = 0
+    reported_percent: int = 0
 
     @property
     def temporary(self) -> str:
@@ -93,8 +93,8 @@ def _find_indexes(session: DriverSession, options: RebuildOptions) -> list[_Rebu
 def _finish_if_ready(session: DriverSession, item: _Rebuild, bar: ProgressBar) -> bool:
     status = session.run(f"progress {item}", item.query().index_status(item.temporary).nth(0))
     progress = 100 if status["ready"] else int(100 * status.get("progress", 0))
-    bar.add(parts=max(progress - item.shown, 0))
-    item.shown = max(progress, item.shown)
+    bar.add(parts=max(progress - item.reported_percent, 0))
+    item.reported_percent = max(progress, item.reported_percent)
     if status["ready"]:
         session.run(f"rename {item}", item.query().index_rename(item.temporary, item.name, overwrite=True))
     return bool(status["ready"])

@@ -115,10 +115,10 @@ class JsonRowSplitter:
         if self._pending.strip(_SPACE):
             start = len(self._pending) - len(self._pending.lstrip(_SPACE + b","))
             raise self._input_error(
-                "is cut off, or a quote or bracket is missing: a row has no end", self._pending, start
+                "is truncated, or a quote or bracket is missing: a row has no end", self._pending, start
             )
         if self._is_array and not self._ended:
-            raise self._input_error("is cut off: the ] at its end is missing")
+            raise self._input_error("is truncated: the ] at its end is missing")
         return rows
 
     def _begin(self, text: bytes) -> bytes:
@@ -183,13 +183,13 @@ class JsonRowSplitter:
             rows.append(self._validate_row(text, start, end))
             offset = end
         rest = text[offset:]
-        begun = rest.lstrip(_SPACE + b",")
-        if begun[:1] == b"]" and self._is_array:
-            self._check_gap(text, offset, len(text) - len(begun))
+        remainder = rest.lstrip(_SPACE + b",")
+        if remainder[:1] == b"]" and self._is_array:
+            self._check_gap(text, offset, len(text) - len(remainder))
             self._ended = True
-            return rows + self._expect_nothing(begun[1:])
-        if begun[:1] not in (b"", b"{"):
-            raise self._input_error(f"holds something other than objects: {_excerpt(begun)}", begun)
+            return rows + self._expect_nothing(remainder[1:])
+        if remainder[:1] not in (b"", b"{"):
+            raise self._input_error(f"holds something other than objects: {_excerpt(remainder)}", remainder)
         self._pending = rest
         return rows
 
@@ -222,7 +222,7 @@ class JsonRowSplitter:
         gap = text[start:end]
         allowed = 1 if self._is_array and self._last_token is _LastToken.ROW else 0
         if gap.count(b",") > allowed:
-            raise self._input_error("has a comma too much", text, start + gap.rindex(b","))
+            raise self._input_error("has an extra comma", text, start + gap.rindex(b","))
         if gap.strip(_SPACE + b","):
             raise self._input_error("is not a list of rows", text, start)
         self._last_token = _LastToken.ROW
@@ -234,10 +234,12 @@ class JsonRowSplitter:
         try:
             _RAW_DECODER.decode(b"[" + row + b"]")
         except UNDECODABLE as error:
-            half = next((escape for escape in _ESCAPES.finditer(row) if escape[1]), None)
-            if half is not None:
-                what = f"has a row with half a character, {half[1].decode()}, as cutting a text by its length leaves it"
-                failure = self._input_error(what, text, start + half.start(1))
+            surrogate = next((escape for escape in _ESCAPES.finditer(row) if escape[1]), None)
+            if surrogate is not None:
+                what = (
+                    f"has a row with an unpaired surrogate, {surrogate[1].decode()}, probably from truncating a string"
+                )
+                failure = self._input_error(what, text, start + surrogate.start(1))
                 failure.hint = "Remove it, or write \\ufffd in its place."
                 raise failure from error
             found = _ERROR_OFFSET.search(str(error))
@@ -255,7 +257,7 @@ class JsonRowSplitter:
     def _expect_nothing(self, text: bytes) -> list[bytes]:
         if text.strip(_SPACE):
             rest = text.lstrip(_SPACE)
-            failure = self._input_error(f"goes on behind its end with {_excerpt(rest)}", rest)
+            failure = self._input_error(f"continues after its end with {_excerpt(rest)}", rest)
             if rest[:1] == b"[":
                 failure.hint = "Write each row of all arrays on a line of its own: jq -c '.[]'"
             raise failure

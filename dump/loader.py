@@ -150,8 +150,6 @@ class RowLoader:
                 if item is None:
                     return
                 self._write(session, *item)
-        except (RewindError, ReqlError) as error:
-            self._error = self._error or error
         except Exception as error:  # the producer must learn of anything that stops a writer
             self._error = self._error or error
         finally:
@@ -161,7 +159,7 @@ class RowLoader:
         conflict: Any = "replace" if self._options.force else "error"
         for attempt in range(MAX_ATTEMPTS):
             try:
-                answer = self._insert(session, table, rows, conflict)
+                result = self._insert(session, table, rows, conflict)
                 break
             except CONNECTION_ERRORS as error:
                 session.close()
@@ -170,17 +168,17 @@ class RowLoader:
                 conflict = self._retry_conflict_option(table, rows)
             except ReqlError as error:
                 raise ToolFailed(f"Error when importing into table '{table.name}': {error.message}") from error
-        if answer["errors"]:
-            first_error = str(answer.get("first_error"))
+        if result["errors"]:
+            first_error = str(result.get("first_error"))
             kind = DuplicateKey if first_error.startswith("Duplicate primary key") else ToolFailed
             raise kind(f"Error when importing into table '{table.name}': {first_error}")
-        done = answer["inserted"] + answer["replaced"] + answer["unchanged"]
+        done = result["inserted"] + result["replaced"] + result["unchanged"]
         if done != len(rows):
-            raise ToolFailed(f"The server took {done} of {len(rows)} rows for table '{table.name}'.")
+            raise ToolFailed(f"The server accepted {done} of {len(rows)} rows for table '{table.name}'.")
         with table.lock:
             table.rows_written += done
-            table.rows_replaced += answer["replaced"] + answer["unchanged"]
-            table.has_generated_keys |= bool(answer.get("generated_keys"))
+            table.rows_replaced += result["replaced"] + result["unchanged"]
+            table.has_generated_keys |= bool(result.get("generated_keys"))
         self._bar.add(rows=done)
 
     def _insert(self, session: DriverSession, table: LoadedTable, rows: list[bytes], conflict: Any) -> Any:
@@ -190,7 +188,9 @@ class RowLoader:
         into = r.db(table.name.database).table(table.name.table)
         label = self._label
         try:
-            return run_with_rows(session.connection, lambda mark: into.insert(mark, **options), rows, **label)
+            return run_with_rows(
+                session.connection, lambda placeholder: into.insert(placeholder, **options), rows, **label
+            )
         except ReqlCompileError as error:
             if not label or LABEL_OPTION not in error.message:
                 raise
@@ -202,11 +202,11 @@ class RowLoader:
         try:
             have_keys = all(table.primary_key in orjson.loads(row) for row in rows)
         except orjson.JSONDecodeError as error:  # possibly the cause of the failure
-            raise ToolFailed(f"A row for {table.name} has a value that no server takes: {error}.") from error
+            raise ToolFailed(f"A row for {table.name} has a value that no server accepts: {error}.") from error
         if not have_keys:
             raise ToolFailed(
                 f"Connection error while importing. A row for {table.name} does not have the primary key "
-                f"({table.primary_key}), so repeating it could double it."
+                f"({table.primary_key}), so a retry could duplicate it."
             )
         if self._options.force:
             return "replace"

@@ -19,7 +19,7 @@ def decode_row(row: bytes) -> dict[str, Any]:
     try:
         document: dict[str, Any] = orjson.loads(row)
     except orjson.JSONDecodeError as error:
-        raise UnfitArchive(f"A row has a value that no server takes: {error}.") from error
+        raise UnfitArchive(f"A row has a value that no server accepts: {error}.") from error
     return document
 
 

@@ -84,7 +84,7 @@ class RestoreSummary:
 
 def restore(options: RestoreOptions, notify: Callable[[str], None], warn: Callable[[str], None]) -> RestoreSummary:
     """Runs the restore. `notify` receives notices, `warn` what failed apart from rows. Raises RewindError."""
-    began = time.monotonic()
+    started_s = time.monotonic()
     session = DriverSession(options.target)
     try:
         _, version = server_version(session)
@@ -99,11 +99,11 @@ def restore(options: RestoreOptions, notify: Callable[[str], None], warn: Callab
         session.close()
     if not summary.is_verified:
         notify(
-            "NOTE: the archive has no sums to compare with; the rows read are the rows written. "
+            "NOTE: the archive has no checksums; only the row counts were verified. "
             "An archive of `rethinkdb dump` lacks users, permissions, soft durability and write_acks, too: "
             "`rewinddb dump -c HOST:PORT` of the old server keeps all of them but the passwords."
         )
-    summary.seconds = time.monotonic() - began
+    summary.seconds = time.monotonic() - started_s
     return summary
 
 
@@ -314,18 +314,18 @@ class _ArchiveRestore:
 
     def _check_selection(self) -> None:
         """Raises ToolFailed or BadSetting if a selected or renamed table is not in the archive."""
-        for wanted in self._options.selection.wanted:
-            if not any(wanted in (name, TableName(name.database)) for name in self._infos):
-                known = {str(name if wanted.table else name.database) for name in self._infos}
-                raise ToolFailed(f"The archive does not have {wanted}.", did_you_mean(str(wanted), known))
+        for selected in self._options.selection.wanted:
+            if not any(selected in (name, TableName(name.database)) for name in self._infos):
+                known = {str(name if selected.table else name.database) for name in self._infos}
+                raise ToolFailed(f"The archive does not have {selected}.", did_you_mean(str(selected), known))
         self._options.renames.check_all_match(self._infos)
 
     def _verify_checksums(self) -> None:
         """Raises UnfitArchive if the archive is incomplete or does not match its manifest."""
         for name in self._plans.keys() - self._checksums.keys():
-            raise UnfitArchive(f"The archive describes {name}, but has no rows of it: it is not whole.")
+            raise UnfitArchive(f"The archive describes {name}, but has no rows of it: it is incomplete.")
         if self._contents is not None and self._manifest is None:
-            raise UnfitArchive("The archive has no manifest at its end: it is not whole.")
+            raise UnfitArchive("The archive has no manifest at its end: it is incomplete.")
         if self._manifest is None:
             return
         for text, expected in self._manifest.tables.items():
@@ -333,7 +333,7 @@ class _ArchiveRestore:
             if not self._options.selection.holds(name.database, name.table or ""):
                 continue
             if self._checksums.get(name) != expected:
-                raise UnfitArchive(f"The rows of {name} are not those that were dumped: {self._checksums.get(name)}.")
+                raise UnfitArchive(f"The rows of {name} do not match the manifest: {self._checksums.get(name)}.")
 
 
 def _spool(member: TarMember, temp_dir: str | None) -> IO[bytes]:

@@ -40,12 +40,12 @@ def prepare_tables(
     session: DriverSession,
     plans: Sequence[TableLoadPlan],
     version: ServerVersion,
-    made: CreatedObjects,
+    created: CreatedObjects,
     *,
     force: bool,
     create: dict[str, Any],
 ) -> dict[TableName, LoadedTable]:
-    """Creates missing databases and tables, records them in `made`, and returns the tables by source name.
+    """Creates missing databases and tables, records them in `created`, and returns the tables by source name.
 
     Raises ToolFailed before creating anything if a table exists and `force` is not set, or if it has another primary
     key. `version` is the server's; `create` holds table options such as shards and replicas.
@@ -57,19 +57,19 @@ def prepare_tables(
         raise ToolFailed(_tables_exist_message(present))
     for plan in plans:
         key = existing.get(plan.target)
-        wanted = plan.info.primary_key or create.get("primary_key")
-        if key is not None and wanted not in (None, key):
+        expected = plan.info.primary_key or create.get("primary_key")
+        if key is not None and expected not in (None, key):
             raise ToolFailed(
-                f"Table '{plan.target}' already exists with a different primary key: {key} (expected: {wanted})"
+                f"Table '{plan.target}' already exists with a different primary key: {key} (expected: {expected})"
             )
     databases = sorted({plan.target.database for plan in plans})
     missing = r.expr(databases).set_difference(r.db_list())
-    answer = session.run(f"ensure dbs: {', '.join(databases)}", missing.for_each(lambda name: r.db_create(name)))
-    made.record_databases(answer)
+    result = session.run(f"ensure dbs: {', '.join(databases)}", missing.for_each(lambda name: r.db_create(name)))
+    created.record_databases(result)
     tables = {}
     for plan in plans:
-        tables[plan.source] = table = _prepare_table(session, plan, version, existing, made, create)
-        made.filled.append(table)
+        tables[plan.source] = table = _prepare_table(session, plan, version, existing, created, create)
+        created.loaded.append(table)
     return tables
 
 
@@ -78,7 +78,7 @@ def _tables_exist_message(plans: list[TableLoadPlan]) -> str:
     doubled = (
         ""
         if all(plan.has_keys for plan in plans)
-        else ".\nRows without a primary key that are there already would be there twice"
+        else ".\nRows without a primary key that were already imported would be duplicated"
     )
     if len(names) == 1:
         return f"Table '{names[0]}' already exists, run with --force to import into the existing table{doubled}"
@@ -93,7 +93,7 @@ def _prepare_table(
     plan: TableLoadPlan,
     version: ServerVersion,
     existing: dict[TableName, str],
-    made: CreatedObjects,
+    created: CreatedObjects,
     create: dict[str, Any],
 ) -> LoadedTable:
     database = r.db(plan.target.database)
@@ -104,9 +104,9 @@ def _prepare_table(
             hook = session.run(f"write hook of {plan.target}", table.get_write_hook(), **RAW_FORMATS)
         return LoadedTable(plan.target, existing[plan.target], is_new=False, has_hook=hook is not None)
     options = {**create, "primary_key": plan.info.primary_key or create.get("primary_key", "id")}
-    wanted = r.expr([plan.target.table]).set_difference(database.table_list())
-    make = wanted.for_each(lambda name: database.table_create(name, **options))
-    made.record_table(plan.target, session.run(f"create table: {plan.target}", make))
+    missing = r.expr([plan.target.table]).set_difference(database.table_list())
+    make = missing.for_each(lambda name: database.table_create(name, **options))
+    created.record_table(plan.target, session.run(f"create table: {plan.target}", make))
     session.run(f"wait for {plan.target}", table.wait(timeout=30))
     settings = {key: plan.info.settings[key] for key in _SETTINGS if key in plan.info.settings}
     if settings and settings != {"durability": "hard", "write_acks": "majority"}:
@@ -122,7 +122,7 @@ def restore_indexes(
     bar: ProgressBar | None = None,
 ) -> int:
     """Creates the indexes, waits for them and returns their number. A rejected index causes a warning."""
-    made: dict[TableName, list[str]] = {}
+    created: dict[TableName, list[str]] = {}
     for plan in plans:
         table = r.db(plan.target.database).table(plan.target.table)
         present = {}
@@ -135,33 +135,33 @@ def restore_indexes(
                 warn(f"The index {where} was not restored: {index.problem()}.")
                 continue
             try:
-                there = present.get(index.name)
-                if there is None or not is_same_index(there, index.function):
-                    if there is not None:
+                existing_function = present.get(index.name)
+                if existing_function is None or not is_same_index(existing_function, index.function):
+                    if existing_function is not None:
                         session.run(f"drop index: {where}", table.index_drop(index.name))
                     create_index(session, f"create index: {where}", table, index.name, index.function, version)
-                made.setdefault(plan.target, []).append(index.name)
+                created.setdefault(plan.target, []).append(index.name)
             except ToolFailed as error:
                 warn(f"The index {where} was not restored: {error}")
-    _wait_for_indexes(session, made, bar)
-    return sum(map(len, made.values()))
+    _wait_for_indexes(session, created, bar)
+    return sum(map(len, created.values()))
 
 
-def _wait_for_indexes(session: DriverSession, made: dict[TableName, list[str]], bar: ProgressBar | None) -> None:
+def _wait_for_indexes(session: DriverSession, created: dict[TableName, list[str]], bar: ProgressBar | None) -> None:
     """Waits by polling, so that progress can be shown."""
-    total = sum(map(len, made.values()))
+    total = sum(map(len, created.values()))
     if bar is not None and total:
         bar.start_phase("indexes", 100 * total)
-    for name, indexes in made.items():
+    for name, indexes in created.items():
         table = r.db(name.database).table(name.table)
-        shown = 0
+        reported_percent = 0
         backoff = Backoff(_MIN_POLL_S, _MAX_POLL_S)
         while True:
             status = session.run(f"progress of indexes of {name}", table.index_status(r.args(indexes)))
             progress = int(sum(100 if index["ready"] else 100 * index.get("progress", 0) for index in status))
-            if bar is not None and progress > shown:
-                bar.add(parts=progress - shown)
-                shown = progress
+            if bar is not None and progress > reported_percent:
+                bar.add(parts=progress - reported_percent)
+                reported_percent = progress
             if all(index["ready"] for index in status):
                 break
             time.sleep(backoff.next_delay_s())
@@ -199,5 +199,7 @@ def check_counts(session: DriverSession, tables: Sequence[LoadedTable]) -> None:
             if count != table.rows_written:
                 raise ToolFailed(
                     f"{table.name} holds {count} rows, but {table.rows_written} were written to it.",
-                    "Rows have the same primary key. Without --force one is named." if table.rows_replaced else "",
+                    "Rows have the same primary key. Without --force, the error names one."
+                    if table.rows_replaced
+                    else "",
                 )

@@ -24,12 +24,12 @@ def has_write_hooks(version: ServerVersion) -> bool:
 
 
 def create_index(
-    session: DriverSession, what: str, table: Any, name: str, function: dict[str, Any], version: ServerVersion
+    session: DriverSession, action: str, table: Any, name: str, function: dict[str, Any], version: ServerVersion
 ) -> None:
     """Creates an index from a `function` as `index_status` returns it. Raises ToolFailed."""
     if version >= _RETHINKDB_2_4:
-        session.run(what, table.index_create(name, r.expr(function)))
+        session.run(action, table.index_create(name, r.expr(function)))
         return
     stored = decode_index_function(binary_bytes(function))
     query = table.index_create(name, PLACEHOLDER, multi=stored.multi, geo=stored.geo)
-    session.run(what, query, **substitute_placeholder(orjson.dumps(stored.func_term()).decode()))
+    session.run(action, query, **substitute_placeholder(orjson.dumps(stored.func_term()).decode()))

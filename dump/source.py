@@ -28,7 +28,7 @@ from rewinddb.dump.driver_client import (
     server_version,
 )
 from rewinddb.dump.server_versions import has_write_hooks
-from rewinddb.model.errors import ToolFailed
+from rewinddb.model.errors import NO_LEADER, ToolFailed
 from rewinddb.model.selection import SYSTEM_DATABASE, Selection, TableName
 
 _QUEUED_BATCHES = 16
@@ -74,7 +74,7 @@ class DumpSource:
                 self.target, {name: mode for name, mode in self.options.items() if name == "read_mode"}
             )
             with suppress(ToolFailed):  # the server releases an idle view by itself
-                last.run("let the view go", r.db(SYSTEM_DATABASE).table("views").get(view).delete())
+                last.run("release the view", r.db(SYSTEM_DATABASE).table("views").get(view).delete())
             last.close()
         self.session.close()
 
@@ -92,7 +92,7 @@ def open_source(
     options = {"read_mode": "outdated"} if outdated else {}
     view, log_index = _create_view(target, options)
     if view is None:
-        notify("NOTE: this server has no views: the tables are not at one point in time.")
+        notify("NOTE: this server has no snapshots, so the tables are not from one point in time.")
     else:
         options["view"] = view
     source = DumpSource(target, version_text, DriverSession(target, options), view, options, log_index)
@@ -108,18 +108,19 @@ def _create_view(target: ConnectionParams, options: dict[str, str]) -> tuple[str
     views = r.db(SYSTEM_DATABASE).table("views")
     connection = target.connect()
     try:
-        answer = views.insert({}).run(connection, **options)
-        if answer["errors"]:
-            raise ToolFailed(f"The server gave no view: {answer['first_error']}")
-        view = answer["generated_keys"][0]
+        result = views.insert({}).run(connection, **options)
+        if result["errors"]:
+            raise ToolFailed(f"Cannot take a snapshot: {result['first_error']}")
+        view = result["generated_keys"][0]
         row = views.get(view).run(connection, **options) or {}
         return view, int(row.get("log_index", 0))
     except ReqlError as error:
         if isinstance(error, ReqlOpFailedError) and "does not exist" in error.message:
             return None, 0
-        hint = "" if options else "--read-outdated reads what this one server has, whoever leads."
-        hint = hint if "No server leads" in error.message else ""
-        raise ToolFailed(f"The server gave no view: {error.message}", hint) from error
+        has_no_leader = NO_LEADER in error.message or "No server leads" in error.message  # as earlier releases say
+        hint = "--read-outdated reads this server's own data, without a leader."
+        hint = hint if has_no_leader and not options else ""
+        raise ToolFailed(f"Cannot take a snapshot: {error.message}", hint) from error
     finally:
         connection.close(noreply_wait=False)
 
@@ -151,7 +152,8 @@ def check_tables_not_replaced(source: DumpSource) -> None:
     for table in source.tables:
         if now.get(table.name) != table.id:
             raise ToolFailed(
-                f"The table {table.name} was dropped or replaced while it was read.", "Start again for a whole copy."
+                f"The table {table.name} was dropped or replaced while it was read.",
+                "Run the command again for a complete copy.",
             )
 
 

@@ -27,41 +27,41 @@ _COMPRESSED_SUFFIXES = (".gz", ".zst", ".bz2", ".xz")
 
 @dataclass(frozen=True)
 class TableFile:
-    """A file of rows. `form` is json, ndjson, csv or tsv; `info` is the .info file next to it, if any."""
+    """A file of rows. `file_format` is json, ndjson, csv or tsv; `info` is the .info file next to it, if any."""
 
     path: Path
-    form: str
+    file_format: str
     table: TableName
     info: TableInfo | None
 
 
-def describe_file(path: Path, table: TableName, form: str | None) -> TableFile:
-    """Describes a single file to import. A `form` of None is inferred. Raises ToolFailed or UnfitArchive."""
+def describe_file(path: Path, table: TableName, file_format: str | None) -> TableFile:
+    """Describes a single file to import. A `file_format` of None is inferred. Raises ToolFailed or UnfitArchive."""
     stem, by_name = _stem_and_format(path)
-    if form is None and by_name is None:
+    if file_format is None and by_name is None:
         if ".tar" in path.suffixes or path.suffix.lower() in (".tgz", ".tzst"):
             raise ToolFailed(f"{path.name} is an archive.", f"Load it with `rewinddb restore {path.name}`.")
         if path.is_file():
             with path.open("rb") as raw:
                 open_decompressed(raw, path.name, is_archive=False)  # names a workbook, zip archive and the like
         raise ToolFailed(
-            f"Unrecognized file format: {path.suffix.lstrip('.') or path.name}.", "Say what it is with --format."
+            f"Unrecognized file format: {path.suffix.lstrip('.') or path.name}.", "Specify it with --format."
         )
-    return TableFile(path, form or by_name or "", table, _read_adjacent_info(path.with_name(stem), table))
+    return TableFile(path, file_format or by_name or "", table, _read_adjacent_info(path.with_name(stem), table))
 
 
-def scan_export_directory(folder: Path, selection: Selection) -> tuple[list[TableFile], list[Path]]:
-    """Returns the selected and the unrecognized files of an export directory, `<folder>/<db>/<table>.<form>`.
+def scan_export_directory(directory: Path, selection: Selection) -> tuple[list[TableFile], list[Path]]:
+    """Returns the selected and the unrecognized files of an export directory, `<directory>/<db>/<table>.<format>`.
 
     Raises UnfitArchive if a table has two files or an invalid name.
     """
     files: dict[TableName, TableFile] = {}
     others = []
-    for path in sorted(folder.rglob("*")):
-        if not path.is_file() or path.suffix == ".info" or is_macos_metadata(path.relative_to(folder).parts):
+    for path in sorted(directory.rglob("*")):
+        if not path.is_file() or path.suffix == ".info" or is_macos_metadata(path.relative_to(directory).parts):
             continue
-        table, form = _stem_and_format(path)
-        if path.parent.parent != folder or form is None:
+        table, file_format = _stem_and_format(path)
+        if path.parent.parent != directory or file_format is None:
             others.append(path)
             continue
         database = path.parent.name
@@ -72,7 +72,7 @@ def scan_export_directory(folder: Path, selection: Selection) -> tuple[list[Tabl
         name = TableName(database, table)
         if name in files:
             raise UnfitArchive(f"Duplicate db.table found in directory tree: {name}")
-        files[name] = TableFile(path, form, name, _read_adjacent_info(path.with_name(table), name))
+        files[name] = TableFile(path, file_format, name, _read_adjacent_info(path.with_name(table), name))
     return list(files.values()), others
 
 

@@ -61,7 +61,7 @@ class TarReader:
             kind = header[156:157]
             size = _parse_number(header[124:136], "size")
             if size > _MAX_MEMBER_BYTES:
-                raise UnfitArchive("A member of the archive is larger than any disk.")
+                raise UnfitArchive("A member of the archive has an implausible size.")
             self.has_members = True
             if kind in b"LKxgX" and kind:
                 self._read_extension(kind, size, overrides)
@@ -77,7 +77,7 @@ class TarReader:
             else:
                 self._discard(size + -size % _BLOCK)
         if overrides:
-            raise UnfitArchive("The archive is cut off behind the name of a member.")
+            raise UnfitArchive("The archive is truncated after the name of a member.")
         self._drain()
 
     def _next_header(self) -> bytes | None:
@@ -86,26 +86,26 @@ class TarReader:
             return None
         if not header:
             raise UnfitArchive(
-                "The archive is cut off." if self.has_members else "The archive is empty.", TRUNCATED_HINT
+                "The archive is truncated." if self.has_members else "The archive is empty.", TRUNCATED_HINT
             )
         if not self.has_members and header.isascii() and b"\0" not in header:
-            raise UnfitArchive("This is a text, not an archive.", "`rewinddb import` loads CSV and JSON.")
+            raise UnfitArchive("This is a text file, not an archive.", "`rewinddb import` loads CSV and JSON.")
         if len(header) < _BLOCK:
             header += self._read_exactly(_BLOCK - len(header), "A header")
         given = _parse_number(header[148:156], "checksum")
         if given != sum(header) - sum(header[148:156]) + 8 * 0x20:
-            raise UnfitArchive("This is not a tar, or it is damaged: the checksum of a header is wrong.")
+            raise UnfitArchive("This is not a tar archive, or it is damaged: the checksum of a header is wrong.")
         return header
 
     def _read_extension(self, kind: bytes, size: int, overrides: dict[str, str]) -> None:
         """Reads a GNU long name or pax header, which applies to the next member. Skips other extensions."""
         if kind == b"L":
             if size > _MAX_LONG_NAME:
-                raise UnfitArchive(f"A name of {size} bytes; the limit is {_MAX_LONG_NAME}.")
+                raise UnfitArchive(f"The archive has a member name of {size} bytes; the limit is {_MAX_LONG_NAME}.")
             overrides["path"] = _decode_name(self._read_exactly(size, "A name").rstrip(b"\0"))
         elif kind in b"xX":
             if size > _MAX_PAX_BYTES:
-                raise UnfitArchive(f"A pax header of {size} bytes; the limit is {_MAX_PAX_BYTES}.")
+                raise UnfitArchive(f"The archive has a pax header of {size} bytes; the limit is {_MAX_PAX_BYTES}.")
             overrides.update(_pax(self._read_exactly(size, "A pax header")))
         else:
             self._discard(size)
@@ -117,7 +117,7 @@ class TarReader:
         while left:
             data = self._stream.read(min(left, 1 << 20))
             if not data:
-                raise UnfitArchive(f"The archive is cut off: {what} ends {left} bytes too early.", TRUNCATED_HINT)
+                raise UnfitArchive(f"The archive is truncated: {what} ends {left} bytes too early.", TRUNCATED_HINT)
             parts.append(data)
             left -= len(data)
         return parts[0] if len(parts) == 1 else b"".join(parts)
@@ -132,7 +132,7 @@ class TarReader:
         while data := self._stream.read(1 << 18):
             left -= len(data)
             if left < 0:
-                raise UnfitArchive("A lot of data follows the end of the archive.")
+                raise UnfitArchive("Too much data follows the end of the archive.")
 
 
 def _parse_number(field: bytes, what: str) -> int:

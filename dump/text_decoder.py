@@ -89,7 +89,7 @@ class TextDecoder:
             likely = "utf-16-be" if start[:1] == b"\0" else "utf-16-le"
             if self._note is None or not _UTF_16.match(start):
                 raise self._input_error(
-                    1, "is not UTF-8, but probably UTF-16 without a mark", f"Try --encoding {likely}."
+                    1, "is not UTF-8, but probably UTF-16 without a byte order mark", f"Try --encoding {likely}."
                 )
             self._note(f"{self._name} is read as {likely}.")
             self._encoding = likely
@@ -172,7 +172,9 @@ class TextDecoder:
             if isinstance(error, UnicodeDecodeError):
                 line += error.object[: error.start].decode(error.encoding, "replace").count("\n")
             hint = detect_encoding(chunk).hint() if self._encoding else ""
-            raise self._input_error(line, f"is not {self._encoding or 'what its mark says'} ({error})", hint) from error
+            raise self._input_error(
+                line, f"is not {self._encoding or 'in the encoding of its byte order mark'} ({error})", hint
+            ) from error
 
     def _reject_utf8(self, chunk: bytes) -> None:
         """Raises UnfitArchive if the first non-ASCII characters are valid UTF-8, which rules out the given encoding."""

@@ -9,12 +9,14 @@ from __future__ import annotations
 import json
 import re
 import shlex
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from typing import Any, Final
 
+from rewinddb.dump.projection import decode_row
 from rewinddb.model.errors import UnfitArchive
 
+_RECORDS_HINT: Final = 'Write rows: df.to_json(file, orient="records").'
 _MAX_DEPTH: Final = 4  # maximum nesting of wrapper objects around the rows
 # Firebase's push IDs, UUIDs, and long generated IDs with a digit or both cases
 _GENERATED_ID: Final = re.compile(r"-[\w-]{19}|(?=.*(\d|[a-z][A-Z]{2}))[A-Za-z0-9-]{20,40}|\d+", re.ASCII)
@@ -65,7 +67,7 @@ def unwrap_rows(
         return None
     first, as_row = found[0], f"If the object is meant as one row, give it a field {key!r}."
     if len(found) > 1:
-        fields = ", ".join(repr(".".join(one.path)) for one in found[:10])
+        fields = ", ".join(repr(".".join(collection.path)) for collection in found[:10])
         raise UnfitArchive(
             f"{name} holds one object with several collections of rows: {fields}.",
             f"Import each into a table of its own: {first.command(key, name)}. {as_row}",
@@ -93,22 +95,28 @@ def _evident_collections(document: dict[str, Any], path: tuple[str, ...] = ()) -
     nested = [_evident_collections(value, (*path, field)) for field, value in document.items() if type(value) is dict]
     if len(lists) + sum(map(bool, nested)) < len(document):
         return []
-    return lists + [one for found in nested for one in found]
+    return lists + [collection for found in nested for collection in found]
 
 
 def _possible_collection(document: dict[str, Any]) -> _Collection | None:
     """Returns the largest list or object, down to the third level, that has at least two objects and nothing else."""
     found, level = [], [_Collection((), document)]
     for _ in range(3):
-        found += [one for one in level if _is_list_of_rows(one.rows) or _is_map_of_rows(one.rows)]
+        found += [
+            collection for collection in level if _is_list_of_rows(collection.rows) or _is_map_of_rows(collection.rows)
+        ]
         level = [
-            _Collection((*one.path, field), value)
-            for one in level
-            if isinstance(one.rows, dict)
-            for field, value in one.rows.items()
+            _Collection((*collection.path, field), value)
+            for collection in level
+            if isinstance(collection.rows, dict)
+            for field, value in collection.rows.items()
             if isinstance(value, list | dict)
         ]
-    return max((one for one in found if len(one.rows) > 1), key=lambda one: len(one.rows), default=None)
+    return max(
+        (collection for collection in found if len(collection.rows) > 1),
+        key=lambda collection: len(collection.rows),
+        default=None,
+    )
 
 
 def _is_list_of_rows(value: Any, may_be_empty: bool = False) -> bool:
@@ -120,3 +128,28 @@ def _is_list_of_rows(value: Any, may_be_empty: bool = False) -> bool:
 
 def _is_map_of_rows(value: Any) -> bool:
     return isinstance(value, dict) and bool(value) and all(isinstance(row, dict) for row in value.values())
+
+
+def reject_pandas_table(rows: list[bytes], name: str) -> None:
+    """Raises UnfitArchive if `rows`, the first rows of the file `name`, are a whole pandas table in one object.
+
+    `DataFrame.to_json` writes that by default. Only pandas' own layouts are rejected.
+    """
+    if len(rows) != 1:
+        return
+    document = decode_row(rows[0])
+    parts = set(document)
+    if parts == {"columns", "index", "data"} or (parts == {"schema", "data"} and "pandas_version" in rows[0].decode()):
+        raise UnfitArchive(f"{name} holds a pandas table as one object, not rows.", _RECORDS_HINT)
+    if not document or not all(isinstance(value, dict) and value for value in document.values()):
+        return
+    if _are_default_labels(document):
+        raise UnfitArchive(f"{name} holds one object with all rows of a pandas table.", _RECORDS_HINT)
+    labels = {tuple(value) for value in document.values()}
+    if len(labels) == 1 and _are_default_labels(next(iter(labels))):
+        raise UnfitArchive(f"{name} holds columns, not rows, as pandas writes them.", _RECORDS_HINT)
+
+
+def _are_default_labels(labels: Collection[str]) -> bool:
+    """Whether these are pandas' default row labels: 0, 1, 2 and so on."""
+    return list(labels) == [str(at) for at in range(len(labels))]

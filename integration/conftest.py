@@ -1,4 +1,4 @@
-"""Real server processes on free ports, each with a folder of its own, and none left behind."""
+"""Fixtures that start server processes on free ports, each with its own directory, and stop them afterwards."""
 
 import os
 import random
@@ -37,7 +37,7 @@ def pytest_runtest_setup(item):
 
 def pytest_configure(config):
     for number, usual in ((signal.SIGINT, signal.default_int_handler), (signal.SIGHUP, signal.SIG_DFL)):
-        if signal.getsignal(number) is signal.SIG_IGN:  # by a shell's `&` or nohup, for all that is started, too
+        if signal.getsignal(number) is signal.SIG_IGN:  # by a shell's `&` or nohup; children would inherit that
             signal.signal(number, usual)
     if config.getoption("--by-readers"):
         os.environ["PYTHONPATH"] = str(Path(__file__).parents[1])
@@ -46,16 +46,16 @@ def pytest_configure(config):
 
 def pytest_addoption(parser):
     parser.addoption("--rounds", type=int, default=20, help="how often the crash tests kill the server")
-    parser.addoption("--cluster-seconds", type=int, default=60, help="how long faults go on in the cluster test")
+    parser.addoption("--cluster-seconds", type=int, default=60, help="duration of fault injection in the cluster test")
     parser.addoption("--cluster-members", type=int, default=5, help="how many servers the cluster test has")
-    parser.addoption("--soak-seconds", type=int, default=20, help="how long the mixed load goes on (test_soak)")
-    parser.addoption("--by-readers", action="store_true", help="readers answer drivers: see altered_server")
+    parser.addoption("--soak-seconds", type=int, default=20, help="duration of the mixed load in test_soak")
+    parser.addoption("--by-readers", action="store_true", help="route queries through readers: see altered_server")
     parser.addoption("--seed", type=int, default=None, help="replays the choices of an earlier run")
 
 
 @pytest.fixture
 def rng(request):
-    """Seeded dice; a failing test's output names the seed that replays it. In CI they fall the same each time."""
+    """A seeded RNG. A failing test's output has the seed that replays it. In CI the seed is fixed."""
     seed = request.config.getoption("--seed")
     if seed is None:
         seed = 1 if os.environ.get("CI") else random.randrange(1 << 32)
@@ -93,7 +93,7 @@ def from_vaults(tmp_path):
 
 @pytest.fixture(scope="session")
 def shared_servers(tmp_path_factory):
-    """Holds the server that serves one test after the other."""
+    """Holds the server that tests share."""
     held = []
     yield held
     for server in held:
@@ -102,7 +102,7 @@ def shared_servers(tmp_path_factory):
 
 @pytest.fixture
 def server(shared_servers, tmp_path_factory):
-    """A server as good as new, which saves a start: for tests that neither stop it nor look at its folder."""
+    """The shared server, reset to its initial state: for tests that neither stop it nor read its data directory."""
     if not shared_servers or not shared_servers[-1].is_running:
         shared_servers.append(ServerProcess(tmp_path_factory.mktemp("lasting") / "data"))
         return shared_servers[-1]

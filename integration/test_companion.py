@@ -29,9 +29,9 @@ RAW = {"time_format": "raw", "binary_format": "raw"}
 CITIES = ["Oslo", "Rome", "Bonn"]
 
 
-def command(server, verb, *arguments, cwd, expect=0, data=None, binary=False):
+def command(server, subcommand, *arguments, cwd, expect=0, data=None, binary=False):
     """Runs a subcommand and returns its standard output and error. With `data`, it is a process that reads a pipe."""
-    words = [verb, "-c", f"127.0.0.1:{server.port}", *map(str, arguments)]
+    words = [subcommand, "-c", f"127.0.0.1:{server.port}", *map(str, arguments)]
     if data is None:
         result = run_cli(*words, expect=expect, cwd=cwd)
         output, errors = result.stdout_bytes, result.stderr_bytes
@@ -79,7 +79,7 @@ def orders(conn):
 
 
 def contents(conn, database, table):
-    """All that a table is: rows, key, indexes, hook."""
+    """A table's rows, key, indexes, hook."""
     query = r.db(database).table(table)
     key = query.info()["primary_key"].run(conn)
     hook = query.get_write_hook().run(conn, **RAW)
@@ -145,13 +145,13 @@ def test_rethinkdb_restores_our_archive(server, conn, orders, tmp_path):
     assert "3301 rows imported to 3 tables" in official(server, "restore", "ours.tar.gz", cwd=tmp_path)
     orders.index_wait().run(conn)
     after = everything(conn)
-    before["shop.empty"]["hook"] = None  # it forgets hooks of tables without indexes
+    before["shop.empty"]["hook"] = None  # RethinkDB's tool omits hooks of tables without indexes
     assert after == before
 
 
 @pytest.mark.parametrize("way", ["file", "pipe"])
 @pytest.mark.parametrize("form", ["gz", "bz2", "xz", "plain"])
-def test_we_restore_archives_of_rethinkdb(server, conn, orders, tmp_path, form, way):
+def test_rethinkdb_archives_are_restored(server, conn, orders, tmp_path, form, way):
     before = everything(conn)
     official(server, "dump", "-f", "theirs.tar.gz", cwd=tmp_path)
     drop_all(conn)
@@ -170,12 +170,12 @@ def test_we_restore_archives_of_rethinkdb(server, conn, orders, tmp_path, form, 
     else:
         said, errors = command(server, "restore", "-", cwd=tmp_path, data=archive.read_bytes())
     assert "3301 rows imported to 3 tables" in said
-    assert "has no sums" in errors
+    assert "no checksums" in errors
     assert "lacks users, permissions, soft durability and write_acks" in errors
     assert everything(conn) == before
 
 
-def test_json(server, conn, orders, tmp_path):
+def test_json_output(server, conn, orders, tmp_path):
     said, _ = command(server, "dump", "-f", "a.tar.gz", "--json", cwd=tmp_path)
     made = json.loads(said)
     assert made["bytes"] == (tmp_path / "a.tar.gz").stat().st_size
@@ -188,7 +188,7 @@ def test_json(server, conn, orders, tmp_path):
     assert (loaded["rows"], loaded["tables"], loaded["is_verified"]) == (3301, 3, True)
 
 
-def test_a_part_under_another_name(server, conn, orders, tmp_path):
+def test_partial_restore_with_rename(server, conn, orders, tmp_path):
     before = everything(conn)
     command(server, "dump", "-f", "a.tar.gz", cwd=tmp_path)
     said, _ = command(
@@ -206,7 +206,7 @@ def test_a_part_under_another_name(server, conn, orders, tmp_path):
     assert not (tmp_path / "b.tar.gz").exists()
 
 
-def test_tables_that_exist_need_force(server, conn, orders, tmp_path):
+def test_existing_tables_need_force(server, conn, orders, tmp_path):
     before = everything(conn)
     command(server, "dump", "-f", "a.tar.gz", cwd=tmp_path)
     orders.get(7).update({"city": "lost"}).run(conn)
@@ -220,7 +220,7 @@ def test_tables_that_exist_need_force(server, conn, orders, tmp_path):
     assert everything(conn) == before
 
 
-def test_without_indexes_the_hook_comes_back(server, conn, orders, tmp_path):
+def test_hook_is_restored_without_indexes(server, conn, orders, tmp_path):
     before = everything(conn)
     command(server, "dump", "-f", "a.tar.gz", cwd=tmp_path)
     drop_all(conn)
@@ -230,7 +230,7 @@ def test_without_indexes_the_hook_comes_back(server, conn, orders, tmp_path):
     assert after["shop.empty"]["hook"] == before["shop.empty"]["hook"] is not None
 
 
-def test_all_tables_are_of_one_point_in_time(server, conn, tmp_path):
+def test_dump_is_one_snapshot(server, conn, tmp_path):
     """Writers move one unit from table to table all the time; every dump must see all of them."""
     r.db_create("bank").run(conn)
     names = [f"t{n}" for n in range(6)]
@@ -273,14 +273,14 @@ def test_all_tables_are_of_one_point_in_time(server, conn, tmp_path):
             assert len(moved[names[0]] - moved[later]) <= 1
 
 
-def test_a_damaged_or_cut_archive_is_never_called_restored(server, conn, orders, tmp_path):
+def test_damaged_or_truncated_archive_fails(server, conn, orders, tmp_path):
     command(server, "dump", "-f", "a.tar", cwd=tmp_path)
     archive = (tmp_path / "a.tar").read_bytes()
     place = archive.index(b'"city":"Rome"')
     (tmp_path / "changed.tar").write_bytes(archive[:place] + b'"city":"Roma"' + archive[place + 13 :])
     (tmp_path / "cut.tar").write_bytes(archive[: len(archive) // 2])
     (tmp_path / "short.tar").write_bytes(archive[: archive.rindex(b"manifest.rewinddb") // 512 * 512] + bytes(1024))
-    for name, word in (("changed", "not those that were dumped"), ("cut", "cut off"), ("short", "not whole")):
+    for name, word in (("changed", "do not match"), ("cut", "truncated"), ("short", "incomplete")):
         drop_all(conn)
         said, errors = command(server, "restore", f"{name}.tar", cwd=tmp_path, expect=1)
         assert word in errors, (name, errors)
@@ -303,7 +303,7 @@ BAD_BLOB = {"$reql_type$": "BINARY", "data": "JHJlcWxfaW5kZXhfZnVuY3Rpb24kCQcHBw
 
 
 def test_old_archives(server, conn, tmp_path):
-    """As RethinkDB 1.7 made them: names of indexes only, no hook, rows before their description."""
+    """As RethinkDB 1.7 wrote them: only index names, no hook, and rows before their .info."""
     hand_made(
         tmp_path / "old.tar.gz",
         [
@@ -346,7 +346,7 @@ def test_old_archives(server, conn, tmp_path):
         [("top/db/t.info", json.dumps({"write_hook": {"function": BLOB}}).encode()), ("top/db/t.json", b"[]")],
     ],
 )
-def test_hostile_archives_are_refused(server, conn, tmp_path, members):
+def test_hostile_archives_are_rejected(server, conn, tmp_path, members):
     hand_made(tmp_path / "bad.tar.gz", members)
     said, errors = command(server, "restore", "bad.tar.gz", cwd=tmp_path, expect=1)
     assert "Error" in errors and "Traceback" not in errors
@@ -369,7 +369,7 @@ def test_export_and_import(server, conn, orders, tmp_path):
 
 
 @pytest.mark.parametrize("form", ["json", "ndjson", "csv"])
-def test_one_table_in_every_form(server, conn, orders, tmp_path, form):
+def test_one_table_in_every_format(server, conn, orders, tmp_path, form):
     fields = ["--fields", "id,city,name", "--delimiter", ";"] if form == "csv" else []
     command(server, "export", "-d", "out", "-e", "shop.orders", "--format", form, *fields, cwd=tmp_path)
     flags = ["--delimiter", ";"] if form == "csv" else []
@@ -383,7 +383,7 @@ def test_one_table_in_every_form(server, conn, orders, tmp_path, form):
         assert copy == contents(conn, "shop", "orders")
 
 
-def test_import_of_one_file_with_its_flags(server, conn, tmp_path):
+def test_import_options(server, conn, tmp_path):
     (tmp_path / "a.csv").write_text("1,2\n3,4\n")
     command(
         server, "import", "-f", "a.csv", "--table", "db.a", "--no-header", "--custom-header", "x,y", "--pkey", "x",
@@ -424,7 +424,7 @@ def test_import_of_one_file_with_its_flags(server, conn, tmp_path):
         ["dump", "--password-file", "missing"],
     ],
 )
-def test_wrong_flags(server, tmp_path, arguments):
+def test_invalid_options(server, tmp_path, arguments):
     (tmp_path / "there").write_text("x")
     _, errors = command(server, *arguments, cwd=tmp_path, expect=2)
     assert "Usage" in errors and "Traceback" not in errors
@@ -440,15 +440,15 @@ def test_index_rebuild(server, conn, orders, tmp_path):
     assert said.startswith("Rebuilding 0 indexes")
 
 
-def test_a_server_that_is_not_there(server, tmp_path):
+def test_unreachable_server(server, tmp_path):
     server.kill()
     _, errors = command(server, "dump", "-f", "a.tar.gz", cwd=tmp_path, expect=1)
     assert "Unable to connect" in errors
     assert list(tmp_path.glob("a.tar*")) == []
 
 
-def test_a_server_that_dies_during_a_dump(server, conn, tmp_path):
-    """The archive must not appear, whatever moment it is."""
+def test_server_crash_during_dump(server, conn, tmp_path):
+    """No incomplete archive may appear, whenever the crash happens."""
     r.db_create("big").run(conn)
     r.db("big").table_create("t").run(conn)
     for start in range(0, 30000, 1000):
@@ -471,8 +471,8 @@ def test_a_server_that_dies_during_a_dump(server, conn, tmp_path):
     assert (process.returncode, made) in [(1, []), (0, ["a.tar.gz"])], errors  # 0: the dump was faster
 
 
-class Cutter:
-    """Stands between a command and a server, and cuts each connection after a while."""
+class DisconnectingProxy:
+    """A TCP proxy that cuts each connection after a while."""
 
     def __init__(self, port, rng, low_bytes, high_bytes):
         self.server_port, self.rng, self.low_bytes, self.high_bytes = port, rng, low_bytes, high_bytes
@@ -508,26 +508,26 @@ class Cutter:
             end.close()
 
 
-def test_lost_connections_neither_lose_nor_double_rows(server, conn, rng, tmp_path):
+def test_lost_connections_neither_lose_nor_duplicate_rows(server, conn, rng, tmp_path):
     r.db_create("big").run(conn)
     r.db("big").table_create("t").run(conn)
     for start in range(0, 10000, 1000):
         rows = [{"id": [n, "key"], "pad": "x" * 600} for n in range(start, start + 1000)]
         r.db("big").table("t").insert(rows, durability="soft").run(conn)
     before = everything(conn)
-    cutter = Cutter(server.port, rng, 1_200_000, 3_000_000)
+    cutter = DisconnectingProxy(server.port, rng, 1_200_000, 3_000_000)
     command(cutter, "dump", "-f", "a.tar.gz", cwd=tmp_path)
     assert cutter.cuts >= 2
     drop_all(conn)
     # More than a batch, and less than an eighth of the rows: each of the eight connections is cut.
-    cutter = Cutter(server.port, rng, 100_000, 400_000)
+    cutter = DisconnectingProxy(server.port, rng, 100_000, 400_000)
     said, _ = command(cutter, "restore", "a.tar.gz", "--batch-size", "100", cwd=tmp_path)
     assert "10000 rows imported to 1 table" in said
     assert cutter.cuts >= 2
     assert everything(conn) == before
 
 
-def test_interrupting_a_dump_leaves_nothing(server, conn, orders, tmp_path):
+def test_interrupted_dump_leaves_nothing(server, conn, orders, tmp_path):
     process = subprocess.Popen(
         [sys.executable, "-m", "rewinddb", "dump", "-c", f"127.0.0.1:{server.port}", "-f", "-"],
         cwd=tmp_path,
@@ -541,7 +541,7 @@ def test_interrupting_a_dump_leaves_nothing(server, conn, orders, tmp_path):
     assert b"Traceback" not in errors
 
 
-def test_restore_is_one_batch_at_a_time_too(server, conn, orders, tmp_path):
+def test_restore_with_smallest_batches(server, conn, orders, tmp_path):
     """The smallest batches and one connection give the same as the defaults."""
     before = everything(conn)
     command(server, "dump", "-f", "a.tar.gz", cwd=tmp_path)

@@ -1,4 +1,4 @@
-"""What the manual shows works as it stands there, each step after the one before."""
+"""The manual's examples work as written, in order."""
 
 import os
 import re
@@ -12,10 +12,10 @@ from integration import ROOT
 
 BLOCK = re.compile(r"(?:^    .*\n|^\n(?=    ))+", re.MULTILINE)
 SHELL = re.compile(r"(rewinddb|make|echo|\.) ")
-# What starts servers, has its own test (test_lifecycle), or is JavaScript (test_explorer).
+# Blocks to skip: they start servers, have their own test (test_lifecycle), or are JavaScript (test_explorer).
 ELSEWHERE = re.compile(r"^make |^rewinddb serve|^\. |password|localhost:28016|orderBy", re.MULTILINE)
 
-A_QUERY = "48210"  # as the pages call one that is to be taken back
+A_QUERY = "48210"  # the query ID in the manual's undo examples
 
 
 def blocks(name):
@@ -45,7 +45,7 @@ def shell(start, tmp_path):
     return shell
 
 
-def test_readme_and_guide_word_by_word(shell, capsys):
+def test_readme_and_quick_start(shell, capsys):
     names = {}
     ran = []
     for block in [*blocks("README.md"), "from rethinkdb import r\nconn = r.connect()", *blocks("docs/guide.md")]:
@@ -65,8 +65,8 @@ def test_readme_and_guide_word_by_word(shell, capsys):
 COMMAND_IN_TABLE = re.compile(r"^\| [^|]+ \| `(rewinddb [^`]+)` \|$", re.MULTILINE)
 
 
-def test_pages_about_backups(shell, tmp_path):
-    """Only times are others: a new server has no moment of ten minutes ago."""
+def test_backup_pages(shell, tmp_path):
+    """Only the times are replaced, because a new server cannot be restored to ten minutes ago."""
     names = {}
 
     def run(block):

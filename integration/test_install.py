@@ -1,6 +1,6 @@
 """RewindDB installed outside a checkout, as a user has it: from a wheel and from a git URL.
 
-One rule: the folder in which its commands run holds a user's own `model.py`, `server.py` and `conf/`, and none of them
+The directory in which its commands run holds a user's own `model.py`, `server.py` and `conf/`, and none of them
 may ever be imported.
 """
 
@@ -43,7 +43,7 @@ def wheel(tmp_path_factory):
     return next(folder.glob("*.whl"))
 
 
-def test_a_wheel_holds_one_package_and_what_runs_it_as_a_service(wheel):
+def test_wheel_has_one_package_and_service_files(wheel):
     names = zipfile.ZipFile(wheel).namelist()
     beside = {name.partition(".data/data/share/rewinddb/")[2] for name in names if ".data/" in name}
     page = (ROOT / "docs/deployment.md").read_text()
@@ -54,7 +54,7 @@ def test_a_wheel_holds_one_package_and_what_runs_it_as_a_service(wheel):
     assert {"rewinddb/conf/single.yaml", "rewinddb/proxy/http.py", "rewinddb/server/commands/main.py"} <= set(names)
 
 
-def test_the_source_package_holds_what_its_readme_links_to(wheel, tmp_path):
+def test_sdist_has_the_files_that_readme_links(wheel, tmp_path):
     build = "import setuptools.build_meta as backend; print(backend.build_sdist('.'))"
     archive = run(sys.executable, "-c", build, cwd=wheel.parent / "clone").splitlines()[-1]
     with tarfile.open(wheel.parent / "clone" / archive) as source:
@@ -70,7 +70,7 @@ def lowest_versions():
     return "\n".join(re.sub(r"\[.*?\]", "", line).replace(">=", "==") for line in lines)
 
 
-def test_linux_on_arm64_gets_libraries_that_have_wheels_there():
+def test_dependencies_have_arm64_wheels():
     lines = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
     machine = {"platform_machine": "aarch64", "platform_system": "Linux", "sys_platform": "linux"}
     names = {
@@ -85,7 +85,7 @@ def installed(request, tmp_path):
     """An environment with RewindDB from a wheel, or from a git URL with the oldest libraries that it allows."""
     run(sys.executable, "-m", "venv", "--without-pip", tmp_path / "env", cwd=tmp_path)
     pip = (sys.executable, "-m", "pip", "--python", tmp_path / "env" / "bin" / "python", "install", "-q")
-    if request.param == "the newest versions":  # those of the environment that runs the tests, which is made anew in CI
+    if request.param == "the newest versions":  # those of the environment that runs the tests, which is recreated in CI
         run(*pip, "--no-deps", request.getfixturevalue("wheel"), cwd=tmp_path)
         home = next((tmp_path / "env" / "lib").glob("*/site-packages"))
         (home / "libraries.pth").write_text("\n".join(path for path in sys.path if path.endswith("site-packages")))
@@ -96,7 +96,7 @@ def installed(request, tmp_path):
 
 
 @pytest.mark.timeout(600)  # libraries are fetched
-def test_the_main_job_beside_a_users_own_files(installed, tmp_path):
+def test_installed_package_backs_up_and_restores(installed, tmp_path):
     folder = tmp_path / "project"
     (folder / "conf").mkdir(parents=True)
     for name in ("model.py", "server.py", "backup.py", "json.py", "conf/__init__.py"):

@@ -1,4 +1,4 @@
-"""Nothing disappears that a program written against a release may use (public_surface.txt)."""
+"""Everything that a program written against a release may use (public_surface.txt) still exists."""
 
 import subprocess
 import sys
@@ -6,7 +6,7 @@ import sys
 from integration import public_surface
 
 
-def test_every_recorded_entry_is_still_there():
+def test_every_recorded_entry_exists():
     listed = subprocess.run([sys.executable, public_surface.__file__], stdout=subprocess.PIPE, text=True, check=True)
     recorded = set(public_surface.RECORD.read_text().splitlines())
     kinds = {"command", "flag", "exit", "json", "setting", "table", "field", "route", "metric", "python"}

@@ -1,4 +1,4 @@
-"""Settings files and unit files as people have them for RethinkDB start a server, with the ports and folders they name.
+"""Typical RethinkDB settings files and unit files start a server, with the ports and directories that they name.
 
 Each server is in a network of its own, so that it gets the usual ports.
 """
@@ -47,7 +47,7 @@ UNITS = {
 
 @pytest.fixture
 def start(tmp_path):
-    """Starts a server with a command line of RethinkDB, and tells what it said."""
+    """Starts a server with a RethinkDB command line, and returns its output."""
     place = Namespace("unshare", "-rnm")
     place.run("ip link set lo up")
     (tmp_path / "rethinkdb").symlink_to(Path(sys.executable).with_name("rewinddb"))
@@ -80,7 +80,7 @@ def moved(text, folder):
 
 
 @pytest.mark.parametrize("name", CONF)
-def test_a_settings_file_starts_a_server(start, tmp_path, name):
+def test_conf_file_starts_a_server(start, tmp_path, name):
     (tmp_path / "my.conf").write_text(moved(CONF[name], tmp_path), newline="")
     said = start(f"rethinkdb --config-file {tmp_path}/my.conf")
     lines = [line.partition("#")[0].replace(" ", "") for line in CONF[name].splitlines()]
@@ -93,18 +93,18 @@ def test_a_settings_file_starts_a_server(start, tmp_path, name):
 
 
 def command_of_image():
-    """What our image in the place of RethinkDB's runs, in its volume."""
+    """The command that the container runs in its volume when this image replaces RethinkDB's."""
     _, _, stage = (ROOT / "deploy/Dockerfile").read_text().partition("FROM server AS rethinkdb\n")
     return shlex.join(json.loads(stage.partition("\n")[0].removeprefix("CMD ")))
 
 
-def test_the_command_of_rethinkdbs_image_runs_in_an_empty_volume(start, tmp_path):
+def test_container_command_runs_in_an_empty_volume(start, tmp_path):
     assert command_of_image() == "rethinkdb --bind all"
     assert "Listening for client driver connections on port 28015" in start(command_of_image())
     assert (tmp_path / "rethinkdb_data/identity.json").exists()
 
 
-def test_the_command_of_rethinkdbs_image_names_the_way_in_where_its_files_are(start, tmp_path):
+def test_container_command_explains_migration_of_rethinkdb_files(start, tmp_path):
     (tmp_path / "rethinkdb_data").mkdir()
     for name in ("metadata", "log_file"):
         (tmp_path / "rethinkdb_data" / name).touch()
@@ -113,7 +113,7 @@ def test_the_command_of_rethinkdbs_image_names_the_way_in_where_its_files_are(st
 
 
 @pytest.mark.parametrize("name", UNITS)
-def test_the_command_of_a_unit_file_starts_a_server(start, tmp_path, name):
+def test_unit_file_command_starts_a_server(start, tmp_path, name):
     folder = tmp_path / "etc/rethinkdb/instances.d"
     folder.mkdir()
     (folder / "main.conf").write_text(moved("bind=all\ndirectory=/var/lib/rethinkdb/main\n", tmp_path))
@@ -122,8 +122,8 @@ def test_the_command_of_a_unit_file_starts_a_server(start, tmp_path, name):
     assert f"Listening for client driver connections on port {port}" in said
 
 
-def test_the_files_of_a_cluster_start_one(tmp_path):
-    """The first server joins nobody, the others join those before them; all have the same secret in addition."""
+def test_cluster_conf_files_form_a_cluster(tmp_path):
+    """Each server joins the earlier ones. The only addition to RethinkDB's files is a shared secret."""
     names = ("db1", "db2", "db3")
     (tmp_path / "secret").write_text("a secret that all servers know\n")
     hosts = Hosts(tmp_path, *names)

@@ -1,4 +1,4 @@
-"""The official tools of the PyPI package `rethinkdb`, unchanged, against a server and back."""
+"""The official tools of the PyPI package `rethinkdb`, unchanged, against a RewindDB server."""
 
 import subprocess
 import sys
@@ -73,7 +73,7 @@ def state(conn):
     }
 
 
-def test_dump_and_restore_give_back_what_was_there(server, conn, filled, tmp_path):
+def test_dump_and_restore_round_trip(server, conn, filled, tmp_path):
     before = state(conn)
     assert before["oslo"] == 168
     assert before["x"] == 500
@@ -86,7 +86,7 @@ def test_dump_and_restore_give_back_what_was_there(server, conn, filled, tmp_pat
     assert state(conn) == before
 
 
-def test_restore_over_rows_that_are_there_needs_force(server, conn, filled, tmp_path):
+def test_restore_into_existing_table_needs_force(server, conn, filled, tmp_path):
     before = state(conn)
     tool(server, "dump", "-f", "all.tar.gz", "-e", "shop.orders", cwd=tmp_path)
     filled.get(7).update({"city": "lost"}).run(conn)
@@ -122,14 +122,14 @@ def test_export_and_import_of_one_table(server, conn, filled, tmp_path, form):
         assert copy.get("7").run(conn) == {"id": "7", "city": "Rome"}
 
 
-def test_import_of_json_makes_the_table(server, conn, tmp_path):
+def test_json_import_creates_the_table(server, conn, tmp_path):
     (tmp_path / "rows.json").write_text('[{"id": 1}, {"id": 2}]')
     tool(server, "import", "-f", "rows.json", "--table", "test.fresh", "--shards", "1", cwd=tmp_path)
     assert r.table("fresh").info()["primary_key"].run(conn) == "id"
     assert r.table("fresh").count().run(conn) == 2
 
 
-def test_export_and_import_of_a_folder(server, conn, filled, tmp_path):
+def test_export_and_import_of_a_directory(server, conn, filled, tmp_path):
     before = state(conn)
     tool(server, "export", "-d", "out", cwd=tmp_path)
     r.db_drop("shop").run(conn)

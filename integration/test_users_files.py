@@ -1,4 +1,4 @@
-"""Files as people have them, loaded by the commands: what is taken, what a failed load leaves behind."""
+"""Loading real-world files: what is accepted, and what a failed load leaves behind."""
 
 import gzip
 import io
@@ -20,7 +20,7 @@ ROWS = [{"id": n, "text": "x" * 200} for n in range(20000)]
 
 
 def packed(path, members):
-    """An archive as `rethinkdb dump` makes it, of texts by name."""
+    """An archive in the layout of `rethinkdb dump`, from contents by member name."""
     with tarfile.open(path, "w:gz") as archive:
         for name, text in members.items():
             info = tarfile.TarInfo(name)
@@ -41,7 +41,7 @@ SHOP = {
 }
 
 
-def test_a_restore_that_fails_in_the_second_table_leaves_nothing(server, conn, tmp_path):
+def test_failure_in_second_table_leaves_nothing(server, conn, tmp_path):
     packed(tmp_path / "a.tar.gz", SHOP)
     for source, data in (("a.tar.gz", None), ("-", (tmp_path / "a.tar.gz").read_bytes())):
         _, errors = command(server, "restore", source, cwd=tmp_path, expect=1, data=data)
@@ -52,7 +52,7 @@ def test_a_restore_that_fails_in_the_second_table_leaves_nothing(server, conn, t
     assert "20001 rows imported to 2 tables" in said
 
 
-def test_an_archive_that_is_cut_off(server, conn, tmp_path):
+def test_truncated_archive(server, conn, tmp_path):
     r.db("test").table_create("a").run(conn)
     r.db("test").table("a").insert(ROWS).run(conn)
     command(server, "dump", "-f", "whole.tar.gz", "--compress", "none", cwd=tmp_path)
@@ -60,14 +60,14 @@ def test_an_archive_that_is_cut_off(server, conn, tmp_path):
     whole = (tmp_path / "whole.tar.gz").read_bytes()
     (tmp_path / "cut.tar.gz").write_bytes(gzip.compress(whole)[: len(gzip.compress(whole)) // 2])
     _, errors = command(server, "restore", "cut.tar.gz", cwd=tmp_path, expect=1)
-    assert "cut.tar.gz is cut off or damaged" in errors
+    assert "cut.tar.gz is truncated" in errors
     assert r.db("test").table_list().run(conn) == []
     _, errors = command(server, "restore", "cut.tar.gz", "--keep-partial", cwd=tmp_path, expect=1)
-    assert "These tables are there, but not whole: test.a" in errors
+    assert "These tables are incomplete: test.a" in errors
     assert 0 < r.db("test").table("a").count().run(conn) < len(ROWS)
 
 
-def test_a_folder_with_one_wrong_file(server, conn, tmp_path):
+def test_directory_with_one_bad_file(server, conn, tmp_path):
     (tmp_path / "out/shop").mkdir(parents=True)
     r.db("test").table_create("b").run(conn)
     for name, text in SHOP.items():
@@ -83,7 +83,7 @@ def test_a_folder_with_one_wrong_file(server, conn, tmp_path):
     assert "20001 rows imported to 2 tables" in said
 
 
-def test_rows_in_a_table_that_was_there_are_told(server, conn, tmp_path):
+def test_partial_load_into_existing_table_is_reported(server, conn, tmp_path):
     r.db("test").table_create("a").run(conn)
     (tmp_path / "a.json").write_text(json.dumps(ROWS) + "x")
     _, errors = command(server, "import", "-f", "a.json", "--table", "test.a", "--force", cwd=tmp_path, expect=1)
@@ -91,7 +91,7 @@ def test_rows_in_a_table_that_was_there_are_told(server, conn, tmp_path):
     assert ("hold some of the new rows: test.a" in errors) == (there > 0)
 
 
-def test_a_mistyped_name_is_told(server, conn, tmp_path):
+def test_mistyped_name_is_reported(server, conn, tmp_path):
     packed(tmp_path / "a.tar.gz", SHOP)
     _, errors = command(server, "restore", "a.tar.gz", "-i", "shop.item", cwd=tmp_path, expect=1)
     assert errors == "Error: The archive does not have shop.item.\n"
@@ -105,7 +105,7 @@ def test_a_mistyped_name_is_told(server, conn, tmp_path):
 @pytest.mark.parametrize(
     ("row", "reason"), [('{"v":1e400}', "infinity"), ('{"$reql_type$":"X"}', "Unknown $reql_type$")]
 )
-def test_a_row_that_the_server_refuses_is_told(server, conn, tmp_path, row, reason):
+def test_rejected_row_is_reported(server, conn, tmp_path, row, reason):
     (tmp_path / "a.json").write_text(f"[{row}]")
     _, errors = command(server, "import", "-f", "a.json", "--table", "test.t", cwd=tmp_path, expect=1)
     assert errors.startswith("Error: ")
@@ -114,7 +114,7 @@ def test_a_row_that_the_server_refuses_is_told(server, conn, tmp_path, row, reas
 
 
 @pytest.mark.parametrize("folder", ["./top", "top"])
-def test_an_archive_packed_again_on_a_mac(server, conn, tmp_path, folder):
+def test_archive_repacked_on_macos(server, conn, tmp_path, folder):
     members = {f"{folder}/shop/{name}": text for name, text in {"a.info": INFO, "a.json": b'[{"id": 1},]'}.items()}
     packed(tmp_path / "a.tar.gz", {f"{folder}/shop/._a.json": b"\0\5\x16\7", f"{folder}/._shop": b"\0", **members})
     said, _ = command(server, "restore", "a.tar.gz", cwd=tmp_path)
@@ -122,10 +122,10 @@ def test_an_archive_packed_again_on_a_mac(server, conn, tmp_path, folder):
     assert r.db("shop").table("a").get(1).run(conn) == {"id": 1}
 
 
-def loading(server, folder, *verb):
-    """A command that loads rows into test.t, and has begun."""
+def loading(server, folder, *arguments):
+    """Starts a command that loads rows into test.t, and waits until it is writing."""
     process = subprocess.Popen(
-        [sys.executable, "-m", "rewinddb", *verb, "-c", f"127.0.0.1:{server.port}"],
+        [sys.executable, "-m", "rewinddb", *arguments, "-c", f"127.0.0.1:{server.port}"],
         cwd=folder,
         env={**os.environ, "PYTHONPATH": str(ROOT)},
         stderr=subprocess.PIPE,
@@ -142,7 +142,7 @@ def write_many(file):
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP, signal.SIGINT])
-def test_a_load_that_is_told_to_stop_leaves_nothing(server, conn, tmp_path, number):
+def test_signal_during_load_leaves_nothing(server, conn, tmp_path, number):
     """By docker stop, systemd, a closed terminal or Ctrl-C."""
     write_many(tmp_path / "rows.json")
     process = loading(server, tmp_path, "import", "-f", "rows.json", "--table", "test.t")
@@ -152,8 +152,8 @@ def test_a_load_that_is_told_to_stop_leaves_nothing(server, conn, tmp_path, numb
     assert r.db("test").table_list().run(conn) == []
 
 
-def test_a_server_that_is_restarted_while_it_is_loaded(start, tmp_path):
-    """The load goes on once the server is there again; what soft writes lost is noticed, and nothing is left of it."""
+def test_server_restart_during_load(start, tmp_path):
+    """The load continues after the restart. If soft writes were lost, it detects that and drops the table."""
     server = start()
     write_many(tmp_path / "rows.json")
     process = loading(server, tmp_path, "import", "-f", "rows.json", "--table", "test.t", "--hard-durability")

@@ -1,4 +1,4 @@
-"""The help pages of all commands: nothing is cut, and each flag is explained."""
+"""The help pages of all commands: nothing is truncated, and every option is described."""
 
 import re
 
@@ -11,7 +11,7 @@ from rewinddb.cli.main import SECTIONS, SUBCOMMANDS, main
 
 
 def commands(command, path=()):
-    """Each command below `command`, with the words that call it."""
+    """Each command below `command`, with the arguments that select it."""
     yield path, command
     if isinstance(command, click.Group):
         with click.Context(command) as ctx:
@@ -24,7 +24,7 @@ ALL = dict(commands(main))
 
 @pytest.mark.parametrize("width", [80, 120])
 @pytest.mark.parametrize("words", ALL, ids=" ".join)
-def test_no_help_page_is_cut_or_too_wide(words, width):
+def test_help_is_neither_truncated_nor_too_wide(words, width):
     page = CliRunner().invoke(main, [*words, "--help"], terminal_width=width).output
     assert page.startswith("Usage: ")
     assert max(map(len, page.splitlines())) <= width
@@ -33,21 +33,21 @@ def test_no_help_page_is_cut_or_too_wide(words, width):
 
 
 @pytest.mark.parametrize("words", ALL, ids=" ".join)
-def test_each_flag_has_its_text(words):
+def test_every_option_has_help(words):
     flags = [flag for flag in ALL[words].params if isinstance(flag, click.Option) and not flag.hidden]
     assert [flag.opts for flag in flags if not re.match(r"[A-Za-z].{5}", flag.help or "")] == []
 
 
-def test_errors_of_the_server_name_flags_as_they_are_typed():
-    """A table that is called as a flag stays a table."""
+def test_server_errors_name_options():
+    """A table that has the name of an option is not rewritten."""
     command = ALL["restore",]
     with command.make_context("restore", ["--to", "latest", "-c", "localhost", "-i", "shop.key"]):
         assert fields_to_options("Use `as`, `dry_run` or `replace`.") == "Use `--as`, `--dry-run` or `--replace`."
         assert fields_to_options("Table `key` has no `orders`.") == "Table `key` has no `orders`."
 
 
-def test_each_flag_for_a_file_or_folder_knows_the_home_folder_and_refuses_an_empty_name(monkeypatch, tmp_path):
-    """`--key-file=~/key` and `-f '~/dump'`, which no shell replaces; and `--key-file "$NOT_SET"`."""
+def test_path_options_expand_tilde_and_reject_empty_names(monkeypatch, tmp_path):
+    """`--key-file=~/key` and `-f '~/dump'`, which the shell does not expand; and `--key-file "$NOT_SET"`."""
     monkeypatch.setenv("HOME", str(tmp_path))
     (tmp_path / "file").touch()
     (tmp_path / "folder").mkdir()
@@ -65,7 +65,7 @@ def test_each_flag_for_a_file_or_folder_knows_the_home_folder_and_refuses_an_emp
     assert count > 40
 
 
-def test_the_first_page_has_a_line_for_each_verb():
+def test_main_help_lists_every_subcommand():
     lines = CliRunner().invoke(main, ["--help"], terminal_width=80).output.splitlines()
     assert {line.split()[0]: line.split(maxsplit=1)[1] for line in lines if re.match(r"  [a-z][a-z-]*  ", line)} == {
         name: place.summary for name, place in SUBCOMMANDS.items()
@@ -90,7 +90,7 @@ def copy(**flags):
     """Copy something to some other place, and do not cut this sentence. More."""
 
 
-def test_a_page_has_each_flag_in_its_section_and_all_texts_in_one_column():
+def test_options_are_grouped_and_aligned():
     assert CliRunner().invoke(tool, ["copy", "--help"]).output.partition("Options:\n")[2].splitlines() == [
         "  --count N  How many.",
         "  --a-name-that-is-much-too-long PATH",
@@ -117,14 +117,14 @@ def test_a_page_has_each_flag_in_its_section_and_all_texts_in_one_column():
     [
         (["cpoy"], "No such command 'cpoy'. Did you mean `copy`?"),
         (["other"], "No such command 'other'."),
-        (["copy", "a", "-c", "b", "--a-name-that-is-much-too-long", "~/a"], "this account has no home folder"),
+        (["copy", "a", "-c", "b", "--a-name-that-is-much-too-long", "~/a"], "home"),
     ],
 )
-def test_a_slip_is_a_usage_error(monkeypatch, words, said):
-    monkeypatch.setattr("os.path.expanduser", lambda name: name)  # as where no home is known
+def test_typo_is_a_usage_error(monkeypatch, words, said):
+    monkeypatch.setattr("os.path.expanduser", lambda name: name)  # as if there were no home directory
     done = CliRunner().invoke(tool, words)
     assert done.exit_code == 2 and said in done.stderr
 
 
-def test_outside_of_a_command_an_error_stays_as_it_is():
+def test_error_is_unchanged_outside_a_command():
     assert fields_to_options("Use `dry_run`.") == "Use `dry_run`."

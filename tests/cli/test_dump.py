@@ -1,4 +1,4 @@
-"""What flags mean, before any server is asked."""
+"""The options, summaries and progress bars of the dump commands, without a server."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import plural
 
 
-def shows(*flags: Callable[[Any], Any]) -> click.Command:
-    """A command with these flags, which shows what they come to."""
+def echoing_command(*flags: Callable[[Any], Any]) -> click.Command:
+    """Returns a command with these options that prints their values."""
 
     def show(**flags: Any) -> None:
         click.echo(str(flags))
@@ -67,7 +67,7 @@ def shown(*arguments: str, **environment: str) -> str:
     return result.output.strip().splitlines()[-2 if result.exit_code == 0 else -1]
 
 
-def test_a_failure_is_a_document_too() -> None:
+def test_failure_is_a_json_document() -> None:
     """For scripts, which read the standard output."""
     with socket.socket() as nobody:
         nobody.bind(("127.0.0.1", 0))  # and does not listen
@@ -96,11 +96,11 @@ def test_a_failure_is_a_document_too() -> None:
         (["-c", "h", "--driver-port", "1"], {}, "h 1 admin None None"),
     ],
 )
-def test_how_the_server_is_named(arguments: list[str], environment: dict[str, str], expected: str) -> None:
+def test_connection_options(arguments: list[str], environment: dict[str, str], expected: str) -> None:
     assert shown(*arguments, **environment) == expected
 
 
-def test_a_password_from_a_file(tmp_path: Path) -> None:
+def test_password_file(tmp_path: Path) -> None:
     (tmp_path / "secret").write_text("pass word\n")
     assert shown("--password-file", str(tmp_path / "secret")) == "localhost 28015 admin pass word None"
     secret = str(tmp_path / "secret")
@@ -111,7 +111,7 @@ def test_a_password_from_a_file(tmp_path: Path) -> None:
         )
 
 
-def test_how_rows_are_written() -> None:
+def test_load_options() -> None:
     runner = CliRunner()
     usual = runner.invoke(loading_command(), []).output.splitlines()[1]
     assert usual == str(
@@ -140,7 +140,7 @@ def test_how_rows_are_written() -> None:
     )
 
 
-def test_delimiters_and_tables() -> None:
+def test_option_value_parsers() -> None:
     assert [parse_delimiter(text) for text in (None, ";", "\\t")] == [",", ";", "\t"]
     with pytest.raises(BadSetting):
         parse_delimiter(";;")
@@ -155,8 +155,8 @@ def test_delimiters_and_tables() -> None:
         parse_table_option("a")
 
 
-def test_an_archive_and_how_it_is_packed() -> None:
-    command = shows(archive_options, clients_option(3, "Tables read at the same time."))
+def test_archive_options() -> None:
+    command = echoing_command(archive_options, clients_option(3, "Tables read at the same time."))
     usual = {"file": None, "selected": (), "overwrite_file": False, "compress": None, "level": None}
     usual |= {"threads": core_count(), "clients": 3}
     assert literal_eval(CliRunner().invoke(command, []).output) == usual
@@ -189,19 +189,19 @@ def test_an_archive_and_how_it_is_packed() -> None:
 
 
 @pytest.mark.parametrize("flag", ["--clients", "--shards", "--replicas", "--batch-size", "--driver-port"])
-def test_none_of_something_is_refused(flag: str) -> None:
+def test_zero_is_rejected(flag: str) -> None:
     assert CliRunner().invoke(loading_command(), [flag, "1"]).exit_code == 0
     refused = CliRunner().invoke(loading_command(), [flag, "0"])
     assert refused.exit_code == 2 and f"Invalid value for '{flag}'" in refused.output
 
 
 @pytest.mark.parametrize("command", [dump, restore, export, import_, index_rebuild])
-def test_help_names_the_exit_codes(command: click.Command) -> None:
+def test_help_lists_exit_codes(command: click.Command) -> None:
     output = CliRunner().invoke(command, ["--help"]).output
     assert "Exit codes: 0" in output
 
 
-def test_the_lines_that_scripts_look_for() -> None:
+def test_summary_lines_match_rethinkdb() -> None:
     assert DumpSummary().line() == ("0 rows exported from 0 tables, with 0 secondary indexes, and 0 hook functions")
     assert DumpSummary(rows=1, tables=1, indexes=1, hooks=1).line() == (
         "1 row exported from 1 table, with 1 secondary index, and 1 hook function"
@@ -211,14 +211,14 @@ def test_the_lines_that_scripts_look_for() -> None:
     assert plural(2, "index", "indexes") == "2 indexes"
 
 
-def test_rows_are_kept_on_one_line() -> None:
+def test_line_breaks_are_removed_from_rows() -> None:
     row = b'{"a": "x\\ny"}'
     assert remove_line_breaks(row) is row
     assert remove_line_breaks(b'{"a":\r\n1}') == b'{"a":  1}'
     assert remove_line_breaks(b'{"a":\n1}') == remove_line_breaks(b'{"a":\r1}') == b'{"a": 1}'
 
 
-def test_a_bar_on_a_terminal_shows_how_far_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_progress_bar_on_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
     class Terminal(StringIO):
         def isatty(self) -> bool:
             return True
@@ -241,7 +241,7 @@ def test_a_bar_on_a_terminal_shows_how_far_it_is(monkeypatch: pytest.MonkeyPatch
     assert "indexes" in more and " 10% " in more
 
 
-def test_a_bar_is_drawn_anew_now_and_then_and_never_when_quiet(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_progress_bar_is_throttled_and_hidden_when_quiet(monkeypatch: pytest.MonkeyPatch) -> None:
     clock, terminal = SimpleNamespace(now_s=0.0), StringIO()
     monkeypatch.setattr(terminal, "isatty", lambda: True)
     monkeypatch.setattr(sys, "stderr", terminal)
@@ -259,7 +259,7 @@ def test_a_bar_is_drawn_anew_now_and_then_and_never_when_quiet(monkeypatch: pyte
         assert (terminal.getvalue() != "", drawn) == (show, [(4, 8.0), (6, 8.0)] if show else [])
 
 
-def test_a_bar_without_a_terminal_counts() -> None:
+def test_progress_is_counted_without_a_terminal() -> None:
     with ProgressBar("work", 10) as bar:
         bar.add(rows=2, parts=3)
         bar.measure_by_rows(4)
@@ -292,7 +292,7 @@ def test_a_bar_without_a_terminal_counts() -> None:
         (import_, ["-f", "rows.csv", "--table", "a.b", "--no-header"], "--custom-header is required if --no-header"),
     ],
 )
-def test_flags_that_cannot_be_meant_are_refused_before_a_server_is_asked(
+def test_invalid_options_are_rejected_before_connecting(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: click.Command, arguments: list[str], why: str
 ) -> None:
     monkeypatch.chdir(tmp_path)

@@ -1,4 +1,4 @@
-"""The command line: flags reach the settings, mistakes give exit code 2 and a reason."""
+"""The entry point and `serve`: options reach the settings, and mistakes give exit code 2 with a reason."""
 
 import socket
 
@@ -20,17 +20,17 @@ def test_version():
     assert run("version").output.startswith(f"rewinddb {VERSION} ")
 
 
-def test_help_names_every_verb():
+def test_help_lists_subcommands():
     output = run("--help").output
-    for verb in ("serve", "log", "dump", "restore", "export", "import", "index-rebuild", "version"):
-        assert f"  {verb} " in output
+    for subcommand in ("serve", "log", "dump", "restore", "export", "import", "index-rebuild", "version"):
+        assert f"  {subcommand} " in output
 
 
 @pytest.mark.parametrize(
     ("words", "near"),
     [(["staus"], "status"), (["bakcup"], "backup"), (["vault", "ad"], "add"), (["log", "shwo"], "show")],
 )
-def test_a_mistyped_verb_is_told_the_nearest(words, near):
+def test_mistyped_subcommand_gets_a_suggestion(words, near):
     result = run(*words)
     assert result.exit_code == 2
     assert f"Error: No such command '{words[-1]}'. Did you mean `{near}`?" in result.output
@@ -39,15 +39,15 @@ def test_a_mistyped_verb_is_told_the_nearest(words, near):
 FREE_PORTS = ["--driver-port", "0", "--cluster-port", "0", "--http-port", "0"]
 
 
-def test_the_settings_that_the_project_ships_are_fine(request, tmp_path):
+def test_shipped_settings_are_valid(request, tmp_path):
     path = request.config.rootpath / "conf" / "single.yaml"
     result = run("serve", "--config", str(path), "--data-dir", str(tmp_path / "data"), *FREE_PORTS, "--check-config")
     assert (result.exit_code, result.output) == (0, f"{path}: fine.\n")
     assert not (tmp_path / "data").exists()
 
 
-def test_settings_with_which_no_server_would_start_are_not_fine(tmp_path):
-    """All is told at once, and nothing is made."""
+def test_check_config_reports_all_problems(tmp_path):
+    """All problems are reported at once, and nothing is created."""
     (tmp_path / "data").mkdir()
     (tmp_path / "data" / "notes.txt").touch()
     (tmp_path / "pem").write_text("no certificate")
@@ -57,18 +57,18 @@ def test_settings_with_which_no_server_would_start_are_not_fine(tmp_path):
     flags = ["--data-dir", f"{tmp_path}/data", "--join", "rdb1.x", "--initial-password-file", f"{tmp_path}/absent"]
     result = run("serve", "--config", str(settings), *flags, *FREE_PORTS, "--check-config")
     assert result.exit_code == 2
-    for said in (
+    for expected in (
         "notes.txt",
         f"{tmp_path}/pem",
         "cluster.join",
         f"{tmp_path}/absent",
     ):
-        assert said in result.output
+        assert expected in result.output
     assert [path.name for path in (tmp_path / "data").iterdir()] == ["notes.txt"]
 
 
 @pytest.mark.parametrize(
-    ("setting", "said"),
+    ("setting", "expected"),
     [
         ("logging: {file: ABSENT/log}", "logging.file"),
         ("logging: {config_file: LIST}", "list.yaml"),
@@ -78,7 +78,7 @@ def test_settings_with_which_no_server_would_start_are_not_fine(tmp_path):
         ("admin: {require_password: true}, http: {address: 0.0.0.0}", "password"),
     ],
 )
-def test_each_check_of_a_start_counts(tmp_path, setting, said):
+def test_check_config_runs_each_startup_check(tmp_path, setting, expected):
     (tmp_path / "list.yaml").write_text("[1]")
     with socket.create_server(("127.0.0.1", 0)) as taken:
         names = {"ABSENT": f"{tmp_path}/absent", "LIST": f"{tmp_path}/list.yaml", "TAKEN": str(taken.getsockname()[1])}
@@ -88,11 +88,11 @@ def test_each_check_of_a_start_counts(tmp_path, setting, said):
         ports = FREE_PORTS[2:] if "driver" in setting else FREE_PORTS
         result = run("serve", "--config", str(tmp_path / "settings.yaml"), *ports, "--check-config")
     assert result.exit_code == 2
-    assert said in result.output
+    assert expected in result.output
 
 
 @pytest.mark.parametrize(
-    ("flags", "said"),
+    ("flags", "expected"),
     [
         (["--driver-port", "70000"], "driver.port"),
         (["--durability", "none"], "writes.durability"),
@@ -106,21 +106,21 @@ def test_each_check_of_a_start_counts(tmp_path, setting, said):
         (["--colour"], "No such option"),
     ],
 )
-def test_a_wrong_flag_gives_exit_code_2_and_a_reason(flags, said):
+def test_invalid_option_is_a_usage_error(flags, expected):
     result = run("serve", *flags, "--check-config")
     assert result.exit_code == 2
-    assert said in result.output
+    assert expected in result.output
 
 
-@pytest.mark.parametrize("verb", ["show", "verify"])
-def test_the_log_of_a_folder_that_is_not_there(verb, tmp_path):
-    result = run("log", verb, "--data-dir", str(tmp_path / "absent"))
+@pytest.mark.parametrize("subcommand", ["show", "verify"])
+def test_log_commands_need_an_existing_directory(subcommand, tmp_path):
+    result = run("log", subcommand, "--data-dir", str(tmp_path / "absent"))
     assert result.exit_code == 2
     assert "does not exist" in result.output
 
 
 @pytest.mark.parametrize(
-    ("sources", "said"),
+    ("sources", "expected"),
     [
         ("[{url: db1}]", "'db1'"),
         ("[{url: 'rethinkdb://a:secret@db1'}]", "password"),
@@ -128,12 +128,12 @@ def test_the_log_of_a_folder_that_is_not_there(verb, tmp_path):
         ("[{url: 'rethinkdb://db1'}, {url: 'rethinkdb://db2'}]", "one source"),
     ],
 )
-def test_a_wrong_source_is_refused_before_the_start(tmp_path, sources, said):
+def test_invalid_source_is_rejected_before_startup(tmp_path, sources, expected):
     path = tmp_path / "settings.yaml"
     path.write_text(f"sources: {sources}\n")
     result = run("serve", "--config", str(path), "--check-config")
     assert result.exit_code == 2
-    assert said in result.output
+    assert expected in result.output
     assert "secret" not in result.output
 
 
@@ -151,7 +151,7 @@ def test_a_wrong_source_is_refused_before_the_start(tmp_path, sources, said):
         ({"REWINDDB_PASSWORD": "x", "REWINDDB_PASSWORD_FILE": "y"}, "both set"),
     ],
 )
-def test_the_password_that_a_container_is_given(variables, found):
+def test_password_from_environment(variables, found):
     environment = {**variables, "PATH": "/bin"}
     if isinstance(found, str):
         with pytest.raises(BadSetting, match=found):

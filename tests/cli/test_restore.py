@@ -1,4 +1,4 @@
-"""`rewinddb restore --data-dir`: a vault becomes the data folder of a new cluster, without any server."""
+"""`rewinddb restore --data-dir` restores a vault into a new cluster's data directory, without a server."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def history(tmp_path: Path) -> History:
 
 
 def restore(folder: Path, *arguments: str, code: int = 0) -> Any:
-    """What the command says: its document, or its words where it fails."""
+    """Returns the command's JSON document, or its text output if there is none."""
     done = CliRunner().invoke(
         restore_point_in_time, ["--vault", f"file://{folder}/vault", "--json", "--quiet", *arguments]
     )
@@ -40,27 +40,27 @@ def damage_newest_image(folder: Path) -> str:
 
 
 @pytest.mark.parametrize("index", [150, 200])
-def test_a_moment_becomes_a_new_data_folder(tmp_path: Path, history: History, index: int) -> None:
-    said = restore(tmp_path, "--to", f"index:{index}", "--data-dir", str(tmp_path / "new"))
+def test_target_is_restored_into_new_directory(tmp_path: Path, history: History, index: int) -> None:
+    result = restore(tmp_path, "--to", f"index:{index}", "--data-dir", str(tmp_path / "new"))
     then = history.states[index]
-    assert said["rows"] == sum(len(table.rows) for table in then.tables.values())
+    assert result["rows"] == sum(len(table.rows) for table in then.tables.values())
     names = sorted(f"{then.databases[table.database]}.{table.name}" for table in then.tables.values())
-    assert (said["log_index"], said["restored"], said["not_restored"]) == (index, names, [])
+    assert (result["log_index"], result["restored"], result["not_restored"]) == (index, names, [])
     assert (tmp_path / "new" / "rows").is_dir()
-    assert said["next_vault"] != f"file://{tmp_path}/vault"
+    assert result["next_vault"] != f"file://{tmp_path}/vault"
 
 
-def test_behind_a_damaged_image_the_one_before_it_is_used(tmp_path: Path, history: History) -> None:
+def test_damaged_backup_falls_back_to_previous(tmp_path: Path, history: History) -> None:
     damaged = damage_newest_image(tmp_path)
-    said = restore(tmp_path, "--to", "latest", "--data-dir", str(tmp_path / "new"))
-    assert said["rows"] == sum(len(table.rows) for table in history.states[200].tables.values())
-    assert said["plan"]["image"] != damaged
+    result = restore(tmp_path, "--to", "latest", "--data-dir", str(tmp_path / "new"))
+    assert result["rows"] == sum(len(table.rows) for table in history.states[200].tables.values())
+    assert result["plan"]["image"] != damaged
     assert list(tmp_path.glob("new*")) == [tmp_path / "new"]
 
 
-def test_a_dry_run_makes_no_folder(tmp_path: Path, history: History) -> None:
-    said = restore(tmp_path, "--to", "index:150", "--data-dir", str(tmp_path / "new"), "--dry-run")
-    assert said["image"] and not (tmp_path / "new").exists()
+def test_dry_run_creates_nothing(tmp_path: Path, history: History) -> None:
+    result = restore(tmp_path, "--to", "index:150", "--data-dir", str(tmp_path / "new"), "--dry-run")
+    assert result["image"] and not (tmp_path / "new").exists()
 
 
 @pytest.mark.parametrize(
@@ -72,6 +72,6 @@ def test_a_dry_run_makes_no_folder(tmp_path: Path, history: History) -> None:
         (["--to", "yesterday"], "yesterday"),
     ],
 )
-def test_what_cannot_be_meant_is_refused(tmp_path: Path, arguments: list[str], why: str) -> None:
-    said = restore(tmp_path, "--to", "latest", "--data-dir", str(tmp_path / "new"), *arguments, code=2)
-    assert why in said["error"] and not (tmp_path / "new").exists()
+def test_invalid_options_are_rejected(tmp_path: Path, arguments: list[str], why: str) -> None:
+    result = restore(tmp_path, "--to", "latest", "--data-dir", str(tmp_path / "new"), *arguments, code=2)
+    assert why in result["error"] and not (tmp_path / "new").exists()

@@ -1,4 +1,4 @@
-"""Command lines and files of RethinkDB start this server, or say what is different."""
+"""RethinkDB's command lines and settings files start this server, or explain the difference."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ server-tag=fast
 """
 
 
-def test_a_file_of_rethinkdb_becomes_settings(tmp_path):
+def test_conf_file_is_translated(tmp_path):
     path = tmp_path / "default.conf"
     path.write_text(CONF)
     assert is_conf(path)
@@ -56,16 +56,16 @@ def test_a_file_of_rethinkdb_becomes_settings(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "expected"),
     [
         ("bind=all\ndriver-prot=1\n", "line 2: 'driver-prot=1'.*`driver-port`"),
         ("directory=\n", "line 1: directory"),
         ("bind=all\n[x]\n", r"line 2: '\[x\]'"),
     ],
 )
-def test_a_mistake_in_such_a_file_is_named_with_its_line(tmp_path, text, said):
+def test_conf_error_names_the_line(tmp_path, text, expected):
     (tmp_path / "a.conf").write_text(text)
-    with pytest.raises(BadSetting, match=said):
+    with pytest.raises(BadSetting, match=expected):
         read_conf(tmp_path / "a.conf")
 
 
@@ -84,12 +84,12 @@ def test_a_mistake_in_such_a_file_is_named_with_its_line(tmp_path, text, said):
         ("server: {name: a=b}\n", False),
     ],
 )
-def test_the_two_forms_of_files_are_told_apart(tmp_path, text, expected):
+def test_conf_is_distinguished_from_yaml(tmp_path, text, expected):
     (tmp_path / "a.conf").write_text(text)
     assert is_conf(tmp_path / "a.conf") is expected
 
 
-def test_what_would_do_something_else_is_refused():
+def test_options_with_different_meaning_are_rejected():
     with pytest.raises(BadSetting, match=r"'db1:29015'.*--secret-file.*rewinddb member invite -c db1`"):
         translate_options({"--join": ["db1:29015"]})
     with pytest.raises(BadSetting, match=r"10\.0\.0\.1 and 10\.0\.0\.2"):
@@ -98,7 +98,7 @@ def test_what_would_do_something_else_is_refused():
     assert translate_options({"--join": ["rdb1.abc"]}).settings == {"cluster.join": "rdb1.abc"}
 
 
-def test_servers_that_joined_each_other_find_each_other():
+def test_join_hosts_become_peers():
     options = {"--join": ["db1:29015", "db2", "db3"], "--canonical-address": ["db3"]}
     settings = translate_options(options, has_secret=True).settings
     assert settings == {"cluster.peers": ["db3", "db1:29015", "db2"], "cluster.advertise": "db3"}
@@ -106,18 +106,18 @@ def test_servers_that_joined_each_other_find_each_other():
         translate_options({"--join": ["db1"]}, has_secret=True)
 
 
-def test_single_ports_have_their_own_addresses():
+def test_per_port_bind_overrides_bind():
     settings = translate_options({"--bind-http": ["127.0.0.1"], "--bind": ["all"]}).settings
     assert (settings["driver.address"], settings["http.address"]) == ("0.0.0.0", "127.0.0.1")
 
 
-def test_a_random_password_is_shown_and_used():
+def test_random_password_is_printed_and_used():
     started = translate_options({"--initial-password": ["auto"]})
     assert started.notices == [f"Generated random admin password: {started.settings['admin.initial_password']}"]
 
 
-def test_each_option_without_a_value_is_taken_by_serve(tmp_path):
-    """Each one that RethinkDB's help page lists; those that need a file or a user are left out."""
+def test_serve_accepts_rethinkdb_options(tmp_path):
+    """All those on RethinkDB's help page, except the ones that need a file or a user."""
     flags = ["--driver-port", "0", "--cluster-port", "0", "--http-port", "0", "-d", str(tmp_path / "data")]
     for option in OPTIONS.values():
         if option.metavar in ("N", "MB", "SECONDS"):
@@ -144,26 +144,26 @@ def test_each_option_without_a_value_is_taken_by_serve(tmp_path):
         ("rethinkdb", ["dump", "-f", "x"], ["dump", "-f", "x"]),
     ],
 )
-def test_a_command_line_of_rethinkdb(program, words, expected, tmp_path, monkeypatch):
+def test_command_line_is_translated(program, words, expected, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     assert translate_command_line(program, words) == expected
 
 
-def test_create_makes_a_folder_once(tmp_path):
+def test_create_refuses_existing_directory(tmp_path):
     run = CliRunner()
     assert run.invoke(main, ["create", "-d", str(tmp_path / "a")]).output == f"Created directory {tmp_path / 'a'}\n"
     again = run.invoke(main, ["create", "-d", str(tmp_path / "a")])
     assert again.exit_code == 2 and str(tmp_path / "a") in again.output
 
 
-@pytest.mark.parametrize("verb", ["proxy", "admin"])
-def test_commands_without_a_counterpart_say_what_to_use(verb):
-    result = CliRunner().invoke(main, [verb, "--join", "db1:29015"])
+@pytest.mark.parametrize("subcommand", ["proxy", "admin"])
+def test_unsupported_commands_explain_the_alternative(subcommand):
+    result = CliRunner().invoke(main, [subcommand, "--join", "db1:29015"])
     assert result.exit_code == 2
     assert "RewindDB" in result.output
 
 
-def test_the_docs_have_all_options():
+def test_docs_list_all_options():
     assert "\n".join(format_options_table()) in (ROOT / "docs/from-rethinkdb.md").read_text()
 
 
@@ -220,7 +220,7 @@ def test_expanding_a_tilde_never_hides_existing_data(settings_of, tmp_path, word
     assert settings_of("serve", "--data-dir", "./~/db")[1].server.data_dir == "./~/db"
 
 
-def test_a_file_that_exists_only_below_a_literal_tilde_is_found(settings_of, tmp_path):
+def test_file_below_a_literal_tilde_is_found(settings_of, tmp_path):
     Path("./~").mkdir()
     Path("./~/s.yaml").write_text("---\nserver: {name: literal}\n")
     assert settings_of("serve", "--config", "~/s.yaml")[1].server.name == "literal"
@@ -230,13 +230,13 @@ def test_a_file_that_exists_only_below_a_literal_tilde_is_found(settings_of, tmp
 
 
 @pytest.mark.parametrize("own", ["--canonical-address", "--advertise"])
-def test_every_join_flag_counts(settings_of, own):
+def test_every_join_option_is_used(settings_of, own):
     joins = ("--join", "db1", "-j", "db2:29015", "--join", "db3:29015")
     _, settings = settings_of("serve", *joins, own, "db3", "--secret-file", "secret")
     assert settings.cluster.peers == ("db3", "db1", "db2:29015")
 
 
 @pytest.mark.parametrize("other", ["db1", "rdb1.other", ""])
-def test_a_token_beside_another_join_is_refused(settings_of, other):
+def test_token_with_another_join_is_rejected(settings_of, other):
     result, settings = settings_of("serve", "--join", other, "--join", "rdb1.abc")
     assert (result.exit_code, settings) == (2, None)

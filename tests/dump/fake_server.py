@@ -1,6 +1,6 @@
-"""A small world as the server of `dump`, `restore` and the others: no network, and a test sees each query.
+"""An in-process server for the dump commands. It needs no network, and tests can observe or fail each query.
 
-One rule: however a command ends, it leaves no connection open and no thread running. `command` checks that.
+`command` also checks that a command leaves no connection open and no thread running, however it ends.
 
     server = filled()
     server.before = fails_at(3, ReqlOpFailedError("No."))
@@ -46,7 +46,7 @@ class RecordedQuery:
 
 
 class FakeCursor:
-    """A stream of the driver, with its rows as texts."""
+    """A driver cursor whose rows are JSON texts."""
 
     def __init__(self, rows, server):
         self.items = deque()
@@ -65,7 +65,7 @@ class FakeCursor:
 
 
 class FakeConnection:
-    """A connection of the driver."""
+    """A driver connection."""
 
     def __init__(self, server):
         self._server = server
@@ -86,7 +86,7 @@ class FakeConnection:
 
 
 class FastPollingQueue(queue.Queue):
-    """Who waits at it looks up more often."""
+    """A queue with short timeouts, so that threads notice a stop quickly."""
 
     def get(self, block=True, timeout=None):
         return super().get(block, timeout and 0.005)
@@ -96,9 +96,9 @@ class FastPollingQueue(queue.Queue):
 
 
 class FakeServer(SmallWorld):
-    """before(asked) may raise or change data; after(asked, answer) gives what the client gets.
+    """`before(query)` may raise or change data; `after(query, result)` returns what the client receives.
 
-    For commands each query takes a second, and their pauses are noted only.
+    On the commands' clock each query takes one second, and sleeps are only recorded.
     """
 
     def __init__(self, version="rethinkdb 2.4.4", has_views=True):
@@ -134,8 +134,8 @@ class FakeServer(SmallWorld):
     def kinds(self):
         return [asked.kind for asked in self.queries]
 
-    def command(self, verb, *arguments, code=0, standard_input=None):
-        """What click has of a command that ran. code: None is any."""
+    def command(self, subcommand, *arguments, code=0, standard_input=None):
+        """Runs a command and returns click's result. `code` is the expected exit code, or None for any."""
         self.connections, self.queries, self.pauses = [], [], []
         threads = set(threading.enumerate())
         clock = SimpleNamespace(monotonic=lambda: 100.0 + len(self.queries), sleep=self.pauses.append, time=self.now_s)
@@ -145,18 +145,18 @@ class FakeServer(SmallWorld):
                 patched.setattr(module, "time", clock)
             for module in (loader, source):
                 patched.setattr(module, "queue", SimpleNamespace(**{**vars(queue), "Queue": FastPollingQueue}))
-            done = CliRunner().invoke(verb, list(map(str, arguments)), standard_input, catch_exceptions=False)
+            done = CliRunner().invoke(subcommand, list(map(str, arguments)), standard_input, catch_exceptions=False)
         assert code in (None, done.exit_code), done.output
         assert set(threading.enumerate()) <= threads
         assert not any(link.is_open() for link in self.connections)
         return done
 
-    def json_output(self, verb, *arguments, **more):
-        """What a command prints with --json."""
-        return orjson.loads(self.command(verb, *arguments, "--json", **more).stdout)
+    def json_output(self, subcommand, *arguments, **more):
+        """Runs a command with --json and returns the document."""
+        return orjson.loads(self.command(subcommand, *arguments, "--json", **more).stdout)
 
     def tables(self):
-        """By name, all that a dump has to bring back of a table."""
+        """Returns everything that a dump must preserve of each table, by name."""
         found = {}
         for config in self.run(SYSTEM.table("table_config")):
             table = r.db(config["db"]).table(config["name"])
@@ -168,7 +168,7 @@ class FakeServer(SmallWorld):
         return found
 
     def accounts(self):
-        """Users, what is kept of their passwords, and their permissions; the world has no row for `admin`."""
+        """Returns users, credentials and permissions. This server has no row for `admin`."""
         return [
             self.run(SYSTEM.table("users").order_by("id")),
             self.run(SYSTEM.table("user_credentials").order_by("id")),
@@ -176,7 +176,7 @@ class FakeServer(SmallWorld):
         ]
 
     def is_untouched(self):
-        """Whether it has what a new one has."""
+        """Whether it is still as empty as a new server."""
         return self.run(r.db_list()) == ["rethinkdb", "test"] and self.run(r.db("test").table_list()) == []
 
 
@@ -202,7 +202,7 @@ def populated_server(**options):
 
 
 def fail_query(number, error, kind=None):
-    """For `before`: the query with this number fails; the first has 0. kind: only such queries count."""
+    """Returns a `before` hook that fails query `number`, counting from 0 and, if given, only queries of `kind`."""
     numbers = count()
 
     def before(asked):
@@ -213,7 +213,7 @@ def fail_query(number, error, kind=None):
 
 
 def make_tar(members):
-    """members: their contents by name."""
+    """Builds an archive from contents by member name."""
     file = BytesIO()
     with tarfile.open(fileobj=file, mode="w") as tar:
         for name, content in members.items():
@@ -224,6 +224,6 @@ def make_tar(members):
 
 
 def read_tar(archive):
-    """Their contents by name, in their order, with `top` for the top folder."""
+    """Returns the members' contents by name, in order, with `top` for the top-level directory."""
     with tarfile.open(fileobj=BytesIO(archive)) as tar:
         return {f"top/{member.name.partition('/')[2]}": tar.extractfile(member).read() for member in tar}

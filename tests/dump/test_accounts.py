@@ -1,4 +1,4 @@
-"""Nobody gets in without a password who had one, whatever the archive or the server lacks."""
+"""Restoring users: one who had a password never ends up without one, whatever the archive or server lacks."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from tests.dump.fake_server import SYSTEM, populated_server
 CREDENTIALS = {"salt": "c2FsdA==", "iterations": 4096, "stored_key": "a2V5", "server_key": "c2VydmVy"}
 
 
-class Notebook(DriverSession):
-    """A session with a server that only notes what it is asked, and refuses some of it."""
+class RecordingSession(DriverSession):
+    """A session that only records its queries, and rejects some of them."""
 
     def __init__(self, present: list[str], refuse: str = "") -> None:
         super().__init__(ConnectionParams())
@@ -40,7 +40,9 @@ class Notebook(DriverSession):
         return {"errors": 0}
 
 
-def restored(session: Notebook, users: list[dict[str, Any]], force: bool = False) -> tuple[int, list[str], list[str]]:
+def restored(
+    session: RecordingSession, users: list[dict[str, Any]], force: bool = False
+) -> tuple[int, list[str], list[str]]:
     said: list[str] = []
     warned: list[str] = []
     permissions = [
@@ -56,8 +58,8 @@ def restored(session: Notebook, users: list[dict[str, Any]], force: bool = False
     return count, said, warned
 
 
-def test_users_come_back_with_their_credentials_and_permissions() -> None:
-    session = Notebook(["admin"])
+def test_users_are_restored_with_credentials_and_permissions() -> None:
+    session = RecordingSession(["admin"])
     users = [{"id": "admin", "password": True}, {"id": "ann", "password": True, "credentials": CREDENTIALS}]
     assert restored(session, users) == (1, [], [])
     insert, credentials, *grants = session.queries
@@ -67,9 +69,9 @@ def test_users_come_back_with_their_credentials_and_permissions() -> None:
     assert '"store"' in grants[1] and '"sales"' in grants[2] and '"shop"' not in "".join(grants)
 
 
-def test_permissions_on_what_was_dropped_long_ago_are_left_out() -> None:
-    """RethinkDB names the database so; a restore has not failed for that."""
-    session = Notebook(["admin"])
+def test_grants_on_dropped_objects_are_skipped() -> None:
+    """RethinkDB keeps such grants, so they must not fail a restore."""
+    session = RecordingSession(["admin"])
     said: list[str] = []
     warned: list[str] = []
     rows = [
@@ -84,71 +86,71 @@ def test_permissions_on_what_was_dropped_long_ago_are_left_out() -> None:
     assert [json.loads(asked)[0] for asked in session.queries[1:]] == [188]
 
 
-def test_a_user_without_a_password_stays_without_one() -> None:
-    session = Notebook([])
+def test_user_without_password_stays_without() -> None:
+    session = RecordingSession([])
     assert restored(session, [{"id": "ann", "password": False}])[0] == 1
     assert '"password":false' in session.queries[0]
 
 
-def test_limits_of_a_user_come_back_where_the_server_knows_them() -> None:
+def test_limits_are_restored_where_supported() -> None:
     user = {"id": "ann", "password": False, "max_connections": 5}
-    session = Notebook([])
+    session = RecordingSession([])
     assert restored(session, [user]) == (1, [], [])
     assert '"max_connections":5' in session.queries[0]
-    session = Notebook([], refuse="max_connections")
+    session = RecordingSession([], refuse="max_connections")
     count, _, warned = restored(session, [user])
     assert (count, "max_connections" in session.queries[0]) == (1, False)
-    assert warned == ["The server does not take what limits the user `ann`: max_connections."]
+    assert warned == ["The server rejected the limits of the user `ann`: max_connections."]
 
 
-def test_what_is_missing_becomes_a_random_password_and_a_warning() -> None:
+def test_missing_credentials_give_random_password_and_warning() -> None:
     for refuse, user in (
         ("", {"id": "ann", "password": True}),
         ("user_credentials", {"id": "ann", "password": True, "credentials": CREDENTIALS}),
         ("", {"id": "ann"}),
     ):
-        session = Notebook([], refuse)
+        session = RecordingSession([], refuse)
         count, _, warned = restored(session, [user])
         assert count == 1
         assert "random" in warned[0]
         assert len(json.loads(session.queries[0])[1][1]["password"]) > 30
 
 
-def test_present_users_are_left_alone_without_force() -> None:
-    session = Notebook(["ann"])
+def test_existing_users_are_kept_without_force() -> None:
+    session = RecordingSession(["ann"])
     count, said, warned = restored(session, [{"id": "ann", "password": False}])
     assert (count, warned, session.queries) == (0, [], [])
     assert "--force" in said[0]
-    assert restored(Notebook(["ann"]), [{"id": "ann", "password": False}], force=True)[0] == 1
+    assert restored(RecordingSession(["ann"]), [{"id": "ann", "password": False}], force=True)[0] == 1
     both = [{"id": "ann", "password": False}, {"id": "bob", "password": False}]
-    assert restored(Notebook(["ann"]), both)[0] == 1
+    assert restored(RecordingSession(["ann"]), both)[0] == 1
 
 
-def test_a_user_that_is_refused_keeps_no_other_from_coming_back() -> None:
+def test_rejected_user_does_not_block_others() -> None:
     users = [{"id": "ann", "password": False}, {"id": 5}, {"id": "bob", "password": False}]
-    count, _, warned = restored(Notebook([], refuse='"id":"ann"'), users)
+    count, _, warned = restored(RecordingSession([], refuse='"id":"ann"'), users)
     assert count == 1 and warned == ["The user `ann` was not restored: refused"]
 
 
-def test_a_server_that_knows_one_form_of_a_password_gets_that() -> None:
+def test_older_server_gets_single_password_encoding() -> None:
     credentials = {**CREDENTIALS, "latin1": CREDENTIALS}
-    session = Notebook([], refuse='"latin1"')
+    session = RecordingSession([], refuse='"latin1"')
     count, _, warned = restored(session, [{"id": "ann", "password": True, "credentials": credentials}])
     assert count == 1 and not any("random" in line for line in warned)
     assert any('"stored_key"' in asked for asked in session.queries)
 
 
-def test_a_server_that_refuses_is_warned_of() -> None:
-    assert restored(Notebook([], refuse='"users"'), [{"id": "ann", "password": False}])[2][0].startswith(
+def test_server_rejection_is_a_warning() -> None:
+    assert restored(RecordingSession([], refuse='"users"'), [{"id": "ann", "password": False}])[2][0].startswith(
         "Users and permissions were not restored"
     )
-    count, _, warned = restored(Notebook([], refuse="[188,"), [{"id": "ann", "password": False}])
+    count, _, warned = restored(RecordingSession([], refuse="[188,"), [{"id": "ann", "password": False}])
     assert count == 1
     assert len(warned) == 3
-    assert restored(Notebook([]), []) == (0, [], [])
+    assert restored(RecordingSession([]), []) == (0, [], [])
 
 
-def test_each_permission_comes_back_on_what_it_was_on_and_only_for_users_that_were_written() -> None:
+def test_grants_keep_their_scope_and_apply_only_to_restored_users() -> None:
     server = populated_server()
     said: list[str] = []
     users = [{"id": name, "password": False} for name in ("admin", "ann", "bob")]
@@ -175,14 +177,14 @@ def test_each_permission_comes_back_on_what_it_was_on_and_only_for_users_that_we
         ("bob", "shop", "orders"),
     ]
     assert said == [
-        "NOTE: the user `ann` exists and was left as it is; --force replaces users.",
+        "NOTE: the user `ann` exists and was not changed; --force replaces users.",
         "NOTE: the permissions of `bob` on gone were left out: the archive does not hold it.",
     ]
 
 
-def test_credentials_that_are_none_leave_a_password_that_nobody_knows_and_one_warning() -> None:
+def test_invalid_credentials_give_random_password_and_one_warning() -> None:
     server = populated_server()
-    for credentials, why in (({"salt": 5}, "The server does not take"), ("text", "The archive does not hold")):
+    for credentials, why in (({"salt": 5}, "The server rejected"), ("text", "The archive does not hold")):
         warned: list[str] = []
         manifest = DumpManifest({}, [{"id": "ann", "password": True, "credentials": credentials}])
         before = server.accounts()[1]

@@ -1,4 +1,4 @@
-"""Descriptions of tables in archives of every age, places of members, what is refused."""
+"""The .info files of all RethinkDB versions, member paths, and the contents and manifest members."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def binary(data: bytes) -> dict[str, str]:
 FUNCTION = binary(encode_index_function(field_function("city")))
 HOOK = binary(encode_write_hook(FunctionBlob(arg_ids=(1, 2, 3), body=[10, [3]])))
 
-# The .info of each age of RethinkDB's tools: the whole table.info() of then, and what was added to it.
+# The .info file of each generation of RethinkDB's tools: that version's table.info(), with the tool's additions.
 AGES: dict[str, dict[str, Any]] = {
     "1.7, before indexes were kept": {
         "db": {"name": "shop", "type": "DB"},
@@ -89,7 +89,7 @@ AGES: dict[str, dict[str, Any]] = {
 }
 
 
-def test_every_age_is_read() -> None:
+def test_info_of_every_version_is_parsed() -> None:
     read = {age: parse_info(json.dumps(raw).encode() + b"\n", TABLE) for age, raw in AGES.items()}
     whole = (IndexInfo("city", FUNCTION),)
     assert read == {
@@ -112,11 +112,11 @@ def test_every_age_is_read() -> None:
         ({"rewinddb": {"settings": [1]}}, TableInfo()),
     ],
 )
-def test_descriptions_that_people_have_edited(raw: dict[str, Any], info: TableInfo) -> None:
+def test_hand_edited_info_is_parsed(raw: dict[str, Any], info: TableInfo) -> None:
     assert parse_info(json.dumps(raw).encode(), TABLE) == info
 
 
-def test_an_index_that_cannot_be_restored_says_why() -> None:
+def test_unrestorable_index_has_a_reason() -> None:
     assert IndexInfo("city", FUNCTION).problem() is None
     assert IndexInfo("city").problem() == "the archive holds its name, but not its function"
     old = IndexInfo("city", binary(INDEX_PREFIX + bytes([6, 1, 4, 4, 0])))
@@ -124,7 +124,7 @@ def test_an_index_that_cannot_be_restored_says_why() -> None:
     TableInfo("id", (old,)).check(TABLE)
 
 
-def test_what_we_write_is_what_we_read() -> None:
+def test_info_round_trip() -> None:
     data = encode_info(
         AGES["1.16, with functions"],
         AGES["1.16, with functions"]["indexes"],
@@ -156,7 +156,7 @@ def test_what_we_write_is_what_we_read() -> None:
         {"write_hook": {"function": 1}},
     ],
 )
-def test_malformed_descriptions_are_refused(raw: Any) -> None:
+def test_malformed_info_is_rejected(raw: Any) -> None:
     data = raw if isinstance(raw, bytes) else json.dumps(raw).encode()
     with pytest.raises(UnfitArchive):
         parse_info(data, TABLE)
@@ -173,7 +173,7 @@ def test_malformed_descriptions_are_refused(raw: Any) -> None:
         TableInfo("id", hook=binary(b"garbage")),
     ],
 )
-def test_bad_blobs_never_reach_a_server(info: TableInfo) -> None:
+def test_damaged_functions_are_rejected_before_sending(info: TableInfo) -> None:
     with pytest.raises(UnfitArchive, match=r"shop\.orders"):
         info.check(TABLE)
 
@@ -200,7 +200,7 @@ def test_bad_blobs_never_reach_a_server(info: TableInfo) -> None:
         ("top/shop", None),
     ],
 )  # fmt: skip
-def test_places(path: str, place: ArchivePath | None) -> None:
+def test_member_paths(path: str, place: ArchivePath | None) -> None:
     assert parse_member_path(path) == place
 
 
@@ -225,13 +225,13 @@ def test_places(path: str, place: ArchivePath | None) -> None:
         "top/shop/../../../x.info",
     ],
 )
-def test_tricks_with_paths_are_refused(path: str) -> None:
+def test_unsafe_paths_are_rejected(path: str) -> None:
     with pytest.raises(UnfitArchive):
         parse_member_path(path)
 
 
 @given(st.text(max_size=30))
-def test_any_path_has_a_place_or_is_refused(path: str) -> None:
+def test_any_path_is_parsed_or_rejected(path: str) -> None:
     try:
         place = parse_member_path(path)
     except UnfitArchive:
@@ -239,7 +239,7 @@ def test_any_path_has_a_place_or_is_refused(path: str) -> None:
     assert place is None or place.table is None or "/" not in place.table.database + str(place.table.table)
 
 
-def test_contents_and_manifest_come_back() -> None:
+def test_contents_and_manifest_round_trip() -> None:
     contents = DumpContents("2026-01-02T03:04:05Z", "rethinkdb 2.4.4", True, {"shop.orders": 3, "shop.empty": 0}, 7)
     assert parse_contents(encode_member(contents)) == contents
     manifest = DumpManifest({"shop.orders": TableChecksum(3, 100, "ab")}, [{"id": "admin"}], [], "2026")
@@ -263,7 +263,7 @@ def test_contents_and_manifest_come_back() -> None:
         {"finished": 5},
     ],
 )
-def test_malformed_manifests_are_refused(change: dict[str, Any]) -> None:
+def test_malformed_manifest_is_rejected(change: dict[str, Any]) -> None:
     raw = json.loads(encode_member(DumpManifest({})))
     with pytest.raises(UnfitArchive):
         parse_manifest(json.dumps({**raw, **change}).encode())
@@ -273,7 +273,7 @@ def test_malformed_manifests_are_refused(change: dict[str, Any]) -> None:
     "change",
     [{"rows": []}, {"rows": {"a.b": "1"}}, {"rows": {"a.b": -1}}, {"view": 1}, {"created": None}, {"format": 9}],
 )
-def test_malformed_contents_are_refused(change: dict[str, Any]) -> None:
+def test_malformed_contents_are_rejected(change: dict[str, Any]) -> None:
     raw = json.loads(encode_member(DumpContents("", "", False, {})))
     with pytest.raises(UnfitArchive):
         parse_contents(json.dumps({**raw, **change}).encode())

@@ -1,4 +1,4 @@
-"""A load that fails drops what it made and nothing else, and says what stays."""
+"""A failed load drops only what it created, and reports what remains."""
 
 import pytest
 from rethinkdb.errors import ReqlOpFailedError
@@ -11,7 +11,7 @@ from tests.dump.fake_server import FakeServer, fail_query
 
 NEW = r.db("new")
 T, U = TableName("new", "t"), TableName("new", "u")
-NOT_WHOLE = "These tables are there, but not whole: {}. Drop them before you try again."
+INCOMPLETE = "These tables are incomplete: {}. Drop them before you try again."
 FORCE = " Or run it again with --force, which {}."
 
 
@@ -20,12 +20,12 @@ def loading():
     created.record_databases(server.run(r.db_create("new")))
     for name in (T, U):
         created.record_table(name, server.run(NEW.table_create(name.table)))
-        created.filled.append(LoadedTable(name, "id", is_new=True, rows_written=1))
+        created.loaded.append(LoadedTable(name, "id", is_new=True, rows_written=1))
     return server, created
 
 
 def fail(server, created, keep=False):
-    """-> the warnings."""
+    """Fails a load and returns the warnings."""
     warnings = []
     with pytest.raises(KeyboardInterrupt), drop_on_failure(server.target, created, keep, warnings.append):
         raise KeyboardInterrupt
@@ -44,7 +44,7 @@ def fail(server, created, keep=False):
         ([r.db_drop("new"), r.db_create("new")], []),
     ],
 )
-def test_what_others_made_meanwhile_stays(meanwhile, left):
+def test_objects_created_by_others_are_kept(meanwhile, left):
     server, created = loading()
     for query in meanwhile:
         server.run(query)
@@ -53,36 +53,36 @@ def test_what_others_made_meanwhile_stays(meanwhile, left):
 
 
 @pytest.mark.parametrize("answer", [{}, {"config_changes": None}, {"config_changes": [{"new_val": None}]}, None])
-def test_a_table_that_may_be_of_another_is_named_and_not_dropped(answer):
+def test_table_of_unknown_origin_is_reported_not_dropped(answer):
     server, created = loading()
     created.record_table(T, answer)
-    assert fail(server, created) == [NOT_WHOLE.format(T) + FORCE.format("replaces their rows")]
+    assert fail(server, created) == [INCOMPLETE.format(T) + FORCE.format("replaces their rows")]
     assert server.run(NEW.table_list()) == ["t"]
 
 
-def test_only_what_could_not_be_dropped_is_named():
+def test_only_remaining_tables_are_reported():
     server, created = loading()
     server.before = fail_query(1, ReqlOpFailedError("Not now."))
     assert fail(server, created) == [
-        "What was loaded could not be dropped: drop table: new.u: Not now.",
-        NOT_WHOLE.format(U) + FORCE.format("replaces their rows"),
+        "The partly loaded tables could not be dropped: drop table: new.u: Not now.",
+        INCOMPLETE.format(U) + FORCE.format("replaces their rows"),
     ]
 
 
 @pytest.mark.parametrize("has_generated_keys", [False, True])
-def test_what_stays_is_told_and_force_is_not_advised_where_it_would_double_rows(has_generated_keys):
+def test_force_is_not_suggested_if_it_would_duplicate_rows(has_generated_keys):
     server, created = loading()
-    created.filled += [
+    created.loaded += [
         LoadedTable(TableName("test", "a"), "id", is_new=False, rows_written=3, has_generated_keys=has_generated_keys),
         LoadedTable(TableName("test", "b"), "id", is_new=False),
     ]
     force = "" if has_generated_keys else FORCE
     assert fail(server, created, keep=True) == [
-        NOT_WHOLE.format("new.t, new.u") + force.format("replaces their rows"),
-        "Tables that were there before hold some of the new rows: test.a (3).",
+        INCOMPLETE.format("new.t, new.u") + force.format("replaces their rows"),
+        "Existing tables hold some of the new rows: test.a (3).",
     ]
     created.all_rows_loaded = True
     assert fail(server, created) == [
-        "All rows were loaded; what failed came after them, such as indexes." + force.format("makes the rest")
+        "All rows were loaded, but a later step failed, such as creating indexes." + force.format("completes it")
     ]
     assert server.run(NEW.table_list()) == ["t", "u"]

@@ -1,4 +1,4 @@
-"""Packed files: a cut is never taken for the end, and no file takes more memory than is allowed."""
+"""Compressed files: truncation is detected, and memory is bounded."""
 
 import bz2
 import gzip
@@ -28,17 +28,17 @@ def unpacked(data):
 
 
 @pytest.mark.parametrize("packing", PACK)
-def test_a_file_that_is_cut_off_is_refused(packing):
-    """Rows of CSV have no end of their own that would be missed."""
+def test_truncated_file_is_rejected(packing):
+    """CSV has no terminator, so only the codec can detect truncation."""
     part = PACK[packing](TEXT)
     assert unpacked(part + part) == TEXT + TEXT
     for length in (20, len(part) // 2, len(part) - 1, len(part) + 20, 2 * len(part) - 1):
-        with pytest.raises(UnfitArchive, match=r"t\.csv is cut off or damaged: .*Copy or download it again"):
+        with pytest.raises(UnfitArchive, match=r"t\.csv is truncated.*--keep-partial"):
             unpacked((part + part)[:length])
 
 
 @pytest.mark.parametrize("packing", ["zst", "xz"])
-def test_parts_may_end_where_a_piece_that_is_read_ends(monkeypatch, packing):
+def test_parts_may_end_at_a_chunk_boundary(monkeypatch, packing):
     part = PACK[packing](TEXT)
     for size in (len(part) - 1, len(part), len(part) + 1):
         monkeypatch.setattr(codec, "_READ_BYTES", size)
@@ -46,7 +46,7 @@ def test_parts_may_end_where_a_piece_that_is_read_ends(monkeypatch, packing):
         assert unpacked(part + part + PACK[packing](b"") + part) == 3 * TEXT
 
 
-def test_what_formats_allow_between_and_behind_their_parts():
+def test_padding_between_and_after_parts():
     assert unpacked(PACK["xz"](TEXT) + bytes(8)) == TEXT
     for padding in (8, 4 << 20):
         assert unpacked(PACK["xz"](TEXT) + bytes(padding) + PACK["xz"](b"more")) == TEXT + b"more"
@@ -54,14 +54,14 @@ def test_what_formats_allow_between_and_behind_their_parts():
     assert unpacked(PACK["zst"](TEXT) + skipped + PACK["zst"](TEXT) + skipped) == 2 * TEXT
 
 
-def test_a_changed_byte_in_a_part_of_zst_is_noticed():
+def test_corrupt_zst_frame_is_detected():
     packed = bytearray(ZstCodec().compress(random.Random(1).randbytes(1000)))
     packed[500] ^= 1
     with pytest.raises(UnfitArchive, match="damaged"):
         unpacked(packed)
 
 
-def test_a_file_that_asks_for_too_much_memory_is_refused(monkeypatch):
+def test_excessive_memory_demand_is_rejected(monkeypatch):
     monkeypatch.setattr(codec, "_MAX_LZMA_MEMORY", 1 << 16)
     window_of_a_gigabyte = b"\x28\xb5\x2f\xfd\x00\xa0" + b"\x09\0\0x"
     for packed in (PACK["xz"](TEXT), window_of_a_gigabyte):
@@ -69,7 +69,7 @@ def test_a_file_that_asks_for_too_much_memory_is_refused(monkeypatch):
             unpacked(packed)
 
 
-def test_a_small_file_that_holds_much_is_not_unpacked_at_once():
+def test_decompression_is_incremental():
     block_of_128_kib = b"\x02\0\x10x"
     file = io.BytesIO(b"\x28\xb5\x2f\xfd\x00\x50" + block_of_128_kib * 2000)
     tracemalloc.start()
@@ -89,11 +89,11 @@ def test_stored_parts_of_any_length(size):
     assert gzip.decompress(gz.head() + gz.stored(data) + gz.tail(gzip.zlib.crc32(data), size + (1 << 32))) == data
 
 
-def test_a_level_is_that_of_the_codec_unless_it_is_given():
+def test_default_and_explicit_levels():
     assert [get_codec(name, level).level for name in ("gz", "zst") for level in (None, 0, 9)] == [6, 0, 9, 3, 0, 9]
 
 
-def test_a_file_tells_how_much_of_it_was_read():
+def test_counting_reader_reports_bytes_read():
     sizes = []
     file = CountingReader(io.BytesIO(b"12345"), sizes.append)
     assert (file.read(2), file.read(), file.read(2), sizes) == (b"12", b"345", b"", [2, 3, 0])

@@ -1,4 +1,4 @@
-"""CSV in and out: what export writes, import reads; what is malformed is refused."""
+"""CSV export and import: round trips, real-world variants, and malformed files."""
 
 from __future__ import annotations
 
@@ -40,13 +40,13 @@ texts = st.text(alphabet=st.characters(exclude_categories=["Cs"], exclude_charac
 @given(
     st.lists(st.fixed_dictionaries({"a": texts, "b": texts}), max_size=5), st.integers(1, 9), st.sampled_from(",;\t|")
 )
-def test_strings_come_back_from_csv(rows: list[dict[str, str]], chunk: int, delimiter: str) -> None:
+def test_strings_round_trip(rows: list[dict[str, str]], chunk: int, delimiter: str) -> None:
     data = exported(rows, "csv", ["a", "b"], delimiter)
     expected = [{key: value for key, value in row.items() if value} for row in rows if any(row.values())]
     assert rows_of(data, chunk, delimiter=delimiter) == expected
 
 
-def test_each_of_many_rows_comes_once() -> None:
+def test_each_row_is_read_once() -> None:
     assert rows_of(b"id\n" + b"".join(b"%d\n" % number for number in range(5000))) == [
         {"id": str(number)} for number in range(5000)
     ]
@@ -66,14 +66,14 @@ def test_cells() -> None:
     ]
 
 
-def test_lines_without_anything_end_no_table() -> None:
+def test_blank_lines_are_skipped() -> None:
     assert rows_of(b"id,a\n1,2\n  \n3,4\n,,\n5,6\n\n7,8\n") == [
         {"id": str(at), "a": str(at + 1)} for at in (1, 3, 5, 7)
     ]
 
 
-def test_texts_that_a_spreadsheet_would_compute() -> None:
-    """They stay as they are for an import, and get a ' for a spreadsheet; numbers are numbers."""
+def test_formulas_are_escaped_only_for_spreadsheets() -> None:
+    """Such strings get a leading apostrophe only with --spreadsheet. Numbers never do."""
     row = {"id": -5, "a": "=1+1", "b": "@x", "c": " +49 170", "d": "a=b", "e": ""}
     plain = exported([row], "csv", list(row))
     assert plain == b"id,a,b,c,d,e\r\n-5,=1+1,@x, +49 170,a=b,\r\n"
@@ -90,8 +90,8 @@ def test_json_and_ndjson() -> None:
     assert exported(rows, "json", ["x"]) == b'[\n{"x":2},\n{},\n{}\n]\n'
 
 
-def test_fields_are_called_as_the_rows_call_them() -> None:
-    """Of `id, name` the space may be part of a name, or only be typed."""
+def test_header_uses_the_rows_spelling() -> None:
+    """In `id, name` the space may or may not be part of the field's name."""
     rows = [{"id": 1, " city": "Bonn", "age": 5}, {"id": 2, "name": "Ann"}]
     names = ["id", " name", " city", " age"]
     assert exported(rows, "csv", names) == b"id,name, city,age\r\n1,,Bonn,5\r\n2,Ann,,\r\n"
@@ -108,7 +108,7 @@ def test_headers() -> None:
     assert rows_of(b"1;2", header=["x", "y"], has_header=False, delimiter=";") == [{"x": "1", "y": "2"}]
 
 
-def test_what_spreadsheets_save() -> None:
+def test_spreadsheet_output() -> None:
     expected = [{"a": "1", "b": "\u00e9"}]
     assert rows_of("a\tb\r\n1\t\u00e9\r\n".encode("utf-16"), delimiter="\t") == expected
     assert rows_of("a,b,\r\n1,\u00e9,\r\n   \r\n".encode()) == expected  # an empty column, and an empty line
@@ -138,12 +138,12 @@ def test_what_spreadsheets_save() -> None:
         (b'"id;""name"""\n"1;""Ann"""\n', "is in quotes as a whole"),
     ],
 )
-def test_a_first_line_that_cannot_be_meant_is_refused(data: bytes, reason: str) -> None:
+def test_implausible_header_is_rejected(data: bytes, reason: str) -> None:
     with pytest.raises(UnfitArchive, match=re.escape(reason).replace(r"\\\\", r"\\")):
         rows_of(data, delimiter=None)
 
 
-def test_a_name_with_another_delimiter_in_it() -> None:
+def test_column_name_containing_another_delimiter() -> None:
     assert rows_of(b"a;b\n1\n") == [{"a;b": "1"}]
 
 
@@ -193,7 +193,7 @@ def test_a_name_with_another_delimiter_in_it() -> None:
         (b'a\n"x" y\n"x" z\n', None, [{"a": "x y"}, {"a": "x z"}]),
     ],
 )
-def test_what_people_save(data: bytes, delimiter: str | None, expected: list[Any], chunk: int) -> None:
+def test_common_variants_are_accepted(data: bytes, delimiter: str | None, expected: list[Any], chunk: int) -> None:
     assert rows_of(data, chunk, delimiter=delimiter) == expected
 
 
@@ -205,38 +205,38 @@ def test_what_people_save(data: bytes, delimiter: str | None, expected: list[Any
         (b'a,b\n1,"Ann\n2,"Bob"\n3,Cid\n', None, "line 2: a quote is opened, .* in the middle of line 3"),
         (b'sep=,\na,b\n0,0\n1,"Ann\n', None, "line 4: a quote is opened and never closed"),
         (b'a,b\n1,"say \\"hi\\""\n', None, "line 2: a quote is written as"),
-        (b'a,b\n1,"say "hi""\n', None, "line 2: a text in quotes has quotes in it"),
-        (b'a,b\n1,2\n"a "big" one",2\n', None, "line 3: a text in quotes has quotes in it"),
+        (b'a,b\n1,"say "hi""\n', None, "line 2: a quoted field"),
+        (b'a,b\n1,2\n"a "big" one",2\n', None, "line 3: a quoted field"),
         (b"id,name\n1,Ann\n", ";", "separated by ',', not by ';'.*Use --delimiter ','"),
         (b"id;name\n1;Ann\n", ",", "separated by ';', not by ','"),
         (b"id;price, EUR\n1;3,50\n", ",", "separated by ';', not by ','"),
         (b"sep=;\na;b\n1;2\n", ",", "says that ';' separates"),
         (b"a,b\n1,2\n1,2,3\n", None, "line 3 has an inconsistent number of columns, 3 for 2 names"),
         (b"#TYPE x\r\na,b\r\n1,2\r\n3\r\n", None, "line 4 has an inconsistent number of columns, 1 for 2 names"),
-        (b'a,b\n"Big" Joe,"x\n2,y\n', None, "line 2: a (quote is opened|text in quotes)"),
+        (b'a,b\n"Big" Joe,"x\n2,y\n', None, "line 2: a (quote is opened|quoted field)"),
         (b"a,b\n1,2\n ,3,4\n", None, "line 3 has an inconsistent number"),
         (b" \n1\n", None, "has no name for column 1"),
         (b"a,b\n \t,\n--\n", None, "line 3 has an inconsistent number"),
     ],
 )
-def test_what_would_be_misread_is_refused(data: bytes, delimiter: str | None, reason: str, chunk: int) -> None:
+def test_ambiguous_files_are_rejected(data: bytes, delimiter: str | None, reason: str, chunk: int) -> None:
     with pytest.raises(UnfitArchive, match=reason):
         rows_of(data, chunk, delimiter=delimiter)
 
 
 @pytest.mark.parametrize("data", [b"", b"a,b\n1\n", b"a,b\n1,2,3\n", b"a\n\xff\n"])
-def test_malformed_files_are_refused(data: bytes) -> None:
+def test_malformed_files_are_rejected(data: bytes) -> None:
     with pytest.raises(UnfitArchive):
         rows_of(data)
 
 
-def test_quotes_without_end_do_not_take_long() -> None:
+def test_unclosed_quotes_are_rejected_quickly() -> None:
     assert rows_of(b'a\n"x' + b"\n" * 200_000 + b'"', chunk=5000) == [{"a": "x" + "\n" * 200_000}]
     with pytest.raises(UnfitArchive, match="never closed"):
         rows_of(b'a\n"' + b"\n" * 200_000, chunk=5000)
 
 
-LOOK = "Look for a quote or a separator that is missing or too much."
+LOOK = "Look for a quote or a separator that is missing or extra."
 TITLE = "If the names of the columns are in line {}, add --skip-lines {}."
 NUMBERED = f"{LOOK} If each row begins with its number, as R writes them, name all columns: --custom-header NAME1,a,b."
 
@@ -256,7 +256,7 @@ NUMBERED = f"{LOOK} If each row begins with its number, as R writes them, name a
         (b"1,Ann\n2,Bob\n", "holds values", "Name the columns: --no-header --custom-header NAME1,NAME2. If"),
     ],
 )
-def test_the_hint_fits_the_fault(data: bytes, why: str, hint: str) -> None:
+def test_hint_matches_the_error(data: bytes, why: str, hint: str) -> None:
     with pytest.raises(UnfitArchive) as refused:
         rows_of(data, delimiter=None, skip_lines=0)
     assert why in refused.value.message
@@ -264,7 +264,7 @@ def test_the_hint_fits_the_fault(data: bytes, why: str, hint: str) -> None:
 
 
 @pytest.mark.parametrize("end", [b"\n", b"\r", b"\r\n"])
-def test_a_line_and_a_text_in_quotes_are_bounded_and_a_file_is_not(monkeypatch: pytest.MonkeyPatch, end: bytes) -> None:
+def test_lines_and_fields_are_bounded_but_files_are_not(monkeypatch: pytest.MonkeyPatch, end: bytes) -> None:
     monkeypatch.setattr(csv_reader, "MAX_LINE_CHARACTERS", 20)
     limit = csv.field_size_limit()
     try:
@@ -278,12 +278,12 @@ def test_a_line_and_a_text_in_quotes_are_bounded_and_a_file_is_not(monkeypatch: 
         csv.field_size_limit(limit)
 
 
-def test_a_text_may_be_longer_than_python_s_csv_takes_by_itself() -> None:
+def test_field_may_exceed_pythons_default_limit() -> None:
     csv.field_size_limit(1 << 17)
     assert rows_of(b"a\n" + b"x" * 200_000) == [{"a": "x" * 200_000}]
 
 
-def test_rows_come_out_in_batches_while_the_file_is_read() -> None:
+def test_rows_are_streamed_in_batches() -> None:
     stream = io.BytesIO(b"id\n" + b"1000\n" * 1100)
     batches = csv_rows(lambda size: stream.read(100), "t.csv")
     assert [(len(batch), stream.tell() // 1000) for batch in batches] == [(500, 2), (500, 5), (100, 5)]

@@ -1,4 +1,4 @@
-"""What a command says when it reaches no server, and rows on their way into a query."""
+"""Connection errors and retries, and passing rows as raw JSON."""
 
 import socket
 import threading
@@ -33,10 +33,10 @@ from tests.reql.conftest import SmallWorld
 from tests.whole_server import in_thread, whole_server
 
 
-def test_where_nobody_listens():
+def test_connection_refused():
     with socket.create_server(("127.0.0.1", 0)) as gone:
         port = gone.getsockname()[1]
-    with pytest.raises(ToolFailed, match=r"refused\. No server runs there; --connect HOST:PORT names another"):
+    with pytest.raises(ToolFailed, match=r"refused.*--connect"):
         ConnectionParams("127.0.0.1", port).connect()
 
 
@@ -65,8 +65,8 @@ class Port:
             link.close()
 
 
-class Closing(Port):
-    """Says what the other side does not understand, and ends."""
+class ClosingPort(Port):
+    """Sends bytes that the client does not understand, and closes the connection."""
 
     def __init__(self, hears_tls):
         self._answer = b"HTTP/1.1 400 Bad Request\r\n" if hears_tls else b""
@@ -82,46 +82,44 @@ class Closing(Port):
 
 
 @pytest.fixture
-def hurried(monkeypatch):
+def short_timeouts(monkeypatch):
     monkeypatch.setattr(driver_client, "CONNECT_TIMEOUT_S", 0.1)
     monkeypatch.setattr(driver_client, "HANDSHAKE_PROBE_TIMEOUT_S", 0.1)
 
 
 @pytest.mark.parametrize("answer", [b"", b"SSH-2.0-OpenSSH\r\n", b"J\0\0\0\n5.7", b"HTTP/1.1 400\0", b"[1]\0"])
-def test_a_port_that_is_no_driver_port_is_said_to_be_none(answer, hurried):
-    with Port(answer) as port, pytest.raises(ToolFailed, match=r"does not answer as a driver port does\. A server pri"):
+def test_wrong_protocol_is_reported(answer, short_timeouts):
+    with Port(answer) as port, pytest.raises(ToolFailed, match="driver port"):
         ConnectionParams("127.0.0.1", port.number).connect()
 
 
-@pytest.mark.parametrize(
-    ("has_tls", "hint"), [(False, "If the server speaks TLS, give --tls-cert"), (True, "leave out --tls-cert")]
-)
-def test_who_speaks_tls_to_a_server_without_it_or_the_other_way_round_is_told(tmp_path, has_tls, hint):
+@pytest.mark.parametrize(("has_tls", "hint"), [(False, "give --tls-cert"), (True, "leave out --tls-cert")])
+def test_tls_mismatch_is_reported(tmp_path, has_tls, hint):
     certificate, _ = pem.make(tmp_path)
 
-    with Closing(has_tls) as port, pytest.raises(ServerUnreachable) as failed:
+    with ClosingPort(has_tls) as port, pytest.raises(ServerUnreachable) as failed:
         ConnectionParams("127.0.0.1", port.number, tls_cert=str(certificate) if has_tls else None).connect()
     assert hint in failed.value.hint
 
 
-def test_a_name_that_the_driver_cannot_send_is_told():
+def test_non_ascii_user_is_rejected():
     with pytest.raises(ToolFailed, match="cannot log in as 'jörg'"):
         ConnectionParams(user="jörg").connect()
 
 
-def test_a_busy_server_gets_its_time(hurried, monkeypatch):
+def test_busy_server_gets_longer_timeout(short_timeouts, monkeypatch):
     monkeypatch.setattr(driver_client, "BUSY_CONNECT_TIMEOUT_S", 0.3)
     refusal = b'{"success":false,"error":"the third time I answered","error_code":12}\0'
     with Port(b"", b'{"success":true', refusal) as port, pytest.raises(ToolFailed, match="the third time I answered"):
         ConnectionParams("127.0.0.1", port.number).connect()
 
 
-def test_no_more_than_five_seconds_pass_before_a_wrong_port_is_told():
+def test_wrong_port_is_reported_within_five_seconds():
     assert driver_client.CONNECT_TIMEOUT_S + 2 * driver_client.HANDSHAKE_PROBE_TIMEOUT_S < 5
 
 
-class Here:
-    """A connection of the driver to a small world."""
+class InProcessConnection:
+    """A driver connection to an in-process server."""
 
     def __init__(self):
         self.world = SmallWorld()
@@ -130,8 +128,8 @@ class Here:
         return self.world.run(orjson.loads(json_encoder().encode(query)), **options)
 
 
-def test_rows_go_into_a_query_as_they_are():
-    here = Here()
+def test_rows_are_spliced_unchanged():
+    here = InProcessConnection()
     here.world.make_table("t", [])
     table = r.db("test").table("t")
     rows = [{"id": 1, "deep": [[1], {"a": []}]}, {"id": "ü", "text": '"\\'}]
@@ -147,9 +145,9 @@ def server(tmp_path_factory):
 
 
 @in_thread
-def test_a_wrong_password_says_what_may_be_wrong_with_it(server):
+def test_wrong_password_has_a_hint(server):
     server.ask(r.db("rethinkdb").table("users").insert({"id": "ann", "password": "secret"}))
-    for password, hint in (("wrong", "--user names the user"), ("secret\n", "begins or ends with white space")):
+    for password, hint in (("wrong", "--password-file"), ("secret\n", "begins or ends with white space")):
         with pytest.raises(ToolFailed, match="Wrong password") as failed:
             ConnectionParams("127.0.0.1", server.port, "ann", password).connect()
         assert hint in failed.value.hint and not isinstance(failed.value, ServerUnreachable)
@@ -159,7 +157,7 @@ def test_a_wrong_password_says_what_may_be_wrong_with_it(server):
 
 
 @in_thread
-def test_a_lost_connection_is_made_anew_and_the_query_repeated(server):
+def test_query_is_retried_after_reconnect(server):
     session = DriverSession(ConnectionParams("127.0.0.1", server.port))
     assert session.run("count", r.range(3)) == [0, 1, 2]
     session.connection.close()
@@ -172,7 +170,7 @@ def test_a_lost_connection_is_made_anew_and_the_query_repeated(server):
 
 
 @in_thread
-def test_a_query_that_always_loses_its_connection_is_given_up(server):
+def test_retries_are_limited(server):
     tried = []
 
     class Query:
@@ -186,8 +184,8 @@ def test_a_query_that_always_loses_its_connection_is_given_up(server):
 
 
 @pytest.mark.parametrize("comes_back", [True, False])
-def test_a_server_that_is_restarted_has_some_time_to_come_back(monkeypatch, comes_back):
-    """One that was never there has none."""
+def test_reconnect_waits_for_a_restart(monkeypatch, comes_back):
+    """The first connection is not retried."""
     clock, tried = SimpleNamespace(now_s=100.0), []
 
     def sleep(seconds):
@@ -212,7 +210,7 @@ def test_a_server_that_is_restarted_has_some_time_to_come_back(monkeypatch, come
         assert RECONNECT_TIMEOUT_S < tried[-1] - 100 < RECONNECT_TIMEOUT_S + 5
 
 
-def test_a_session_that_was_connected_waits_for_its_server_and_has_one_connection_at_a_time(monkeypatch):
+def test_session_reconnects_with_one_connection_at_a_time(monkeypatch):
     small, refusals = FakeServer(), []
 
     def connect():
@@ -236,7 +234,7 @@ def test_a_session_that_was_connected_waits_for_its_server_and_has_one_connectio
 
 
 @pytest.mark.parametrize(("answer", "tries"), [(b"{", 2), (b"H", 1), (b"", 1)])
-def test_only_a_port_that_answers_a_greeting_as_a_server_does_gets_more_time(monkeypatch, answer, tries):
+def test_only_a_driver_port_gets_longer_timeout(monkeypatch, answer, tries):
     limits, heard = [], []
 
     def connect(timeout, **options):
@@ -251,7 +249,7 @@ def test_only_a_port_that_answers_a_greeting_as_a_server_does_gets_more_time(mon
 
     monkeypatch.setattr(driver_client, "r", SimpleNamespace(connect=connect))
     monkeypatch.setattr(driver_client, "HANDSHAKE_PROBE_TIMEOUT_S", 10)
-    with Greeted() as port, pytest.raises(ServerUnreachable, match="does not answer as a driver port does"):
+    with Greeted() as port, pytest.raises(ServerUnreachable, match="driver port"):
         ConnectionParams("127.0.0.1", port.number).connect()
     assert (heard, limits) == (
         [HANDSHAKE_MAGIC],
@@ -268,7 +266,7 @@ def test_only_a_port_that_answers_a_greeting_as_a_server_does_gets_more_time(mon
         ("rethinkdb 2.4", None),
     ],
 )
-def test_the_version_of_a_server(text, numbers):
+def test_server_version(text, numbers):
     session = DriverSession(FakeServer(version=text).target)
     if numbers is None:
         with pytest.raises(ToolFailed, match=f"invalid version string format: {text}"):
@@ -278,7 +276,7 @@ def test_the_version_of_a_server(text, numbers):
 
 
 @in_thread
-def test_rows_are_read_as_texts_and_a_stream_that_is_left_is_ended(server):
+def test_rows_are_read_raw_and_abandoned_cursor_is_closed(server):
     cursors = []
     with server.connect() as connection:
         assert list(read_rows(connection, r.expr([{"a": 1}, 2]), {})) == [[b'{"a":1}', b"2"]]
@@ -291,7 +289,7 @@ def test_rows_are_read_as_texts_and_a_stream_that_is_left_is_ended(server):
 
 
 @in_thread
-def test_a_silent_connection_is_looked_after_and_can_be_broken_off(server):
+def test_keepalive_and_abort(server):
     connection = ConnectionParams("127.0.0.1", server.port).connect()
     enable_keepalive(connection)
     wire = get_socket(connection)
@@ -307,7 +305,7 @@ def test_a_silent_connection_is_looked_after_and_can_be_broken_off(server):
 
 
 @in_thread
-def test_a_password_is_its_utf_8(server):
+def test_password_is_sent_as_utf8(server):
     server.ask(r.db("rethinkdb").table("users").insert({"id": "eve", "password": "süß €"}))
     with ConnectionParams("127.0.0.1", server.port, "eve", "süß €").connect() as connection:
         assert r.expr(1).run(connection) == 1

@@ -1,4 +1,4 @@
-"""What a dump writes, and that there is no archive unless it is whole."""
+"""`rewinddb dump` writes a complete archive or none."""
 
 import errno
 import gzip
@@ -29,7 +29,7 @@ def rows_in(file):
 
 
 @pytest.mark.parametrize("has_views", [True, False])
-def test_an_archive_and_what_is_told_of_it(tmp_path, has_views):
+def test_archive_and_summary(tmp_path, has_views):
     server, file = populated_server(has_views=has_views), tmp_path / "all.tar.gz"
     assert server.json_output(dump.dump, "-f", file) == {
         "file": str(file),
@@ -65,7 +65,7 @@ def test_an_archive_and_what_is_told_of_it(tmp_path, has_views):
     }
 
 
-def test_what_is_written_during_a_dump_is_not_in_it(tmp_path):
+def test_concurrent_writes_are_not_included(tmp_path):
     server = populated_server()
 
     def write(asked):
@@ -78,7 +78,7 @@ def test_what_is_written_during_a_dump_is_not_in_it(tmp_path):
     assert server.run(ORDERS.count()) == 0
 
 
-def test_users_are_only_in_a_dump_of_everything():
+def test_users_are_only_in_a_full_dump():
     server = populated_server()
     for arguments, has_users in (((), True), (("-e", "shop", "-e", "logs"), False)):
         archive = server.command(dump.dump, "-f", "-", *arguments).stdout_bytes
@@ -86,14 +86,14 @@ def test_users_are_only_in_a_dump_of_everything():
         assert ["ann" in str(manifest[part]) for part in ("users", "permissions")] == [has_users] * 2
 
 
-def test_a_server_without_write_hooks_is_not_asked_for_them(tmp_path):
+def test_old_server_is_not_queried_for_hooks(tmp_path):
     server = populated_server(version="rethinkdb 2.3.6")
     assert server.json_output(dump.dump, "-f", tmp_path / "all.tar")["hooks"] == 0
     assert "GetWriteHook" not in server.kinds()
 
 
 @pytest.mark.parametrize("error", [ReqlOpFailedError("Not now."), ReqlDriverError("Connection is closed.")])
-def test_whichever_query_fails_there_is_a_whole_archive_or_none(tmp_path, error):
+def test_any_query_failure_leaves_complete_archive_or_none(tmp_path, error):
     server, file = populated_server(), tmp_path / "shop.tar"
     arguments = ("-f", file, "-e", "shop.orders")
     server.command(dump.dump, *arguments)
@@ -115,7 +115,7 @@ def test_whichever_query_fails_there_is_a_whole_archive_or_none(tmp_path, error)
 
 
 @pytest.mark.parametrize("error", [OSError(errno.ENOSPC, "No space left on device"), KeyboardInterrupt()])
-def test_a_dump_that_cannot_write_stops_reading(tmp_path, monkeypatch, error):
+def test_write_error_stops_reading(tmp_path, monkeypatch, error):
     server = FakeServer()
     for name in "ab":
         server.make_table(name, [{"id": at} for at in range(200)])
@@ -140,7 +140,7 @@ def test_a_dump_that_cannot_write_stops_reading(tmp_path, monkeypatch, error):
         (("--level", 9), ".tar.gz", b"\x1f\x8b"),
     ],
 )
-def test_an_archive_without_a_name_is_called_by_its_date_and_codec(tmp_path, monkeypatch, arguments, ending, start):
+def test_default_name_has_date_and_codec(tmp_path, monkeypatch, arguments, ending, start):
     monkeypatch.chdir(tmp_path)
     server = FakeServer()
     done = server.command(dump.dump, *arguments)
@@ -153,7 +153,7 @@ def test_an_archive_without_a_name_is_called_by_its_date_and_codec(tmp_path, mon
     ]
 
 
-def test_the_name_says_the_codec_unless_a_flag_does(tmp_path):
+def test_codec_follows_file_name_or_option(tmp_path):
     file = tmp_path / "all.tar"
     FakeServer().command(dump.dump, "-f", file)
     assert file.read_bytes().startswith(b"rethinkdb_dump_")
@@ -161,25 +161,25 @@ def test_the_name_says_the_codec_unless_a_flag_does(tmp_path):
     assert gzip.decompress(file.read_bytes()).startswith(b"rethinkdb_dump_") and file.stat().st_size > 10_000
 
 
-def test_beside_an_archive_on_standard_output_all_is_said_on_standard_error(tmp_path):
+def test_messages_go_to_stderr_when_archive_goes_to_stdout(tmp_path):
     server = populated_server(has_views=False)
     for _ in range(2):
         done = server.command(dump.dump, "-f", "-", "--json", "--temp-dir", tmp_path / "new" / "folder")
         assert json.loads(done.stderr)["file"] is None and len(read_tar(done.stdout_bytes)) == 8
     assert list((tmp_path / "new" / "folder").iterdir()) == []
     note, summary, end = server.command(dump.dump, "-f", "-").stderr.splitlines()
-    assert "not at one point in time" in note and "7 rows exported" in summary and end.endswith(": <stdout>")
+    assert "no snapshots" in note and "7 rows exported" in summary and end.endswith(": <stdout>")
     assert server.command(dump.dump, "-f", "-", "--quiet").stderr == ""
 
 
-def test_with_read_outdated_no_query_about_tables_needs_a_leader(tmp_path):
+def test_read_outdated_needs_no_leader(tmp_path):
     server = populated_server()
     for verb, flag in ((dump.dump, "-f"), (dump.export, "-d")):
         server.command(verb, flag, tmp_path / flag, "-e", "logs", "--read-outdated")
         assert {asked.options.get("read_mode") for asked in server.queries[1:]} == {"outdated"}
 
 
-def test_with_debug_an_error_stays_what_it_is(tmp_path):
+def test_debug_propagates_errors(tmp_path):
     server = FakeServer()
     with pytest.raises(ToolFailed, match="Database 'shop' not found"):
         server.command(dump.dump, "-f", tmp_path / "all.tar", "-e", "shop", "--debug")
@@ -191,7 +191,7 @@ def test_with_debug_an_error_stays_what_it_is(tmp_path):
     }
 
 
-def test_all_is_on_the_disk_before_it_has_its_name(tmp_path, monkeypatch):
+def test_archive_is_synced_before_rename(tmp_path, monkeypatch):
     synced = []
     (tmp_path / "all.tar.part").write_bytes(b"of a run that was killed")
     monkeypatch.setattr(
@@ -204,7 +204,7 @@ def test_all_is_on_the_disk_before_it_has_its_name(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("may_read", [True, False])
-def test_the_name_is_on_the_disk_too_where_its_folder_may_be_read(tmp_path, monkeypatch, may_read):
+def test_directory_is_synced_if_readable(tmp_path, monkeypatch, may_read):
     synced = []
 
     def sync(folder):
@@ -218,7 +218,7 @@ def test_the_name_is_on_the_disk_too_where_its_folder_may_be_read(tmp_path, monk
     assert synced == list(tmp_path.iterdir()) == [tmp_path / "all.tar"]
 
 
-def test_all_has_gone_to_standard_output_before_success_is_told(monkeypatch):
+def test_stdout_is_flushed_before_success(monkeypatch):
     pipe = io.BytesIO()
     monkeypatch.setattr(sys, "stdout", SimpleNamespace(buffer=io.BufferedWriter(pipe)))
     with open_destination(None) as raw:
@@ -227,7 +227,7 @@ def test_all_has_gone_to_standard_output_before_success_is_told(monkeypatch):
 
 
 @pytest.mark.parametrize(("folder", "why"), [("none", "No such file or directory"), ("file", "Not a directory")])
-def test_a_place_that_cannot_be_written_is_told(tmp_path, folder, why):
+def test_unwritable_destination_is_reported(tmp_path, folder, why):
     (tmp_path / "file").touch()
     done = FakeServer().command(dump.dump, "-f", tmp_path / folder / "all.tar", code=1)
     assert done.stderr == f"Error: Cannot write {tmp_path / folder}/all.tar: {why}.\n"

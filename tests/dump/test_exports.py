@@ -1,4 +1,4 @@
-"""What an export writes, and that there is no folder unless it is whole."""
+"""`rewinddb export` writes a complete directory or none."""
 
 import errno
 import json
@@ -18,7 +18,7 @@ def files_in(folder):
 
 
 @pytest.mark.parametrize("has_views", [True, False])
-def test_a_folder_and_what_is_told_of_it(tmp_path, has_views):
+def test_directory_and_summary(tmp_path, has_views):
     server, folder = populated_server(has_views=has_views), tmp_path / "some" / "new" / "folder"
     assert server.json_output(dump.export, "-d", folder) == {
         "directory": str(folder),
@@ -39,7 +39,7 @@ def test_a_folder_and_what_is_told_of_it(tmp_path, has_views):
     assert server.views.rows() == []
 
 
-def test_all_is_on_the_disk_before_the_folder_has_its_name_and_then_the_name(tmp_path, monkeypatch):
+def test_files_are_synced_before_rename_and_parent_after(tmp_path, monkeypatch):
     folder, synced = tmp_path / "files", set()
     monkeypatch.setattr(os, "fsync", lambda handle: synced.add((os.fstat(handle).st_ino, folder.exists())))
     populated_server().command(dump.export, "-d", folder)
@@ -47,7 +47,7 @@ def test_all_is_on_the_disk_before_the_folder_has_its_name_and_then_the_name(tmp
     assert len(before) == 9 and synced == {*before, (tmp_path.stat().st_ino, True)}
 
 
-def test_a_folder_without_a_name_is_called_by_its_date(tmp_path, monkeypatch):
+def test_default_name_has_date(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     FakeServer().command(dump.export)
     [folder] = tmp_path.iterdir()
@@ -64,20 +64,20 @@ def test_a_folder_without_a_name_is_called_by_its_date(tmp_path, monkeypatch):
         (("--fields", "b", "--format", "csv", "--spreadsheet"), b"\xef\xbb\xbfb\r\n'=1\r\n'=2\r\n'=3\r\n"),
     ],
 )
-def test_flags_say_what_a_file_holds(tmp_path, flags, text):
+def test_format_and_field_options(tmp_path, flags, text):
     server = FakeServer()
     server.make_table("t", [{"id": at, "a": "long " * (4 - at), "b": f"={at}"} for at in (1, 2, 3)])
     assert server.command(dump.export, "-d", tmp_path / "files", "-e", "test.t", *flags).stderr == ""
     assert list(files_in(tmp_path / "files").values()).count(text) == 1
 
 
-def test_of_a_table_without_rows_no_field_is_missed(tmp_path):
+def test_empty_table_reports_no_missing_field(tmp_path):
     flags = ("-e", "shop.empty", "--format", "csv", "--fields", "a,b")
     assert populated_server().command(dump.export, "-d", tmp_path / "files", *flags).stderr == ""
     assert files_in(tmp_path)["files/shop/empty.csv"] == b"a,b\r\n"
 
 
-def test_whichever_query_fails_nothing_is_left(tmp_path):
+def test_any_query_failure_leaves_nothing(tmp_path):
     server = populated_server(has_views=False)
     server.command(dump.export, "-d", tmp_path / "whole", "-e", "shop.orders")
     for number in range(len(server.queries)):
@@ -86,7 +86,7 @@ def test_whichever_query_fails_nothing_is_left(tmp_path):
         assert "Not now." in done.stderr and [path.name for path in tmp_path.iterdir()] == ["whole"]
 
 
-def test_an_export_that_finds_no_space_stops_reading_and_leaves_nothing(tmp_path, monkeypatch):
+def test_full_disk_stops_reading_and_leaves_nothing(tmp_path, monkeypatch):
     server = populated_server()
     server.run(ORDERS.insert([{"id": at} for at in range(5, 60)]))
 
@@ -99,7 +99,7 @@ def test_an_export_that_finds_no_space_stops_reading_and_leaves_nothing(tmp_path
     assert list(tmp_path.iterdir()) == [] and server.views.rows() == []
 
 
-def test_a_place_that_cannot_be_written_is_told(tmp_path):
+def test_unwritable_destination_is_reported(tmp_path):
     (tmp_path / "file").touch()
     done = FakeServer().command(dump.export, "-d", tmp_path / "file" / "in" / "files", code=1)
     assert done.stderr == f"Error: Cannot write {tmp_path}/file/in/files: Not a directory.\n"

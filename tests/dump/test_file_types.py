@@ -1,4 +1,4 @@
-"""Files that are something else are called what they are."""
+"""Unsupported files are rejected with their actual type."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def start(data: bytes, is_archive: bool) -> bytes:
 
 
 @pytest.mark.parametrize("packing", sorted(PACK))
-def test_a_packed_text(packing: str) -> None:
+def test_compressed_text_is_read(packing: str) -> None:
     stream = open_decompressed(io.BytesIO(PACK[packing](b"id,name\n" * 1000)), "x.file", is_archive=False)
     assert stream.read(3) == b"id,"
     assert stream.read(5) == b"name\n"
@@ -45,25 +45,25 @@ def test_a_packed_text(packing: str) -> None:
         (b"\n<!DOCTYPE html><title>Log in</title>", "a web page"),
         (b"\xef\xbb\xbf<html>", "a web page"),
         (b"7z\xbc\xaf\x27\x1c\0", "a 7z archive"),
-        (b"SQLite format 3\0", "a database of SQLite"),
+        (b"SQLite format 3\0", "an SQLite database"),
     ],
 )
-def test_what_a_file_is(data: bytes, what: str, is_archive: bool, outer: str) -> None:
+def test_unsupported_type_is_named(data: bytes, what: str, is_archive: bool, outer: str) -> None:
     with pytest.raises(UnfitArchive, match=rf"x\.file is {what}"):
         start(PACK[outer](data) if outer else data, is_archive)
 
 
 @pytest.mark.parametrize("inner", sorted(PACK))
-def test_packed_twice(inner: str) -> None:
-    with pytest.raises(UnfitArchive, match=f"packed twice: {inner} inside gz. Unpack it once"):
+def test_double_compression_is_rejected(inner: str) -> None:
+    with pytest.raises(UnfitArchive, match=f"{inner} inside gz"):
         start(gzip.compress(PACK[inner](b"id,name\n")), False)
 
 
 @pytest.mark.parametrize("text", [b"PK,name\n1,x\n", b"BZh,x\n", b"PAR1,b\n", b"", b"<3,b\n"])
-def test_a_text_that_begins_like_something_else(text: bytes) -> None:
+def test_text_resembling_magic_bytes_is_accepted(text: bytes) -> None:
     assert start(text, False) == text[:5]
 
 
-def test_json_is_no_archive() -> None:
+def test_json_is_rejected_as_archive() -> None:
     with pytest.raises(UnfitArchive, match=r"is JSON, not an archive\. Load it with `rewinddb import"):
         start(b'[{"id": 1}]', True)

@@ -1,4 +1,4 @@
-"""What flags and first rows make of a file, and what an import tells."""
+"""`rewinddb import`: options, detection from the first rows, and notices."""
 
 import errno
 import gzip
@@ -18,7 +18,7 @@ ROWS = [{"id": "1", "a": "é"}, {"id": "2", "a": "x"}]
 @pytest.fixture
 def load(tmp_path):
     def load(server, name, content, *flags, code=0):
-        """-> what is said beside the summary."""
+        """Imports a file and returns the messages other than the summary."""
         (tmp_path / name).write_bytes(content.encode() if isinstance(content, str) else content)
         into = ("-f", tmp_path / name, "--table", "test.t", "--clients", 1)
         return server.command(dump.import_, *into, *flags, code=code).stderr
@@ -42,7 +42,7 @@ def load(tmp_path):
     ],
     ids=lambda value: " ".join(value) if isinstance(value, list) else "",
 )
-def test_name_and_flags_say_how_a_file_is_read(load, name, content, flags):
+def test_format_follows_file_name_and_options(load, name, content, flags):
     server = FakeServer()
     assert load(server, name, content, *flags) == ""
     assert server.run(r.table("t").order_by("id")) == ROWS
@@ -53,7 +53,7 @@ def test_name_and_flags_say_how_a_file_is_read(load, name, content, flags):
     [
         ("t.json", '{"id": {"0": 1, "1": 2}}', [], "t.json holds columns, not rows, as pandas writes them."),
         ("t.json", '{"a": [{"n": 1}], "b": [{"n": 1}]}', ["--pkey", "n"], "give it a field 'n'"),
-        ("t.json", '[{"id": 1e400}]', [], "A row has a value that no server takes"),
+        ("t.json", '[{"id": 1e400}]', [], "infinity"),
         ("t.ndjson", "", [], "The file t.ndjson is empty."),
         ("t.csv", "id;a\n1;2\n", ["--delimiter", "|"], "--delimiter ';'"),
         ("t.csv", b"id\nGen\xe8ve\n", [], "--encoding windows-1252"),
@@ -61,7 +61,7 @@ def test_name_and_flags_say_how_a_file_is_read(load, name, content, flags):
         ("t.json", '[{"id": "too long"}]', ["--max-document-size", 10], "has a row of"),
     ],
 )
-def test_what_the_first_rows_show_is_refused_before_a_table_is_made(load, name, content, flags, why):
+def test_bad_first_rows_are_rejected_before_creating_tables(load, name, content, flags, why):
     server = FakeServer()
     before = server.machine.applied_index
     assert why in load(server, name, content, *flags, code=1)
@@ -75,22 +75,22 @@ def test_what_the_first_rows_show_is_refused_before_a_table_is_made(load, name, 
         ('{"n": 1}\n', ["--pkey", "key"], []),
         ('{"id": 1, "a": {"$oid": "5f", "b": 1}, "b": {"c": 1}, "c": ["$oid"]}\n', [], []),
         ("[]", ["--fields", "a"], []),
-        ('{"id": 1, "a": {"$date": 1}, "b": {"$oid": "5f"}}\n', [], ["$date of MongoDB in 'a'"]),
+        ('{"id": 1, "a": {"$date": 1}, "b": {"$oid": "5f"}}\n', [], ["MongoDB's $date in 'a'"]),
         ('{"id": 1, "a": 9007199254740993}\n{"id": 2, "a": 9007199254740995}', [], ["9007199254740993 in 'a'"]),
         ('{"ID": 1}\n{"ID": 2}', [], ["'ID', not 'id'"]),
     ],
 )
-def test_what_may_not_be_meant_is_told_once(load, content, flags, notes):
+def test_likely_mistake_is_reported_once(load, content, flags, notes):
     lines = load(FakeServer(), "t.json", content, *flags).splitlines()
     assert len(lines) == len(notes)
     assert all(line.startswith(f"NOTE: t.json has {note}") for line, note in zip(lines, notes, strict=True))
 
 
 @pytest.mark.parametrize(("content", "is_doubled"), [('{"id": 1}\n{"id": 2}', False), ('{"id": 1}\n{"a": 2}', True)])
-def test_who_is_advised_to_force_hears_of_rows_that_it_would_double(load, content, is_doubled):
+def test_force_hint_warns_of_duplicates(load, content, is_doubled):
     server = FakeServer()
     server.make_table("t", [])
-    assert ("would be there twice" in load(server, "t.json", content, code=1)) == is_doubled
+    assert ("duplicated" in load(server, "t.json", content, code=1)) == is_doubled
 
 
 @pytest.mark.parametrize(
@@ -102,7 +102,7 @@ def test_who_is_advised_to_force_hears_of_rows_that_it_would_double(load, conten
     ],
     ids=["csv", "firebase", "geojson"],
 )
-def test_what_is_detected_is_used_and_reported_once(load, name, content, notes):
+def test_detected_settings_are_used_and_reported_once(load, name, content, notes):
     server = FakeServer()
     assert len(load(server, name, content).splitlines()) == notes
     assert server.run(r.table("t").order_by("id")) == ROWS
@@ -125,7 +125,7 @@ def test_own_csv_export_is_imported_whatever_its_fields_are_named(tmp_path, row,
     assert new.run(r.table("t").get("a")) == row
 
 
-def test_the_description_beside_a_file_names_its_key(load, tmp_path):
+def test_adjacent_info_sets_primary_key(load, tmp_path):
     (tmp_path / "t.info").write_text('{"primary_key": "n"}')
     server = FakeServer()
     assert "t.json is empty" in load(server, "t.json", "", code=1)
@@ -134,20 +134,20 @@ def test_the_description_beside_a_file_names_its_key(load, tmp_path):
     assert "twice" not in load(server, "t.json", '{"n": 1}', code=1)
 
 
-def test_a_folder_of_other_files_has_nothing_to_import(tmp_path):
+def test_unrelated_directory_has_nothing_to_import(tmp_path):
     (tmp_path / "notes.txt").touch()
     assert "There is nothing to import" in FakeServer().command(dump.import_, "-d", tmp_path, code=1).stderr
 
 
-def test_rows_before_a_fault_are_kept_only_if_that_is_asked_for(load):
+def test_partial_rows_are_kept_only_with_keep_partial(load):
     server, content = FakeServer(), "".join(f'{{"id": {at}}}\n' for at in range(6)) + '{"id": }'
     assert "see line 7" in load(server, "t.json", content, code=1)
     assert server.is_untouched()
-    assert "not whole: test.t." in load(server, "t.json", content, "--keep-partial", "--batch-size", 1, code=1)
+    assert "incomplete: test.t." in load(server, "t.json", content, "--keep-partial", "--batch-size", 1, code=1)
     assert server.run(r.table("t").count()) == 6
 
 
-def test_a_file_that_cannot_be_read_is_told(load, tmp_path, monkeypatch):
+def test_unreadable_file_is_reported(load, tmp_path, monkeypatch):
     def fail(*arguments, **options):
         raise OSError(errno.EIO, "Input/output error")
 
@@ -156,7 +156,7 @@ def test_a_file_that_cannot_be_read_is_told(load, tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("form", ["json", "ndjson"])
-def test_a_folder_and_what_is_told_of_it(tmp_path, form):
+def test_directory_and_summary(tmp_path, form):
     old, server = populated_server(), FakeServer()
     old.command(dump.export, "-d", tmp_path / "files", "--format", form)
     for flags in (["--clients", 1], ["--clients", 3, "--force"]):
@@ -182,7 +182,7 @@ def test_a_folder_and_what_is_told_of_it(tmp_path, form):
     assert f"The file {tmp_path}/files/shop/empty.{form} begins neither" in said
 
 
-def test_whichever_query_fails_all_rows_are_there_or_none(tmp_path):
+def test_any_query_failure_leaves_all_rows_or_none(tmp_path):
     populated_server().command(dump.export, "-d", tmp_path / "files", "-e", "shop.orders")
     server, arguments = FakeServer(), ("-d", tmp_path / "files", "--clients", 1)
     server.command(dump.import_, *arguments)

@@ -1,4 +1,4 @@
-"""Which indexes are built anew, how many at once, and that queries have an index all the time."""
+"""`rewinddb index-rebuild`: selection, concurrency, and that queries always have an index."""
 
 import pytest
 from rethinkdb.errors import ReqlOpFailedError
@@ -28,7 +28,7 @@ def with_indexes():
         (["-r", "test.t", "--force"], "3 indexes: `test.t:a`, `test.t:b`, `test.t:c`"),
     ],
 )
-def test_outdated_indexes_of_the_chosen_tables_are_built_anew(flags, said):
+def test_outdated_indexes_of_selected_tables_are_rebuilt(flags, said):
     server = with_indexes()
     before = server.run(T.index_status())
     server.after = lambda asked, answer: (
@@ -40,7 +40,7 @@ def test_outdated_indexes_of_the_chosen_tables_are_built_anew(flags, said):
 
 
 @pytest.mark.parametrize(("at_once", "pauses"), [(1, 3), (2, 2), (5, 1)])
-def test_so_many_are_built_at_once_and_none_takes_the_place_of_another_before_it_is_ready(at_once, pauses):
+def test_concurrency_is_limited_and_only_ready_indexes_replace(at_once, pauses):
     server, seen, counts = with_indexes(), set(), []
 
     def slowly(asked, answer):
@@ -56,7 +56,7 @@ def test_so_many_are_built_at_once_and_none_takes_the_place_of_another_before_it
     assert server.pauses == [0.1] * pauses
 
 
-def test_whichever_query_fails_the_index_stays_and_the_next_run_clears_up():
+def test_any_query_failure_keeps_index_and_next_run_cleans_up():
     server, flags = with_indexes(), ("-r", "test.u", "--force")
     server.command(dump.index_rebuild, *flags)
     for number in range(len(server.queries)):

@@ -1,4 +1,4 @@
-"""Rows are cut out of a file whatever its layout, whatever the chunks, and nothing else gets through."""
+"""Splitting JSON files into rows, for any layout and chunking. Only valid objects are returned."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def cut(data: bytes, sizes: list[int] | None = None, **options: Any) -> list[byt
 
 
 @given(rows, st.sampled_from(sorted(LAYOUTS)), st.lists(st.integers(1, 40), max_size=6))
-def test_every_layout_in_every_cutting(rows: list[Any], layout: str, sizes: list[int]) -> None:
+def test_any_layout_and_chunking(rows: list[Any], layout: str, sizes: list[int]) -> None:
     data = LAYOUTS[layout](rows).encode()
     if not data.strip():
         with pytest.raises(UnfitArchive, match="is empty"):
@@ -64,14 +64,14 @@ def test_every_layout_in_every_cutting(rows: list[Any], layout: str, sizes: list
 
 
 @given(rows, st.integers(0, 400), st.integers(1, 50))
-def test_a_cut_array_is_noticed(rows: list[Any], size: int, chunk: int) -> None:
+def test_truncated_array_is_detected(rows: list[Any], size: int, chunk: int) -> None:
     data = rethinkdb_layout(rows).encode().rstrip()
     with pytest.raises(UnfitArchive):
         cut(data[: min(size, len(data) - 1)], [chunk])
 
 
 @given(st.binary(max_size=80) | st.text('[]{},:"\\ \n\t1ae', max_size=60).map(str.encode), st.integers(1, 20))
-def test_whatever_comes_out_is_an_object(data: bytes, chunk: int) -> None:
+def test_every_result_is_an_object(data: bytes, chunk: int) -> None:
     try:
         found = cut(data, [chunk])
     except UnfitArchive:
@@ -112,7 +112,7 @@ def test_whatever_comes_out_is_an_object(data: bytes, chunk: int) -> None:
     ],
 )
 @pytest.mark.parametrize("chunk", [1, 7, 1000])
-def test_what_is_not_a_list_of_rows_is_refused(data: bytes, chunk: int) -> None:
+def test_non_rows_are_rejected(data: bytes, chunk: int) -> None:
     with pytest.raises(UnfitArchive):
         cut(data, [chunk])
 
@@ -120,7 +120,7 @@ def test_what_is_not_a_list_of_rows_is_refused(data: bytes, chunk: int) -> None:
 @pytest.mark.parametrize("chunk", [1, 7, 1000])
 @pytest.mark.parametrize("end", [b",]", b",\n]\n", b",\n" + b"\n" * 50 + b"]\n", b"\n]"])
 @pytest.mark.parametrize("between", [b",", b" ", b"\n"])
-def test_commas_that_rethinkdbs_import_does_not_mind(between: bytes, end: bytes, chunk: int) -> None:
+def test_lenient_commas_as_in_rethinkdb(between: bytes, end: bytes, chunk: int) -> None:
     assert cut(b'[{"a":1}' + between + b'{"b":2}' + end, [chunk]) == [b'{"a":1}', b'{"b":2}']
 
 
@@ -134,12 +134,12 @@ def test_commas_that_rethinkdbs_import_does_not_mind(between: bytes, end: bytes,
         (b'[\n{"a":1},\n{"a":"b\n]\n', "a row has no end: see line 3"),
     ],
 )
-def test_a_fault_is_found_by_its_line(data: bytes, reason: str, chunk: int) -> None:
+def test_error_names_the_line(data: bytes, reason: str, chunk: int) -> None:
     with pytest.raises(UnfitArchive, match=reason):
         cut(data, [chunk])
 
 
-def test_rows_are_bounded() -> None:
+def test_row_size_is_bounded() -> None:
     data = b'[{"a":"' + b"x" * 5000 + b'"}]'
     assert len(cut(data, [100], row_bytes_max=6000)) == 1
     for chunk in (100, 10000):
@@ -161,7 +161,7 @@ def test_nesting_is_bounded() -> None:
     assert cut(b"[\n" + wide + b"\n]\n") == [wide]
 
 
-def test_white_space_without_end_is_not_kept() -> None:
+def test_endless_white_space_is_not_buffered() -> None:
     cutter = JsonRowSplitter("t.json", row_bytes_max=1000)
     for _ in range(100):
         assert cutter.feed(b" " * 1000) == []
@@ -174,18 +174,18 @@ def test_white_space_without_end_is_not_kept() -> None:
         (b'[{"id":1} x {"id":2}]', "is not a list of rows: see line 1"),
         (b"// people\n[{}]", "begins neither with an array nor with an object, but with '// people': see line 1"),
         (b'{"id":1}\n' + b"x" * 50, rf"holds something other than objects: '{'x' * 40}\.\.\.': see line 2"),
-        (b'[{"id":1}]\n[{"id":2}]\n', r"""goes on behind its end with '\[{"id":2}\]': see line 2\. Write each row"""),
+        (b'[{"id":1}]\n[{"id":2}]\n', r"""continues after its end with '\[{"id":2}\]': see line 2\. Write each row"""),
         (b'[{"id":1},\n{"id":"' + b"x" * 1000 + b'"}]', "has a row of 1009 bytes; the limit is 1000: see line 2"),
         (b'[{"id":1},\n{"id":"' + b"x" * 1000, "has a row of more than 1000 bytes: see line 2"),
     ],
 )
-def test_what_is_no_row_that_a_server_takes_is_told_with_its_line(text: bytes, why: str) -> None:
+def test_invalid_row_is_reported_with_its_line(text: bytes, why: str) -> None:
     with pytest.raises(UnfitArchive, match=why):
         cut(text, row_bytes_max=1000)
 
 
 @pytest.mark.slow
-def test_a_row_of_many_chunks() -> None:
+def test_row_spanning_many_chunks() -> None:
     row = b'{"a":"' + b"x" * 3_000_000 + b'"}'
     assert cut(b"[\n" + row + b",\n" + row + b"\n]\n", [10_000]) == [row, row]
     assert cut(b"[" + row + b"," + row + b"," + row + b"]", [100_000]) == [row, row, row]
@@ -197,7 +197,7 @@ LONG = 6 << 20
 @pytest.mark.slow
 @pytest.mark.parametrize("text", [b"x", b'\\"', b"\\u0041", b"ab\\n"])
 @pytest.mark.parametrize("layout", [b'{"id":1,"text":"%s"}', b'{"id":\n1,\n"text":"%s"\n}'])
-def test_a_long_text_takes_a_few_times_its_length_in_memory(text, layout):
+def test_memory_is_linear_in_string_length(text, layout):
     file = BytesIO(b"[" + layout % (text * (LONG // len(text))) + b'\n,{"id":2}]')
     tracemalloc.start()
     try:
@@ -209,14 +209,14 @@ def test_a_long_text_takes_a_few_times_its_length_in_memory(text, layout):
     assert peak < 8 * LONG
 
 
-def test_brackets_without_an_end_are_refused_before_all_of_them_are_read():
+def test_unclosed_brackets_are_rejected_early():
     file = BytesIO(b'[{"id":1,"list":' + b"[" * (9 << 20))
     with pytest.raises(UnfitArchive, match="nested too deep"):
         list(json_rows(file.read, "t.json"))
     assert file.tell() < 8 << 20
 
 
-def test_rows_behind_a_long_one_are_found():
+def test_rows_after_a_long_row_are_found():
     file = BytesIO(b'[\n{"id":0,"text":"' + b"x" * (9 << 20) + b'"},\n' + b'{"id":1},\n' * 200_000 + b'{"id":2}\n]')
     cutter = JsonRowSplitter("t.json")
     rows = 0
@@ -228,19 +228,19 @@ def test_rows_behind_a_long_one_are_found():
 @pytest.mark.parametrize(
     "text", [r"\ud83d", r"\ud83d\ude00\ud83d", r"\ude00", r"\n\ud83d", r"\\\uD83D", r"\ud83d\u0041"]
 )
-def test_half_a_character_is_told(text: str) -> None:
-    """A text that JavaScript cut within an emoji; the parser calls the file truncated."""
-    with pytest.raises(UnfitArchive, match=r"half a character, \\u[dD].*see line 2\. Remove it"):
+def test_unpaired_surrogate_is_reported(text: str) -> None:
+    """JavaScript can cut a string within an emoji; the parser then wrongly reports a truncated file."""
+    with pytest.raises(UnfitArchive, match=r"surrogate, \\u[dD].*see line 2\. Remove it"):
         cut(f'[{{"a": 1}},\n{{"a": "{text}"}}]'.encode())
 
 
-def test_whole_characters_are_not() -> None:
+def test_surrogate_pairs_are_accepted() -> None:
     rows = cut(rb'[{"a": "\ud83d\ude00"}, {"a": "\\ud83d"}]')
     assert [json.loads(row)["a"] for row in rows] == ["\U0001f600", "\\ud83d"]
 
 
 @pytest.mark.parametrize("layout", sorted(LAYOUTS))
-def test_the_limit_for_a_row_holds_in_every_layout(layout: str) -> None:
+def test_row_limit_applies_to_every_layout(layout: str) -> None:
     data = LAYOUTS[layout]([{"id": 1}, {"a": "x" * 100}, {"id": 2}]).encode()
     rows = cut(data)
     for sizes in ([1], [7], [50], [1000]):
@@ -250,7 +250,7 @@ def test_the_limit_for_a_row_holds_in_every_layout(layout: str) -> None:
 
 
 @pytest.mark.parametrize("layout", [b"[\n%s\n]\n", b"[%s]", b"%s\n"])
-def test_900_levels_are_taken_and_no_more(layout: bytes) -> None:
+def test_nesting_limit_is_900(layout: bytes) -> None:
     for levels in (900, 901):
         row = b'{"a":[[]],"b":' + b"[" * (levels - 1) + b"]" * (levels - 1) + b"}"
         if levels == 900:
@@ -267,17 +267,17 @@ def test_900_levels_are_taken_and_no_more(layout: bytes) -> None:
         (b'[\n{"a":1},\n{"a":\n-Infinity}\n]', "has a row that is not JSON at ", 4, "Write null"),
         (b'[\n{"a":1},\n{"a":\nword}\n]', "has a row that is not JSON at 'word'", 4, ""),
         (b'[\n{"a":1},\n{"a":1,\n}\n]', "has a row that is not JSON (", 4, ""),
-        (b'[\n{"a":1},\n,\n{"a":2}\n]', "has a comma too much", 3, ""),
-        (b'[\n{"a":1},\n,\n]', "has a comma too much", 3, ""),
-        (b'[\n,\n{"a":1}\n]', "has a comma too much", 2, ""),
-        (b'{"a":1}\n,{"a":2}\n', "has a comma too much", 2, ""),
+        (b'[\n{"a":1},\n,\n{"a":2}\n]', "has an extra comma", 3, ""),
+        (b'[\n{"a":1},\n,\n]', "has an extra comma", 3, ""),
+        (b'[\n,\n{"a":1}\n]', "has an extra comma", 2, ""),
+        (b'{"a":1}\n,{"a":2}\n', "has an extra comma", 2, ""),
         (b'[\n{"a":1},\n[1]\n]', "holds an array where a row should be", 3, ""),
         (b'{"a":1}\n]\n', "holds something other than objects: ']'", 2, ""),
-        (b'[\n{"a":1}\n]\n\nx', "goes on behind its end with 'x'", 5, ""),
-        (b'[\n{"a":1}\n]\n[{"a":2}]', "goes on behind its end with '[", 4, "Write each"),
+        (b'[\n{"a":1}\n]\n\nx', "continues after its end with 'x'", 5, ""),
+        (b'[\n{"a":1}\n]\n[{"a":2}]', "continues after its end with '[", 4, "Write each"),
     ],
 )
-def test_each_fault_is_called_what_it_is(data: bytes, why: str, line: int, hint: str, chunk: int) -> None:
+def test_each_error_names_its_cause(data: bytes, why: str, line: int, hint: str, chunk: int) -> None:
     with pytest.raises(UnfitArchive) as refused:
         cut(data, [chunk])
     assert refused.value.message.startswith(f"The file t.json {why}")
@@ -285,7 +285,7 @@ def test_each_fault_is_called_what_it_is(data: bytes, why: str, line: int, hint:
 
 
 @pytest.mark.parametrize("layout", ["rethinkdb", "indented", "one by line"])
-def test_rows_come_out_while_the_file_is_read(layout: str) -> None:
+def test_rows_are_streamed(layout: str) -> None:
     data, cutter = LAYOUTS[layout]([{"id": at} for at in range(100)]).encode(), JsonRowSplitter("t.json")
     counts = [len(cutter.feed(data[start : start + 100])) for start in range(0, len(data), 100)]
     assert all(counts[:-1]) and (sum(counts), cutter.finish()) == (100, [])

@@ -1,4 +1,4 @@
-"""Rows on their way into a table: in which batches, how they are counted, and what a failure leaves."""
+"""Inserting rows: batching, counting, retries and failures."""
 
 import threading
 
@@ -44,7 +44,7 @@ def sent(server):
     return [[row["id"] for _, row in asked.term[1][1][1]] for asked in server.queries]
 
 
-def test_each_load_has_a_label_of_its_own_where_the_server_knows_labels(server):
+def test_each_load_has_its_own_label_where_supported(server):
     for number in range(2):
         load(server, [{"id": number}], [{"id": number + 2}], job="import")
     labels = [asked.options["query_label"] for asked in server.queries]
@@ -55,7 +55,7 @@ def test_each_load_has_a_label_of_its_own_where_the_server_knows_labels(server):
     assert ["query_label" in asked.options for asked in server.queries] == [True, False, False]
 
 
-def test_a_batch_is_bounded_in_rows_and_in_bytes_and_no_smaller(server, monkeypatch):
+def test_batches_are_filled_to_row_and_byte_limits(server, monkeypatch):
     monkeypatch.setattr(loader, "BATCH_BYTES", 100)
     lengths = [200, 0, 0, 0, 0, 40, 40, 30, 200, 0]
     rows = [{"id": at, "a": "x" * length} for at, length in enumerate(lengths)]
@@ -65,12 +65,12 @@ def test_a_batch_is_bounded_in_rows_and_in_bytes_and_no_smaller(server, monkeypa
 
 
 @pytest.mark.parametrize("durability", ["soft", "hard"])
-def test_rows_are_written_as_durably_as_is_asked_for(server, durability):
+def test_requested_durability_is_used(server, durability):
     load(server, [{"id": 1}], durability=durability)
     assert server.queries[0].term[2]["durability"] == durability
 
 
-def test_with_force_rows_replace_others_and_pass_by_the_write_hook(server):
+def test_force_replaces_rows_and_bypasses_hook(server):
     server.run(r.table("t").insert([{"id": at} for at in (1, 2, 3)]))
     server.run(r.table("t").set_write_hook(lambda context, old, new: new.merge({"hooked": True})))
     table = load(server, [{"a": 0}], [{"id": 1}, {"id": 2, "a": 2}], [{"id": 3}], force=True, has_hook=True)
@@ -78,14 +78,14 @@ def test_with_force_rows_replace_others_and_pass_by_the_write_hook(server):
     assert server.run(r.table("t").order_by("id").without("id")) == [{}, {"a": 2}, {}, {"a": 0}]
 
 
-def test_after_a_batch_that_failed_no_other_is_written_or_waited_for(server):
+def test_failed_batch_stops_the_load(server):
     server.before = fail_query(1, ReqlOpFailedError("Not now."))
     with pytest.raises(ToolFailed, match=r"Error when importing into table 'test\.t': Not now\."):
         load(server, [{"id": at} for at in range(10)], batch_rows=1)
     assert sent(server) == [[0], [1]]
 
 
-def test_a_batch_is_tried_again_on_a_new_connection_each_time(server):
+def test_batch_is_retried_on_a_new_connection(server):
     def lose(asked):
         if len(server.queries) < MAX_ATTEMPTS:
             raise ReqlDriverError("Connection is closed.")
@@ -95,11 +95,9 @@ def test_a_batch_is_tried_again_on_a_new_connection_each_time(server):
     assert len(server.connections) == MAX_ATTEMPTS
 
 
-@pytest.mark.parametrize(
-    ("row", "why"), [(b'{"a":1}', "repeating it could double it"), (b'{"id":1e400}', "a value that no server takes")]
-)
+@pytest.mark.parametrize(("row", "why"), [(b'{"a":1}', "could duplicate"), (b'{"id":1e400}', "infinity")])
 @pytest.mark.parametrize("force", [False, True])
-def test_what_cannot_be_tried_again_is_told(server, monkeypatch, row, why, force):
+def test_unsafe_retry_is_an_error(server, monkeypatch, row, why, force):
     def lose(*arguments):
         raise ReqlDriverError("Connection is closed.")
 
@@ -108,7 +106,7 @@ def test_what_cannot_be_tried_again_is_told(server, monkeypatch, row, why, force
         load(server, [{"id": 0}, row], force=force)
 
 
-def test_what_was_handed_over_can_be_kept_as_far_as_the_server_takes_it(server):
+def test_queued_rows_are_kept_if_the_server_accepts_them(server):
     table = LoadedTable(TableName("test", "t"), "id", is_new=True)
     loader = RowLoader(LoadOptions(target=server.target, clients=1, batch_rows=1), ProgressBar("", None, show=False))
     loader.put(table, [b'{"id":1}', b'{"id":2}', b'{"id":1}'])

@@ -1,4 +1,4 @@
-"""Tables that pandas wrote as one object are no rows."""
+"""A pandas table that was written as one object is rejected."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from rewinddb.dump.pandas_json import reject_pandas_table
+from rewinddb.dump.wrapped_rows import reject_pandas_table
 from rewinddb.model.errors import UnfitArchive
 
 
@@ -21,7 +21,7 @@ from rewinddb.model.errors import UnfitArchive
         {"schema": {"fields": [], "pandas_version": "1.4.0"}, "data": []},  # orient="table"
     ],
 )
-def test_a_table_of_pandas_is_refused_with_the_call_that_writes_rows(document: dict[str, Any]) -> None:
+def test_pandas_table_is_rejected_with_the_right_call(document: dict[str, Any]) -> None:
     with pytest.raises(UnfitArchive, match=r'orient="records"'):
         reject_pandas_table([json.dumps(document).encode()], "t.json")
 
@@ -43,5 +43,5 @@ def test_a_table_of_pandas_is_refused_with_the_call_that_writes_rows(document: d
         [{"id": {"0": 1}}, {"id": {"0": 2}}],
     ],
 )
-def test_rows_are_not(rows: list[dict[str, Any]]) -> None:
+def test_ordinary_rows_are_accepted(rows: list[dict[str, Any]]) -> None:
     reject_pandas_table([json.dumps(row).encode() for row in rows], "t.json")

@@ -1,4 +1,4 @@
-"""Archives of ours and of RethinkDB's, from a file and through a pipe: all comes back, or nothing stays."""
+"""Restoring RewindDB's and RethinkDB's archives from a file or a pipe: everything, or nothing."""
 
 import errno
 import json
@@ -19,14 +19,14 @@ NONSENSE = {"indexes": [{"index": "city", "function": {"$reql_type$": "BINARY", 
 
 @cache
 def dumped():
-    """A dump, and what it is of."""
+    """Returns a dump and the state that it was taken from."""
     server = populated_server()
     members = read_tar(server.command(dump.dump, "-f", "-").stdout_bytes)
     return SimpleNamespace(members=members, tables=server.tables(), accounts=server.accounts())
 
 
 def members(form="ours"):
-    """Those of the dump as it is, or without what RethinkDB does not write, in one of the orders that it may have."""
+    """Returns the dump's members, or only those that RethinkDB writes, in one of its possible orders."""
     ours = dumped().members
     if form == "ours":
         return dict(ours)
@@ -51,7 +51,7 @@ def restore(tmp_path):
 
 @pytest.mark.parametrize("way", ["file", "pipe"])
 @pytest.mark.parametrize("form", ["ours", "descriptions first", "rows first", "table by table"])
-def test_all_comes_back_whatever_the_order(restore, tmp_path, form, way):
+def test_any_member_order_is_restored(restore, tmp_path, form, way):
     server, is_ours = FakeServer(), form == "ours"
     told = json.loads(restore(server, members(form), "--json", way=way).stdout)
     assert told == {
@@ -69,9 +69,9 @@ def test_all_comes_back_whatever_the_order(restore, tmp_path, form, way):
     assert server.accounts() == (dumped().accounts if is_ours else FakeServer().accounts())
 
 
-def test_an_archive_without_sums_is_told_of(restore):
+def test_missing_checksums_are_reported(restore):
     assert restore(FakeServer(), members(), "-i", "logs").stderr == ""
-    assert "NOTE: the archive has no sums" in restore(FakeServer(), members("rows first"), "-i", "logs").stderr
+    assert "no checksums" in restore(FakeServer(), members("rows first"), "-i", "logs").stderr
 
 
 @pytest.mark.parametrize(
@@ -83,7 +83,7 @@ def test_an_archive_without_sums_is_told_of(restore):
         (["--as", "shop=logs"], dict(zip(["logs.lines", "logs.empty", "logs.orders"], ALL, strict=True)), True),
     ],
 )
-def test_flags_say_what_comes_back_and_under_which_name(restore, flags, names, has_users):
+def test_selection_and_rename_options(restore, flags, names, has_users):
     server = FakeServer()
     restore(server, members(), *flags)
     assert server.tables() == {name: dumped().tables[old] for name, old in names.items()}
@@ -92,7 +92,7 @@ def test_flags_say_what_comes_back_and_under_which_name(restore, flags, names, h
     assert [row["database"] for row in permissions if row["user"] == "ann"] == ["logs"] * has_users
 
 
-def test_without_indexes_a_damaged_one_does_not_matter(restore):
+def test_damaged_index_is_ignored_without_indexes(restore):
     server = FakeServer()
     restore(server, members() | {"top/shop/orders.info": json.dumps(NONSENSE).encode()}, "--no-secondary-indexes")
     assert (server.run(ORDERS.index_list()), server.run(ORDERS.count())) == ([], 5)
@@ -113,9 +113,7 @@ def test_without_indexes_a_damaged_one_does_not_matter(restore):
         ([], {"top/shop/orders.info": b"[]"}, 1, "shop.orders.info does not hold an object"),
     ],
 )
-def test_what_can_be_known_before_is_refused_before_the_server_is_changed(
-    restore, form, way, flags, changes, code, why
-):
+def test_early_errors_leave_the_server_unchanged(restore, form, way, flags, changes, code, why):
     server = FakeServer()
     server.make_table("there", [], "name")
     before = server.machine.applied_index
@@ -127,19 +125,19 @@ def test_what_can_be_known_before_is_refused_before_the_server_is_changed(
     ("flags", "code", "why"),
     [(["-i", "logs", "-i", "ship"], 1, "does not have ship."), (["--as", "ship=a"], 2, "ship is given another name")],
 )
-def test_what_a_pipe_shows_only_at_its_end_leaves_nothing(restore, flags, code, why):
+def test_late_error_in_a_pipe_leaves_nothing(restore, flags, code, why):
     server = FakeServer()
     assert why in restore(server, members("table by table"), *flags, way="pipe", code=code).stderr
     assert server.is_untouched()
 
 
-def test_a_pipe_with_descriptions_and_no_rows_is_not_whole(restore):
+def test_pipe_with_info_but_no_rows_is_incomplete(restore):
     server = FakeServer()
     said = restore(server, {"top/shop/orders.info": b"{}"}, way="pipe", code=1).stderr
     assert "describes shop.orders, but has no rows of it" in said and server.is_untouched()
 
 
-def test_rows_that_come_before_their_description_in_an_archive_of_ours_are_refused(restore):
+def test_rows_before_info_are_rejected_in_own_archives(restore):
     late = members()
     late["top/logs/lines.info"] = late.pop("top/logs/lines.info")
     for way in ("file", "pipe"):
@@ -147,30 +145,30 @@ def test_rows_that_come_before_their_description_in_an_archive_of_ours_are_refus
 
 
 @pytest.mark.parametrize("change", [{"rows": 3}, {"bytes": 1}, {"sha256": "00"}, None])
-def test_each_sum_is_compared_and_each_table_of_the_manifest_is_wanted(restore, change):
+def test_every_manifest_entry_is_verified(restore, change):
     server, changed = FakeServer(), members()
     manifest = json.loads(changed["top/manifest.rewinddb"])
     if change is None:
         del changed["top/shop/empty.info"], changed["top/shop/empty.json"]
     manifest["tables"]["shop.empty"] |= change or {}
     changed["top/manifest.rewinddb"] = json.dumps(manifest).encode()
-    assert "The rows of shop.empty are not those that were dumped" in restore(server, changed, code=1).stderr
+    assert "shop.empty do not match" in restore(server, changed, code=1).stderr
     assert server.is_untouched()
 
 
 @pytest.mark.parametrize("way", ["file", "pipe"])
-def test_of_an_archive_that_is_cut_off_the_rows_can_be_kept(restore, way):
+def test_truncated_archive_with_keep_partial(restore, way):
     server, whole = FakeServer(), make_tar(members())
     cut = whole[: whole.index(b'"city":"Rome"')]
-    assert "The archive is cut off" in restore(server, cut, way=way, code=1).stderr
+    assert "The archive is truncated" in restore(server, cut, way=way, code=1).stderr
     assert server.is_untouched()
     said = restore(server, cut, "--keep-partial", "--batch-size", 1, way=way, code=1).stderr
-    assert f"These tables are there, but not whole: {', '.join(ALL)}." in said
+    assert f"These tables are incomplete: {', '.join(ALL)}." in said
     assert server.run(LINES.count()) == 2
 
 
 @pytest.mark.parametrize("error", [ReqlOpFailedError("Not now."), ReqlDriverError("Connection is closed.")])
-def test_whichever_query_fails_all_rows_are_there_or_none_and_what_lacks_is_told(restore, error):
+def test_any_query_failure_leaves_all_rows_or_none(restore, error):
     archive, server, flags = make_tar(members()), FakeServer(), ("-i", "shop.orders")
     restore(server, archive, *flags)
     whole, kinds = server.tables(), server.kinds()
@@ -189,7 +187,7 @@ def test_whichever_query_fails_all_rows_are_there_or_none_and_what_lacks_is_told
             assert (done.exit_code, "All rows were loaded" in done.stderr) == told
 
 
-def test_rows_in_csv_and_in_other_encodings(restore):
+def test_csv_members_and_other_encodings(restore):
     server, info = FakeServer(), {"top/test/t.info": b"{}"}
     said = restore(server, info | {"top/test/t.csv": b"id\nCaf\xe9\n"}, code=1).stderr
     assert said == "Error: The file test.t.csv is not UTF-8: see line 2.\n", "restore has no --encoding"
@@ -207,7 +205,7 @@ def test_rows_in_csv_and_in_other_encodings(restore):
         ([f"a/shop/{name}.{kind}" for name in "tuv" for kind in ("info", "json")], "has more than 2 tables"),
     ],
 )
-def test_members_that_make_no_archive_of_tables(restore, monkeypatch, names, why):
+def test_archive_without_tables_is_rejected(restore, monkeypatch, names, why):
     monkeypatch.setattr(restore_archive, "MAX_TABLES", 2)
     for way in ("file", "pipe"):
         server = FakeServer()
@@ -215,7 +213,7 @@ def test_members_that_make_no_archive_of_tables(restore, monkeypatch, names, why
         assert server.is_untouched()
 
 
-def test_a_file_that_cannot_be_read_is_told(restore, tmp_path, monkeypatch):
+def test_unreadable_file_is_reported(restore, tmp_path, monkeypatch):
     def fail(*arguments):
         raise OSError(errno.EIO, "Input/output error")
 
@@ -224,7 +222,7 @@ def test_a_file_that_cannot_be_read_is_told(restore, tmp_path, monkeypatch):
     assert said == f"Error: Cannot read {tmp_path}/some.tar: Input/output error.\n"
 
 
-def test_rows_from_a_pipe_wait_for_their_description_also_beyond_the_limit_for_memory(restore, tmp_path, monkeypatch):
+def test_piped_rows_before_info_are_spooled_to_disk(restore, tmp_path, monkeypatch):
     monkeypatch.setattr(restore_archive, "SPOOL_BYTES", 1)
     monkeypatch.setattr(restore_archive, "_READ_BYTES", 4)
     server, archive = FakeServer(), {"top/test/t.json": b'{"n": 1}', "top/test/t.info": b'{"primary_key": "n"}'}

@@ -1,4 +1,4 @@
-"""What `dump`, `restore`, `export`, `import` and `index-rebuild` take out of a server comes back whole."""
+"""Round trips of `dump`, `restore`, `export`, `import` and `index-rebuild` on an assembled server."""
 
 import errno
 import json
@@ -39,7 +39,7 @@ def server(tmp_path_factory):
 
 
 def fill(server):
-    """Rows of every kind, indexes, a write hook, and a user with a password and rights."""
+    """Rows of every kind, indexes, a write hook, and a user with a password and permissions."""
     server.ask(
         r.db_list().set_difference(["rethinkdb", "test"]).for_each(lambda name: r.db_drop(name)),
         r.db_create("shop"),
@@ -58,7 +58,7 @@ def fill(server):
 
 
 def state(server, database="shop"):
-    """All that a dump has to bring back."""
+    """Returns everything that a dump must preserve."""
     db = r.db(database)
     orders = db.table("orders")
     raw = {"time_format": "raw", "binary_format": "raw"}
@@ -73,15 +73,15 @@ def state(server, database="shop"):
     }
 
 
-def command(server, verb, *arguments, code=0, standard_input=None):
-    """What a command prints."""
-    done = CliRunner().invoke(verb, [*map(str, arguments), "-c", f"127.0.0.1:{server.port}"], standard_input)
+def command(server, subcommand, *arguments, code=0, standard_input=None):
+    """Runs a command and returns its output."""
+    done = CliRunner().invoke(subcommand, [*map(str, arguments), "-c", f"127.0.0.1:{server.port}"], standard_input)
     assert done.exit_code == code, done.output
     return done.output
 
 
 @in_thread
-def test_a_dump_brings_back_everything(server, tmp_path):
+def test_dump_restores_everything(server, tmp_path):
     fill(server)
     before = state(server)
     assert len(before["rows"]) == 31 and before["found"] == [1]
@@ -97,28 +97,28 @@ def test_a_dump_brings_back_everything(server, tmp_path):
 
 
 @in_thread
-def test_in_a_terminal_each_command_shows_how_far_it_is(server, tmp_path, monkeypatch):
+def test_progress_bar_on_a_terminal(server, tmp_path, monkeypatch):
     fill(server)
     monkeypatch.setattr(progress, "sys", SimpleNamespace(stderr=SimpleNamespace(isatty=lambda: True)))
     monkeypatch.setenv("FORCE_COLOR", "1")  # so that rich writes as to a terminal
     archive, folder = tmp_path / "shop.tar", tmp_path / "files"
-    for title, verb, *arguments in (
+    for title, subcommand, *arguments in (
         ("dump", dump.dump, "-f", archive, "-e", "shop"),
         ("restore", dump.restore, archive, "--force"),
         ("export", dump.export, "-d", folder, "-e", "shop"),
         ("import", dump.import_, "-d", folder, "--force"),
         ("index-rebuild", dump.index_rebuild, "-r", "shop", "--force"),
     ):
-        shown = re.sub("\x1b[^a-zA-Z]*[a-zA-Z]", "", command(server, verb, *arguments))
+        shown = re.sub("\x1b[^a-zA-Z]*[a-zA-Z]", "", command(server, subcommand, *arguments))
         assert re.search(rf"  {title} .* [1-9][0-9]+% ", shown), shown
 
 
 @in_thread
-def test_scripts_get_one_document_from_each_command(server, tmp_path):
+def test_json_output_is_one_document(server, tmp_path):
     fill(server)
     place = ["-c", f"127.0.0.1:{server.port}", "--json"]
     archive, folder = str(tmp_path / "shop.tar"), str(tmp_path / "files")
-    for verb, arguments, expected in (
+    for subcommand, arguments, expected in (
         (
             dump.dump,
             ["-f", archive, "-e", "shop", "--clients", "1"],
@@ -129,14 +129,14 @@ def test_scripts_get_one_document_from_each_command(server, tmp_path):
         (dump.import_, ["-d", folder, "--force"], {"rows": 31, "tables": 2, "warnings": []}),
         (dump.index_rebuild, ["-r", "shop", "--force"], {"indexes": 3, "warnings": []}),
     ):
-        done = CliRunner().invoke(verb, [*arguments, *place])
+        done = CliRunner().invoke(subcommand, [*arguments, *place])
         assert done.exit_code == 0, done.output
         told = json.loads(done.stdout)
         assert {name: told[name] for name in expected} == expected
 
 
 @in_thread
-def test_a_dump_under_another_name_and_over_rows_that_are_there(server, tmp_path):
+def test_restore_with_rename_and_force(server, tmp_path):
     fill(server)
     before = state(server)
     command(server, dump.dump, "-f", tmp_path / "shop.tar.zst", "-e", "shop")
@@ -151,7 +151,7 @@ def test_a_dump_under_another_name_and_over_rows_that_are_there(server, tmp_path
 
 
 @in_thread
-def test_rows_are_not_forced_into_a_table_with_another_primary_key(server, tmp_path):
+def test_force_rejects_different_primary_key(server, tmp_path):
     fill(server)
     command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
     server.ask(SHOP.table_drop("orders"), SHOP.table_drop("empty"), SHOP.table_create("empty", primary_key="name"))
@@ -161,27 +161,27 @@ def test_rows_are_not_forced_into_a_table_with_another_primary_key(server, tmp_p
 
 
 @in_thread
-def test_an_archive_that_lacks_rows_is_told_of(server, tmp_path):
+def test_missing_rows_are_reported(server, tmp_path):
     fill(server)
     command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
     whole = (tmp_path / "shop.tar").read_bytes()
     (tmp_path / "shop.tar").write_bytes(whole.replace(b'"city":"Rome"', b'"city":"Roma"', 1))
     server.ask(r.db_drop("shop"))
     said = command(server, dump.restore, tmp_path / "shop.tar", code=1)
-    assert "The rows of shop.orders are not those that were dumped" in said
-    assert "not whole" not in said
-    assert server.ask(r.db_list()) == ["rethinkdb", "test"], "what was made is taken back"
+    assert "shop.orders do not match" in said
+    assert "incomplete" not in said
+    assert server.ask(r.db_list()) == ["rethinkdb", "test"], "the created tables are dropped"
 
 
 @in_thread
-def test_an_archive_that_lacks_a_part_is_refused_and_leaves_nothing(server, tmp_path):
+def test_missing_member_is_rejected_and_leaves_nothing(server, tmp_path):
     fill(server)
     command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
     server.ask(r.db_drop("shop"))
     for lacks, why in (
-        ("orders.json", "describes shop.orders, but has no rows of it: it is not whole"),
+        ("orders.json", "shop.orders, but has no rows"),
         ("orders.info", "has rows of shop.orders, but no shop.orders.info"),
-        ("manifest", "has no manifest at its end: it is not whole"),
+        ("manifest", "no manifest"),
     ):
         with tarfile.open(tmp_path / "shop.tar") as whole, tarfile.open(tmp_path / "part.tar", "w") as part:
             members = [member for member in whole.getmembers() if member.isfile()]
@@ -197,7 +197,7 @@ def test_an_archive_that_lacks_a_part_is_refused_and_leaves_nothing(server, tmp_
 
 
 @in_thread
-def test_what_an_archive_or_a_folder_does_not_have_is_told(server, tmp_path):
+def test_missing_selection_is_reported(server, tmp_path):
     fill(server)
     command(server, dump.dump, "-f", tmp_path / "shop.tar")
     command(server, dump.export, "-d", tmp_path / "files")
@@ -215,7 +215,7 @@ def test_what_an_archive_or_a_folder_does_not_have_is_told(server, tmp_path):
 
 
 def broken_once(monkeypatch, after=lambda: None):
-    """The connection breaks after the first rows were written, before the answer comes."""
+    """The connection breaks after the first rows were written, before the response arrives."""
     run, answers = loader.run_with_rows, []
 
     def run_and_break(*arguments, **options):
@@ -230,7 +230,7 @@ def broken_once(monkeypatch, after=lambda: None):
 
 
 @in_thread
-def test_rows_that_were_written_as_the_connection_broke_are_taken_once(server, tmp_path, monkeypatch):
+def test_retry_after_lost_connection_writes_rows_once(server, tmp_path, monkeypatch):
     fill(server)
     before = state(server)
     command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop.orders")
@@ -242,7 +242,7 @@ def test_rows_that_were_written_as_the_connection_broke_are_taken_once(server, t
 
 
 @in_thread
-def test_what_another_wrote_as_the_connection_broke_is_not_written_over(server, tmp_path, monkeypatch):
+def test_retry_does_not_overwrite_concurrent_write(server, tmp_path, monkeypatch):
     fill(server)
     command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop.orders")
     server.ask(SHOP.table_drop("orders"))
@@ -253,7 +253,7 @@ def test_what_another_wrote_as_the_connection_broke_is_not_written_over(server, 
 
 
 @in_thread
-def test_a_table_that_lacks_rows_once_all_are_written_is_told_of(server, tmp_path, monkeypatch):
+def test_count_mismatch_is_reported(server, tmp_path, monkeypatch):
     fill(server)
     command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop.orders")
     server.ask(r.db_drop("shop"))
@@ -271,7 +271,7 @@ def test_a_table_that_lacks_rows_once_all_are_written_is_told_of(server, tmp_pat
 
 
 @in_thread
-def test_an_object_around_all_rows_is_unwrapped_and_several_objects_are_rows(server, tmp_path):
+def test_container_is_unwrapped_but_object_sequence_is_rows(server, tmp_path):
     fill(server)
     wrapped = '{"data": [{"id": 1}, {"id": 2}]}\n'
     into = ("-f", tmp_path / "rows.json", "--table", "shop.wrapped")
@@ -282,18 +282,16 @@ def test_an_object_around_all_rows_is_unwrapped_and_several_objects_are_rows(ser
 
 
 @in_thread
-def test_rows_with_the_same_key_are_told_of_when_they_replace_each_other(server, tmp_path):
+def test_duplicate_keys_are_reported_with_force(server, tmp_path):
     (tmp_path / "rows.json").write_text('[{"id": 1, "a": 1}, {"id": 1, "a": 2}]')
     into = ("-f", tmp_path / "rows.json", "--table", "shop.twice")
     said = command(server, dump.import_, *into, "--force", code=1)
-    assert (
-        "holds 1 rows, but 2 were written to it. Rows have the same primary key. Without --force one is named" in said
-    )
+    assert "holds 1 rows, but 2 were written" in said and "--force" in said
     assert "Duplicate primary key" in command(server, dump.import_, *into, code=1)
 
 
 @in_thread
-def test_what_a_broken_file_has_left_in_a_table_is_told(server, tmp_path):
+def test_partial_load_into_existing_table_is_reported(server, tmp_path):
     fill(server)
     rows = "".join(f'{{"id": {number}}}\n' for number in range(100, 150))
     (tmp_path / "rows.json").write_text(rows + '{"id": 150, "a": }')
@@ -305,17 +303,17 @@ def test_what_a_broken_file_has_left_in_a_table_is_told(server, tmp_path):
 
 
 @in_thread
-def test_rows_without_a_key_are_not_written_twice(server, tmp_path, monkeypatch):
+def test_rows_without_key_are_not_retried(server, tmp_path, monkeypatch):
     server.ask(r.db_list().set_difference(["rethinkdb", "test"]).for_each(lambda name: r.db_drop(name)))
     (tmp_path / "rows.json").write_text('[{"a": 1}, {"a": 2}]')
     answers = broken_once(monkeypatch)
     said = command(server, dump.import_, "-f", tmp_path / "rows.json", "--table", "shop.rows", code=1)
-    assert "repeating it could double it" in said
+    assert "could duplicate" in said
     assert len(answers) == 1
 
 
 @in_thread
-def test_an_archive_that_has_rows_twice_is_refused(server, tmp_path):
+def test_duplicate_member_is_rejected(server, tmp_path):
     fill(server)
     command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
     with tarfile.open(tmp_path / "shop.tar") as archive:
@@ -329,7 +327,7 @@ def test_an_archive_that_has_rows_twice_is_refused(server, tmp_path):
 
 
 @in_thread
-def test_an_archive_that_comes_through_a_pipe_may_have_rows_before_what_describes_them(server, tmp_path):
+def test_piped_archive_may_have_rows_before_info(server, tmp_path):
     fill(server)
     before = state(server)
     command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
@@ -347,7 +345,7 @@ def test_an_archive_that_comes_through_a_pipe_may_have_rows_before_what_describe
 
 
 @in_thread
-def test_folders_of_files(server, tmp_path):
+def test_directory_round_trip(server, tmp_path):
     fill(server)
     before = state(server)
     for form in ("json", "ndjson"):
@@ -358,7 +356,7 @@ def test_folders_of_files(server, tmp_path):
 
 
 @in_thread
-def test_one_table_as_a_file(server, tmp_path):
+def test_single_file_round_trip(server, tmp_path):
     fill(server)
     fields = ("--format", "csv", "--fields", "id,city,text")
     command(server, dump.export, "-d", tmp_path / "csv", "-e", "shop.orders", *fields)
@@ -370,7 +368,7 @@ def test_one_table_as_a_file(server, tmp_path):
 
 
 @in_thread
-def test_a_field_that_no_row_has_is_told_of(server, tmp_path):
+def test_missing_field_is_reported(server, tmp_path):
     fill(server)
     fields = ("-e", "shop.orders", "--format", "csv", "--fields")
     said = command(server, dump.export, "-d", tmp_path / "one", *fields, "id,town,city")
@@ -381,10 +379,10 @@ def test_a_field_that_no_row_has_is_told_of(server, tmp_path):
 
 
 @in_thread
-def test_indexes_are_built_anew(server):
+def test_indexes_are_rebuilt(server):
     fill(server)
     before = state(server)
-    server.ask(ORDERS.index_create(TEMPORARY_PREFIX + "tags"))  # as a run leaves it that was broken off
+    server.ask(ORDERS.index_create(TEMPORARY_PREFIX + "tags"))  # left by an interrupted run
     assert "Rebuilding 0 indexes" in command(server, dump.index_rebuild, "-r", "shop")
     assert state(server) == before
     assert "Rebuilding 3 indexes" in command(server, dump.index_rebuild, "-r", "shop", "--force", "-n", 2)
@@ -392,8 +390,8 @@ def test_indexes_are_built_anew(server):
 
 
 @in_thread
-def test_a_progress_bar_is_full_when_all_indexes_are_there(server, monkeypatch):
-    """Also where they take a while, and a server counts a part of the work anew."""
+def test_progress_is_complete_when_indexes_are_ready(server, monkeypatch):
+    """Even if they take a while and the server's reported progress goes backwards."""
     fill(server)
     run, add, parts = DriverSession.run, index_rebuild.ProgressBar.add, []
     progress = [0.3, 0.2, 0.6]
@@ -413,7 +411,7 @@ def test_a_progress_bar_is_full_when_all_indexes_are_there(server, monkeypatch):
 
 
 @in_thread
-def test_many_rows_in_batches_of_many(server, tmp_path):
+def test_large_batches(server, tmp_path):
     fill(server)
     server.ask(ORDERS.insert(r.range(1000, 3500).map(lambda at: {"id": at, "n": at})))
     command(server, dump.dump, "-f", tmp_path / "shop.tar.gz", "-e", "shop.orders")
@@ -425,7 +423,7 @@ def test_many_rows_in_batches_of_many(server, tmp_path):
 
 
 @in_thread
-def test_a_dump_to_standard_output_is_the_archive_and_nothing_else(server, tmp_path):
+def test_stdout_carries_only_the_archive(server, tmp_path):
     fill(server)
     before = state(server)
     done = CliRunner().invoke(dump.dump, ["-f", "-", "-e", "shop", "-c", f"127.0.0.1:{server.port}"])
@@ -436,7 +434,7 @@ def test_a_dump_to_standard_output_is_the_archive_and_nothing_else(server, tmp_p
 
 
 @in_thread
-def test_a_dump_that_finds_no_space_leaves_no_archive_and_the_older_one_as_it_was(server, tmp_path, monkeypatch):
+def test_full_disk_keeps_the_previous_archive(server, tmp_path, monkeypatch):
     fill(server)
     (tmp_path / "shop.tar").write_bytes(b"of yesterday")
 
@@ -450,16 +448,14 @@ def test_a_dump_that_finds_no_space_leaves_no_archive_and_the_older_one_as_it_wa
 
 
 @in_thread
-def test_a_dump_of_a_server_without_views_goes_on_beside_writes_but_not_with_another_table(
-    server, tmp_path, monkeypatch
-):
-    """As RethinkDB is."""
+def test_dump_without_views_tolerates_writes_but_not_table_replacement(server, tmp_path, monkeypatch):
+    """RethinkDB has no views."""
     fill(server)
     monkeypatch.setattr(source_module, "_create_view", lambda *_: (None, 0))
     check, changes = dump_module.check_tables_not_replaced, [ORDERS.insert({"id": "late"})]
     monkeypatch.setattr(dump_module, "check_tables_not_replaced", lambda source: (server.ask(*changes), check(source)))
     said = command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
-    assert "not at one point in time" in said and "31 rows exported" in said
+    assert "no snapshots" in said and "31 rows exported" in said
     changes[:] = [SHOP.table_drop("empty"), SHOP.table_create("empty")]
     said = command(server, dump.dump, "-f", tmp_path / "other.tar", "-e", "shop", code=1)
     assert "shop.empty was dropped or replaced while it was read" in said
@@ -467,7 +463,7 @@ def test_a_dump_of_a_server_without_views_goes_on_beside_writes_but_not_with_ano
 
 
 @in_thread
-def test_an_index_that_cannot_be_made_keeps_no_other_from_being_made(server, tmp_path):
+def test_failed_index_does_not_block_others(server, tmp_path):
     fill(server)
     command(server, dump.export, "-d", tmp_path / "files", "-e", "shop.orders")
     server.ask(SHOP.table_drop("orders"))
@@ -482,7 +478,7 @@ def test_an_index_that_cannot_be_made_keeps_no_other_from_being_made(server, tmp
 
 
 @in_thread
-def test_a_part_of_an_archive_is_compared_with_what_was_dumped(server, tmp_path):
+def test_partial_restore_is_verified(server, tmp_path):
     fill(server)
     command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
     whole = (tmp_path / "shop.tar").read_bytes()
@@ -490,11 +486,11 @@ def test_a_part_of_an_archive_is_compared_with_what_was_dumped(server, tmp_path)
     server.ask(r.db_drop("shop"))
     assert "0 rows imported to 1 table" in command(server, dump.restore, tmp_path / "shop.tar", "-i", "shop.empty")
     said = command(server, dump.restore, tmp_path / "shop.tar", "-i", "shop.orders", code=1)
-    assert "The rows of shop.orders are not those that were dumped" in said
+    assert "shop.orders do not match" in said
 
 
 @in_thread
-def test_other_files_in_an_archive_are_passed_over(server, tmp_path):
+def test_unknown_members_are_skipped(server, tmp_path):
     fill(server)
     before = state(server)
     command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
@@ -508,14 +504,14 @@ def test_other_files_in_an_archive_are_passed_over(server, tmp_path):
 
 
 @in_thread
-def test_writers_that_wait_for_rows_or_keep_others_waiting_lose_none(server, tmp_path, monkeypatch):
+def test_queue_timeouts_lose_no_rows(server, tmp_path, monkeypatch):
     fill(server)
     before = state(server)
     command(server, dump.export, "-d", tmp_path / "files")
     server.ask(r.db_drop("shop"))
 
     class Busy(loader.queue.Queue):
-        """Nothing is there, and nothing has room, at each first attempt."""
+        """Each first `get` finds the queue empty, and each first `put` finds it full."""
 
         attempts = {"get": 0, "put": 0}
 
@@ -539,18 +535,18 @@ def test_writers_that_wait_for_rows_or_keep_others_waiting_lose_none(server, tmp
 
 
 @in_thread
-def test_a_user_whose_limits_the_server_refuses_comes_back_without_them(server):
+def test_user_is_restored_without_rejected_limits(server):
     warnings, session = [], DriverSession(ConnectionParams("127.0.0.1", server.port))
     _write_user(session, "eve", {"id": "eve", "password": False, "max_connections": 0}, warnings.append)
     assert server.ask(SYSTEM.table("users").get("eve")) == {"id": "eve", "password": False}
-    assert "does not take what limits the user `eve`: max_connections" in warnings[0]
+    assert "`eve`: max_connections" in warnings[0]
     with pytest.raises(ToolFailed, match="Empty username"):
         _write_user(session, "", {"id": "", "password": False}, warnings.append)
     session.close()
 
 
 @in_thread
-def test_what_is_no_archive_of_tables_is_told_apart(server, tmp_path):
+def test_invalid_archives_have_distinct_errors(server, tmp_path):
     def archive(*names):
         with tarfile.open(tmp_path / "some.tar", "w") as made:
             for name in names:
@@ -560,11 +556,11 @@ def test_what_is_no_archive_of_tables_is_told_apart(server, tmp_path):
     assert "no files of tables, but 'notes.txt'" in archive("notes.txt")
     assert "unexpected directory structure (b vs a)" in archive("a/shop/t.json", "b/shop/u.json")
     (tmp_path / "text.tar").write_text("no archive at all")
-    assert "This is a text, not an archive" in command(server, dump.restore, tmp_path / "text.tar", code=1)
+    assert "not an archive" in command(server, dump.restore, tmp_path / "text.tar", code=1)
 
 
 @in_thread
-def test_what_a_folder_lacks_or_has_too_much_is_told(server, tmp_path):
+def test_missing_and_extra_files_are_reported(server, tmp_path):
     (tmp_path / "empty").mkdir()
     assert "There is nothing to import" in command(server, dump.import_, "-d", tmp_path / "empty", code=1)
     fill(server)
@@ -578,7 +574,7 @@ def test_what_a_folder_lacks_or_has_too_much_is_told(server, tmp_path):
 
 
 @in_thread
-def test_a_primary_key_that_no_row_has_is_not_made_up(server, tmp_path):
+def test_absent_primary_key_is_rejected(server, tmp_path):
     server.ask(r.db_list().set_difference(["rethinkdb", "test"]).for_each(lambda name: r.db_drop(name)))
     (tmp_path / "rows.csv").write_text("Number,city\n1,Oslo\n2,Rome\n")
     into = ("-f", tmp_path / "rows.csv", "--table", "shop.rows")
@@ -590,7 +586,7 @@ def test_a_primary_key_that_no_row_has_is_not_made_up(server, tmp_path):
 
 
 @in_thread
-def test_numbers_that_a_server_rounds_are_told_of(server, tmp_path):
+def test_rounded_numbers_are_reported(server, tmp_path):
     into = ("-f", tmp_path / "rows.json", "--table", "shop.long", "--force")
     (tmp_path / "rows.json").write_text('[{"id": 9007199254740992, "a": 1e300, "b": true}]')
     assert "NOTE" not in command(server, dump.import_, *into)
@@ -599,14 +595,14 @@ def test_numbers_that_a_server_rounds_are_told_of(server, tmp_path):
 
 
 @in_thread
-def test_values_of_mongodb_are_told_of(server, tmp_path):
+def test_mongodb_values_are_reported(server, tmp_path):
     (tmp_path / "rows.json").write_text('{"_id": {"$oid": "5f"}, "at": {"$date": "2020-01-01T00:00:00Z"}}')
     said = command(server, dump.import_, "-f", tmp_path / "rows.json", "--table", "shop.mongo", "--force")
-    assert "has $oid of MongoDB in '_id', which is stored as an object" in said
+    assert "$oid in '_id'" in said
 
 
 @in_thread
-def test_flags_for_csv_are_refused_for_json(server, tmp_path):
+def test_csv_options_are_rejected_for_json(server, tmp_path):
     (tmp_path / "rows.json").write_text('[{"id": 1}]')
     into = ("-f", tmp_path / "rows.json", "--table", "shop.flags")
     for flags in (("--delimiter", ";"), ("--custom-header", "a,b"), ("--no-header", "--custom-header", "a")):
@@ -614,20 +610,20 @@ def test_flags_for_csv_are_refused_for_json(server, tmp_path):
 
 
 @in_thread
-def test_a_key_with_another_spelling_is_told_of(server, tmp_path):
+def test_misspelled_key_is_reported(server, tmp_path):
     fill(server)
     into = ("-f", tmp_path / "rows.json", "--table", "shop.rows", "--force")
     for field in ("_id", "ID"):
         (tmp_path / "rows.json").write_text(json.dumps([{field: 1}]))
         said = command(server, dump.import_, *into)
         assert f"has '{field}', not 'id', so each row gets a new key" in said and f"with --pkey {field}." in said
-    for row in ({"name": 1}, {"_id": {"$oid": "5f"}}):  # an object can be no key
+    for row in ({"name": 1}, {"_id": {"$oid": "5f"}}):  # an object cannot be a key
         (tmp_path / "rows.json").write_text(json.dumps([row]))
         assert "new key" not in command(server, dump.import_, *into)
 
 
 @in_thread
-def test_with_force_rows_are_replaced_also_when_the_connection_breaks(server, tmp_path, monkeypatch):
+def test_force_replaces_rows_after_lost_connection(server, tmp_path, monkeypatch):
     fill(server)
     before = state(server)
     command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop.orders")
@@ -638,7 +634,7 @@ def test_with_force_rows_are_replaced_also_when_the_connection_breaks(server, tm
 
 
 @in_thread
-def test_a_dump_that_cannot_read_a_table_to_its_end_leaves_no_archive(server, tmp_path, monkeypatch):
+def test_read_error_leaves_no_archive(server, tmp_path, monkeypatch):
     fill(server)
     read = source_module.read_rows
 
@@ -654,7 +650,7 @@ def test_a_dump_that_cannot_read_a_table_to_its_end_leaves_no_archive(server, tm
 
 
 @in_thread
-def test_a_dump_that_lacks_rows_is_not_made(server, tmp_path, monkeypatch):
+def test_count_mismatch_leaves_no_archive(server, tmp_path, monkeypatch):
     fill(server)
     read = source_module.read_rows
     monkeypatch.setattr(source_module, "read_rows", lambda *arguments: (batch[1:] for batch in read(*arguments)))
@@ -664,16 +660,16 @@ def test_a_dump_that_lacks_rows_is_not_made(server, tmp_path, monkeypatch):
 
 
 @in_thread
-def test_a_server_without_views_is_told_apart_from_one_that_gives_none(server, monkeypatch):
+def test_missing_views_differ_from_failing_views(server, monkeypatch):
     server.ask(SYSTEM.table("users").insert({"id": "eve", "password": False}, conflict="replace"))
-    with pytest.raises(ToolFailed, match="The server gave no view"):
+    with pytest.raises(ToolFailed, match="snapshot"):
         source_module._create_view(ConnectionParams("127.0.0.1", server.port, user="eve"), {})
     monkeypatch.setattr(source_module, "SYSTEM_DATABASE", "test")  # which has no such table
     assert source_module._create_view(ConnectionParams("127.0.0.1", server.port), {}) == (None, 0)
 
 
 @in_thread
-def test_what_goes_wrong_behind_the_rows_takes_none_of_them_back(server, tmp_path, monkeypatch):
+def test_failure_after_loading_keeps_the_rows(server, tmp_path, monkeypatch):
     fill(server)
     command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
     server.ask(r.db_drop("shop"))
@@ -684,14 +680,14 @@ def test_what_goes_wrong_behind_the_rows_takes_none_of_them_back(server, tmp_pat
     with monkeypatch.context() as patched:
         patched.setattr(restore_archive, "restore_indexes", fail)
         said = command(server, dump.restore, tmp_path / "shop.tar", code=1)
-    assert "All rows were loaded" in said and "--force, which makes the rest" in said
+    assert "All rows were loaded" in said and "--force" in said
     assert server.ask(ORDERS.count()) == 31
     command(server, dump.restore, tmp_path / "shop.tar", "--force")
     assert server.ask(ORDERS.index_list()) == ["at", "pair", "tags"]
 
 
 @in_thread
-def test_a_server_that_takes_fewer_rows_or_none_is_told_of(server, tmp_path, monkeypatch):
+def test_rejected_rows_are_reported(server, tmp_path, monkeypatch):
     fill(server)
     command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop.orders")
     run = loader.run_with_rows
@@ -705,7 +701,7 @@ def test_a_server_that_takes_fewer_rows_or_none_is_told_of(server, tmp_path, mon
         return run(*arguments, **options)
 
     for run_wrongly, why in (
-        (run_and_forget_one, "The server took 30 of 31 rows for table 'shop.orders'"),
+        (run_and_forget_one, "30 of 31 rows for table 'shop.orders'"),
         (run_without_the_table, "Error when importing into table 'shop.orders': Table `shop.orders` does not exist"),
     ):
         server.ask(SHOP.table_drop("orders"))
@@ -716,7 +712,7 @@ def test_a_server_that_takes_fewer_rows_or_none_is_told_of(server, tmp_path, mon
 
 
 @in_thread
-def test_a_function_that_is_none_is_told_before_anything_is_made(server, tmp_path):
+def test_damaged_function_is_rejected_before_any_change(server, tmp_path):
     fill(server)
     command(server, dump.export, "-d", tmp_path / "files", "-e", "shop.orders")
     server.ask(SHOP.table_drop("orders"))
@@ -733,13 +729,13 @@ def test_a_function_that_is_none_is_told_before_anything_is_made(server, tmp_pat
 
 
 @in_thread
-def test_functions_that_the_server_refuses_are_told_of_and_keep_no_others_from_coming_back(server, tmp_path):
+def test_rejected_function_does_not_block_others(server, tmp_path):
     fill(server)
     command(server, dump.export, "-d", tmp_path / "files", "-e", "shop.orders")
     server.ask(SHOP.table_drop("orders"))
     info = tmp_path / "files" / "shop" / "orders.info"
     described = json.loads(info.read_text())
-    random = [151, []]  # indexes and hooks have to give the same each time
+    random = [151, []]  # indexes and hooks must be deterministic
     index = encode_index_function(from_func_term([69, [[2, [1]], random]]))
     hook = encode_write_hook(from_func_term([69, [[2, [1, 2, 3]], random]]))
     for where, function in ((described["indexes"][0], index), (described["write_hook"], hook)):
@@ -752,27 +748,27 @@ def test_functions_that_the_server_refuses_are_told_of_and_keep_no_others_from_c
 
 
 @in_thread
-def test_whatever_ends_a_writer_or_a_reader_ends_the_command(server, tmp_path, monkeypatch):
-    """The others would wait for it for ever."""
+def test_thread_failure_ends_the_command(server, tmp_path, monkeypatch):
+    """Otherwise the other threads would wait forever."""
     fill(server)
     command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
 
     def fail(*arguments, **options):
         raise ZeroDivisionError("This never happens.")
 
-    for place, name, verb, arguments in (
+    for place, name, subcommand, arguments in (
         (loader, "run_with_rows", dump.restore, (tmp_path / "shop.tar", "--force")),
         (source_module, "read_rows", dump.dump, ("-f", tmp_path / "other.tar", "-e", "shop")),
     ):
         with monkeypatch.context() as patched:
             patched.setattr(place, name, fail)
-            done = CliRunner().invoke(verb, [*map(str, arguments), "-c", f"127.0.0.1:{server.port}"])
+            done = CliRunner().invoke(subcommand, [*map(str, arguments), "-c", f"127.0.0.1:{server.port}"])
         assert isinstance(done.exception, ZeroDivisionError)
     assert [path.name for path in tmp_path.iterdir()] == ["shop.tar"]
 
 
 @in_thread
-def test_a_server_that_stays_away_ends_a_restore(server, tmp_path, monkeypatch):
+def test_unreachable_server_ends_the_restore(server, tmp_path, monkeypatch):
     fill(server)
     command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop.orders")
     server.ask(SHOP.table_drop("orders"))
@@ -789,13 +785,13 @@ def test_a_server_that_stays_away_ends_a_restore(server, tmp_path, monkeypatch):
 
 
 @in_thread
-def test_readers_wait_for_a_slow_disk_and_lose_nothing(server, tmp_path, monkeypatch):
+def test_slow_disk_loses_no_rows(server, tmp_path, monkeypatch):
     fill(server)
     server.ask(ORDERS.insert(r.range(1000, 3500).map(lambda at: {"id": at, "text": "x" * 500})))
     attempts = []
 
     class Slow(source_module.queue.Queue):
-        """It has no room at each first attempt."""
+        """Each first `put` finds the queue full."""
 
         def put(self, *arguments, **options):
             attempts.append(arguments)
@@ -809,7 +805,7 @@ def test_readers_wait_for_a_slow_disk_and_lose_nothing(server, tmp_path, monkeyp
 
 
 @in_thread
-def test_what_cannot_be_taken_back_is_told(server, tmp_path, monkeypatch):
+def test_failed_cleanup_is_reported(server, tmp_path, monkeypatch):
     fill(server)
     command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop.orders")
     whole = (tmp_path / "shop.tar").read_bytes()
@@ -821,13 +817,13 @@ def test_what_cannot_be_taken_back_is_told(server, tmp_path, monkeypatch):
 
     monkeypatch.setattr(cleanup.CreatedObjects, "drop", fail)
     said = command(server, dump.restore, tmp_path / "shop.tar", code=1)
-    assert "What was loaded could not be dropped: The server is away." in said
-    assert "These tables are there, but not whole: shop.orders." in said
+    assert "dropped: The server is away." in said
+    assert "These tables are incomplete: shop.orders." in said
 
 
 @in_thread
-def test_rows_that_nothing_describes_are_refused_also_from_a_pipe(server, tmp_path):
-    """An archive of RethinkDB says only at its end what it lacks."""
+def test_piped_rows_without_info_are_rejected(server, tmp_path):
+    """In a RethinkDB archive, a missing .info shows only at the end."""
     fill(server)
     command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
     server.ask(r.db_drop("shop"))
@@ -842,22 +838,20 @@ def test_rows_that_nothing_describes_are_refused_also_from_a_pipe(server, tmp_pa
 
 
 @in_thread
-def test_an_export_from_a_server_without_views_goes_on_beside_writes_but_not_with_another_table(
-    server, tmp_path, monkeypatch
-):
+def test_export_without_views_tolerates_writes_but_not_table_replacement(server, tmp_path, monkeypatch):
     fill(server)
     monkeypatch.setattr(source_module, "_create_view", lambda *_: (None, 0))
     check, changes = exports.check_tables_not_replaced, [ORDERS.insert({"id": "late"})]
     monkeypatch.setattr(exports, "check_tables_not_replaced", lambda source: (server.ask(*changes), check(source)))
     said = command(server, dump.export, "-d", tmp_path / "files", "-e", "shop")
-    assert "not at one point in time" in said and "31 rows exported" in said
+    assert "no snapshots" in said and "31 rows exported" in said
     changes[:] = [SHOP.table_drop("empty"), SHOP.table_create("empty")]
     said = command(server, dump.export, "-d", tmp_path / "others", "-e", "shop", code=1)
     assert "shop.empty was dropped or replaced while it was read" in said
 
 
 @in_thread
-def test_two_tables_do_not_come_back_as_one_and_a_slip_in_a_name_renames_none(server, tmp_path):
+def test_colliding_or_misspelled_renames_are_rejected(server, tmp_path):
     fill(server)
     command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
     server.ask(r.db_drop("shop"))

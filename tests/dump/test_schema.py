@@ -1,4 +1,4 @@
-"""What is made on a server around the rows, and in which order."""
+"""Creating databases, tables, indexes and hooks, and the order in which that happens."""
 
 from types import SimpleNamespace
 
@@ -26,7 +26,7 @@ def prepared(server, *plans, force=False, version=NEW, **create):
     ("described", "flag", "wanted"), [(None, None, None), ("a", None, "a"), (None, "b", "b"), ("a", "b", "a")]
 )
 @pytest.mark.parametrize("there", [None, "id", "a", "b"])
-def test_the_primary_key_is_the_described_one_else_that_of_the_flag(described, flag, wanted, there):
+def test_primary_key_comes_from_info_then_option(described, flag, wanted, there):
     server, plan, create = (
         FakeServer(),
         TableLoadPlan(U, T, TableInfo(described)),
@@ -45,7 +45,7 @@ def test_the_primary_key_is_the_described_one_else_that_of_the_flag(described, f
 
 
 @pytest.mark.parametrize("settings", [{}, {"durability": "soft"}, {"write_acks": "single", "name": "other"}])
-def test_a_new_table_has_its_settings_and_is_ready_for_rows(settings):
+def test_new_table_has_settings_and_is_ready(settings):
     server = FakeServer()
     prepared(server, TableLoadPlan(T, T, TableInfo(settings=settings)), shards=2)
     config = server.run(r.table("t").config())
@@ -54,30 +54,30 @@ def test_a_new_table_has_its_settings_and_is_ready_for_rows(settings):
     assert "Wait" in server.kinds(), "a new table of RethinkDB takes no rows for a while"
 
 
-def test_all_that_is_made_or_filled_is_noted():
+def test_created_and_loaded_tables_are_recorded():
     server, made, new = populated_server(), CreatedObjects(), TableName("new", "t")
     plans = [TableLoadPlan(name, name, TableInfo()) for name in (new, T, TableName("shop", "orders"))]
     tables = prepare_tables(DriverSession(server.target), plans, NEW, made, force=True, create={})
     assert made.databases == {"new": server.run(r.db("new").info()["id"])}
     assert made.tables == {name: server.run(r.db(name.database).table("t").info()["id"]) for name in (new, T)}
-    assert made.filled == list(tables.values())
-    assert [table.has_hook for table in made.filled] == [False, False, True]
+    assert made.loaded == list(tables.values())
+    assert [table.has_hook for table in made.loaded] == [False, False, True]
 
 
-def test_an_old_server_is_not_asked_for_write_hooks():
+def test_old_server_is_not_queried_for_hooks():
     server = FakeServer()
     server.make_table("t", [])
     assert not prepared(server, TableLoadPlan(T, T, TableInfo()), force=True, version=OLD)[T].has_hook
     assert "GetWriteHook" not in server.kinds()
 
 
-def test_tables_that_are_there_are_named_with_what_force_would_do():
+def test_existing_tables_are_reported_with_force_hint():
     server = FakeServer()
     for name in "tu":
         server.make_table(name, [])
     one = "Table 'test.t' already exists, run with --force to import into the existing table"
     two = "The following tables already exist, run with --force to import into the existing tables:\n  test.t\n  test.u"
-    twice = ".\nRows without a primary key that are there already would be there twice"
+    twice = ".\nRows without a primary key that were already imported would be duplicated"
     for have_keys, why in (
         ({T: True, TableName("test", "new"): False}, one),
         ({T: False}, one + twice),
@@ -89,7 +89,7 @@ def test_tables_that_are_there_are_named_with_what_force_would_do():
         assert failed.value.message == why
 
 
-def test_indexes_are_waited_for_with_pauses_that_grow_to_half_a_second(monkeypatch):
+def test_index_polling_backs_off(monkeypatch):
     server, pauses = populated_server(), []
     function = server.run(ORDERS.index_status().nth(0)["function"])
     info = TableInfo(indexes=(IndexInfo("a", function), IndexInfo("b", function)))
@@ -111,7 +111,7 @@ def test_indexes_are_waited_for_with_pauses_that_grow_to_half_a_second(monkeypat
     assert (steps, pauses, bar.parts) == ([], [0.01, 0.02, 0.04, 0.08, 0.16, 0.32, 0.5, 0.5], 400)
 
 
-def test_each_write_hook_is_set_or_warned_of():
+def test_each_hook_is_set_or_reported():
     server, warnings = populated_server(), []
     info = TableInfo(hook=server.run(ORDERS.get_write_hook()["function"]))
     server.make_table("t", [])

@@ -1,4 +1,4 @@
-"""Indexes and write hooks for servers of older versions; the queries run in a small world."""
+"""Indexes and write hooks on servers of older versions."""
 
 import orjson
 import pytest
@@ -19,7 +19,7 @@ OLD, NEW = (2, 3, 6), (2, 4, 4)
 
 
 class WorldSession:
-    """Asks a world that is a server of some version: before 2.4 it takes no stored functions of that form."""
+    """A session with an in-process server of a given version. Before 2.4 it rejects 2.4's stored functions."""
 
     def __init__(self, version):
         self.world = SmallWorld()
@@ -46,7 +46,7 @@ def functions(session):
 
 @pytest.fixture
 def info():
-    """The indexes and the hook of a table, as a server of the newest version gives them."""
+    """The indexes and the hook of a table, as a current server returns them."""
     session = WorldSession(NEW)
     session.run("", USERS.index_create("n"))
     session.run("", USERS.index_create("parts", lambda row: [row["n"], {"a": "ü"}], multi=True))
@@ -58,7 +58,7 @@ def info():
 
 
 @pytest.mark.parametrize("version", [OLD, NEW])
-def test_indexes_are_made_once_on_any_version(version, info):
+def test_indexes_are_created_once_on_any_version(version, info):
     session, warnings = WorldSession(version), []
     for _ in range(2):
         assert restore_indexes(session, [TableLoadPlan(NAME, NAME, info)], version, warnings.append) == 3
@@ -66,14 +66,14 @@ def test_indexes_are_made_once_on_any_version(version, info):
     assert (session.made, warnings) == (3, [])
 
 
-def test_an_index_that_differs_is_made_anew(info):
+def test_differing_index_is_recreated(info):
     session = WorldSession(OLD)
     session.run("", USERS.index_create("n", multi=True))
     restore_indexes(session, [TableLoadPlan(NAME, NAME, info)], OLD, pytest.fail)
     assert functions(session) == {index.name: index.function for index in info.indexes}
 
 
-def test_write_hooks_are_left_out_where_there_are_none(info):
+def test_hooks_are_skipped_where_unsupported(info):
     plans, warnings = [TableLoadPlan(NAME, NAME, info)], []
     assert restore_hooks(WorldSession(NEW), plans, NEW, pytest.fail) == [NAME]
     session = WorldSession(OLD)
@@ -82,11 +82,11 @@ def test_write_hooks_are_left_out_where_there_are_none(info):
     assert session.run("", USERS.get_write_hook()) is None
 
 
-def test_write_hooks_begin_with_2_4():
+def test_hooks_need_version_2_4():
     assert [has_write_hooks(version) for version in ((2, 3, 7), (2, 4, 0), (3, 0, 0))] == [False, True, True]
 
 
-def test_a_function_of_an_unknown_form_is_the_same_as_itself_only(info):
+def test_unknown_function_format_equals_only_itself(info):
     unknown = {"$reql_type$": "BINARY", "data": "bm9uc2Vuc2U="}
     functions = [unknown, *(index.function for index in info.indexes)]
     assert [[is_same_index(one, other) for other in functions] for one in functions] == [

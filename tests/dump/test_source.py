@@ -1,4 +1,4 @@
-"""The rows that a dump reads from a server, also where the connection is lost."""
+"""Reading a server's tables for a dump, including after lost connections."""
 
 import threading
 
@@ -25,7 +25,7 @@ def server(tmp_path_factory):
 
 
 def losing(monkeypatch, times):
-    """The connection is lost after the first batch of a query, so many times."""
+    """The connection is lost after the first batch of a query, `times` times."""
     read, left = module.read_rows, [times]
 
     def rows(*arguments):
@@ -39,7 +39,7 @@ def losing(monkeypatch, times):
 
 
 @in_thread
-def test_reading_goes_on_behind_the_last_row_after_a_lost_connection(server, monkeypatch):
+def test_reading_resumes_after_lost_connection(server, monkeypatch):
     server.ask(r.table_create("t"), r.table("t").insert(r.range(ROWS).map(lambda at: {"id": at, "text": "x" * 900})))
     losing(monkeypatch, times=2)
     with open_source(ConnectionParams("127.0.0.1", server.port), Selection.parse(["test.t"]), pytest.fail) as source:
@@ -59,7 +59,7 @@ def test_reading_goes_on_behind_the_last_row_after_a_lost_connection(server, mon
 
 
 @pytest.mark.parametrize("has_rows_between", [True, False])
-def test_only_connections_that_are_lost_one_after_the_other_end_the_reading(monkeypatch, has_rows_between):
+def test_only_consecutive_failures_end_reading(monkeypatch, has_rows_between):
     small, read = FakeServer(), module.read_rows
     rows = [{"key": [at]} for at in range(4 * MAX_ATTEMPTS)]
     small.make_table("t", rows, "key")
@@ -83,7 +83,7 @@ def test_only_connections_that_are_lost_one_after_the_other_end_the_reading(monk
 
 
 @pytest.mark.parametrize(("clients", "count"), [(1, 1), (2, 2), (5, 3)])
-def test_no_more_tables_are_read_at_once_than_is_asked_for(monkeypatch, clients, count):
+def test_parallel_reads_are_limited(monkeypatch, clients, count):
     small, read, started = populated_server(), module.read_rows, threading.Event()
     monkeypatch.setattr(module, "read_rows", lambda *arguments: started.wait() and read(*arguments))
     with open_source(small.target, Selection(), pytest.fail) as source:
@@ -105,26 +105,26 @@ def test_no_more_tables_are_read_at_once_than_is_asked_for(monkeypatch, clients,
         (ReqlPermissionError("The user does not exist."), False, False),
     ],
 )
-def test_a_server_that_has_views_and_gives_none_is_not_read_without_one(error, outdated, has_hint):
+def test_failure_to_create_view_is_an_error(error, outdated, has_hint):
     small = FakeServer()
     small.before = fail_query(0, error, "Insert")
     with pytest.raises(ToolFailed) as failed, open_source(small.target, Selection(), pytest.fail, outdated):
         pass
-    assert failed.value.message == f"The server gave no view: {error.message}"
+    assert failed.value.message == f"Cannot take a snapshot: {error.message}"
     assert ("--read-outdated" in failed.value.hint) == has_hint
 
 
-def test_a_server_that_has_too_many_views_says_so():
+def test_view_limit_is_reported():
     small = FakeServer()
     small.after = lambda asked, answer: {"errors": 1, "first_error": "Too many."} if asked.kind == "Insert" else answer
-    with pytest.raises(ToolFailed, match="gave no view: Too many"), open_source(small.target, Selection(), pytest.fail):
+    with pytest.raises(ToolFailed, match="Too many"), open_source(small.target, Selection(), pytest.fail):
         pass
 
 
 @pytest.mark.parametrize(
     "change", [r.db("logs").table_drop("lines"), LINES.config().update({"name": "other"}), r.db_drop("logs")]
 )
-def test_a_table_that_goes_matters_only_without_a_view(change):
+def test_dropped_table_matters_only_without_view(change):
     for has_views in (True, False):
         small = populated_server(has_views=has_views)
         with open_source(small.target, Selection(), lambda note: None) as source:
@@ -137,7 +137,7 @@ def test_a_table_that_goes_matters_only_without_a_view(change):
                     check_tables_not_replaced(source)
 
 
-def test_accounts_are_read_as_far_as_the_server_gives_them_out():
+def test_accounts_are_read_as_permitted():
     small = populated_server()
     small.run(r.db("rethinkdb").table("users").insert({"id": "bob", "password": False}))
     [ann, bob], credentials, _ = small.accounts()
@@ -150,7 +150,7 @@ def test_accounts_are_read_as_far_as_the_server_gives_them_out():
             assert read_accounts(source) == accounts
 
 
-def test_a_view_is_let_go_with_its_source():
+def test_view_is_released_on_close():
     small = FakeServer()
     with open_source(small.target, Selection(), pytest.fail) as source:
         assert [row["id"] for row in small.views.rows()] == [source.view]

@@ -1,4 +1,4 @@
-"""Which files hold a table's rows, by their names."""
+"""Finding table files and inferring their formats from their names."""
 
 from __future__ import annotations
 
@@ -27,33 +27,33 @@ TABLE = TableName("shop", "orders")
         ("orders.json.xz", "json"),
     ],
 )
-def test_a_name_says_the_form(tmp_path: Path, name: str, form: str) -> None:
-    assert describe_file(tmp_path / name, TABLE, None).form == form
-    assert describe_file(tmp_path / name, TABLE, "ndjson").form == "ndjson"
+def test_format_follows_file_name(tmp_path: Path, name: str, form: str) -> None:
+    assert describe_file(tmp_path / name, TABLE, None).file_format == form
+    assert describe_file(tmp_path / name, TABLE, "ndjson").file_format == "ndjson"
 
 
-def test_the_description_beside_a_packed_file(tmp_path: Path) -> None:
+def test_info_next_to_compressed_file(tmp_path: Path) -> None:
     (tmp_path / "orders.info").write_text('\ufeff{"primary_key": "number"}')
     info = describe_file(tmp_path / "orders.csv.gz", TABLE, None).info
     assert info is not None
     assert info.primary_key == "number"
 
 
-def test_what_cannot_be_told_by_its_name(tmp_path: Path) -> None:
+def test_unrecognized_name_is_rejected(tmp_path: Path) -> None:
     book = io.BytesIO()
     with zipfile.ZipFile(book, "w") as file:
         file.writestr("xl/workbook.xml", "")
     (tmp_path / "book.xlsx").write_bytes(book.getvalue())
-    with pytest.raises(UnfitArchive, match="is to be saved as CSV UTF-8"):
+    with pytest.raises(UnfitArchive, match="CSV UTF-8"):
         describe_file(tmp_path / "book.xlsx", TABLE, None)
     (tmp_path / "orders.txt").write_text("id\n1\n")
-    with pytest.raises(ToolFailed, match="Say what it is with --format"):
+    with pytest.raises(ToolFailed, match="--format"):
         describe_file(tmp_path / "orders.txt", TABLE, None)
     with pytest.raises(ToolFailed, match="rewinddb restore all"):
         describe_file(tmp_path / "all.tar.gz", TABLE, None)
 
 
-def test_the_chosen_tables_of_a_folder(tmp_path: Path) -> None:
+def test_selected_tables_of_a_directory(tmp_path: Path) -> None:
     for database in ("a", "b", "c"):
         (tmp_path / database).mkdir()
         for table in ("one", "two"):
@@ -63,12 +63,12 @@ def test_the_chosen_tables_of_a_folder(tmp_path: Path) -> None:
     assert others == []
 
 
-def test_a_folder(tmp_path: Path) -> None:
+def test_directory(tmp_path: Path) -> None:
     for name in ("shop/orders.csv.gz", "shop/orders.info", "shop/._orders.csv.gz", "shop/.DS_Store", "read.me"):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_bytes(b"{}")
     files, others = scan_export_directory(tmp_path, Selection())
-    assert [(file.table, file.form) for file in files] == [(TABLE, "csv")]
+    assert [(file.table, file.file_format) for file in files] == [(TABLE, "csv")]
     assert others == [tmp_path / "read.me"]
     (tmp_path / "shop/orders.json").write_bytes(b"[]")
     assert scan_export_directory(tmp_path, Selection.parse(["shop.other"]))[0] == []
@@ -77,7 +77,7 @@ def test_a_folder(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["shop/or ders.json", "rethinkdb/users.json", "my shop/orders.json"])
-def test_a_file_whose_name_no_table_has(tmp_path: Path, name: str) -> None:
+def test_invalid_table_name_is_rejected(tmp_path: Path, name: str) -> None:
     (tmp_path / name).parent.mkdir()
     (tmp_path / name).write_bytes(b"[]")
     with pytest.raises(UnfitArchive, match="does not name a database and a table"):
@@ -93,14 +93,14 @@ def test_a_file_whose_name_no_table_has(tmp_path: Path, name: str) -> None:
         ("rows", "Unrecognized file format: rows."),
     ],
 )
-def test_a_name_that_says_no_form_needs_the_flag(tmp_path: Path, name: str, hint: str) -> None:
+def test_unknown_suffix_needs_format_option(tmp_path: Path, name: str, hint: str) -> None:
     with pytest.raises(ToolFailed) as failed:
         describe_file(tmp_path / name, TABLE, None)
     assert hint in str(failed.value)
-    assert describe_file(tmp_path / name, TABLE, "csv").form == "csv"
+    assert describe_file(tmp_path / name, TABLE, "csv").file_format == "csv"
 
 
-def test_files_at_another_depth_or_of_another_kind_are_no_tables(tmp_path: Path) -> None:
+def test_misplaced_or_unknown_files_are_not_tables(tmp_path: Path) -> None:
     names = ["a.json", "shop/deeper/b.json", "shop/c.txt", "shop/d.json"]
     for name in names:
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
@@ -110,7 +110,7 @@ def test_files_at_another_depth_or_of_another_kind_are_no_tables(tmp_path: Path)
     assert others == sorted(tmp_path / name for name in names[:3])
 
 
-def test_a_description_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_info_size_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(table_files, "MAX_INFO_BYTES", 10)
     (tmp_path / "orders.info").write_text("{}".ljust(11))
     with pytest.raises(UnfitArchive, match="is larger than 10 bytes"):

@@ -1,4 +1,4 @@
-"""Headers of tars: what each kind means, and what each fault is called."""
+"""Tar header types, and the errors for malformed headers."""
 
 import io
 import tarfile
@@ -22,8 +22,8 @@ def entry(data=b"", *, name=b"a", kind=b"0", size=None, magic=b"ustar\0", prefix
     return bytes(raw) + data + bytes(-len(data) % 512)
 
 
-class Trickle(io.BytesIO):
-    """Gives less than it is asked for, but for an empty block."""
+class ShortReads(io.BytesIO):
+    """Returns short reads, except for an empty block."""
 
     def read(self, size):
         return super().read(size if self.getvalue()[self.tell() :][:512] == END[:512] else min(size, 200))
@@ -33,7 +33,7 @@ def members(data, stream=io.BytesIO):
     return [(member.name, member.read(3)) for member in TarReader(stream(data))]
 
 
-@pytest.mark.parametrize("stream", [io.BytesIO, Trickle])
+@pytest.mark.parametrize("stream", [io.BytesIO, ShortReads])
 @pytest.mark.parametrize(
     ("data", "found"),
     [
@@ -55,7 +55,7 @@ def members(data, stream=io.BytesIO):
     ],
     ids=lambda value: str(value)[:40] if isinstance(value, list) else "",
 )
-def test_plain_files_are_found_and_no_header_speaks_of_more_than_the_next(data, found, stream):
+def test_regular_files_are_found_and_extensions_apply_once(data, found, stream):
     assert members(data + entry(b"z", name=b"last") + END, stream) == [*found, ("last", b"z")]
 
 
@@ -63,19 +63,19 @@ def test_plain_files_are_found_and_no_header_speaks_of_more_than_the_next(data, 
     ("data", "why"),
     [
         (b"", "The archive is empty."),
-        (b"id,name\n", "This is a text, not an archive."),
+        (b"id,name\n", "not an archive."),
         (b"\xff" * 512, "The checksum in a header of the archive is not a number."),
-        (entry(), "The archive is cut off. Copy"),
+        (entry(), "The archive is truncated. Copy"),
         (entry() + b"text", "A header ends 508 bytes too early."),
         (entry(b"xyz")[:513], "The data of a ends 2 bytes too early."),
         (entry(b"xyz")[:1000], "A member ends 24 bytes too early."),
         (b"b" + entry()[1:] + END, "the checksum of a header is wrong."),
-        (entry(size=b"\x80" + (1 << 61).to_bytes(11, "big")), "larger than any disk."),
+        (entry(size=b"\x80" + (1 << 61).to_bytes(11, "big")), "implausible size"),
         (entry(size=b"-1") + END, "The size in a header of the archive is not a number."),
         (entry(size=b"9") + END, "The size in a header of the archive is not a number."),
-        (entry(kind=b"L", size=b"200001"), "A name of 65537 bytes; the limit is 65536."),
-        (entry(kind=b"x", size=b"4000001"), "A pax header of 1048577 bytes; the limit is 1048576."),
-        (entry(b"long\0", kind=b"L") + END, "cut off behind the name of a member."),
+        (entry(kind=b"L", size=b"200001"), "65537 bytes; the limit is 65536"),
+        (entry(kind=b"x", size=b"4000001"), "1048577 bytes; the limit is 1048576"),
+        (entry(b"long\0", kind=b"L") + END, "truncated after the name"),
         *(
             (entry(text, kind=b"x") + entry() + END, "A pax header is malformed.")
             for text in (b"x a=b\n", b"00000013 a=b\n", b"7 a=b\n", b"5 a=b\n", b"5 ab\n", b"0 a=b\n")
@@ -87,13 +87,13 @@ def test_plain_files_are_found_and_no_header_speaks_of_more_than_the_next(data, 
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
-def test_each_fault_is_called_what_it_is(data, why):
+def test_each_error_names_its_cause(data, why):
     with pytest.raises(UnfitArchive) as refused:
         members(data)
     assert why in str(refused.value)
 
 
-def test_a_member_is_read_in_pieces_to_its_end_and_no_further():
+def test_member_is_read_in_chunks_up_to_its_end():
     member = next(iter(TarReader(io.BytesIO(entry(b"12345") + END))))
     assert [member.read(2) for _ in range(4)] == [b"12", b"34", b"5", b""]
     assert next(iter(TarReader(io.BytesIO(entry(b"12345"))))).read_all(5) == b"12345"

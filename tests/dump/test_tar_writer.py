@@ -1,4 +1,4 @@
-"""Tars written in pieces are read by every reader; tars of others are read here; hostile ones are refused."""
+"""Streamed tar archives: compatibility with other readers and writers, and rejection of malformed input."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ LONG = "top/" + "d" * 100 + "/" + "t" * 120 + ".json"
 
 
 class Pipe(io.BytesIO):
-    """A file that cannot be rewound, as standard output into a pipe."""
+    """An unseekable file, like a pipe."""
 
     def seekable(self) -> bool:
         return False
@@ -70,7 +70,7 @@ def read_here(data: bytes) -> list[tuple[str, bytes]]:
 
 
 def read_by_python(data: bytes) -> list[tuple[str, bytes]]:
-    """As RethinkDB's restore does; Python 3.11 knows no zstd, so that is taken off before."""
+    """As RethinkDB's restore does; Python 3.11 lacks zstd, so that is decompressed first."""
     if data.startswith(b"\x28\xb5\x2f\xfd"):
         data = zstandard.ZstdDecompressor().stream_reader(io.BytesIO(data), read_across_frames=True).read()
     with tarfile.open(fileobj=io.BytesIO(data), mode="r|*") as tar:
@@ -93,7 +93,7 @@ SOME = [
 
 @pytest.mark.parametrize("codec", CODECS)
 @pytest.mark.parametrize("out", [io.BytesIO, Pipe])
-def test_what_is_written_is_read(codec: Any, out: Callable[[], io.BytesIO]) -> None:
+def test_round_trip(codec: Any, out: Callable[[], io.BytesIO]) -> None:
     data = written(out(), codec, SOME)
     assert read_here(data) == joined(SOME)
     assert read_by_python(data) == joined(SOME)
@@ -114,7 +114,7 @@ def test_gzip_accepts_the_checksum(out: Callable[[], io.BytesIO]) -> None:
     st.sampled_from([io.BytesIO, Pipe]),
     st.sampled_from([16, 512, 4096]),
 )
-def test_any_pieces(contents: list[Any], codec: Any, out: Any, piece_bytes: int) -> None:
+def test_any_chunking(contents: list[Any], codec: Any, out: Any, piece_bytes: int) -> None:
     members = [(f"top/db/{turn}.json", content) for turn, content in enumerate(contents)]
     usual, tar_writer.CHUNK_BYTES = tar_writer.CHUNK_BYTES, piece_bytes
     try:
@@ -127,7 +127,7 @@ def test_any_pieces(contents: list[Any], codec: Any, out: Any, piece_bytes: int)
         assert read_here(data) == []
 
 
-def test_a_member_beyond_the_memory_limit_waits_in_a_file(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_large_member_is_spooled_to_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tar_writer, "SPOOL_BYTES", 1000)
     data = written(Pipe(), PlainCodec, [("top/db/a.json", [b"z" * 5000, b"y" * 5000])])
     assert read_here(data) == [("top/db/a.json", b"z" * 5000 + b"y" * 5000)]
@@ -135,7 +135,7 @@ def test_a_member_beyond_the_memory_limit_waits_in_a_file(monkeypatch: pytest.Mo
 
 @pytest.mark.parametrize("form", [tarfile.USTAR_FORMAT, tarfile.GNU_FORMAT, tarfile.PAX_FORMAT])
 @pytest.mark.parametrize("mode", ["w:", "w:gz", "w:bz2", "w:xz"])
-def test_tars_of_others(form: int, mode: str) -> None:
+def test_archives_of_other_writers(form: int, mode: str) -> None:
     buffer = io.BytesIO()
     names = ["top/db/a.json", "top/db/" + "n" * 60 + "/" + "m" * 80 + ".info"]
     if form != tarfile.USTAR_FORMAT:
@@ -156,12 +156,12 @@ def test_tars_of_others(form: int, mode: str) -> None:
 
 
 @pytest.mark.parametrize("compress", [gzip.compress, bz2.compress, lzma.compress, zstandard.compress])
-def test_streams_of_several_members(compress: Callable[[bytes], bytes]) -> None:
+def test_multi_member_streams(compress: Callable[[bytes], bytes]) -> None:
     assert open_decompressed(io.BytesIO(compress(b"one") + compress(b"two"))).read() == b"onetwo"
 
 
 @pytest.mark.parametrize("codec", CODECS)
-def test_damage_and_cuts_are_noticed(codec: Any) -> None:
+def test_corruption_and_truncation_are_detected(codec: Any) -> None:
     data = written(io.BytesIO(), codec, [("top/db/a.json", [bytes(range(256)) * 40]), ("top/db/b.json", b"b")])
     for cut in range(0, len(data) // 2, 97):
         with pytest.raises(UnfitArchive):
@@ -174,7 +174,7 @@ def test_damage_and_cuts_are_noticed(codec: Any) -> None:
 
 @settings(max_examples=examples(300))
 @given(st.data())
-def test_changed_bytes_never_break_the_reader(data: st.DataObject) -> None:
+def test_corrupt_bytes_never_crash_the_reader(data: st.DataObject) -> None:
     archive = bytearray(ARCHIVE)
     for _ in range(data.draw(st.integers(1, 3))):
         archive[data.draw(st.integers(0, len(archive) - 1))] = data.draw(st.integers(0, 255))
@@ -188,7 +188,7 @@ ARCHIVE = written(io.BytesIO(), PlainCodec, [("top/a", b"a"), (LONG, b"b")])[: 5
 
 
 def header(**changes: bytes) -> bytes:
-    """A header with some fields replaced and its checksum made right."""
+    """A header with some fields replaced and a valid checksum."""
     raw = bytearray(tarfile.TarInfo("top/db/a.json").tobuf(tarfile.USTAR_FORMAT))
     places = {"size": (124, 12), "kind": (156, 1), "name": (0, 100)}
     for field, value in changes.items():
@@ -220,12 +220,12 @@ def header(**changes: bytes) -> bytes:
         header() + b"\0" * 1024 + b"x" * (65 << 20),
     ],
 )
-def test_hostile_headers_are_refused(data: bytes) -> None:
+def test_hostile_headers_are_rejected(data: bytes) -> None:
     with pytest.raises(UnfitArchive):
         read_here(data)
 
 
-def test_headers_have_one_length_for_a_name_whatever_the_size() -> None:
+def test_header_length_is_independent_of_size() -> None:
     tar = TarWriter(io.BytesIO(), PlainCodec(), 0)
     for name, length in (("top/db/a.json", 512), (LONG, 1536)):
         assert {len(tar._header(name, size)) for size in (0, 8 << 30, 1 << 50)} == {length}
@@ -234,14 +234,14 @@ def test_headers_have_one_length_for_a_name_whatever_the_size() -> None:
     tar.abort()
 
 
-def test_a_large_member_is_not_read_into_memory() -> None:
+def test_large_member_is_not_read_into_memory() -> None:
     members = iter(TarReader(open_decompressed(io.BytesIO(header(size=b"77777777777") + b"\0" * 512))))
     with pytest.raises(UnfitArchive, match="the limit is 1000"):
         next(members).read_all(1000)
 
 
 @given(st.binary(max_size=200), st.binary(max_size=200))
-def test_checksums_are_joined(first: bytes, second: bytes) -> None:
+def test_crc32_combine(first: bytes, second: bytes) -> None:
     assert crc32_combine(zlib.crc32(first), zlib.crc32(second), len(second)) == zlib.crc32(first + second)
 
 
@@ -261,14 +261,14 @@ def test_codecs_by_name() -> None:
 
 
 @pytest.mark.parametrize("size", [0, 1, 8704, 8705, 9216, 9728])
-def test_a_tar_ends_with_two_empty_blocks_and_a_whole_record(size: int) -> None:
+def test_archive_ends_with_two_empty_blocks_and_a_full_record(size: int) -> None:
     for content in (b"x" * size, [b"x" * size]):
         data = written(io.BytesIO(), PlainCodec, [("a", content)])
         assert len(data) == (10240 if size <= 8704 else 20480) and data.endswith(bytes(1024))
 
 
 @pytest.mark.parametrize("end", [TarWriter.close, TarWriter.abort])
-def test_few_pieces_wait_in_memory_and_no_thread_stays(monkeypatch: pytest.MonkeyPatch, end: Any) -> None:
+def test_buffering_is_bounded_and_threads_exit(monkeypatch: pytest.MonkeyPatch, end: Any) -> None:
     monkeypatch.setattr(tar_writer, "CHUNK_BYTES", 100)
     out, threads = io.BytesIO(), set(threading.enumerate())
     tar = TarWriter(out, PlainCodec(), 0, threads=2)
@@ -280,6 +280,6 @@ def test_few_pieces_wait_in_memory_and_no_thread_stays(monkeypatch: pytest.Monke
     assert set(threading.enumerate()) <= threads
 
 
-def test_what_is_unpacked_has_the_time_of_the_dump_and_is_for_its_owner_only() -> None:
+def test_members_have_dump_time_and_owner_only_mode() -> None:
     with tarfile.open(fileobj=io.BytesIO(written(io.BytesIO(), PlainCodec, [("a", b"a"), ("b", [b"b"])]))) as tar:
         assert [(member.mode, member.mtime) for member in tar] == [(0o600, 1_700_000_000)] * 2

@@ -1,4 +1,4 @@
-"""Users' files as UTF-8: marks, named encodings, and what cannot be what it is said to be."""
+"""Decoding users' files: byte order marks, named encodings, and mismatches."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def read(data: bytes, encoding: str | None = None, chunk: int = 1 << 20) -> str:
 
 
 @given(st.text(max_size=30).filter(lambda text: "\0" not in text), st.integers(1, 9))
-def test_a_mark_says_what_a_text_is_in(text: str, chunk: int) -> None:
+def test_bom_determines_encoding(text: str, chunk: int) -> None:
     marks, text = text, text.lstrip("\ufeff")
     assert read(marks.encode("utf-8"), chunk=chunk) == text
     for encoding in ("utf-8-sig", "utf-16", "utf-32"):
@@ -34,7 +34,7 @@ def test_a_mark_says_what_a_text_is_in(text: str, chunk: int) -> None:
 
 @pytest.mark.parametrize("chunk", [1, 4, 100])
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_several_marks(encoding: str, chunk: int) -> None:
+def test_repeated_bom(encoding: str, chunk: int) -> None:
     assert read("\ufeff\ufeffid,name".encode(encoding), chunk=chunk) == "id,name"
 
 
@@ -49,13 +49,13 @@ def test_several_marks(encoding: str, chunk: int) -> None:
         ("shift_jis", "東京"),
     ],
 )
-def test_a_named_encoding(name: str, text: str, chunk: int) -> None:
+def test_named_encoding(name: str, text: str, chunk: int) -> None:
     encoding = parse_encoding(name)
     assert read(text.encode(encoding), encoding, chunk) == text
 
 
 @pytest.mark.parametrize("name", ["ansi", "", "base64", "punycode", "unicode_escape", "a\0b"])
-def test_an_encoding_that_is_none(name: str) -> None:
+def test_unknown_encoding_is_rejected(name: str) -> None:
     with pytest.raises(BadSetting, match="Unknown encoding"):
         parse_encoding(name)
 
@@ -70,35 +70,35 @@ def test_an_encoding_that_is_none(name: str) -> None:
         ("a,b\n1,é".encode("utf-16-le"), None, "probably UTF-16 .*--encoding utf-16-le"),
         ("a,b\n1,é".encode("utf-16-be"), None, "--encoding utf-16-be"),
         (b"a\nb\n\x81\n", "cp1252", "not cp1252 .*see line 3"),
-        (codecs.BOM_UTF16_LE + b"a\0\n\0\0\xdca\0", None, "what its mark says .*see line 2"),
+        (codecs.BOM_UTF16_LE + b"a\0\n\0\0\xdca\0", None, "byte order mark.*see line 2"),
     ],
 )
-def test_a_text_in_something_else_is_refused(data: bytes, encoding: str | None, reason: str, chunk: int) -> None:
+def test_wrong_encoding_is_rejected(data: bytes, encoding: str | None, reason: str, chunk: int) -> None:
     with pytest.raises(UnfitArchive, match=reason):
         read(data, encoding, chunk)
 
 
-def test_utf_8_that_is_called_something_else_is_refused() -> None:
-    """It could be read, as Ã©."""
+def test_utf8_declared_as_legacy_encoding_is_rejected() -> None:
+    """It would decode without an error, as Ã©."""
     with pytest.raises(UnfitArchive, match=r"is UTF-8, not cp1252: see line 2\. Leave out --encoding"):
         read("a\né\n".encode(), "cp1252")
-    with pytest.raises(UnfitArchive, match="is UTF-8, not cp1252"):  # the first piece ends within the second letter
+    with pytest.raises(UnfitArchive, match="is UTF-8, not cp1252"):  # the first chunk ends within the second character
         read("a line\néé\n".encode(), "cp1252", chunk=10)
 
 
 @pytest.mark.parametrize("chunk", [1, 5, 1000])
-def test_only_the_first_letters_beyond_ascii_are_asked_whether_they_are_utf_8(chunk: int) -> None:
+def test_only_first_non_ascii_bytes_are_tested_for_utf8(chunk: int) -> None:
     assert read("a line\né and then Ã©".encode("cp1252"), "cp1252", max(chunk, 5)) == "a line\né and then Ã©"
     assert read("é".encode(), "cp1251", chunk) == "Г©", "which may be meant"
     assert read("a line\né\ufeff".encode(), "utf-8-sig", chunk) == "a line\né\ufeff"
 
 
-def test_the_line_and_the_whole_word_are_shown_also_of_a_file_of_an_old_mac() -> None:
+def test_error_shows_line_and_word_with_cr_line_endings() -> None:
     with pytest.raises(UnfitArchive, match=r"see line 3\. .*mac-roman \(Excel for Mac\) reads 'François'"):
         read("name\rAnn\rFrançois\r".encode("mac-roman"))
 
 
-def test_a_text_that_ends_within_a_character_is_refused() -> None:
+def test_truncated_character_is_rejected() -> None:
     for data, encoding in (("a\n東".encode("shift_jis"), "shift_jis"), ("a\nb".encode("utf-16"), None)):
         with pytest.raises(UnfitArchive, match="see line 2"):
             read(data[:-1], encoding)

@@ -118,9 +118,8 @@ def dump_metadata(directory):
 @target
 def json_import(directory):
     from rewinddb.dump.json_splitter import json_rows
-    from rewinddb.dump.pandas_json import reject_pandas_table
     from rewinddb.dump.projection import decode_row
-    from rewinddb.dump.wrapped_rows import unwrap_rows
+    from rewinddb.dump.wrapped_rows import reject_pandas_table, unwrap_rows
 
     def read(data):
         chunks = filter(None, halves(data))
