@@ -16,8 +16,8 @@ from rewinddb.cli.output import EXIT_CODES, Output
 from rewinddb.cli.row_commands import add_remove_command, add_update_command
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.text_files import read_text
+from rewinddb.server.alerts import TARGETS_TABLE
 from rewinddb.server.alerts.messages import KINDS
-from rewinddb.server.system_tables.alert_documents import TARGETS
 
 
 @click.group("alerts", cls=SectionedGroup, epilog=EXIT_CODES)
@@ -61,9 +61,9 @@ def add(name: str, url: str | None, url_file: str | None, routing_key_file: str 
             "proxy": flags["proxy"],
             "critical_only": flags["critical_only"] or None,
         }
-        client.insert(TARGETS, without_none(row))
+        client.insert(TARGETS_TABLE, without_none(row))
         added = f"alert target {name} added; `rewinddb alerts test {name}` sends a test message"
-        output.done([added], client.row_by_name(TARGETS, name))
+        output.done([added], client.row_by_name(TARGETS_TABLE, name))
 
 
 def _read_secret(file: str) -> str:
@@ -80,7 +80,7 @@ def list_targets(**flags: Any) -> None:
     """List the targets and their delivery status."""
     output = Output(flags)
     with output.errors(), AdminClient(pop_connection_params(flags)) as client:
-        rows = client.rows(TARGETS)
+        rows = client.rows(TARGETS_TABLE)
         output.done(list(map(_format_target, rows)) or ["There are no alert targets."], {"targets": rows})
 
 
@@ -98,11 +98,13 @@ def test(name: str, **flags: Any) -> None:
     """Send a test message to a target and report whether it was accepted."""
     output = Output(flags)
     with output.errors(), AdminClient(pop_connection_params(flags)) as client:
-        client.row_by_name(TARGETS, name)
-        client.update(TARGETS, name, {"test": True})
-        output.done([f"{name} accepted the test message"], client.row_by_name(TARGETS, name))
+        client.row_by_name(TARGETS_TABLE, name)
+        client.update(TARGETS_TABLE, name, {"test": True})
+        output.done([f"{name} accepted the test message"], client.row_by_name(TARGETS_TABLE, name))
 
 
-add_update_command(alerts, "pause", TARGETS, {"enabled": False}, "is paused", "Pause notifications to a target.")
-add_update_command(alerts, "resume", TARGETS, {"enabled": True}, "is resumed", "Resume notifications to a target.")
-add_remove_command(alerts, TARGETS, "Remove a target.")
+add_update_command(alerts, "pause", TARGETS_TABLE, {"enabled": False}, "is paused", "Pause notifications to a target.")
+add_update_command(
+    alerts, "resume", TARGETS_TABLE, {"enabled": True}, "is resumed", "Resume notifications to a target."
+)
+add_remove_command(alerts, TARGETS_TABLE, "Remove a target.")

@@ -14,7 +14,6 @@ from typing import Any, Final, Protocol
 import msgspec
 from twisted.internet.defer import Deferred
 
-from rewinddb.cli.output.py model.formatting.py server.monitoring.recent_log import format_time
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import EntryKind
 from rewinddb.consensus.node import Node
@@ -22,6 +21,7 @@ from rewinddb.model.clock_steps import CLOCK_STEPS, ClockStep, parse_steps, step
 from rewinddb.model.clocks import WallSeconds
 from rewinddb.model.effect import Effect, time_of
 from rewinddb.model.errors import BadSetting, RewindError
+from rewinddb.model.formatting import format_time
 from rewinddb.model.issue import Issue
 from rewinddb.model.log_clock import MS, SECOND, TOLERANCE, LogClock, UnconfirmedJump
 from rewinddb.os_calls import boot_id, boot_ns, write_atomically
