@@ -151,8 +151,8 @@ class Member:
         self.is_paused = False
         self.driver_port = free_port()
 
-    def start(self, *flags, **options):
-        command = next(self.cluster.commands)
+    def start(self, *flags, command=None, **options):
+        command = command or next(self.cluster.commands)
         options["command"] = command if self.disk is None else (*self.disk.inside, *command)
         self.process = ServerProcess(
             self.folder,

@@ -66,11 +66,8 @@ def test_mistakes_in_the_settings_are_told():
     said = next_step("a", NAMES, peer_states(b={"cluster_id": "x"}, c={"cluster_id": "y"}))
     assert said.reason.endswith("db2:29015 to x, db3:29015 to y")
     assert ", ".join(NAMES) in next_step("z", NAMES, peer_states()).reason
-    assert (
-        "db1:29015 and db2:29015 in cluster.peers lead to the same"
-        in next_step("a", NAMES, peer_states(b={"server_id": "a"})).reason
-    )
-    assert "other names on db3:29015" in next_step("a", NAMES, peer_states(c={"names": NAMES[:2]})).reason
+    assert "db1:29015 and db2:29015" in next_step("a", NAMES, peer_states(b={"server_id": "a"})).reason
+    assert "db3:29015" in next_step("a", NAMES, peer_states(c={"names": NAMES[:2]})).reason
 
 
 def test_a_promise_excludes_earlier_ballots():

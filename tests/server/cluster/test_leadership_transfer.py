@@ -3,7 +3,7 @@
 import pytest
 from twisted.internet.task import Clock
 
-from rewinddb.server.cluster.cluster import POLL_INTERVAL_S, WRITE_DRAIN_TIMEOUT_S, LeadershipTransfer
+from rewinddb.server.cluster.cluster import WRITE_DRAIN_POLL_S, WRITE_DRAIN_TIMEOUT_S, LeadershipTransfer
 
 
 class Leader:
@@ -36,18 +36,18 @@ def leadership_transfer(leader, clock):
 
 def test_the_lead_moves_once_no_query_is_amid_its_writes(leader, clock, leadership_transfer):
     leadership_transfer.transfer_to(2)
-    clock.advance(POLL_INTERVAL_S)
+    clock.advance(WRITE_DRAIN_POLL_S)
     assert (leader.asked, leader.is_leaving) == ([], True)
     leadership_transfer.transfer_to(3)
     leader.has_active_writers = False
-    clock.advance(POLL_INTERVAL_S)
+    clock.advance(WRITE_DRAIN_POLL_S)
     assert (leader.asked, leader.is_leaving) == ([(3, True)], False)
     assert not clock.getDelayedCalls()
 
 
 def test_nobody_waits_long_for_a_query_that_writes_on_and_on(leader, clock, leadership_transfer):
     leadership_transfer.transfer_to(2)
-    clock.pump([POLL_INTERVAL_S] * int(WRITE_DRAIN_TIMEOUT_S / POLL_INTERVAL_S + 2))
+    clock.pump([WRITE_DRAIN_POLL_S] * int(WRITE_DRAIN_TIMEOUT_S / POLL_INTERVAL_S + 2))
     assert leader.asked == [(2, True)]
 
 

@@ -1,0 +1,95 @@
+"""A cluster of an earlier version is upgraded one server at a time, and servers of both versions can join each other.
+
+REWINDDB_PREVIOUS names the `rewinddb` executable of the earlier version.
+"""
+
+import os
+import secrets
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
+import pytest
+from rethinkdb import r
+
+from integration.cluster_clients import prepare, run_clients
+from integration.cluster_kit import Cluster, Member, wait_until
+from rewinddb.app.server_process import COMMAND
+
+PREVIOUS = [os.environ.get("REWINDDB_PREVIOUS", "")]
+SYSTEM = r.db("rethinkdb")
+OPERATIONS_PER_STEP = 200
+
+pytestmark = pytest.mark.skipif(not PREVIOUS[0], reason="needs an earlier version, named by REWINDDB_PREVIOUS")
+
+
+def transfer_leadership(cluster, member):
+    def is_leader():
+        with member.connect() as conn:
+            SYSTEM.table("members").get(member.id).update({"is_leader": True}).run(conn)
+        return cluster.leader() is member
+
+    wait_until(is_leader, f"the transfer of leadership to {member.name}")
+
+
+def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng):
+    with closing(Cluster(tmp_path, is_proxied=False, commands=[PREVIOUS])) as cluster:
+        cluster.grow(3)
+        with cluster.leader().connect() as conn:
+            prepare(conn)
+            SYSTEM.table("alert_targets").insert({"name": "t", "url": "http://127.0.0.1:1", "enabled": False}).run(conn)
+            target = SYSTEM.table("alert_targets").get("t").run(conn)
+        history, stop_clients = run_clients(4, cluster.members, rng.random())
+
+        def wait_for_load():
+            goal = history.done + OPERATIONS_PER_STEP
+            wait_until(lambda: history.done >= goal or history.problems, "more completed operations")
+
+        try:
+            last = cluster.leader()
+            for member in (*cluster.followers(), last):
+                wait_for_load()
+                assert member.process.stop() == 0, member.process.output
+                wait_for_load()
+                member.start(command=COMMAND)
+                cluster.wait_for_voters(3)
+                for leader in (member, last):  # in a mixed cluster, each version leads the other
+                    transfer_leadership(cluster, leader)
+                    wait_for_load()
+        finally:
+            stop_clients()
+            print(history, cluster.output())  # noqa: T201
+
+        assert history.added
+        with cluster.leader().connect() as conn:
+            history.check(conn)
+            assert SYSTEM.table("alert_targets").get("t").run(conn).items() >= target.items()
+        row_ids = r.table("rows", read_mode="outdated")["id"].coerce_to("array")
+        for member in cluster.members:
+            with member.connect() as conn:
+                wait_until(lambda conn=conn: history.added <= set(row_ids.run(conn)), f"all rows on {member.name}")
+            assert "Traceback" not in member.process.output
+
+
+@pytest.mark.parametrize("commands", [(PREVIOUS, COMMAND), (COMMAND, PREVIOUS)], ids=["new joins old", "old joins new"])
+def test_join_with_a_token_across_versions(tmp_path, commands):
+    with closing(Cluster(tmp_path, is_proxied=False, commands=commands)) as cluster:
+        cluster.grow(2)
+        with cluster.members[1].connect() as conn:
+            assert r.table_create("t").run(conn)["tables_created"] == 1
+
+
+def test_peers_of_both_versions_found_one_cluster(tmp_path):
+    secret = tmp_path / "secret"
+    secret.write_text(secrets.token_hex(24))
+    with closing(Cluster(tmp_path, is_proxied=False)) as cluster:
+        cluster.members = [Member(cluster, name) for name in ("old", "new")]
+        peers = ",".join(f"127.0.0.1:{member.cluster_port}" for member in cluster.members)
+        flags = "--peers", peers, "--secret-file", str(secret)
+        with ThreadPoolExecutor() as pool:
+            list(
+                pool.map(
+                    lambda member, command: member.start(*flags, command=command), cluster.members, (PREVIOUS, COMMAND)
+                )
+            )
+        cluster.wait_for_voters(2)
+        assert {row["name"] for row in cluster.rows()} == {"old", "new"}
