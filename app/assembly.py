@@ -27,10 +27,8 @@ from rewinddb.app.inherited import NOTHING_INHERITED, Inherited
 from rewinddb.app.storage_files import open_storage, rocks_settings
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
 from rewinddb.backup.service.checkpoints.manager import create_checkpoint_manager
-from rewinddb.backup.service.images.image_wiring import wire_images
-from rewinddb.backup.service.tables import backup_tables
+from rewinddb.backup.service.service import create_backup_service
 from rewinddb.backup.service.time_travel.cache import create_time_travel
-from rewinddb.backup.service.wiring import create_backup_service
 from rewinddb.branches.process import BranchEntryPoint, BranchLaunch
 from rewinddb.branches.service import create_branch_service
 from rewinddb.branches.table import branches_table
@@ -78,6 +76,8 @@ from rewinddb.server.host.periodic_tasks import PeriodicTasks
 from rewinddb.server.host.ports import reachable_addresses
 from rewinddb.server.host.tls import certificate_issues, load_certificate
 from rewinddb.server.host.work_threads import WorkThreads
+from rewinddb.server.jobs.documents import SystemDocuments
+from rewinddb.server.jobs.launcher import WorkerLauncher
 from rewinddb.server.monitoring.audit_log import AuditLog
 from rewinddb.server.monitoring.issues import IssueRegistry
 from rewinddb.server.monitoring.jobs_table import JobsTable
@@ -341,6 +341,15 @@ class Assembly:
             system_tables=self.system_tables,
             issues=IssueRegistry(),
             clients=self.clients,
+            documents=SystemDocuments(
+                catalog=lambda: self.machine.catalog,
+                propose=self.propose,
+                is_leader=lambda: self.node.can_serve,
+                now_ms=self.log_time.now_ms,
+                changed=self.feeds.poll,
+                lock=self.replica.catalog_lock,
+            ),
+            launcher=WorkerLauncher(self._loop, time.monotonic),
             propose=self.propose,
         )
 
@@ -404,28 +413,7 @@ class Assembly:
     # -- features
 
     def _create_features(self, context: ServerContext) -> None:
-        self.backups = create_backup_service(
-            self.settings.backup,
-            self.directory,
-            self.node,
-            self.store,
-            self.machine,
-            self.propose,
-            self.feeds.poll,
-            self._loop,
-            self.reactor,
-            VERSION,
-            self.replica,
-            self.fibers,
-            self.log_time,
-            self.checkpoints,
-            self.space.log_limit,
-        )
-        self.backups.connect(context.cluster, context.shared_status)
-        self.system_tables.add(*backup_tables(self.backups, self.settings.backup.enabled))
-        context.issues.add(lambda catalog, form: self.backups.issues())
-
-        self.images = wire_images(self.backups, context.cluster, self.reactor)
+        self.backups = create_backup_service(context, checkpoints=self.checkpoints, log_limit=self.space.log_limit)
 
         history = self.backups.restores.past
         self.time_travel = create_time_travel(context, history=history)
@@ -479,7 +467,7 @@ class Assembly:
             self.backups.records.commit,
             context.shared_status,
             (lambda offset: None) if self.publisher is None else self.publisher.publish_time,
-            self.backups.schedules.moved,
+            self.backups.scheduler.clock_step_effects,
         )
 
     def _add_monitoring(self, context: ServerContext) -> JobsTable:
@@ -512,7 +500,6 @@ class Assembly:
             self.cluster_service.tick,
             self.backups.tick,
             self.context.shared_status.tick,
-            self.images.tick,
             self.replication.tick,
             self._tick_alerts,
             self.cutover.service.tick,

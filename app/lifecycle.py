@@ -208,7 +208,6 @@ class Lifecycle:
         server = self._server
         server.cutover.service.stop()
         server.replication.stop()
-        server.images.stop()
         server.backups.stop()
         server.checkpoints.stop()
         if server.periodic_tasks.running:

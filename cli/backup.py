@@ -13,6 +13,7 @@ from types import SimpleNamespace
 from typing import Any, Final, NoReturn
 
 import click
+from msgspec import to_builtins
 
 from rewinddb.backup.vaults.replication_gaps import format_gap_lines, gaps_field
 from rewinddb.backup.vaults.vault import Vault
@@ -90,9 +91,9 @@ def backups(**flags: Any) -> None:
     output, vault_args = Output(flags), VaultArguments.pop_from(flags)
     with output.errors():
         if vault_args.is_url:
-            from rewinddb.backup.vaults.inventory import inventory
+            from rewinddb.backup.vaults.inventory import list_vault
 
-            vaults = [summarize_vault(inventory(vault_args.open()), None, ())]
+            vaults = [summarize_vault(to_builtins(list_vault(vault_args.open())), None, ())]
         else:
             with AdminClient(pop_connection_params(flags)) as client:
                 vaults = _list_server_vaults(client, vault_args.vault)
@@ -169,7 +170,7 @@ class VaultTask:
     def run(
         self,
         request: Row,
-        run_locally: Callable[[Vault, RestoreProgressBar], Row],
+        run_locally: Callable[[Vault, RestoreProgressBar], object],
         format_result: Callable[[str, Row], list[str]],
     ) -> NoReturn:
         """Runs the task and exits.
@@ -182,7 +183,7 @@ class VaultTask:
         if self.vault_args.is_url:
             vault = self.vault_args.open()
             with self.output.progress_bar(self._title) as bar:
-                document = run_locally(vault, RestoreProgressBar(bar))
+                document = to_builtins(run_locally(vault, RestoreProgressBar(bar)))
             results = {vault.url: document}
             if self._warn_of_problems(results):
                 self.output.done([f"{self._title} failed"], document, EXIT_FAILED)
@@ -222,11 +223,11 @@ class VaultTask:
 def verify(depth: str, part: str | None, **flags: Any) -> None:
     """Check the integrity of base backups and the archived log."""
 
-    def run_locally(vault: Vault, progress: RestoreProgressBar) -> Row:
+    def run_locally(vault: Vault, progress: RestoreProgressBar) -> object:
         from rewinddb.backup.recovery.verify import verify as run_verification
 
         with tempfile.TemporaryDirectory(prefix="rewinddb-verify-") as scratch:
-            return run_verification(vault, depth, progress, Path(scratch) / "rows", fraction).as_plain()
+            return run_verification(vault, depth, progress, Path(scratch) / "rows", fraction).summary()
 
     task = VaultTask("verify", flags)
     with task.output.errors():
@@ -260,7 +261,7 @@ def _format_contents(images: int, segments: int, separator: str) -> str:
 def drill(**flags: Any) -> None:
     """Test a restore: restore the latest state into a temporary directory, check it, and report the time taken."""
 
-    def run_locally(vault: Vault, progress: RestoreProgressBar) -> Row:
+    def run_locally(vault: Vault, progress: RestoreProgressBar) -> object:
         from rewinddb.backup.recovery.drill import drill as run_drill
 
         with tempfile.TemporaryDirectory(prefix="rewinddb-drill-") as scratch:
@@ -294,14 +295,18 @@ def expire(images: tuple[str, ...], dry_run: bool, **flags: Any) -> None:
     The retention options need --vault URL. A server's vault has its own policy, set with `rewinddb vault add`.
     """
 
-    def run_locally(vault: Vault, progress: RestoreProgressBar) -> Row:
-        from rewinddb.backup.vault_jobs import delete as run_deletion
-        from rewinddb.backup.vault_jobs import expire as run_expiry
+    def run_locally(vault: Vault, progress: RestoreProgressBar) -> object:
+        from rewinddb.backup import vault_jobs
+        from rewinddb.backup.vault_requests import DeleteImages, ExpireImages
+        from rewinddb.backup.vaults.access import VaultRef
+        from rewinddb.backup.vaults.retention import parse_policy
 
-        access = task.vault_args.access().as_plain()
-        job = {"vault": access, "retention": retention, "now_ms": now_ms(), "dry_run": dry_run}
+        ref, policy = VaultRef(task.vault_args.access()), parse_policy(retention)
         pipe: Any = SimpleNamespace(step=progress)
-        return run_deletion({**job, "images": list(images)}, pipe) if images else run_expiry(job, pipe)
+        if images:
+            named = DeleteImages(vault=ref, images=list(images), retention=policy, now_ms=now_ms(), dry_run=dry_run)
+            return vault_jobs.delete(named, pipe)
+        return vault_jobs.expire(ExpireImages(vault=ref, retention=policy, now_ms=now_ms(), dry_run=dry_run), pipe)
 
     task, retention = VaultTask("expire", flags), pop_retention(flags)
     with task.output.errors():

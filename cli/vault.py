@@ -13,6 +13,7 @@ from typing import Any, Final
 from uuid import uuid4
 
 import click
+from msgspec import to_builtins
 
 from rewinddb.backup.vaults.locations import directory_url
 from rewinddb.cli.admin_client import POLL_INTERVAL_S, AdminClient, Row, without_none
@@ -144,9 +145,9 @@ def check(name: str | None, **flags: Any) -> None:
     output, vault_args = Output(flags), VaultArguments.pop_from(flags)
     with output.errors():
         if vault_args.is_url:
-            from rewinddb.backup.vaults.inventory import inventory
+            from rewinddb.backup.vaults.inventory import list_vault
 
-            checks = _check_contents(str(vault_args.vault), inventory(vault_args.open()))
+            checks = _check_contents(str(vault_args.vault), to_builtins(list_vault(vault_args.open())))
         else:
             with AdminClient(pop_connection_params(flags)) as client:
                 name = name or vault_args.vault

@@ -23,6 +23,8 @@ if TYPE_CHECKING:  # worker processes import modules that name the context, and 
     from rewinddb.server.host.data_directory import DataDirectory
     from rewinddb.server.host.log_time import LogTime
     from rewinddb.server.host.loop_timers import LoopTimers
+    from rewinddb.server.jobs.documents import SystemDocuments
+    from rewinddb.server.jobs.launcher import WorkerLauncher
     from rewinddb.server.monitoring.issues import IssueRegistry
     from rewinddb.server.system_tables import SystemTables
     from rewinddb.storage.machine import Machine
@@ -57,4 +59,6 @@ class ServerContext:
     system_tables: SystemTables
     issues: IssueRegistry
     clients: Clients
+    documents: SystemDocuments
+    launcher: WorkerLauncher
     propose: Callable[[list[Effect]], Deferred[None]]

@@ -9,11 +9,11 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import NamedTuple
 
 from rewinddb.backup.images.capture_tables import Progress, capture_tables
 from rewinddb.backup.images.expire import delete_image
+from rewinddb.backup.vaults.manifest import CaptureRequest as CaptureRequest
 from rewinddb.backup.vaults.manifest import ImageManifest, encode
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import IMAGES
@@ -24,25 +24,6 @@ from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.suggestions import did_you_mean
 from rewinddb.storage.catalog_documents import creation_effects
 from rewinddb.storage.checkpoint_reader import CheckpointReader
-
-
-@dataclass(frozen=True, slots=True)
-class CaptureRequest:
-    """Parameters of a base backup.
-
-    Attributes:
-        selection: "db" or "db.table" names; empty for everything.
-        max_bytes_per_s: rate limit; 0 for none.
-    """
-
-    image: str
-    cluster_id: str
-    raft_term: int
-    time_ms: int
-    server_version: str
-    selection: tuple[str, ...] = ()
-    max_bytes_per_s: int = 0
-    parent: str | None = None  # for a synthetic backup, the base backup from which the checkpoint was rebuilt
 
 
 def selected_tables(catalog: Catalog, selection: Sequence[str]) -> list[Table]:

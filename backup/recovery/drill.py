@@ -8,28 +8,25 @@ from __future__ import annotations
 import shutil
 import time
 from pathlib import Path
-from typing import Any
+
+from msgspec import UNSET
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.gap_report import gaps_at_restore
 from rewinddb.backup.recovery.rebuild import rebuild
 from rewinddb.backup.recovery.sources import vault_source
 from rewinddb.backup.recovery.verify import VerifyReport, check_free_space, compare_with_manifest, rebuild_and_compare
+from rewinddb.backup.vault_requests import DrillReport
 from rewinddb.backup.vaults.history_choice import select_history
 from rewinddb.backup.vaults.manifest import ImageManifest
 from rewinddb.backup.vaults.plan import LogEndsEarly, LogGap, ReplayPlan, StopPoint, plan_restore
-from rewinddb.backup.vaults.replication_gaps import gaps_field
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import VaultContents, list_contents
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 
 
-def drill(vault: Vault, scratch: Path, progress: Progress) -> dict[str, Any]:
-    """Runs a drill and returns its report. Raises the errors of a restore.
-
-    In the report, `restore_seconds` is the measured restore time, `problems` lists differences from the manifests, and
-    `not_in_step` lists replicated tables that were out of sync.
-    """
+def drill(vault: Vault, scratch: Path, progress: Progress) -> DrillReport:
+    """Raises the errors of a restore."""
     began_s = time.monotonic()
     contents = select_history(list_contents(vault))
     plan = plan_restore(contents.images, contents.segments, StopPoint(newest=True), contents.marks)
@@ -52,18 +49,18 @@ def drill(vault: Vault, scratch: Path, progress: Progress) -> dict[str, Any]:
     steps = _plan_from_previous_image(contents, plan.image)
     if steps is not None:
         rebuild_and_compare(vault, steps, plan.image, scratch, progress, report)
-    return {
-        "image": plan.image.image,
-        "log_index": rebuilt.log_index,
-        "time_ms": rebuilt.time_ms,
-        "rows": rebuilt.rows,
-        "bytes": plan.image.row_bytes,
-        "entries": rebuilt.entries,
-        "restore_seconds": round(restore_s, 3),
-        "compared_with_log": steps is not None,
-        "problems": report.problems,
-        **gaps_field(gaps_at_restore(rebuilt, source, contents.segments)),
-    }
+    return DrillReport(
+        image=plan.image.image,
+        log_index=rebuilt.log_index,
+        time_ms=rebuilt.time_ms,
+        rows=rebuilt.rows,
+        bytes=plan.image.row_bytes,
+        entries=rebuilt.entries,
+        restore_seconds=round(restore_s, 3),
+        compared_with_log=steps is not None,
+        problems=report.problems,
+        not_in_step=gaps_at_restore(rebuilt, source, contents.segments) or UNSET,
+    )
 
 
 def _plan_from_previous_image(contents: VaultContents, image: ImageManifest) -> ReplayPlan | None:

@@ -16,13 +16,14 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from itertools import islice
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from rewinddb.backup.images.blocks import read_block
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.images.integrity import clear_checks
 from rewinddb.backup.recovery.rebuild import rebuild
 from rewinddb.backup.recovery.sources import vault_source
+from rewinddb.backup.vault_requests import VerifySummary
 from rewinddb.backup.vaults.history_choice import describe_fork, select_history
 from rewinddb.backup.vaults.manifest import ImageBlock, ImageManifest, SliceName, TableImage
 from rewinddb.backup.vaults.plan import ReplayPlan, StopPoint, plan_restore
@@ -74,17 +75,17 @@ class VerifyReport:
         if len(self.problems) < MAX_PROBLEMS:
             self.problems.append(problem)
 
-    def as_plain(self) -> dict[str, Any]:
-        return {
-            "depth": self.depth,
-            "images": self.images,
-            "slices": self.segments,
-            "objects": self.objects,
-            "bytes": self.bytes,
-            "rows": self.rows,
-            "problems": self.problems,
-            "notes": self.notes,
-        }
+    def summary(self) -> VerifySummary:
+        return VerifySummary(
+            depth=self.depth,
+            images=self.images,
+            slices=self.segments,
+            objects=self.objects,
+            bytes=self.bytes,
+            rows=self.rows,
+            problems=self.problems,
+            notes=self.notes,
+        )
 
 
 def verify(
@@ -236,7 +237,7 @@ def _check_rows(vault: Vault, contents: VaultContents, report: VerifyReport, pro
 
 
 def rebuild_and_compare(
-    vault: Vault, plan: Any, image: ImageManifest, scratch: Path, progress: Progress, report: VerifyReport
+    vault: Vault, plan: ReplayPlan, image: ImageManifest, scratch: Path, progress: Progress, report: VerifyReport
 ) -> None:
     """Rebuilds a plan in `scratch` and compares every table with the manifest `image`."""
     check_free_space(scratch, plan.image.row_bytes)

@@ -1,4 +1,4 @@
-"""Supervises log archiving: one child process per vault, which receives the end of the log every second.
+"""Supervises log archiving: one worker per vault, which receives the end of the log every second.
 
 Vaults are independent, so a slow, full or unreachable one delays no other. The WAL is retained for required vaults
 until they have it, up to a limit. Beyond that it is released, and the vault is broken until it gets a new base backup.
@@ -8,12 +8,34 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, Final, Protocol
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Final, Protocol
 
-from rewinddb.backup.service.untyped_rows import Row
-from rewinddb.backup.vaults.access import stored_access
-from rewinddb.server.jobs.launcher import Worker, WorkerLauncher
+from rewinddb.backup.service.context import BackupContext
+from rewinddb.backup.service.documents import VAULTS, VaultDocument
+from rewinddb.backup.vault_requests import (
+    ArchiveError,
+    ArchiveEvent,
+    ArchiveLog,
+    ArchiveReady,
+    EntriesMissed,
+    LateSegmentDeleted,
+    LeaseDenied,
+    LeaseRenewed,
+    LogEnd,
+    SegmentArchived,
+)
+from rewinddb.backup.vaults.vault import Label
+from rewinddb.consensus.logstore import LogStore
+from rewinddb.consensus.messages import EntryKind
+from rewinddb.consensus.node import Node
+from rewinddb.model.backoff import Backoff
+from rewinddb.model.effect import time_of
+from rewinddb.server.jobs.documents import ignore_logged_failure, replace
+from rewinddb.server.jobs.supervisor import Supervisor
+from rewinddb.wal.log_tail import Known
 
 log = logging.getLogger("rewinddb.backup")
 
@@ -23,14 +45,13 @@ UNAVAILABLE: Final = "unavailable"
 REFUSED: Final = "refused"
 PAUSED: Final = "paused"
 BROKEN: Final = "broken: needs a new image"
+
 RESTART_DELAY_S: Final = 15.0
-STALL_TIMEOUT_FACTOR: Final = 3
+STALL_TIMEOUT_FACTOR: Final = 3  # relative to other vault jobs, since a single entry may be large
 MAX_SAMPLES: Final = 4000
-RECORD_INTERVAL_ENTRIES: Final = (
-    5000  # progress is recorded for other members after this many entries, or NOTE_BYTES of log
-)
+RECORD_INTERVAL_ENTRIES: Final = 5000  # a vault's progress is committed after this many entries or bytes
 RECORD_INTERVAL_BYTES: Final = 64 << 20
-HIDDEN_FIELDS: Final = ("claimed", "label", "since_index", "noted_index")  # document fields that the table omits
+SCAN_BYTES: Final = 4096  # bytes of log read at a time when searching for the first change
 
 
 class LogState(Protocol):
@@ -58,344 +79,291 @@ class LogState(Protocol):
         """Estimates the size of the log from that entry on."""
 
 
+class ServerLog:
+    """Implements `LogState` for this server's log."""
+
+    def __init__(self, node: Node, store: LogStore) -> None:
+        self._node = node
+        self._store = store
+        self.folder = str(store.directory)
+
+    @property
+    def first_index(self) -> int:
+        return self._store.first_index()
+
+    @property
+    def archivable_index(self) -> int:
+        return min(self._node.applied_index, self._store.synced_index)
+
+    @property
+    def is_idle(self) -> bool:
+        return self._node.last_index == self.archivable_index
+
+    def terms(self, low: int, high: int) -> list[tuple[int, int]]:
+        return self._store.term_runs(low, high)
+
+    def next_change_ms(self, after_index: int) -> int | None:
+        low, end = max(after_index + 1, self._store.first_index()), self.archivable_index + 1
+        while low < end:
+            for entry in self._store.entries(low, end, SCAN_BYTES):
+                if entry.kind == EntryKind.NORMAL and entry.data:  # otherwise a Raft entry that changes no data
+                    return time_of(entry.data)
+                low = entry.index + 1
+        return None
+
+    def bytes_from(self, index: int) -> int:
+        segments = self._store.segments
+        after = [segment.first_index for segment in segments[1:]] + [1 << 63]
+        return sum(segment.end for segment, following in zip(segments, after, strict=True) if following > index)
+
+
 class ArchiveStatus:
     """The archiving state of one vault."""
 
-    def __init__(self, document: Row, began_s: float) -> None:
+    def __init__(self, document: VaultDocument, began_s: float) -> None:
         self.document = document
         self.began_s = began_s
-        self.worker: Worker | None = None
         self.state = STARTING
         self.error = ""
         self.warning = ""  # a non-fatal problem with the location
-        self.label: dict[str, Any] | None = None  # its vault.json, once it was read
+        self.label: Label | None = None  # once it was read
         self.shipped_index: int | None = None
         self.bytes = 0
-        self.retry_at_s = 0.0
-        self.lacks_since: tuple[int, int] | None = None  # cache: (last archived entry, time of the next change)
-        self.behind_since_s: float | None = None  # since when the vault has been behind
+        self.first_missing: tuple[int, int] | None = None  # cache: (last archived entry, time of the next change)
+        self.behind_since_s: float | None = None
         self.is_log_released = False  # the log that it needed was released
-        self.lease_token = ""  # this server's newest lease token (`backup.vaults.fence`)
+        self.lease_token = ""  # this server's newest (`backup.vaults.lease`)
         self.is_leased_elsewhere = False  # another server holds the lease, or may hold it
 
     @property
     def name(self) -> str:
-        return str(self.document["name"])
-
-    @property
-    def is_refused(self) -> bool:
-        return self.state == REFUSED
+        return self.document.name
 
     @property
     def display_state(self) -> str:
-        if self.document["pause"]:
+        if self.document.pause:
             return PAUSED
-        return BROKEN if self.state == OK and self.document["missing"] else self.state
+        return BROKEN if self.state == OK and self.document.missing else self.state
+
+    @property
+    def known_index(self) -> int | None:
+        """The last archived entry. A paused vault is not queried, so its recorded position is used."""
+        return self.document.noted_index if self.shipped_index is None and self.document.pause else self.shipped_index
 
 
 class Archiver:
-    """Archives the log to all vaults. Runs on the reactor thread; call `tick` once per second.
+    """Archives the log to all vaults. Runs on the reactor thread; call `tick` once per second on the leader.
 
     Args:
-        documents: returns the configured vaults by ID.
-        amend: `amend(id, changes)` commits changes to a vault's document.
         log_limit: returns how many bytes of log may be retained for vaults, given the settings and free space.
-        stall_s: the stall timeout of vault jobs. PATIENCE times as much applies here, since an entry may be large.
-        on_sign: called with the key and name of each new lease token (`backup.vaults.fence`).
+        on_token: called with the key and name of each new lease token.
     """
 
     def __init__(
         self,
+        context: BackupContext,
         state: LogState,
-        launcher: WorkerLauncher,
-        documents: Callable[[], Mapping[str, Row]],
-        amend: Callable[[str, Row], None],
-        cluster_id: str,
-        now_ms: Callable[[], int],
+        *,
         log_limit: Callable[[], int],
-        stall_s: float,
         on_token: Callable[[str, str], None],
     ) -> None:
-        self._state = state
-        self._launcher = launcher
-        self._documents = documents
-        self._amend = amend
-        self.cluster_id = cluster_id
-        self._now_ms = now_ms
+        self.cluster_id = context.cluster_id
         self.log_limit = log_limit
-        self._stall_s = stall_s * STALL_TIMEOUT_FACTOR
+        self.statuses: dict[str, ArchiveStatus] = {}  # by vault ID
+        self._supervisors: dict[str, Supervisor[ArchiveEvent, LogEnd]] = {}
+        self._state = state
+        self._launcher = context.launcher
+        self._documents = context.documents
+        self._stall_s = context.stall_s * STALL_TIMEOUT_FACTOR
+        self._on_token = on_token
         # (monotonic time, archivable index): when the log was last seen to end at each index, sampled every second.
         self._samples: deque[tuple[float, int]] = deque(maxlen=MAX_SAMPLES)
-        self.statuses: dict[str, ArchiveStatus] = {}
-        self._on_token = on_token
-
-    # -- each second
 
     def tick(self) -> None:
-        """Starts and stops children as vaults change, and sends them the current end of the log."""
-        self._follow_configuration()
-        now_s, last = self._launcher.seconds(), self._state.archivable_index
+        """Starts and stops workers as vaults change, and sends them the current end of the log."""
+        self._apply_configuration()
+        now_s, first, last = self._launcher.seconds(), self._state.first_index, self._state.archivable_index
         if self._samples and self._samples[-1][1] == last:
             self._samples.pop()
         self._samples.append((now_s, last))
-        for status in self.statuses.values():
-            if status.worker is not None:
-                status.worker.send(self._order(status, last))
-                self._end_stalled(status, last, now_s)
-            elif not status.document["pause"] and now_s >= status.retry_at_s:
-                self._start(status)
+        for vault_id, status in self.statuses.items():
+            supervisor = self._supervisors[vault_id]
+            if supervisor.is_running:
+                known = Known(first, last, self._state.terms(first, last))  # all terms: a vault may have lost entries
+                supervisor.send(LogEnd(known, self._documents.now_ms() if self._state.is_idle else None))
+                self._stop_if_stalled(status, last, now_s)
+            elif supervisor.is_due and not status.document.pause:
+                supervisor.start(self._request(status.document))
 
     def stop(self) -> None:
-        """Stops archiving. Called when this server steps down or shuts down."""
-        for status in self.statuses.values():
-            self._end(status, "The server no longer ships the log.")
+        """Called when this server steps down or shuts down."""
+        for supervisor in self._supervisors.values():
+            supervisor.stop("This server no longer archives the log.")
+        self._supervisors.clear()
         self.statuses.clear()
         self._samples.clear()  # no samples are taken meanwhile
 
-    def _follow_configuration(self) -> None:
-        documents = self._documents()
-        for vault_id, status in list(self.statuses.items()):
-            document = documents.get(vault_id)
-            if document is None:
-                self._end(status, "The vault was removed.")
-                del self.statuses[vault_id]
-            elif document is not status.document:
-                before, status.document = status.document, document
-                is_moved = stored_access(before) != stored_access(document)
-                if is_moved or document["pause"]:
-                    self._end(status, "The vault was changed.")
-                    status.state, status.error, status.retry_at_s = STARTING, "", 0.0
-                if is_moved:
-                    status.shipped_index = status.label = None
-        for vault_id, document in documents.items():
-            if vault_id not in self.statuses:
-                self.statuses[vault_id] = ArchiveStatus(document, self._launcher.seconds())
-
-    def label(self, vault_id: str) -> dict[str, Any] | None:
-        """Returns a vault's vault.json, or None if it has not been read yet."""
-        status = self.statuses.get(vault_id)
-        return None if status is None else status.label
-
-    def lease_token(self, vault_id: str) -> str:
-        """Returns this server's newest lease token for a vault, or ""."""
-        status = self.statuses.get(vault_id)
-        return "" if status is None else status.lease_token
-
-    def record_label(self, vault_id: str, label: dict[str, Any]) -> None:
-        """Records a vault.json that another job has read."""
-        if vault_id in self.statuses:
-            self.statuses[vault_id].label = label
-
-    def _order(self, status: ArchiveStatus, last: int) -> Row:
-        first = self._state.first_index
-        return {
-            "first_index": first,
-            "last_index": last,
-            "terms": self._state.terms(first, last),  # all of them, since a vault may have lost entries
-            "quiet_ms": self._now_ms() if self._state.is_idle else None,
-        }
-
     def gap_s(self, status: ArchiveStatus) -> float:
         """Returns a vault's archive lag (its current RPO) in seconds, overestimating if in doubt."""
-        shipped = status.shipped_index
-        if shipped is None and status.document["pause"]:
-            shipped = status.document["noted_index"]
-        now_s = self._launcher.seconds()
-        if shipped is None:  # its position is not known yet
+        shipped, now_s = status.known_index, self._launcher.seconds()
+        if shipped is None:
             return now_s - status.began_s
         if shipped >= self._state.archivable_index:
             return 0.0
         was_complete_s = max((seen_s for seen_s, index in self._samples if index <= shipped), default=None)
         if was_complete_s is not None:
             return max(now_s - was_complete_s, 0.0)
-        return max(self._now_ms() - self._lacks_since_ms(status, shipped), 0) / 1000
+        if status.first_missing is None or status.first_missing[0] != shipped:
+            changed_ms = self._state.next_change_ms(shipped)
+            if changed_ms is None:
+                return 0.0
+            status.first_missing = (shipped, changed_ms)
+        return max(self._documents.now_ms() - status.first_missing[1], 0) / 1000
 
     def is_contiguous(self, vault_id: str) -> bool:
         """Whether the local log continues where the vault's ends. Assumes so if in doubt."""
         status = self.statuses.get(vault_id)
         if status is None:
             return True
-        document, shipped = status.document, status.shipped_index
-        if shipped is None and document["pause"]:
-            shipped = document["noted_index"]
-        return not document["missing"] and (shipped is None or shipped + 1 >= self._state.first_index)
-
-    def _lacks_since_ms(self, status: ArchiveStatus, shipped: int) -> int:
-        """Returns the timestamp of the first change that a vault lacks."""
-        if status.lacks_since is None or status.lacks_since[0] != shipped:
-            changed_ms = self._state.next_change_ms(shipped)
-            if changed_ms is None:
-                return self._now_ms()
-            status.lacks_since = (shipped, changed_ms)
-        return status.lacks_since[1]
-
-    # -- one child
-
-    def _end_stalled(self, status: ArchiveStatus, last: int, now_s: float) -> None:
-        """Restarts a child that makes no progress and reports no error."""
-        if status.shipped_index is not None and status.shipped_index >= last:
-            status.behind_since_s = None
-            return
-        if status.behind_since_s is None:
-            status.behind_since_s = now_s
-        assert status.worker is not None
-        silent_s = now_s - max(status.behind_since_s, status.worker.last_output_s)
-        if silent_s > self._stall_s:
-            status.state, status.error = (
-                UNAVAILABLE,
-                f"Nothing was heard for {silent_s:.0f} seconds: it seems to hang.",
-            )
-            log.warning("vault %s: %s", status.name, status.error)
-            self._end(status, status.error)
-            status.behind_since_s = None
-
-    def _start(self, status: ArchiveStatus) -> None:
-        document = status.document
-        job = {
-            "job": "ship",
-            "vault": stored_access(document).as_plain(),
-            "log": self._state.folder,
-            "cluster_id": self.cluster_id,
-            "is_known": document["claimed"],
-            "start_after": document["since_index"],
-            "others": self._labels_before(document),
-        }
-        worker = self._launcher.start(job, lambda event: self._on_event(status, worker, event))
-        status.worker = worker
-
-        def ended(failure: Any) -> None:
-            if status.worker is worker:
-                status.worker = None
-                status.retry_at_s = self._launcher.seconds() + RESTART_DELAY_S
-                if (status.state, status.error) != (REFUSED, str(failure.value)):
-                    log.error("the log is no longer shipped to vault %s: %s", status.name, failure.value)
-                status.state, status.error = REFUSED, str(failure.value)
-
-        worker.done.addErrback(ended)
-
-    def _labels_before(self, document: Row) -> Row:
-        """Returns name -> vault.json of the vaults added before this one, whose locations it must not share."""
-
-        def age(vault: Row) -> tuple[float, str]:
-            added = vault.get("added")  # None if an earlier version added it
-            return (0.0 if added is None else added["epoch_time"], vault["id"])
-
-        vaults = self._documents().values()
-        return {one["name"]: one["label"] for one in vaults if one.get("label") and age(one) < age(document)}
-
-    def _end(self, status: ArchiveStatus, reason: str) -> None:
-        worker, status.worker = status.worker, None
-        if worker is not None:
-            worker.kill(reason)
-
-    def _on_event(self, status: ArchiveStatus, worker: Worker, event: Row) -> None:
-        if status.worker is not worker:
-            return
-        kind = event["event"]
-        if kind in ("ready", "shipped"):
-            if status.state in (UNAVAILABLE, REFUSED):
-                log.info("vault %s is back", status.name)
-            status.state, status.error, status.is_leased_elsewhere = OK, "", False
-            if event.get("warning", status.warning) != status.warning:
-                status.warning = event["warning"]
-                log.warning("vault %s: %s", status.name, status.warning or "it is no longer open to others")
-            status.label = event.get("label", status.label)
-            status.shipped_index = event["index"]
-            status.bytes += event.get("bytes", 0)
-            self._note(status, event["index"])
-        elif kind == "error":
-            if status.state != UNAVAILABLE:
-                log.warning("vault %s: %s", status.name, event["message"])
-            status.state, status.error = UNAVAILABLE, event["message"]
-        elif kind == "others_write":
-            if event["is_seen"] and status.state != REFUSED:
-                log.error("the log is not shipped to vault %s: %s", status.name, event["message"])
-            status.state, status.error = REFUSED if event["is_seen"] else STARTING, event["message"]
-            status.is_leased_elsewhere, status.lease_token = True, ""
-        elif kind == "sign":
-            status.lease_token = event["sign"]
-            self._on_token(event["key"], event["sign"])
-        elif kind == "late":
-            entries = f"{event['first']} to {event['last']}"
-            log.warning(
-                "vault %s: entries %s came late from a server that writes there no more: deleted",
-                status.name,
-                entries,
-            )
-        elif kind == "missed":
-            status.is_log_released = False
-            log.error(
-                "vault %s lacks the log entries %d to %d, which were released: it needs a new image",
-                status.name,
-                event["first"],
-                event["last"],
-            )
-            self._amend(status.document["id"], {"missing": [event["first"], event["last"]]})
-
-    def _note(self, status: ArchiveStatus, index: int) -> None:
-        """Periodically commits a vault's progress, because other members retain their logs for it too.
-
-        It is not done for every segment, since each update is an entry that must be archived as well.
-        """
-        document = status.document
-        changes: Row = {} if document["claimed"] else {"claimed": True}
-        if status.label is not None and status.label != document.get("label"):
-            changes["label"] = status.label
-        noted = document["noted_index"]
-        if index - noted >= RECORD_INTERVAL_ENTRIES or (
-            index > noted and self._state.bytes_from(noted + 1) >= RECORD_INTERVAL_BYTES
-        ):
-            changes["noted_index"] = index
-        if changes:
-            self._amend(document["id"], changes)
+        shipped = status.known_index
+        return not status.document.missing and (shipped is None or shipped + 1 >= self._state.first_index)
 
     # -- log retention
 
     def keep_from(self) -> int | None:
         """Returns the first entry that a required vault needs; None if there is none or the limit is exceeded."""
-        needed = self._needed(self._documents())
-        most_bytes = self.log_limit()
-        if needed is None or self._state.bytes_from(needed) <= most_bytes:
+        required = [vault for vault in self._documents.all(VAULTS).values() if vault.required]
+        needed, limit = min(map(self._first_needed, required), default=None), self.log_limit()
+        if needed is None or self._state.bytes_from(needed) <= limit:
             return needed
         for status in self.statuses.values():
             is_behind = status.shipped_index is None or status.shipped_index < self._state.archivable_index
-            if status.document["required"] and is_behind and not status.is_log_released:
+            if status.document.required and is_behind and not status.is_log_released:
                 status.is_log_released = True
-                log.error(
-                    "vault %s is too far behind: the log has grown beyond %d bytes and is released",
-                    status.name,
-                    most_bytes,
-                )
+                log.error("vault %s is too far behind: releasing its log, which exceeds %d bytes", status.name, limit)
         return None
 
     def retained_bytes(self, status: ArchiveStatus) -> int:
         """Returns the bytes of log retained for a lagging vault."""
-        shipped = status.shipped_index
-        if not status.document["required"] or (shipped or 0) >= self._state.archivable_index:
+        if not status.document.required or (status.shipped_index or 0) >= self._state.archivable_index:
             return 0
-        return self._state.bytes_from(status.document["noted_index"] + 1 if shipped is None else shipped + 1)
+        return self._state.bytes_from(self._first_needed(status.document))
 
-    def _needed(self, documents: Mapping[str, Row]) -> int | None:
-        return min(self._needs(documents), default=None)
+    def _first_needed(self, vault: VaultDocument) -> int:
+        status = self.statuses.get(vault.id)
+        return 1 + (vault.noted_index if status is None or status.shipped_index is None else status.shipped_index)
 
-    def _needs(self, documents: Mapping[str, Row]) -> Iterable[int]:
-        for vault_id, document in documents.items():
-            if document["required"]:
-                status = self.statuses.get(vault_id)
-                shipped = status.shipped_index if status is not None else None
-                yield document["noted_index"] + 1 if shipped is None else shipped + 1
+    # -- workers
 
+    def _apply_configuration(self) -> None:
+        vaults = self._documents.all(VAULTS)
+        for vault_id in self.statuses.keys() - vaults.keys():
+            self._supervisors.pop(vault_id).stop("The vault was removed.")
+            del self.statuses[vault_id]
+        for vault_id, vault in vaults.items():
+            status = self.statuses.get(vault_id)
+            if status is None:
+                self.statuses[vault_id] = status = ArchiveStatus(vault, self._launcher.seconds())
+                self._supervisors[vault_id] = Supervisor(
+                    self._launcher,
+                    Backoff(RESTART_DELAY_S, RESTART_DELAY_S),
+                    on_event=partial(self._on_event, status),
+                    on_failure=partial(self._on_failure, status),
+                )
+            elif vault != status.document:
+                is_moved, status.document = vault.access != status.document.access, vault
+                if is_moved or vault.pause:
+                    self._supervisors[vault_id].reset("The vault was changed.")
+                    status.state, status.error = STARTING, ""
+                if is_moved:
+                    status.shipped_index = status.label = None
 
-def vault_rows(archiver: Archiver, documents: Mapping[str, Row], inventories: Mapping[str, Row]) -> Sequence[Row]:
-    """Returns the rows of `rethinkdb.vaults`: configuration, archiving state and the latest listing."""
-    rows = []
-    for vault_id, document in documents.items():
-        status = archiver.statuses.get(vault_id)
-        row = {name: value for name, value in document.items() if name not in HIDDEN_FIELDS}
-        row["state"] = STARTING if status is None else status.display_state
-        row["error"] = (status.error or None) if status is not None else None
-        row["gap"] = round(archiver.gap_s(status), 3) if status is not None else None
-        row["shipped_index"] = status.shipped_index if status is not None else None
-        row["inventory"] = inventories.get(vault_id)
-        rows.append(row)
-    return rows
+    def _request(self, vault: VaultDocument) -> ArchiveLog:
+        others = self._documents.all(VAULTS).values()
+        older = [other for other in others if (other.added_s, other.id) < (vault.added_s, vault.id)]
+        return ArchiveLog(
+            vault=vault.ref,
+            cluster_id=self.cluster_id,
+            log_dir=Path(self._state.folder),
+            start_after=vault.since_index,
+            older_labels={other.name: other.label for other in older if other.label},
+        )
+
+    def _stop_if_stalled(self, status: ArchiveStatus, last: int, now_s: float) -> None:
+        """Stops a worker that makes no progress and reports no error. The next tick starts another."""
+        if status.shipped_index is not None and status.shipped_index >= last:
+            status.behind_since_s = None
+            return
+        if status.behind_since_s is None:
+            status.behind_since_s = now_s
+        supervisor = self._supervisors[status.document.id]
+        silent_s = min(now_s - status.behind_since_s, supervisor.silent_s)
+        if silent_s > self._stall_s:
+            status.state, status.behind_since_s = UNAVAILABLE, None
+            status.error = f"No progress for {silent_s:.0f} seconds: the vault seems to hang."
+            log.warning("vault %s: %s", status.name, status.error)
+            supervisor.stop(status.error)
+
+    def _on_failure(self, status: ArchiveStatus, reason: str, is_new: bool) -> None:
+        if (status.state, status.error) != (REFUSED, reason):
+            log.error("archiving to vault %s stopped: %s", status.name, reason)
+        status.state, status.error = REFUSED, reason
+
+    def _on_event(self, status: ArchiveStatus, event: ArchiveEvent) -> None:
+        match event:
+            case ArchiveReady(index, label, warning):
+                status.label = label
+                self._on_progress(status, index)
+                if warning != status.warning:
+                    status.warning = warning
+                    log.warning("vault %s: %s", status.name, warning or "its permissions are now restricted")
+            case SegmentArchived(index, size):
+                status.bytes += size
+                self._on_progress(status, index)
+            case ArchiveError(message):
+                if status.state != UNAVAILABLE:
+                    log.warning("vault %s: %s", status.name, message)
+                status.state, status.error = UNAVAILABLE, message
+            case LeaseDenied(message, is_seen):
+                if is_seen and status.state != REFUSED:
+                    log.error("cannot archive to vault %s: %s", status.name, message)
+                status.state, status.error = REFUSED if is_seen else STARTING, message
+                status.is_leased_elsewhere, status.lease_token = True, ""
+            case LeaseRenewed(key, token):
+                status.lease_token = token
+                self._on_token(key, token)
+            case LateSegmentDeleted(first, last):
+                message = "vault %s: deleted entries %d to %d, which a server wrote after losing its lease"
+                log.warning(message, status.name, first, last)
+            case EntriesMissed(first, last):
+                status.is_log_released = False
+                message = "vault %s lacks the log entries %d to %d, which were released; it needs a new base backup"
+                log.error(message, status.name, first, last)
+                self._update(status, lambda vault: replace(vault, missing=[first, last]))
+
+    def _on_progress(self, status: ArchiveStatus, index: int) -> None:
+        """Records that a vault has the log up to `index`.
+
+        The position is committed for the other members, which retain their logs for the vault too. That is done only
+        periodically, since each update is an entry that must be archived as well.
+        """
+        if status.state in (UNAVAILABLE, REFUSED):
+            log.info("vault %s is available again", status.name)
+        status.state, status.error, status.is_leased_elsewhere, status.shipped_index = OK, "", False, index
+        noted, label = status.document.noted_index, status.label
+        is_due = index - noted >= RECORD_INTERVAL_ENTRIES or (
+            index > noted and self._state.bytes_from(noted + 1) >= RECORD_INTERVAL_BYTES
+        )
+
+        def record(vault: VaultDocument) -> VaultDocument:
+            noted_index = index if is_due else vault.noted_index
+            return replace(vault, claimed=True, label=label or vault.label, noted_index=noted_index)
+
+        if record(status.document) != status.document:
+            self._update(status, record)
+
+    def _update(self, status: ArchiveStatus, modify: Callable[[VaultDocument], VaultDocument]) -> None:
+        """Stores what was learned about a location, unless the vault has been pointed elsewhere since."""
+        vault_id, url = status.document.id, status.document.url
+        updated = self._documents.update(VAULTS, vault_id, lambda vault: modify(vault) if vault.url == url else vault)
+        updated.addErrback(ignore_logged_failure)

@@ -5,47 +5,55 @@ Issues are derived from the current state rather than toggled by events, which c
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
-from typing import Any, Final
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Final
 
 from rewinddb.backup.service.archiver import REFUSED, UNAVAILABLE, Archiver, ArchiveStatus
-from rewinddb.backup.service.untyped_rows import BACKUPS, FAILED, TASKS, VAULTS, Row
-from rewinddb.backup.service.vault_inventory import MAX_AHEAD_S, VaultInventory, added_s, epoch_s
+from rewinddb.backup.service.documents import BACKUPS, TASKS, VAULTS, TaskJob, VaultDocument
+from rewinddb.backup.service.vault_inventory import MAX_AHEAD_S, VaultInventory
 from rewinddb.backup.vaults.access import find_secret
 from rewinddb.backup.vaults.vault import parse_other_owner
 from rewinddb.model.issue import Issue
-from rewinddb.server.jobs.documents import SystemDocuments
+from rewinddb.server.jobs.documents import Row, SystemDocuments
+from rewinddb.server.jobs.queue import FAILED, JobT
 
 RETAINED_LOG_WARNING_RATIO: Final = 0.25  # fraction of the log retention limit at which an issue is raised
 FOREIGN_VAULT_ISSUE_MS: Final = 3_600_000
 
 
-@dataclass(frozen=True, slots=True)
-class IssueThresholds:
-    """Issue thresholds. `gap_s` limits archive lag, and `age_s` the age of the newest full backup (0 to disable)."""
-
-    gap_s: float
-    age_s: float
-
-
 class BackupIssues:
-    """Computes the current backup issues. For `access_errors`, see `sharing.OtherServers`."""
+    """Computes the current backup issues.
+
+    Args:
+        max_gap_s: the limit for a vault's archive lag.
+        max_age_s: the limit for the age of the newest full backup; 0 for none.
+        access_errors: see `BackupPeers.access_errors`.
+    """
 
     def __init__(
         self,
+        documents: SystemDocuments,
         archiver: Archiver,
-        records: SystemDocuments,
-        vault_inventory: VaultInventory,
-        thresholds: IssueThresholds,
-        access_errors: Callable[[str], Mapping[str, str | None]] = lambda vault_id: {},
+        inventory: VaultInventory,
+        *,
+        max_gap_s: float,
+        max_age_s: float,
+        access_errors: Callable[[str], Mapping[str, str | None]],
     ) -> None:
+        self._documents = documents
         self._archiver = archiver
-        self._records = records
-        self._vault_inventory = vault_inventory
-        self._thresholds = thresholds
+        self._inventory = inventory
+        self._max_gap_s = max_gap_s
+        self._max_age_s = max_age_s
         self._access_errors = access_errors
         self._foreign: tuple[int, Issue] | None = None  # (expiry time, issue)
+
+    def issues(self) -> list[Issue]:
+        """Returns the current issues; none unless this server leads."""
+        if not self._documents.is_leader():
+            return []
+        found = [issue for status in self._archiver.statuses.values() for issue in self._vault_issues(status)]
+        return [*found, *self._age_issues(), *self._job_issues(), *self._foreign_vault_issues()]
 
     def note_removal(self, vault_id: str) -> None:
         """Remembers a vault that is removed after it was refused as another cluster's, as `vault add` does.
@@ -53,158 +61,144 @@ class BackupIssues:
         If this cluster has no other vault, it has probably lost its disks, and that vault has its data.
         """
         status = self._archiver.statuses.get(vault_id)
-        if status is None or status.document["claimed"] or not (owner := parse_other_owner(status.error)):
+        if status is None or status.document.claimed or not (owner := parse_other_owner(status.error)):
             return
-        url = status.document["url"]
+        url = status.document.url
         text = (
             f"This cluster has no vault, and {url} was refused because it belongs to the cluster {owner}. If the data "
             f"of that cluster are missing here, restore them: start all servers with empty data directories and "
             f"--bootstrap-vault {url}. Otherwise add another vault."
         )
         issue = Issue("backup_vault_of_other_cluster", "", True, text, {"url": url, "cluster_id": owner})
-        self._foreign = (self._records.now_ms() + FOREIGN_VAULT_ISSUE_MS, issue)
+        self._foreign = (self._documents.now_ms() + FOREIGN_VAULT_ISSUE_MS, issue)
 
-    def _of_foreign_vault(self) -> list[Issue]:
-        has_vault = any(vault["claimed"] for vault in self._records.documents(VAULTS).values())
-        if self._foreign is not None and (has_vault or self._records.now_ms() > self._foreign[0]):
+    def _foreign_vault_issues(self) -> list[Issue]:
+        has_vault = any(vault.claimed for vault in self._documents.all(VAULTS).values())
+        if self._foreign is not None and (has_vault or self._documents.now_ms() > self._foreign[0]):
             self._foreign = None
         return [] if self._foreign is None else [self._foreign[1]]
 
-    def issues(self) -> list[Issue]:
-        """Returns the current issues; none unless this server leads."""
-        if not self._records.is_leader():
-            return []
-        found = [issue for status in self._archiver.statuses.values() for issue in self._of_vault(status)]
-        return [*found, *self._of_age(), *self._of_tasks(), *self._of_foreign_vault()]
-
-    def _of_vault(self, status: ArchiveStatus) -> Iterator[Issue]:
-        name, document, gap_s = status.name, status.document, self._archiver.gap_s(status)
-        info = {"vault": name, "url": document["url"], "gap": round(gap_s, 1), "error": status.error or None}
+    def _vault_issues(self, status: ArchiveStatus) -> Iterator[Issue]:
+        name, vault, gap_s = status.name, status.document, self._archiver.gap_s(status)
+        info = {"vault": name, "url": vault.url, "gap": round(gap_s, 1), "error": status.error or None}
         if status.state in (UNAVAILABLE, REFUSED):
-            text = f"The log does not reach vault {name}: {status.error}"
+            text = f"The log cannot be archived to vault {name}: {status.error}"
             yield Issue("backup_vault_unavailable", name, True, text, info)
         else:
-            yield from self._of_inventory(document)
-            yield from self._of_gap(status, gap_s, info)
-            yield from self._of_servers(document)
+            yield from self._loss_issues(vault)
+            if gap_s > self._max_gap_s:
+                yield Issue("backup_gap", name, True, _describe_gap(status, gap_s), info)
+            yield from self._member_issues(vault)
         if status.warning:
             yield Issue("backup_vault_exposed", name, False, status.warning, info)
-        if secret := find_secret(document):
+        if secret := find_secret({"url": vault.url, "options": vault.options}):
             text = (
                 f"`{secret}` of vault {name} looks like a secret, and is in the log and in backups. Replace the "
                 "credential, and put the new one into an `options_file` or the `environment`."
             )
             yield Issue("backup_vault_secret", name, False, text, {"vault": name, "field": secret})
-        if document["missing"]:
-            first, last = document["missing"]
+        yield from self._retention_issues(status, info)
+
+    def _retention_issues(self, status: ArchiveStatus, info: Row) -> Iterator[Issue]:
+        """Reports log that was released before a vault had it, and warns well before that happens."""
+        name, retained, limit = status.name, self._archiver.retained_bytes(status), self._archiver.log_limit()
+        if status.document.missing:
+            first, last = status.document.missing
             text = (
-                f"Vault {name} lacks the log entries {first} to {last}, which had to be released: moments between the "
-                "image before them and the next one cannot be restored. Take a new backup."
+                f"Vault {name} lacks the log entries {first} to {last}, which had to be released. Points in time "
+                "between them and the next base backup cannot be restored. Take a new backup."
             )
             yield Issue("backup_vault_broken", name, True, text, {**info, "missing": [first, last]})
         elif status.is_log_released:
             text = f"Vault {name} was too far behind, so the log it needs was released: it will need a new backup."
             yield Issue("backup_log_limit", name, True, text, info)
-        else:
-            yield from self._of_held_log(status, info)
-
-    def _of_held_log(self, status: ArchiveStatus, info: Row) -> Iterator[Issue]:
-        """Warns well before the log retained for a lagging vault is released."""
-        held, most = self._archiver.retained_bytes(status), self._archiver.log_limit()
-        if held > most * RETAINED_LOG_WARNING_RATIO:
-            name = status.name
+        elif retained > limit * RETAINED_LOG_WARNING_RATIO:
             text = (
-                f"{held // 1_000_000} MB of log are kept for vault {name}, which is behind. At {most // 1_000_000} MB "
-                "they are released, and it will need a new backup. Bring the vault back, or remove it."
+                f"{retained // 1_000_000} MB of log are kept for vault {name}, which is behind. At "
+                f"{limit // 1_000_000} MB they are released, and it will need a new backup. Repair or remove the vault."
             )
-            yield Issue("backup_log_grows", name, True, text, {**info, "log_bytes": held, "limit_bytes": most})
+            yield Issue("backup_log_grows", name, True, text, {**info, "log_bytes": retained, "limit_bytes": limit})
 
-    def _of_gap(self, status: ArchiveStatus, gap_s: float, info: Row) -> Iterator[Issue]:
-        if gap_s > self._thresholds.gap_s:
-            name = status.name
-            text = f"Vault {name} lacks the changes of the last {gap_s:.0f} s"
-            if status.shipped_index is None and not status.document["pause"]:
-                text = f"Vault {name} has not said for {gap_s:.0f} s what it holds: the log does not get there"
-            advice = f": it is paused. `rewinddb vault resume {name}` ships them" if status.document["pause"] else ""
-            yield Issue("backup_gap", name, True, f"{text}{advice}.", info)
-
-    def _of_servers(self, vault: Row) -> Iterator[Issue]:
+    def _member_issues(self, vault: VaultDocument) -> Iterator[Issue]:
         """Yields an issue for each member that could not use the vault if it became the leader."""
-        name = vault["name"]
-        for server, error in self._access_errors(vault["id"]).items():
+        for server, error in self._access_errors(vault.id).items():
             if error:
                 text = (
-                    f"Server {server} does not reach vault {name}: {error} While {server} leads, neither the log nor "
-                    f"backups get there. Make {vault['url']} the same place on all servers, or use a vault that all of "
-                    "them reach, such as s3:// or ssh://."
+                    f"Server {server} cannot write to vault {vault.name}: {error} While {server} is the leader, the "
+                    f"vault gets neither log nor backups. Share {vault.url} between all servers, or use a remote "
+                    "vault, such as s3:// or ssh://."
                 )
-                info = {"vault": name, "url": vault["url"], "server": server, "error": error}
-                yield Issue("backup_vault_not_shared", f"{name} {server}", False, text, info)
+                info = {"vault": vault.name, "url": vault.url, "server": server, "error": error}
+                yield Issue("backup_vault_not_shared", f"{vault.name} {server}", False, text, info)
 
-    def _of_inventory(self, vault: Row) -> Iterator[Issue]:
+    def _loss_issues(self, vault: VaultDocument) -> Iterator[Issue]:
         """Yields an issue if the vault has lost its backups or part of its log."""
-        name, inventory = vault["name"], self._vault_inventory.inventory(vault)
-        info = {"vault": name, "url": vault["url"]}
-        if self._vault_inventory.has_lost_all(vault):
+        name, listing = vault.name, self._inventory.listing(vault)
+        info = {"vault": name, "url": vault.url}
+        if self._inventory.has_lost_all(vault):
             text = (
-                f"Vault {name} holds no backup of the whole server any more, though it did: nothing can be restored "
-                "from it. Take a new backup: `rewinddb backup`."
+                f"Vault {name} has lost all its full backups, so nothing can be restored from it. Take a new backup: "
+                "`rewinddb backup`."
             )
             yield Issue("backup_lost", name, True, text, info)
-        elif inventory is not None and inventory.get("ranges") and not vault["missing"]:
-            restorable = max(part["last_index"] for part in inventory["ranges"])
-            if restorable < (inventory["log"]["last_index"] or 0):
+        elif listing is not None and listing.ranges and not vault.missing:
+            restorable = max(found.last_index for found in listing.ranges)
+            if restorable < (listing.log.last_index or 0):
                 text = (
-                    f"Vault {name} has lost a part of the log after entry {restorable}: later moments cannot be "
-                    "restored from it. Take a new backup: `rewinddb backup`."
+                    f"Vault {name} has lost part of the log after entry {restorable}, so later points in time cannot "
+                    "be restored from it. Take a new backup: `rewinddb backup`."
                 )
                 yield Issue("backup_lost", name, True, text, {**info, "restorable_index": restorable})
 
-    def _of_age(self) -> Iterator[Issue]:
-        limit_s = self._thresholds.age_s
-        if not limit_s or not self._records.documents(VAULTS):
+    def _age_issues(self) -> Iterator[Issue]:
+        vaults = self._documents.all(VAULTS).values()
+        if not self._max_age_s or not vaults:
             return
-        age_s = self._vault_inventory.age_s()
+        age_s = self._inventory.age_s()
         if age_s is None:
-            if any(map(self._vault_inventory.has_lost_all, self._records.documents(VAULTS).values())):
-                return  # reported as `backup_lost`
-            text = "There are vaults, but none is known to hold a backup of the whole server."
-            yield Issue("backup_too_old", "all", False, text, {"age": None})
-        elif age_s > limit_s:
+            if not any(map(self._inventory.has_lost_all, vaults)):  # otherwise reported as `backup_lost`
+                text = "There are vaults, but none is known to hold a backup of the whole server."
+                yield Issue("backup_too_old", "all", False, text, {"age": None})
+        elif age_s > self._max_age_s:
             text = f"The newest backup of the whole server is {age_s / 3600:.1f} hours old."
             yield Issue("backup_too_old", "all", True, text, {"age": round(age_s)})
 
-    def _of_tasks(self) -> Iterator[Issue]:
-        for task in ("verify", "drill"):
-            last = self.newest(TASKS, lambda row: row["task"] == task and self._concerns(row))  # noqa: B023  (at once)
-            if last is not None and last["state"] == FAILED:
-                info = {"task": last["id"], "vaults": last["vaults"], "error": last["error"]}
-                text = f"The last {task} of backups failed: {last['error']}"
-                yield Issue(f"backup_{task}_failed", task, True, text, info)
-        last = self.newest(BACKUPS, lambda row: True)
-        if last is not None and last["state"] == FAILED:
-            info = {"backup": last["id"], "name": last["name"], "error": last["error"]}
-            yield Issue("backup_failed", "backup", True, f"The last backup failed: {last['error']}", info)
+    def _job_issues(self) -> Iterator[Issue]:
+        now_ms, tasks = self._documents.now_ms(), self._documents.all(TASKS).values()
+        for kind in ("verify", "drill"):
+            task = last_finished([task for task in tasks if task.task == kind and self._is_relevant(task)], now_ms)
+            if task is not None and task.state == FAILED:
+                text = f"The last {kind} of backups failed: {task.error}"
+                yield Issue(
+                    f"backup_{kind}_failed",
+                    kind,
+                    True,
+                    text,
+                    {"task": task.id, "vaults": task.vaults, "error": task.error},
+                )
+        backup = last_finished(self._documents.all(BACKUPS).values(), now_ms)
+        if backup is not None and backup.state == FAILED:
+            info = {"backup": backup.id, "name": backup.name, "error": backup.error}
+            yield Issue("backup_failed", "backup", True, f"The last backup failed: {backup.error}", info)
 
-    def _concerns(self, task: Row) -> bool:
-        """Whether a finished task is relevant to the current vaults. It is not if all were added after it."""
-        vaults = {vault["name"]: vault for vault in self._records.documents(VAULTS).values()}
-        finished_s = epoch_s(task["finished"])
-        return any(name not in vaults or added_s(vaults[name]) <= finished_s for name in task["vaults"])
+    def _is_relevant(self, task: TaskJob) -> bool:
+        """Whether a task has finished and concerns the current vaults. It does not if all were added after it."""
+        added_s = {vault.name: vault.added_s for vault in self._documents.all(VAULTS).values()}
+        finished = task.finished
+        return finished is not None and any(added_s.get(name, 0.0) <= finished.epoch_time for name in task.vaults)
 
-    def newest(self, collection: str, fits: Any) -> Row | None:
-        """Returns the most recently finished job in a collection that satisfies `fits`."""
-        return max(
-            (row for row in self._finished(collection) if fits(row)),
-            key=lambda row: float(row["finished"]["epoch_time"]),
-            default=None,
-        )
 
-    def _finished(self, collection: str) -> list[Row]:
-        """Returns a collection's finished jobs, except those that a wrong clock dated in the future.
+def last_finished(jobs: Iterable[JobT], now_ms: int) -> JobT | None:
+    """Returns the job that finished last, except for those that a wrong clock dated in the future."""
+    finished = [(job.finished.epoch_time, job) for job in jobs if job.finished is not None]
+    plausible = [pair for pair in finished if pair[0] <= now_ms / 1000 + MAX_AHEAD_S]
+    return max(plausible, key=lambda pair: pair[0])[1] if plausible else None
 
-        These would count as the newest until that date.
-        """
-        latest_s = self._records.now_ms() / 1000 + MAX_AHEAD_S
-        rows = self._records.documents(collection).values()
-        return [row for row in rows if row["finished"] is not None and row["finished"]["epoch_time"] <= latest_s]
+
+def _describe_gap(status: ArchiveStatus, gap_s: float) -> str:
+    text = f"Vault {status.name} lacks the changes of the last {gap_s:.0f} s"
+    if status.document.pause:
+        return f"{text} because it is paused. `rewinddb vault resume {status.name}` archives them."
+    if status.shipped_index is None:
+        return f"Vault {status.name} has not responded for {gap_s:.0f} s, so the log is not being archived there."
+    return f"{text}."

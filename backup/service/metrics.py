@@ -7,9 +7,11 @@ from collections.abc import Iterable, Iterator
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
+from rewinddb.backup.service.documents import BACKUPS, TASKS
+from rewinddb.backup.service.issues import last_finished
 from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.service.summary import VaultSummary
-from rewinddb.backup.service.untyped_rows import BACKUPS, FAILED, SUCCESSFUL, TASKS
+from rewinddb.server.jobs.queue import FAILED, SUCCESSFUL
 
 
 class BackupCollector(Collector):
@@ -31,15 +33,15 @@ class BackupCollector(Collector):
                 yield _gauge("restorable_seconds", text, (service.records.now_ms() - summary.reach.since_ms) / 1000)
             yield from _vault_metrics(summary.vaults)
         backups = GaugeMetricFamily("rewinddb_backups", "Backups that are remembered, by state.", labels=["state"])
+        jobs = service.records.all(BACKUPS).values()
         for state in (SUCCESSFUL, FAILED):
-            rows = service.records.documents(BACKUPS).values()
-            backups.add_metric([state], sum(row["state"] == state for row in rows))
+            backups.add_metric([state], sum(job.state == state for job in jobs))
         yield backups
-        drill = service.backup_issues.newest(TASKS, lambda row: row["task"] == "drill")
+        drills = [task for task in service.records.all(TASKS).values() if task.task == "drill"]
+        drill = last_finished(drills, service.records.now_ms())
         if drill is not None:
-            results = (drill["result"] or {}).values()
-            seconds = max((result.get("restore_seconds", 0.0) for result in results), default=0.0)
-            yield _gauge("drill_success", "Whether the last restore drill succeeded.", drill["state"] == SUCCESSFUL)
+            seconds = max((result.get("restore_seconds", 0.0) for result in (drill.result or {}).values()), default=0.0)
+            yield _gauge("drill_success", "Whether the last restore drill succeeded.", drill.state == SUCCESSFUL)
             yield _gauge("drill_restore_seconds", "How long its restore took: the proven time to restore.", seconds)
 
 

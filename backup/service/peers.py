@@ -6,9 +6,10 @@ vaults they can write to.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from rewinddb.backup.service.summary import BackupSummary, decode_summary, encode_summary
 from rewinddb.backup.vaults.lease import save_token
@@ -16,14 +17,13 @@ from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.member_status import CONTROL_PREFIX
 from rewinddb.server.cluster.members import role_of
 from rewinddb.server.cluster.shared_status import SharedStatus
-from rewinddb.server.jobs.documents import log
 
-BACKUPS: Final = "backups"
+log = logging.getLogger("rewinddb.backup")
+
+BACKUPS: Final = "backups"  # topics of the shared status
 VAULTS: Final = "vaults"
 VOTER: Final = "voter"
-LEASE_TOKEN_PREFIX: Final = (
-    CONTROL_PREFIX + b"S"
-)  # message with a vault's `fence.Memory` key and its newest lease token
+LEASE_TOKEN_PREFIX: Final = CONTROL_PREFIX + b"S"  # followed by the key of a `LastToken` and the newest token
 
 
 class BackupPeers:
@@ -38,15 +38,15 @@ class BackupPeers:
         self,
         cluster: Cluster,
         shared_status: SharedStatus,
-        own_summary: Callable[[], BackupSummary | None],
-        found: Callable[[], Mapping[str, Any]],
+        local_summary: Callable[[], BackupSummary | None],
+        check_results: Callable[[], Mapping[str, str]],
     ) -> None:
-        """Must be called before the server runs. `found` returns this server's results of `vault_checks`."""
+        """Must be called before the server runs. For `check_results`, see `VaultChecks.results`."""
         self._cluster = cluster
         self._shared_status = shared_status
-        shared_status.publish(BACKUPS, lambda: encode_summary(own_summary()))
-        shared_status.publish(VAULTS, found)
-        cluster.add_handler(LEASE_TOKEN_PREFIX, self._hear_sign)
+        shared_status.publish(BACKUPS, lambda: encode_summary(local_summary()))
+        shared_status.publish(VAULTS, check_results)
+        cluster.add_handler(LEASE_TOKEN_PREFIX, self._on_token)
 
     def summary_of_leader(self) -> BackupSummary | None:
         """Returns None if there is no leader or it has not reported yet."""
@@ -59,25 +59,25 @@ class BackupPeers:
         if cluster is None:
             return {}
         for member_id, member in cluster.members.items():
-            told = self._shared_status.of(member_id, VAULTS)
+            results = self._shared_status.of(member_id, VAULTS)
             may_lead = member_id != cluster.member_id and role_of(member_id, cluster.conf) == VOTER
-            if told is not None and may_lead:  # otherwise unreachable, or a version that does not report
-                found[member.name] = told.get(vault_id)
+            if results is not None and may_lead:  # otherwise unreachable, or a version that does not report
+                found[member.name] = results.get(vault_id)
         return found
 
     def broadcast_token(self, key: str, token: str) -> None:
-        """Sends this server's new lease token (`backup.vaults.fence`) to the other members."""
+        """Sends this server's new lease token (`backup.vaults.lease`) to the other members."""
         if self._cluster is None:
             return
         for member_id in self._cluster.members:
             if member_id != self._cluster.member_id:
                 self._cluster.send(member_id, LEASE_TOKEN_PREFIX + f"{key} {token}".encode())
 
-    def _hear_sign(self, member: int, message: bytes) -> None:
+    def _on_token(self, member: int, message: bytes) -> None:
         key, _, token = message[len(LEASE_TOKEN_PREFIX) :].decode().partition(" ")
         if not key.isalnum():
-            raise ValueError("no key of a vault's memory")
+            raise ValueError("invalid lease key")
         try:
             save_token(self._data_dir, key, token)
         except OSError as error:
-            log.warning("what member %d says of a vault cannot be kept: %s", member, error)
+            log.warning("could not store the lease token from member %d: %s", member, error)

@@ -1,15 +1,16 @@
-"""Computes the recovery window: how far back undo and restore can reach, for `rethinkdb.restorable` and issues.
+"""Computes the recovery window: how far back undo and restore can window, for `rethinkdb.restorable` and issues.
 
 It is based on what a restore would use: the local checkpoints and each vault's latest listing.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final
 
 import msgspec
 
+from rewinddb.backup.vaults.inventory import VaultListing
 from rewinddb.model.issue import Issue
 from rewinddb.model.pseudo_time import make_time
 from rewinddb.reql.env import Env
@@ -33,24 +34,25 @@ class RecoveryWindow(msgspec.Struct, frozen=True):
 
 
 def compute_recovery_window(
-    kept_since_ms: int | None, inventories: Iterable[Mapping[str, Any]], tables: Iterable[tuple[str, str]]
+    checkpoints_since_ms: int | None, listings: Iterable[VaultListing], tables: Iterable[tuple[str, str]]
 ) -> RecoveryWindow:
-    """Computes the window from the checkpoints' `kept_since_ms` and the results of `backup.vaults.inventory`."""
-    found = [reached for inventory in inventories for reached in inventory.get("reaches", ())]
-    whole = [reached["since_ms"] for reached in found if not reached["selection"]]
-    if kept_since_ms is not None:
-        whole.append(kept_since_ms)
-    if whole:
-        return RecoveryWindow(min(whole))
-    of_name = {
+    """Computes the window from the oldest local checkpoint and the vaults. `tables` holds (database, table)."""
+    windows = [window for listing in listings for window in listing.reaches]
+    full = [window.since_ms for window in windows if not window.selection]
+    if checkpoints_since_ms is not None:
+        full.append(checkpoints_since_ms)
+    if full:
+        return RecoveryWindow(min(full))
+    by_table = {
         f"{database}.{table}": min(
-            (one["since_ms"] for one in found if {database, f"{database}.{table}"} & {*one["selection"]}), default=None
+            (window.since_ms for window in windows if {database, f"{database}.{table}"} & {*window.selection}),
+            default=None,
         )
         for database, table in tables
     }
-    since_ms = min((since_ms for since_ms in of_name.values() if since_ms is not None), default=None)
+    since_ms = min((since_ms for since_ms in by_table.values() if since_ms is not None), default=None)
     return RecoveryWindow(
-        since_ms, {name: later for name, later in of_name.items() if since_ms is not None and later != since_ms}
+        since_ms, {name: later for name, later in by_table.items() if since_ms is not None and later != since_ms}
     )
 
 
@@ -61,12 +63,12 @@ def span_in_words(span_ms: int) -> str:
     return unit if count <= 1 else f"{count} {unit}s"
 
 
-def describe_window(reach: RecoveryWindow, now_ms: int) -> str:
+def describe_window(window: RecoveryWindow, now_ms: int) -> str:
     """Describes the recovery window for users."""
-    if reach.since_ms is None:
+    if window.since_ms is None:
         return "Nothing can be taken back: no checkpoint and no backup in a vault has the log behind it up to now."
-    told = f"Single queries of the last {span_in_words(now_ms - reach.since_ms)} can be taken back."
-    return " ".join([told, *(_describe_table_window(name, since_ms, now_ms) for name, since_ms in reach.less.items())])
+    text = f"Single queries of the last {span_in_words(now_ms - window.since_ms)} can be taken back."
+    return " ".join([text, *(_describe_table_window(name, since_ms, now_ms) for name, since_ms in window.less.items())])
 
 
 def _describe_table_window(name: str, since_ms: int | None, now_ms: int) -> str:
@@ -75,27 +77,27 @@ def _describe_table_window(name: str, since_ms: int | None, now_ms: int) -> str:
     return f"On {name} only those of the last {span_in_words(now_ms - since_ms)}."
 
 
-def recovery_window_issues(reach: RecoveryWindow, now_ms: int, wanted_ms: int) -> Iterator[Issue]:
-    """Yields issues where the recovery window does not reach back to `wanted_ms`."""
+def recovery_window_issues(window: RecoveryWindow, now_ms: int, desired_ms: int) -> Iterator[Issue]:
+    """Yields issues where the recovery window does not reach back to `desired_ms`."""
     advice = (
         "Give checkpoints more of the disk (`checkpoints.disk_percent`), or add a vault and take a backup: "
         "`rewinddb vault add`, `rewinddb backup`."
     )
-    late_ms = wanted_ms + TOLERANCE_MS
-    if reach.since_ms is None or reach.since_ms > late_ms:
-        info = {"since": _time(reach.since_ms)}
-        yield Issue("past_short", EVERYTHING, False, f"{describe_window(reach, now_ms)} {advice}", info)
-    for name, since_ms in reach.less.items():
+    late_ms = desired_ms + TOLERANCE_MS
+    if window.since_ms is None or window.since_ms > late_ms:
+        info = {"since": _time(window.since_ms)}
+        yield Issue("past_short", EVERYTHING, False, f"{describe_window(window, now_ms)} {advice}", info)
+    for name, since_ms in window.less.items():
         if since_ms is None or since_ms > late_ms:
             text = f"{_describe_table_window(name, since_ms, now_ms)} {advice}"
             yield Issue("past_short", name, False, text, {"table": name, "since": _time(since_ms)})
 
 
-def restorable_table(reach: Callable[[], RecoveryWindow | None], now_ms: Callable[[], int]) -> SystemTable:
+def restorable_table(window: Callable[[], RecoveryWindow | None], now_ms: Callable[[], int]) -> SystemTable:
     """Builds `rethinkdb.restorable`: the overall recovery window, and the tables with a shorter one."""
 
     def rows(env: Env, form: str) -> Iterator[Row]:
-        known = reach()
+        known = window()
         if known is None:
             return  # there is no leader
         yield {"id": EVERYTHING, "since": _time(known.since_ms), "description": describe_window(known, now_ms())}

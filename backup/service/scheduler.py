@@ -7,135 +7,129 @@ stepped back, or if it is more than a day in the future.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any, Final
+from collections.abc import Iterator
+from functools import lru_cache
+from typing import Final
 from uuid import uuid4
 
 from rewinddb.backup.service.cron import next_due_ms
-from rewinddb.backup.service.untyped_rows import (
-    ACTIVE,
+from rewinddb.backup.service.documents import (
     BACKUPS,
     SCHEDULES,
     TASKS,
-    VAULTS,
-    Row,
-    default_name,
-    job_fields,
+    BackupJob,
+    ScheduleDocument,
+    default_backup_name,
     new_task,
-    time_at,
+    vault_names,
 )
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_time
-from rewinddb.server.jobs.documents import SystemDocuments, put_effect
+from rewinddb.server.jobs.documents import Row, SystemDocuments, Timestamp, replace, time_at
+from rewinddb.server.jobs.queue import ACTIVE, JobDocument
 
-SCHEDULER: Final = "schedule"
+SCHEDULER: Final = "schedule"  # `requested_by` of scheduled jobs
 MAX_AHEAD_MS: Final = 86_400_000  # a last run further in the future than this is reset to now
-NEVER_MS: Final = 1 << 62
 
 
 class BackupScheduler:
     """Runs the schedules. The leader calls `tick` once per second."""
 
-    def __init__(self, records: SystemDocuments) -> None:
-        self._records = records
-        self._next: dict[str, tuple[Row, int]] = {}  # cache: ID -> (document, next due time)
-        self._in_flight = False
+    def __init__(self, documents: SystemDocuments) -> None:
+        self._documents = documents
+        self._is_writing = False
 
     def tick(self) -> None:
-        if self._in_flight:
-            return
-        now_ms = self._records.now_ms()
-        for schedule_id, document in self._records.documents(SCHEDULES).items():
-            if document["last_due_ms"] > now_ms + MAX_AHEAD_MS:
-                self._set_back(schedule_id, document, now_ms)
-                return
-            if document["enabled"] and self.due_ms(schedule_id, document) <= now_ms:
-                self._run(schedule_id, document, now_ms)
-                return
+        def on_done(outcome: object) -> None:
+            self._is_writing = False  # a failure was logged, and the next tick tries again
 
-    def due_ms(self, schedule_id: str, document: Row) -> int:
-        """Returns a schedule's next due time."""
-        known = self._next.get(schedule_id)
-        if known is None or known[0] is not document:
-            known = (document, _due(document))
-            self._next[schedule_id] = known
-        return known[1]
+        if not self._is_writing and self._first_due(self._documents.catalog()) is not None:
+            self._is_writing = True
+            self._documents.change(self._run_first_due).addBoth(on_done)
 
-    def _run(self, schedule_id: str, document: Row, now_ms: int) -> None:
-        # Several missed runs are made up only once: the next one is after now.
-        later = {**document, "last_due_ms": max(now_ms, document["last_due_ms"])}
-        if not self._is_still_running(document):
-            collection, job = self.job_of(document, now_ms)
-            later["runs"] += 1
-            effects = [put_effect(collection, job["id"], job)]
-        else:
-            message = f"schedule {document['name']} was due, but its last job is still running"
-            effects = self._records.log_event("schedule skipped", message, {"schedule": document["name"]})
-        self._commit([put_effect(SCHEDULES, schedule_id, later), *effects])
-
-    def _set_back(self, schedule_id: str, document: Row, now_ms: int) -> None:
-        """Resets a last run that a wrong clock dated in the future, which would suspend the schedule until then."""
-        message = (
-            f"schedule {document['name']} last ran on {format_time(document['last_due_ms'])}, which is yet to come"
-        )
-        effects = self._records.log_event(
-            "schedule set back", f"{message}: it goes on from now", {"schedule": document["name"]}
-        )
-        self._commit([put_effect(SCHEDULES, schedule_id, {**document, "last_due_ms": now_ms}), *effects])
-
-    def _commit(self, effects: list[Effect]) -> None:
-        self._in_flight = True
-
-        def on_done(_: Any) -> None:
-            self._in_flight = False
-
-        self._records.commit(effects).addBoth(on_done)
-
-    def _is_still_running(self, document: Row) -> bool:
-        collection = BACKUPS if document["action"] == "backup" else TASKS
-        rows = self._records.documents(collection).values()
-        return any(row["state"] in ACTIVE and row.get("schedule") == document["name"] for row in rows)
-
-    def job_of(self, document: Row, now_ms: int) -> tuple[str, Row]:
-        """Returns (collection, document) of a schedule's next job."""
-        vaults = document["vaults"] or sorted(vault["name"] for vault in self._records.documents(VAULTS).values())
-        action = document["action"]
-        if action == "backup":
-            name = default_name(document["databases"], document["tables"], now_ms)
-            job = {**job_fields(str(uuid4()), name, now_ms, SCHEDULER), "schedule": document["name"], "vaults": vaults}
-            job |= {"databases": document["databases"], "tables": document["tables"]}
-            return BACKUPS, {**job, "max_bytes_per_s": 0, "hold": False, "server": None, "images": []}
-        parts = document["parts"]
-        part = [document["runs"] % parts + 1, parts] if parts > 1 else None
-        job = {**new_task(action, vaults, now_ms, SCHEDULER), "schedule": document["name"], "part": part}
-        return TASKS, {**job, "depth": document["depth"], "to": document["to"]}
-
-    def moved(self, by_ms: int) -> list[Effect]:
-        """Returns the effects that accompany a step of the log's clock.
+    def clock_step_effects(self, by_ms: int) -> list[Effect]:
+        """Returns the effects that accompany a step of the log's clock. The caller must hold the catalog lock.
 
         A last run that is now in the future was dated by a clock that was ahead, and is shifted too.
         """
-        now_ms = self._records.now_ms()
+        catalog, now_ms = self._documents.catalog(), self._documents.now_ms()
         return [
-            put_effect(SCHEDULES, key, {**document, "last_due_ms": document["last_due_ms"] + by_ms})
-            for key, document in self._records.documents(SCHEDULES).items()
-            if by_ms < 0 and document["last_due_ms"] > now_ms
+            SCHEDULES.put(catalog, key, replace(schedule, last_due_ms=schedule.last_due_ms + by_ms))
+            for key, schedule in SCHEDULES.all(catalog).items()
+            if by_ms < 0 and schedule.last_due_ms > now_ms
         ]
 
-    def rows(self) -> list[Row]:
-        """The rows of `rethinkdb.backup_schedules`."""
-        return [self._shown(key, document) for key, document in self._records.documents(SCHEDULES).items()]
+    def rows(self) -> Iterator[Row]:
+        """Yields the rows of `rethinkdb.backup_schedules`."""
+        catalog = self._documents.catalog()
+        for key, schedule in SCHEDULES.all(catalog).items():
+            row = {
+                name: value for name, value in SCHEDULES.row(catalog, key, schedule).items() if name != "last_due_ms"
+            }
+            due_ms = _due_ms(schedule)
+            yield {**row, "next_run": None if due_ms is None else time_at(due_ms)}
 
-    def _shown(self, schedule_id: str, document: Mapping[str, Any]) -> Row:
-        row = {name: value for name, value in document.items() if name != "last_due_ms"}
-        due_ms = self.due_ms(schedule_id, dict(document) if not isinstance(document, dict) else document)
-        row["next_run"] = time_at(due_ms) if document["enabled"] and due_ms != NEVER_MS else None
-        return row
+    def _first_due(self, catalog: Catalog) -> ScheduleDocument | None:
+        """Returns a schedule that is due, or whose last run must be reset."""
+        now_ms = self._documents.now_ms()
+        for schedule in SCHEDULES.all(catalog).values():
+            due_ms = _due_ms(schedule)
+            if schedule.last_due_ms > now_ms + MAX_AHEAD_MS or (due_ms is not None and due_ms <= now_ms):
+                return schedule
+        return None
+
+    def _run_first_due(self, catalog: Catalog) -> Iterator[Effect]:
+        schedule, now_ms = self._first_due(catalog), self._documents.now_ms()
+        if schedule is None:
+            return
+        runs, fields = schedule.runs, {"schedule": schedule.name}
+        if schedule.last_due_ms > now_ms:  # dated by a wrong clock, which would suspend the schedule until then
+            message = f"the last run of schedule {schedule.name} is dated {format_time(schedule.last_due_ms)}"
+            yield from self._documents.log_event("schedule set back", f"{message}; continuing from now", fields)
+        elif _has_active_job(catalog, schedule):
+            message = f"schedule {schedule.name} was due, but its last job is still running"
+            yield from self._documents.log_event("schedule skipped", message, fields)
+        else:
+            runs += 1
+            yield _create_job(catalog, schedule, now_ms)
+        # Several missed runs are made up only once: the next one is after now.
+        yield SCHEDULES.put(catalog, schedule.id, replace(schedule, last_due_ms=now_ms, runs=runs))
 
 
-def _due(document: Row) -> int:
+def _has_active_job(catalog: Catalog, schedule: ScheduleDocument) -> bool:
+    jobs: list[JobDocument] = [*(BACKUPS if schedule.action == "backup" else TASKS).all(catalog).values()]
+    return any(job.state in ACTIVE and job.schedule == schedule.name for job in jobs)
+
+
+def _create_job(catalog: Catalog, schedule: ScheduleDocument, now_ms: int) -> Effect:
+    vaults = schedule.vaults or vault_names(catalog)
+    if schedule.action == "backup":
+        backup = BackupJob(
+            id=str(uuid4()),
+            name=default_backup_name(schedule.databases, schedule.tables, now_ms),
+            requested=Timestamp.at(now_ms),
+            requested_by=SCHEDULER,
+            schedule=schedule.name,
+            vaults=vaults,
+            databases=schedule.databases,
+            tables=schedule.tables,
+        )
+        return BACKUPS.put(catalog, backup.id, backup)
+    part = [schedule.runs % schedule.parts + 1, schedule.parts] if schedule.parts > 1 else None
+    task = new_task(schedule.action, vaults, now_ms, SCHEDULER)
+    task = replace(task, schedule=schedule.name, part=part, depth=schedule.depth, to=schedule.to)
+    return TASKS.put(catalog, task.id, task)
+
+
+def _due_ms(schedule: ScheduleDocument) -> int | None:
+    return _cached_due_ms(schedule.cron, schedule.timezone, schedule.last_due_ms) if schedule.enabled else None
+
+
+@lru_cache(maxsize=4096)
+def _cached_due_ms(cron: str, zone: str, after_ms: int) -> int | None:
     try:
-        return next_due_ms(document["cron"], document["timezone"], document["last_due_ms"])
+        return next_due_ms(cron, zone, after_ms)
     except BadSetting:  # a time zone that this machine does not know
-        return NEVER_MS
+        return None

@@ -1,195 +1,182 @@
 """The backup service, which coordinates vaults, jobs, schedules and issues.
 
-It never blocks queries: slow work runs in child processes or threads, and state is committed through the log. It runs
+It never blocks queries: slow work runs in worker processes or threads, and state is committed through the log. It runs
 on the leader, which may delegate base backups to other members.
 
-    rows in system tables ──► documents in the log ──► jobs ──► child processes, also on other members ──► vaults
-                                                   └─► archiver (log) ──► a child process per vault ──► vault
+    rows in system tables ──► documents in the log ──► jobs ──► workers, also on other members ──► vaults
+                                                   └─► archiver ──► one worker per vault ──► vault
 """
 
 from __future__ import annotations
 
-import logging
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass
-from pathlib import Path
+import shutil
+from collections.abc import Callable
 from typing import Any, Final
 
-from twisted.internet.defer import Deferred, ensureDeferred
+from twisted.internet.defer import Deferred
 from twisted.internet.threads import deferToThread
 
-from rewinddb.backup.service.archiver import (
-    OK,
-    REFUSED,
-    STARTING,
-    UNAVAILABLE,
-    Archiver,
-    ArchiveStatus,
-    LogState,
-    vault_rows,
-)
+from rewinddb.backup.service.archiver import OK, REFUSED, STARTING, UNAVAILABLE, Archiver, ArchiveStatus, ServerLog
 from rewinddb.backup.service.checkpoints.manager import CheckpointManager
+from rewinddb.backup.service.context import BackupContext
+from rewinddb.backup.service.documents import BACKUPS, TASKS, VAULTS, BackupJob
 from rewinddb.backup.service.images.backup_runner import BackupRunner, describe_backup
-from rewinddb.backup.service.images.local_capture import CaptureContext, CheckpointSource
-from rewinddb.backup.service.issues import BackupIssues, IssueThresholds
-from rewinddb.backup.service.lease_wait import wait_for_lease
+from rewinddb.backup.service.images.delegation import Delegation
+from rewinddb.backup.service.images.local_capture import ServerData
+from rewinddb.backup.service.images.messages import REQUEST_PREFIX
+from rewinddb.backup.service.images.remote_requests import ImageRequestHandler
+from rewinddb.backup.service.issues import BackupIssues
 from rewinddb.backup.service.peers import BackupPeers
 from rewinddb.backup.service.recovery_window import RecoveryWindow, compute_recovery_window, recovery_window_issues
 from rewinddb.backup.service.restore.restore_runner import RestoreRunner, restore_log_event
 from rewinddb.backup.service.restore.row_receiver import RestorePorts
-from rewinddb.backup.service.restore.writing import PipelinedData
 from rewinddb.backup.service.scheduler import BackupScheduler
 from rewinddb.backup.service.summary import BackupSummary, VaultSummary
+from rewinddb.backup.service.tables import backup_tables
 from rewinddb.backup.service.undo.undo_runner import UndoRunner, undo_log_event
-from rewinddb.backup.service.untyped_rows import BACKUPS, RESTORES, TASKS, UNDOS, VAULTS, Row, new_task
+from rewinddb.backup.service.untyped_rows import RESTORES, UNDOS
 from rewinddb.backup.service.vault_checks import VaultChecks
 from rewinddb.backup.service.vault_inventory import VaultInventory
 from rewinddb.backup.service.vault_tasks import VaultTaskRunner, describe_task
-from rewinddb.model.effect import Effect
 from rewinddb.model.issue import Issue
-from rewinddb.proxy.fibers import FiberPool
+from rewinddb.server import VERSION
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.shared_status import SharedStatus
-from rewinddb.server.host.log_time import LogTime
-from rewinddb.server.host.loop_timers import LoopTimers
-from rewinddb.server.jobs.documents import Lock, SystemDocuments, ignore_logged_failure, put_effect
-from rewinddb.server.jobs.launcher import WorkerLauncher
+from rewinddb.server.context import ServerContext
+from rewinddb.server.jobs import untyped_queue
+from rewinddb.server.jobs.documents import Row
+from rewinddb.server.jobs.queue import Job, JobQueue
 from rewinddb.server.jobs.sleeper import Sleeper
-from rewinddb.server.jobs.untyped_queue import Job, JobQueue
-from rewinddb.storage.compactions import Compactions
-
-log = logging.getLogger("rewinddb.backup")
+from rewinddb.storage.compactions import COMPACTIONS
 
 LIST_INTERVAL_S: Final = 900.0
 LIST_RETRY_S: Final = 10.0
 CHECKING: Final = "checking"
-RETENTION_USER: Final = "retention"  # `requested_by` of the expiry task that follows a backup
 
 
-@dataclass(frozen=True, slots=True)
-class BackupSettings:
-    """The values of the settings section `backup`."""
-
-    max_log_bytes: int
-    max_bytes_per_s: int
-    stall_s: float
-    alarm_gap_s: float
-    alarm_age_s: float
+def create_backup_service(
+    server: ServerContext, *, checkpoints: CheckpointManager, log_limit: Callable[[], int]
+) -> BackupService:
+    """Creates the service, connects it to the cluster, and registers its system tables and issues."""
+    service = BackupService(server, checkpoints=checkpoints, log_limit=log_limit)
+    service.connect(server.cluster, server.shared_status)
+    server.system_tables.add(*backup_tables(service, server.settings.backup.enabled))
+    server.issues.add(lambda catalog, form: service.issues())
+    return service
 
 
 class BackupService:
     """The backup service. Call `tick` once per second on the reactor thread.
 
     Args:
-        data: the store that restores write to, in `fibers`, with `compactions` paused.
         log_limit: returns how many bytes of log the disk has room for.
+        in_thread: calls a blocking function in a thread.
     """
 
     def __init__(
         self,
-        settings: BackupSettings,
-        source: CheckpointSource,
-        state: LogState,
-        propose: Callable[[list[Effect]], Deferred[None]],
-        lock: Lock,
-        is_leader: Callable[[], bool],
-        changed: Callable[[], None],
-        launcher: WorkerLauncher,
-        clock: LoopTimers,
-        times: LogTime,
-        folder: Path,
-        cluster_id: str,
-        version: str,
-        data: PipelinedData,
-        fibers: FiberPool,
-        compactions: Compactions,
-        kept: CheckpointManager,
+        server: ServerContext,
+        *,
+        checkpoints: CheckpointManager,
         log_limit: Callable[[], int],
+        in_thread: Callable[..., Deferred[Any]] = deferToThread,
     ) -> None:
-        self._clock = clock
-        self._kept = kept
-        self._source = source
-        self.state = state
-        self.data_dir = folder.parent
-        self.in_thread = deferToThread
-        self.launcher = launcher
-        self.records = records = SystemDocuments(
-            lambda: source.catalog, propose, is_leader, times.now_ms, changed, lock
+        settings = server.settings.backup
+        self.records = documents = server.documents
+        self.launcher = launcher = server.launcher
+        self.context = context = BackupContext(
+            documents=documents,
+            launcher=launcher,
+            sleeper=Sleeper(server.timers),
+            in_thread=in_thread,
+            data_dir=server.directory.path,
+            cluster_id=server.directory.identity.cluster_id,
+            server_version=VERSION,
+            stall_s=settings.stall_timeout_ms / 1000,
+            max_bytes_per_s=settings.max_bytes_per_second,
         )
-        self.peers = BackupPeers(self.data_dir)
-        about = cluster_id, version, settings.stall_s
-        self.vault_tasks = VaultTaskRunner(
-            records, launcher, Sleeper(clock), deferToThread, folder, *about, times.retention_ms
-        )
+        shutil.rmtree(context.work_dir, ignore_errors=True)  # the scratch files of an earlier process
+        self.state = ServerLog(server.node, server.log_store)
+        self.peers = BackupPeers(context.data_dir)
         self.archiver = Archiver(
-            state,
-            launcher,
-            lambda: records.documents(VAULTS),
-            self._amend_vault,
-            cluster_id,
-            times.now_ms,
-            lambda: min(settings.max_log_bytes, log_limit()),
-            settings.stall_s,
-            self.peers.broadcast_token,
+            context,
+            self.state,
+            log_limit=lambda: min(settings.max_log_bytes, log_limit()),
+            on_token=self.peers.broadcast_token,
         )
-        self.taker = CaptureContext(
-            source,
-            launcher,
-            Sleeper(clock),
-            deferToThread,
-            folder,
-            cluster_id,
-            version,
-            settings.stall_s,
-            settings.max_bytes_per_s,
-        )
-        self.images = BackupRunner(self.taker, records, self.archiver, self.vault_tasks.vault)
-        ports = RestorePorts(data, fibers, launcher, compactions, Sleeper(clock), settings.stall_s)
-        self.restores = RestoreRunner(ports, records, self.archiver, state, kept, deferToThread, folder, times.check)
-        self.undos = UndoRunner(ports, self.restores.past, deferToThread, folder)
-        seconds = launcher.seconds
-        self.job_queues = {
-            BACKUPS: JobQueue(BACKUPS, records, seconds, self._back_up, describe_backup),
-            TASKS: JobQueue(TASKS, records, seconds, self._do_task, describe_task),
-            RESTORES: JobQueue(RESTORES, records, seconds, self.restores.restore, restore_log_event),
-            UNDOS: JobQueue(UNDOS, records, seconds, self.undos.undo, undo_log_event, is_resumable=True),
-        }
-        self.schedules = BackupScheduler(records)
-        self.vault_inventory = VaultInventory(records, self.vault_tasks.inventories)
-        thresholds = IssueThresholds(settings.alarm_gap_s, settings.alarm_age_s)
+        self.inventory = VaultInventory(documents)
+        self.scheduler = BackupScheduler(documents)
         self.backup_issues = BackupIssues(
-            self.archiver, records, self.vault_inventory, thresholds, self.peers.access_errors
+            documents,
+            self.archiver,
+            self.inventory,
+            max_gap_s=settings.alarm_gap_ms / 1000,
+            max_age_s=settings.alarm_age_ms / 1000,
+            access_errors=self.peers.access_errors,
         )
-        self.checks = VaultChecks(launcher, lambda: records.documents(VAULTS))
-        self._looked: dict[str, tuple[float, str]] = {}  # vault ID -> (time of the last listing, state then)
-        self.vault_tasks.clean_up()
+        self._checkpoints = checkpoints
+        self._source = ServerData(server.machine, server.log_store, in_thread)
+        self._backups = BackupRunner(context, self._source, self.archiver)
+        self._tasks = VaultTaskRunner(context, self.inventory, server.log_time.retention_ms)
+        self._checks = VaultChecks(launcher, documents)
+        self._image_requests: ImageRequestHandler | None = None
+        self._listed: dict[str, tuple[float, str]] = {}  # vault ID -> (time of the last listing, state then)
+
+        ports = RestorePorts(server.replica, server.fibers, launcher, COMPACTIONS, context.sleeper, context.stall_s)
+        self.restores = RestoreRunner(
+            ports, documents, self.archiver, self.state, checkpoints, in_thread, context.work_dir, server.log_time.check
+        )
+        self.undos = UndoRunner(ports, self.restores.past, in_thread, context.work_dir)
+
+        seconds = launcher.seconds
+        self.backup_queue = JobQueue(BACKUPS, documents, seconds=seconds, work=self._back_up, describe=describe_backup)
+        self.task_queue = JobQueue(TASKS, documents, seconds=seconds, work=self._tasks.run_task, describe=describe_task)
+        self.restore_queue = untyped_queue.JobQueue(
+            RESTORES, documents, seconds, self.restores.restore, restore_log_event
+        )
+        self.undo_queue = untyped_queue.JobQueue(
+            UNDOS, documents, seconds, self.undos.undo, undo_log_event, is_resumable=True
+        )
+        self.job_queues: dict[str, Any] = {
+            BACKUPS.name: self.backup_queue,
+            TASKS.name: self.task_queue,
+            RESTORES: self.restore_queue,
+            UNDOS: self.undo_queue,
+        }
 
     # -- lifecycle
 
     def connect(self, cluster: Cluster, shared_status: SharedStatus) -> None:
-        """Starts exchanging backup state with the other members. Must be called before the server runs."""
-        self.peers.connect(cluster, shared_status, self.local_summary, self.checks.found)
+        """Starts exchanging state and base backup requests with the other members."""
+        seconds = self.launcher.seconds
+        self.peers.connect(cluster, shared_status, self.local_summary, self._checks.results)
+        self._backups.set_servers(lambda: cluster.name, Delegation(cluster, self.context.sleeper, seconds).servers)
+        self._image_requests = ImageRequestHandler(self.context, self._source, cluster.send, lambda: cluster.leader_id)
+        cluster.add_handler(REQUEST_PREFIX, self._image_requests.on_message)
 
     def tick(self) -> None:
-        """Called once per second."""
-        if not self.records.is_leader():
-            self.archiver.stop()
-            self.vault_tasks.inventories.clear()  # another server writes to the vaults now
-            self._looked.clear()
-        else:
+        if self.records.is_leader():
             self.archiver.tick()
-            self.schedules.tick()
-            self._look_now_and_then()
+            self.scheduler.tick()
+            self._list_vaults_if_due()
+        else:
+            self.archiver.stop()
+            self.inventory.clear()  # another server writes to the vaults now
+            self._listed.clear()
         self.restores.tick()
         summary = None if self.records.is_leader() else self.peers.summary_of_leader()
-        self.checks.tick(() if summary is None else summary.vaults)
-        for job_queue in self.job_queues.values():
-            job_queue.tick()
+        self._checks.tick(() if summary is None else summary.vaults)
+        for queue in self.job_queues.values():
+            queue.tick()
+        if self._image_requests is not None:
+            self._image_requests.tick()
 
     def stop(self) -> None:
-        """Called at shutdown or after a fatal error."""
-        for job_queue in self.job_queues.values():
-            job_queue.stop()
+        """Called at shutdown or after a fatal error. Kills all workers of this server."""
+        if self._image_requests is not None:
+            self._image_requests.stop()
+        for queue in self.job_queues.values():
+            queue.stop()
         self.archiver.stop()
         self.launcher.stop()
 
@@ -197,142 +184,93 @@ class BackupService:
         """Returns the first log entry that archiving still needs, or None."""
         return self.archiver.keep_from()
 
+    # -- status
+
+    def summary(self) -> BackupSummary | None:
+        """Returns the leader's backup summary, or None if there is no leader or it has not been received yet."""
+        return self.local_summary() or self.peers.summary_of_leader()
+
     def local_summary(self) -> BackupSummary | None:
         """Computes the backup summary. Returns None unless this server leads."""
         if not self.records.is_leader():
             return None
         vaults = [self._vault_summary(status) for status in self.archiver.statuses.values()]
-        reach, wanted_ms = self._own_reach(), self._kept.desired_since_ms
-        short = () if wanted_ms is None else recovery_window_issues(reach, self.records.now_ms(), wanted_ms)
-        return BackupSummary([*self.backup_issues.issues(), *short], self.vault_inventory.age_s(), vaults, reach)
+        issues, window = self.backup_issues.issues(), self._local_recovery_window()
+        if (desired_ms := self._checkpoints.desired_since_ms) is not None:
+            issues += recovery_window_issues(window, self.records.now_ms(), desired_ms)
+        return BackupSummary(issues, self.inventory.age_s(), vaults, window)
 
-    def _own_reach(self) -> RecoveryWindow:
-        vaults = self.records.documents(VAULTS).items()
-        known = [self.vault_inventory.inventory(vault) for key, vault in vaults if self.archiver.is_contiguous(key)]
-        catalog = self._source.catalog
-        tables = ((catalog.databases_by_uuid[one.database].name, one.name) for one in catalog.tables.values())
-        return compute_recovery_window(
-            self._kept.since_ms, [inventory for inventory in known if inventory is not None], tables
-        )
-
-    def reach(self) -> RecoveryWindow | None:
-        """Returns the recovery window, or None if there is no leader."""
+    def recovery_window(self) -> RecoveryWindow | None:
+        """Returns None if there is no leader."""
         summary = self.summary()
         return None if summary is None else summary.reach
-
-    def summary(self) -> BackupSummary | None:
-        """Returns the leader's backup summary, or None if there is no leader or it has not been received yet."""
-        return self.local_summary() or self.peers.summary_of_leader()
 
     def issues(self) -> list[Issue]:
         """Returns the backup issues for `current_issues`, on any member."""
         summary = self.summary()
         return [] if summary is None else summary.issues
 
+    def vault_status(self, vault_id: str) -> Row:
+        """Returns the read-only fields of a row of `rethinkdb.vaults`."""
+        status, errors = self.archiver.statuses.get(vault_id), self.peers.access_errors(vault_id)
+        return {
+            "state": STARTING if status is None else status.display_state,
+            "error": None if status is None else status.error or None,
+            "gap": None if status is None else round(self.archiver.gap_s(status), 3),
+            "shipped_index": None if status is None else status.shipped_index,
+            "inventory": self.inventory.as_row(vault_id),
+            "servers": {server: CHECKING if error is None else error or OK for server, error in errors.items()},
+        }
+
+    def _local_recovery_window(self) -> RecoveryWindow:
+        catalog = self.records.catalog()
+        vaults = [vault for vault in VAULTS.all(catalog).values() if self.archiver.is_contiguous(vault.id)]
+        listings = filter(None, map(self.inventory.listing, vaults))
+        tables = ((catalog.databases_by_uuid[table.database].name, table.name) for table in catalog.tables.values())
+        return compute_recovery_window(self._checkpoints.since_ms, listings, tables)
+
     def _vault_summary(self, status: ArchiveStatus) -> VaultSummary:
-        inventory = self.vault_inventory.inventory(status.document)
-        images = None if inventory is None else sum(not image["selection"] for image in inventory["images"])
+        vault, listing = status.document, self.inventory.listing(status.document)
         return VaultSummary(
-            status.document["id"],
-            status.name,
-            status.document["url"],
-            status.display_state,
-            status.state not in (UNAVAILABLE, REFUSED),
-            self.archiver.gap_s(status),
-            status.shipped_index or 0,
-            status.bytes,
-            images,
-            self.vault_inventory.newest_s(status.document),
-            status.label,
+            vault_id=vault.id,
+            name=vault.name,
+            url=vault.url,
+            state=status.display_state,
+            is_up=status.state not in (UNAVAILABLE, REFUSED),
+            gap_s=self.archiver.gap_s(status),
+            shipped_index=status.shipped_index or 0,
+            shipped_bytes=status.bytes,
+            images=None if listing is None else sum(not image.selection for image in listing.images),
+            newest_s=self.inventory.newest_s(vault),
+            label=status.label,
         )
-
-    def backup_rows(self) -> list[Row]:
-        return list(self.vault_inventory.backup_rows(self.job_queues[BACKUPS].rows()))
-
-    def vault_rows(self) -> list[Row]:
-        rows = vault_rows(self.archiver, self.records.documents(VAULTS), self.vault_tasks.inventories)
-        return [{**row, "servers": self._servers_of(row["id"])} for row in rows]
-
-    def _servers_of(self, vault_id: str) -> Row:
-        """Maps each other server's name to `ok`, `checking`, or the reason why it cannot write to a vault."""
-        seen = self.peers.access_errors(vault_id).items()
-        return {server: CHECKING if error is None else error or OK for server, error in seen}
 
     # -- internals
 
-    def _amend_vault(self, vault_id: str, changes: Row) -> None:
-        """Stores what the archiver learned about a location, unless the vault has been pointed elsewhere since."""
-        status = self.archiver.statuses.get(vault_id)
-        if status is not None:
-            self.records.amend(VAULTS, vault_id, changes, expected={"url": status.document["url"]})
-
-    async def _back_up(self, job: Job) -> Row:
-        await wait_for_lease(
-            self.archiver, self.taker.sleeper, [self.vault_tasks.vault(name)["id"] for name in job.row["vaults"]]
-        )
+    async def _back_up(self, job: Job[BackupJob]) -> BackupJob:
         try:
-            return await self.images.back_up(job)
+            return await self._backups.back_up(job)
         finally:  # apply retention to the vaults that succeeded, or they would fill up while another keeps failing
-            for image in job.row["images"]:
-                self._after_new_image(self.vault_tasks.vault(image["vault"]))
+            for image in job.row.images:
+                self._tasks.after_new_image(image.vault)
 
-    async def _do_task(self, job: Job) -> Row:
-        try:
-            result = await self.vault_tasks.run_task(job)
-        finally:  # record the deletions in each vault, even if another failed
-            for name, outcome in (job.row["result"] or {}).items():
-                if job.row["task"] in ("expire", "delete") and not outcome["dry_run"]:
-                    self._note_expired(name, outcome["images"])
-        if job.row["task"] == "synthesise":
-            for name in job.row["vaults"]:
-                self._after_new_image(self.vault_tasks.vault(name))
-        return result
-
-    def _after_new_image(self, vault: Row) -> None:
-        """Queues an expiry task after a new base backup. A vault without a retention policy is only listed."""
-        if not vault["retention"]:
-            ensureDeferred(self.vault_tasks.look(vault)).addErrback(_log_failure)
-            return
-        document = new_task("expire", [vault["name"]], self.records.now_ms(), RETENTION_USER)
-        self.records.put(TASKS, document["id"], document).addErrback(_log_failure)
-
-    def _note_expired(self, name: str, deleted: list[str]) -> None:
-        """Marks the deleted base backups as expired in the rows of `backups`."""
-        self.records.change(lambda catalog: self._expiry_effects(name, deleted)).addErrback(ignore_logged_failure)
-
-    def _expiry_effects(self, name: str, deleted: list[str]) -> Iterator[Effect]:
-        for key, row in self.records.documents(BACKUPS).items():
-            gone = [image["vault"] == name and image["image"] in deleted for image in row["images"]]
-            if any(gone):
-                images = [
-                    {**image, "expired": True} if is_gone else image
-                    for image, is_gone in zip(row["images"], gone, strict=True)
-                ]
-                yield put_effect(BACKUPS, key, {**row, "images": images})
-
-    def _look_now_and_then(self) -> None:
-        """Lists each vault periodically, immediately when its state changes, and sooner if `_is_half_seen`."""
+    def _list_vaults_if_due(self) -> None:
+        """Lists each vault periodically, and immediately when its state changes."""
         now_s = self.launcher.seconds()
-        for vault_id, document in self.records.documents(VAULTS).items():
-            status = self.archiver.statuses.get(vault_id)
-            if status is None or not document["claimed"]:
+        for status in self.archiver.statuses.values():
+            vault = status.document
+            if not vault.claimed or (status.state == STARTING and not vault.pause):
                 continue
-            if status.state == STARTING and not document["pause"]:
-                continue
-            looked_s, state = self._looked.get(vault_id, (0.0, ""))
-            rest_s = LIST_RETRY_S if self._is_half_seen(vault_id, status) else LIST_INTERVAL_S
-            if state != status.state or now_s - looked_s >= rest_s:
-                self._looked[vault_id] = (now_s, status.state)
-                ensureDeferred(self.vault_tasks.look(document)).addErrback(_log_failure)
+            listed_s, state = self._listed.get(vault.id, (0.0, ""))
+            interval_s = LIST_RETRY_S if self._is_listing_behind(status) else LIST_INTERVAL_S
+            if state != status.state or now_s - listed_s >= interval_s:
+                self._listed[vault.id] = (now_s, status.state)
+                self._tasks.list_in_background(vault)
 
-    def _is_half_seen(self, vault_id: str, status: ArchiveStatus) -> bool:
+    def _is_listing_behind(self, status: ArchiveStatus) -> bool:
         """Whether the last listing lacks the log up to the newest base backup, which has since been archived."""
-        seen = self.vault_tasks.inventories.get(vault_id)
-        if seen is None or not seen["images"]:
+        listing = self.inventory.listing(status.document)
+        if listing is None or not listing.images:
             return False
-        newest: int = max(image["log_index"] for image in seen["images"])
-        return (seen["log"]["last_index"] or 0) < newest <= (status.shipped_index or 0)
-
-
-def _log_failure(failure: Any) -> None:
-    log.error("a chore of backups failed: %s", failure.getTraceback())
+        newest = max(image.log_index for image in listing.images)
+        return (listing.log.last_index or 0) < newest <= (status.shipped_index or 0)

@@ -45,6 +45,6 @@ def encode_summary(summary: BackupSummary | None) -> Any:
     return None if summary is None else msgspec.to_builtins(summary)
 
 
-def decode_summary(told: Any) -> BackupSummary | None:
+def decode_summary(encoded: Any) -> BackupSummary | None:
     """Inverse of `encode_summary`. Raises msgspec.ValidationError."""
-    return None if told is None else msgspec.convert(told, BackupSummary)
+    return None if encoded is None else msgspec.convert(encoded, BackupSummary)

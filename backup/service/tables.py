@@ -9,76 +9,75 @@ A user may insert a row only with the permissions for the operation that it requ
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final
+from typing import TYPE_CHECKING, Final
 
-from rewinddb.backup.service.archiver import HIDDEN_FIELDS
+from rewinddb.backup.service.documents import (
+    SCHEDULES,
+    VAULTS,
+    BackupJob,
+    ScheduleDocument,
+    TaskJob,
+    VaultDocument,
+    parse_backup,
+    parse_schedule,
+    parse_task,
+    parse_vault,
+    vault_names,
+)
 from rewinddb.backup.service.history_tables import history_tables
 from rewinddb.backup.service.recovery_window import restorable_table
 from rewinddb.backup.service.restore.request import restore_fields
-from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.service.undo.request import restrict_to_user, undo_fields, undo_name
 from rewinddb.backup.service.undo.totals import INITIAL_FIELDS
 from rewinddb.backup.service.undo.undo_runner import without_record
-from rewinddb.backup.service.untyped_rows import (
-    BACKUPS,
-    LOG,
-    RESTORES,
-    SCHEDULES,
-    TASKS,
-    UNDOS,
-    VAULT_FIELDS,
-    VAULTS,
-    Row,
-    backup_document,
-    checked,
-    refuse,
-    restore_document,
-    schedule_document,
-    task_document,
-    time_at,
-    vault_document,
-)
-from rewinddb.backup.vaults.access import FILE_FIELDS, check_no_secrets, stored_access
+from rewinddb.backup.service.untyped_rows import UNDOS, restore_document
+from rewinddb.backup.vaults.access import ACCESS_FIELDS, FILE_FIELDS, check_no_secrets
 from rewinddb.backup.vaults.locations import directory_creation_error, location_conflict
 from rewinddb.reql.env import Env
 from rewinddb.reql.historical_permissions import current_grants
 from rewinddb.reql.permissions import ADMIN
 from rewinddb.reql.responses import WaitTimeout
-from rewinddb.server.jobs.documents import delete_effect, put_effect
-from rewinddb.server.jobs.untyped_table import MakeJob, job_table
+from rewinddb.server.jobs import untyped_table
+from rewinddb.server.jobs.documents import EVENT_LOG, Row, Timestamp, replace
+from rewinddb.server.jobs.table import job_table
 from rewinddb.server.system_tables import RowChange, SystemTable
-from rewinddb.server.system_tables.table import ListRows
+from rewinddb.server.system_tables.row_parser import checked, refuse
 
-FAILURE_PREFIXES: Final = {
-    BACKUPS: "backup failed",
-    TASKS: "task failed",
-    RESTORES: "restore failed",
-    UNDOS: "undo failed",
-}
-SCHEDULE_FIELDS: Final = ("id", "name", "cron", "timezone", "action", "enabled", "databases", "tables", "vaults")
-SCHEDULE_FIELDS_TOO: Final = ("depth", "parts", "to")
+if TYPE_CHECKING:
+    from rewinddb.backup.service.service import BackupService
+
+VAULT_FIELDS: Final = (*ACCESS_FIELDS, "required", "retention", "pause")  # those that users can set
+SCHEDULE_FIELDS: Final = frozenset(ScheduleDocument.__struct_fields__) - {"last_due_ms", "runs"}
+HIDDEN_FIELDS: Final = ("claimed", "label", "since_index", "noted_index", "last_due_ms")
 
 LOCATION_CHECK_TIMEOUT_S: Final = 3.0  # timeout for checking a vault's directory
 CHECK_PLACE: Final = "check_place"  # field of a new vault: verify that its directory can be created
 
 
-def backup_tables(service: BackupService, takes_vaults: bool = True) -> list[SystemTable]:
-    """Returns the service's system tables. Unless `takes_vaults`, vaults and schedules are refused."""
+def backup_tables(service: BackupService, is_enabled: bool = True) -> list[SystemTable]:
+    """Returns the service's system tables. Unless `is_enabled`, vaults and schedules are refused."""
     records = service.records
 
-    def backup(change: RowChange) -> tuple[Row, bool]:
-        return backup_document(change.key, _new(change), change.catalog, records.now_ms(), change.env.user)
+    def backup(change: RowChange) -> tuple[BackupJob, bool]:
+        return parse_backup(change.key, _new(change), change.catalog, records.now_ms(), change.env.user)
 
-    def task(change: RowChange) -> tuple[Row, bool]:
-        return task_document(change.key, _new(change), change.catalog, records.now_ms(), change.env.user)
+    def task(change: RowChange) -> tuple[TaskJob, bool]:
+        return parse_task(change.key, _new(change), change.catalog, records.now_ms(), change.env.user)
+
+    def backup_rows(env: Env, form: str) -> Iterator[Row]:
+        return service.inventory.mark_lost(service.backup_queue.rows())
+
+    def vault_rows() -> Iterator[Row]:
+        for key, stored in records.catalog().documents(VAULTS.name).items():
+            yield {**_visible_fields(stored), **service.vault_status(key)}
 
     def restore(change: RowChange) -> tuple[Row, bool]:
         if change.env.permissions is not None:  # a restore would bypass the user's permissions
             raise change.env.permissions.refusal(ADMIN)
-        now_ms, vaults = records.now_ms(), [vault["name"] for vault in records.documents(VAULTS).values()]
+        now_ms, vaults = records.now_ms(), vault_names(change.catalog)
         document, waits = restore_document(
             change.key, _new(change), lambda asked: restore_fields(asked, vaults, now_ms), now_ms, change.env.user
         )
@@ -95,17 +94,22 @@ def backup_tables(service: BackupService, takes_vaults: bool = True) -> list[Sys
             document = restrict_to_user(document, user, records.documents(UNDOS).values())
         return {**document, **INITIAL_FIELDS, "requested_from": change.env.query.client[1]}, waits
 
+    def undo_rows(env: Env, form: str) -> Iterator[Row]:
+        return (_redact_undo(row, env) for row in service.undo_queue.rows() if _is_visible(row, env))
+
     return [
-        _job_table(service, BACKUPS, backup),
-        _job_table(service, TASKS, task),
-        _job_table(service, RESTORES, restore),
-        _job_table(service, UNDOS, undo, is_open=True),
+        job_table(service.backup_queue, backup, failed="backup failed", rows=backup_rows),
+        job_table(service.task_queue, task, failed="task failed"),
+        untyped_table.job_table(service.restore_queue, records, restore, "restore failed"),
+        untyped_table.job_table(service.undo_queue, records, undo, "undo failed", undo_rows, True),
         service.undos.conflicts.table(lambda: records.documents(UNDOS)),
         *history_tables(service.restores.past),
-        restorable_table(service.reach, records.now_ms),
-        _table(VAULTS, service.vault_rows, partial(_write_vault, service) if takes_vaults else _reject_write),
-        _table(SCHEDULES, service.schedules.rows, partial(_write_schedule, service) if takes_vaults else _reject_write),
-        SystemTable(LOG, lambda env, form: records.documents(LOG).values(), admin_only=False),
+        restorable_table(service.recovery_window, records.now_ms),
+        _table(VAULTS.name, vault_rows, partial(_write_vault, service) if is_enabled else _reject_write),
+        _table(
+            SCHEDULES.name, service.scheduler.rows, partial(_write_schedule, service) if is_enabled else _reject_write
+        ),
+        SystemTable(EVENT_LOG, lambda env, form: records.catalog().documents(EVENT_LOG).values(), admin_only=False),
     ]
 
 
@@ -135,8 +139,8 @@ def _table(name: str, rows: Callable[[], Iterable[Row]], write: Callable[[RowCha
 
 def _reject_write(change: RowChange) -> Row | None:
     raise refuse(
-        "This server takes neither vaults nor schedules, since `backup.enabled` is false in its settings, as for every "
-        "branch. Back up the server that the branch was made of."
+        "This server accepts neither vaults nor schedules, because `backup.enabled` is false in its settings, as it is "
+        "on every branch. Back up the server from which the branch was created."
     )
 
 
@@ -145,94 +149,75 @@ def _new(change: RowChange) -> Row:
     return change.new
 
 
-# -- jobs
-
-
-def _job_table(service: BackupService, collection: str, make: MakeJob, is_open: bool = False) -> SystemTable:
-    """Builds a job table. With `is_open`, every user may create jobs and sees only their own."""
-    job_queue = service.job_queues[collection]
-    rows: ListRows | None = None
-    if collection == BACKUPS:
-        rows = lambda env, form: service.backup_rows()  # noqa: E731
-    elif is_open:
-        rows = lambda env, form: (_redact_undo(row, env) for row in job_queue.rows() if _is_visible(row, env))  # noqa: E731
-    return job_table(job_queue, service.records, make, FAILURE_PREFIXES[collection], rows, is_open)
-
-
-# -- vaults
+def _visible_fields(stored: Row) -> Row:
+    return {name: value for name, value in stored.items() if name not in HIDDEN_FIELDS}
 
 
 def _write_vault(service: BackupService, change: RowChange) -> Row | None:
-    old = change.document(VAULTS)
+    old = VAULTS.get(change.catalog, change.key) if isinstance(change.key, str) else None
     if change.new is None:
         if old is not None:
             service.backup_issues.note_removal(change.key)
-            change.effects.append(delete_effect(VAULTS, change.key))
+            change.effects.append(VAULTS.delete(change.key))
         return None
     given = dict(change.new)
-    must_be_possible = old is None and given.pop(CHECK_PLACE, False) is True
-    if old is not None:
-        given, place = _settable_fields(change, VAULT_FIELDS), stored_access(old).as_plain()
-        given |= {name: place[name] for name in ("url", *FILE_FIELDS) if given.get(name) == old[name]}
+    must_be_creatable = old is None and given.pop(CHECK_PLACE, False) is True
+    if old is not None:  # an unchanged path that an earlier version stored as typed keeps its meaning
+        given, access = _settable_fields(change, VAULT_FIELDS), old.access.as_plain()
+        given |= {name: access[name] for name in ("url", *FILE_FIELDS) if given.get(name) == getattr(old, name)}
     for name in ("key_file", "passphrase_file"):
-        if given.get(name) == "" and (old is None or old[name]):
-            raise refuse(f"`{name}` is empty, as if from a variable that is not set. For no encryption leave it out.")
-    document = vault_document(change.key, given, service.state.archivable_index)
-    changed = {name: document[name] for name in ("url", "options") if old is None or document[name] != old[name]}
-    checked(lambda: check_no_secrets(changed))
-    _check_unique(service, VAULTS, change.key, document["name"])
-    if old is None or place["url"] != document["url"]:
-        _check_location(service, change, document["url"], must_be_possible)
-    document["added"] = time_at(service.records.now_ms())
-    if old is not None and place["url"] == document["url"]:
-        document |= {name: old[name] for name in ("claimed", "missing", "since_index", "noted_index")}
-        document["label"] = old.get("label")
-        document["added"] = old.get("added")
+        if given.get(name) == "" and (old is None or getattr(old, name)):
+            raise refuse(f"`{name}` is empty, perhaps because a variable is not set. For no encryption, leave it out.")
+    vault = parse_vault(change.key, given, service.state.archivable_index)
+    changed = [name for name in ("url", "options") if old is None or getattr(vault, name) != getattr(old, name)]
+    checked(lambda: check_no_secrets({name: getattr(vault, name) for name in changed}))
+    _check_unique(VAULTS.name, VAULTS.all(change.catalog), vault)
+    if old is None or old.access.url != vault.url:
+        _check_location(service, change, vault.url, must_be_creatable)
+        vault = replace(vault, added=Timestamp.at(service.records.now_ms()))
+    else:
+        vault = replace(vault, claimed=old.claimed, label=old.label, missing=old.missing, added=old.added)
+        vault = replace(vault, since_index=old.since_index, noted_index=old.noted_index)
         status = service.archiver.statuses.get(change.key)
-        if document["pause"] and status is not None and status.shipped_index is not None:
-            document["noted_index"] = status.shipped_index  # the next leader cannot query a paused vault
-    change.effects.append(put_effect(VAULTS, change.key, document))
-    return {name: value for name, value in document.items() if name not in HIDDEN_FIELDS}
+        if vault.pause and status is not None and status.shipped_index is not None:
+            vault = replace(vault, noted_index=status.shipped_index)  # the next leader cannot query a paused vault
+    change.effects.append(VAULTS.put(change.catalog, change.key, vault))
+    return _visible_fields(VAULTS.row(change.catalog, change.key, vault))
 
 
-def _check_location(service: BackupService, change: RowChange, url: str, must_be_possible: bool) -> None:
+def _check_location(service: BackupService, change: RowChange, url: str, must_be_creatable: bool) -> None:
     """Rejects a location that overlaps another vault or the data directory.
 
-    One that does not respond in time is accepted, since `backup.vaults.ship_job` checks it before writing.
+    One that does not respond in time is accepted, since `backup.vaults.archive_job` checks it before writing.
     """
-    vaults = service.records.documents(VAULTS).items()
-    others = {document["name"]: stored_access(document).url for key, document in vaults if key != change.key}
+
+    def check(find_error: Callable[..., str], *arguments: object) -> None:
+        pending = service.context.in_thread(find_error, url, *arguments)
+        if error := change.env.fibers.wait(pending, LOCATION_CHECK_TIMEOUT_S):
+            raise refuse(error)
+
+    others = {vault.name: vault.access.url for key, vault in VAULTS.all(change.catalog).items() if key != change.key}
     with suppress(WaitTimeout):
-        looking = service.in_thread(location_conflict, url, others, service.data_dir)
-        if why := change.env.fibers.wait(looking, LOCATION_CHECK_TIMEOUT_S):
-            raise refuse(why)
-        if must_be_possible and (
-            why := change.env.fibers.wait(service.in_thread(directory_creation_error, url), LOCATION_CHECK_TIMEOUT_S)
-        ):
-            raise refuse(why)
-
-
-# -- schedules
+        check(location_conflict, others, service.context.data_dir)
+        if must_be_creatable:
+            check(directory_creation_error)
 
 
 def _write_schedule(service: BackupService, change: RowChange) -> Row | None:
-    old = change.document(SCHEDULES)
+    old = SCHEDULES.get(change.catalog, change.key) if isinstance(change.key, str) else None
     if change.new is None:
         if old is not None:
-            change.effects.append(delete_effect(SCHEDULES, change.key))
+            change.effects.append(SCHEDULES.delete(change.key))
         return None
-    known = (*SCHEDULE_FIELDS, *SCHEDULE_FIELDS_TOO)
-    given = _settable_fields(change, known) if old is not None else change.new
-    document = schedule_document(change.key, given, change.catalog, service.records.now_ms())
-    _check_unique(service, SCHEDULES, change.key, document["name"])
+    given = change.new if old is None else _settable_fields(change, SCHEDULE_FIELDS)
+    schedule = parse_schedule(change.key, given, change.catalog, service.records.now_ms())
+    _check_unique(SCHEDULES.name, SCHEDULES.all(change.catalog), schedule)
     if old is not None:
-        document["runs"] = old["runs"]
-        if (old["cron"], old["timezone"], old["enabled"]) == tuple(
-            document[name] for name in ("cron", "timezone", "enabled")
-        ):
-            document["last_due_ms"] = old["last_due_ms"]
-    change.effects.append(put_effect(SCHEDULES, change.key, document))
-    return {name: value for name, value in document.items() if name != "last_due_ms"}
+        schedule = replace(schedule, runs=old.runs)
+        if (old.cron, old.timezone, old.enabled) == (schedule.cron, schedule.timezone, schedule.enabled):
+            schedule = replace(schedule, last_due_ms=old.last_due_ms)
+    change.effects.append(SCHEDULES.put(change.catalog, change.key, schedule))
+    return _visible_fields(SCHEDULES.row(change.catalog, change.key, schedule))
 
 
 def _settable_fields(change: RowChange, settable: Iterable[str]) -> Row:
@@ -241,11 +226,12 @@ def _settable_fields(change: RowChange, settable: Iterable[str]) -> Row:
     fields = {"id", *settable}
     for name in {**new, **old}:
         if name not in fields and new.get(name) != old.get(name):
-            raise refuse(f"`{name}` cannot be set; what can be set is: {', '.join(sorted(fields - {'id'}))}.")
+            raise refuse(f"`{name}` cannot be set. The writable fields are: {', '.join(sorted(fields - {'id'}))}.")
     return {name: value for name, value in new.items() if name in fields}
 
 
-def _check_unique(service: BackupService, collection: str, key: Any, name: str) -> None:
-    for other, document in service.records.documents(collection).items():
-        if other != key and document["name"] == name:
-            raise refuse(f"`{name}` exists already in `{collection}`.")
+def _check_unique(
+    table: str, existing: Mapping[str, VaultDocument | ScheduleDocument], new: VaultDocument | ScheduleDocument
+) -> None:
+    if any(other.name == new.name and other.id != new.id for other in existing.values()):
+        raise refuse(f"`{new.name}` exists already in `{table}`.")

@@ -5,98 +5,100 @@ A backup counts only while a vault has it; a successful job does not prove that 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, Final
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple
 
-from rewinddb.backup.service.untyped_rows import BACKUPS, VAULTS, Row
-from rewinddb.server.jobs.documents import SystemDocuments
+from rewinddb.backup.service.documents import BACKUPS, VAULTS, BackupJob, StoredImage, VaultDocument
+from rewinddb.backup.vaults.inventory import VaultListing
+from rewinddb.server.jobs.documents import Row, SystemDocuments, time_at, to_datum
 
 MAX_AHEAD_S: Final = 86_400.0  # a later date comes from a wrong clock
 
 
+class _Entry(NamedTuple):
+    """A listing and the time at which it started."""
+
+    listing: VaultListing
+    seen_ms: int
+    is_missing: bool
+
+
 class VaultInventory:
-    """The contents of all vaults. `inventories` maps vault IDs to their latest listing, with its time in `seen`."""
+    """The contents of all vaults, as far as the leader knows them."""
 
-    def __init__(self, records: SystemDocuments, inventories: Mapping[str, Row]) -> None:
-        self._records = records
-        self._inventories = inventories
+    def __init__(self, documents: SystemDocuments) -> None:
+        self._documents = documents
+        self._entries: dict[str, _Entry] = {}  # by vault ID
 
-    def inventory(self, vault: Row) -> Row | None:
+    def record(self, vault: VaultDocument, listing: VaultListing | None, began_ms: int) -> None:
+        """Caches a listing, unless one that started later is already cached. None means that the vault is gone."""
+        known = self._entries.get(vault.id)
+        if known is None or known.seen_ms <= began_ms:
+            self._entries[vault.id] = _Entry(listing or VaultListing(url=vault.url), began_ms, listing is None)
+
+    def clear(self) -> None:
+        self._entries.clear()
+
+    def listing(self, vault: VaultDocument) -> VaultListing | None:
         """Returns a vault's latest listing, or None if it has not been listed at its current location."""
-        found = self._inventories.get(vault["id"])
-        return found if found is not None and epoch_s(found["seen"]) >= added_s(vault) else None
+        entry = self._current(vault)
+        return None if entry is None else entry.listing
 
-    def newest_s(self, vault: Row) -> float | None:
+    def as_row(self, vault_id: str) -> Row | None:
+        """Returns the field `inventory` of a row of `vaults`."""
+        entry = self._entries.get(vault_id)
+        if entry is None:
+            return None
+        fields = {"url": entry.listing.url, "images": []} if entry.is_missing else to_datum(entry.listing)
+        return {**fields, "seen": time_at(entry.seen_ms)}
+
+    def newest_s(self, vault: VaultDocument) -> float | None:
         """Returns the time of a vault's newest full backup, or None."""
-        inventory = self.inventory(vault)
-        since_s = added_s(vault)
-        times: list[float] = []
-        if inventory is not None:
-            since_s = epoch_s(inventory["seen"])
-            times = [image["time_ms"] / 1000 for image in inventory["images"] if not image["selection"]]
-        taken = [epoch_s(row["finished"]) for row, _ in self._taken(vault) if _is_full_backup(row)]
-        times += [time_s for time_s in taken if time_s >= since_s]
-        latest_s = self._records.now_ms() / 1000 + MAX_AHEAD_S
+        since_s, times = vault.added_s, []
+        if (entry := self._current(vault)) is not None:
+            since_s = entry.seen_ms / 1000
+            times = [image.time_ms / 1000 for image in entry.listing.images if not image.selection]
+        times += [finished_s for job, _, finished_s in self._stored(vault) if job.is_full and finished_s >= since_s]
+        latest_s = self._documents.now_ms() / 1000 + MAX_AHEAD_S
         return max((time_s for time_s in times if time_s <= latest_s), default=None)
 
     def age_s(self) -> float | None:
         """Returns the age of the newest full backup in any vault, or None."""
-        times = [self.newest_s(vault) for vault in self._records.documents(VAULTS).values()]
+        times = [self.newest_s(vault) for vault in self._documents.all(VAULTS).values()]
         newest_s = max((time_s for time_s in times if time_s is not None), default=None)
-        return None if newest_s is None else max(self._records.now_ms() / 1000 - newest_s, 0.0)
+        return None if newest_s is None else max(self._documents.now_ms() / 1000 - newest_s, 0.0)
 
-    def lost(self, vault: Row) -> list[tuple[Row, Row]]:
-        """Returns (row of `backups`, image) for each backup that is missing from a vault but was not expired."""
-        inventory = self.inventory(vault)
-        if inventory is None:
+    def lost(self, vault: VaultDocument) -> list[tuple[BackupJob, StoredImage]]:
+        """Returns the backups that are missing from a vault although they were not expired."""
+        entry = self._current(vault)
+        if entry is None:
             return []
-        there, seen_s = {image["image"] for image in inventory["images"]}, epoch_s(inventory["seen"])
+        listed = {image.image for image in entry.listing.images}
         return [
-            (row, image)
-            for row, image in self._taken(vault)
-            if epoch_s(row["finished"]) < seen_s and image["image"] not in there
+            (job, image)
+            for job, image, finished_s in self._stored(vault)
+            if finished_s < entry.seen_ms / 1000 and image.image not in listed
         ]
 
-    def has_lost_all(self, vault: Row) -> bool:
+    def has_lost_all(self, vault: VaultDocument) -> bool:
         """Whether a vault had full backups and has none now."""
-        return self.newest_s(vault) is None and any(_is_full_backup(row) for row, _ in self.lost(vault))
+        return self.newest_s(vault) is None and any(job.is_full for job, _ in self.lost(vault))
 
-    def backup_rows(self, rows: Iterable[Row]) -> Iterator[Row]:
-        """Yields the rows of `backups`, with `lost` set on images that are missing from their vault."""
-        lost = {
-            (vault["name"], image["image"])
-            for vault in self._records.documents(VAULTS).values()
-            for _, image in self.lost(vault)
-        }
+    def mark_lost(self, rows: Iterable[Row]) -> Iterator[Row]:
+        """Yields the rows of `backups`, with `lost` set on the images that are missing from their vault."""
+        vaults = self._documents.all(VAULTS).values()
+        lost = {(image.vault, image.image) for vault in vaults for _, image in self.lost(vault)}
         for row in rows:
-            if any((image["vault"], image["image"]) in lost for image in row["images"]):
-                images = [
-                    {**image, "lost": True} if (image["vault"], image["image"]) in lost else image
-                    for image in row["images"]
-                ]
-                yield {**row, "images": images}
-            else:
-                yield row
+            images = [{**one, "lost": True} if (one["vault"], one["image"]) in lost else one for one in row["images"]]
+            yield {**row, "images": images}
 
-    def _taken(self, vault: Row) -> Iterator[tuple[Row, Row]]:
-        """Yields (row of `backups`, image) for each backup stored at this location and not expired since."""
-        for row in self._records.documents(BACKUPS).values():
-            for image in row["images"] if row["finished"] else ():
-                is_here = image["vault"] == vault["name"] and image["url"] == vault["url"]
-                if is_here and not image.get("expired"):
-                    yield row, image
+    def _current(self, vault: VaultDocument) -> _Entry | None:
+        entry = self._entries.get(vault.id)
+        return entry if entry is not None and entry.seen_ms / 1000 >= vault.added_s else None
 
-
-def _is_full_backup(row: Row) -> bool:
-    """Whether a row of `backups` is a full backup."""
-    return not row["databases"] and not row["tables"]
-
-
-def epoch_s(time: Mapping[str, Any]) -> float:
-    """A ReQL time in seconds."""
-    return float(time["epoch_time"])
-
-
-def added_s(vault: Row) -> float:
-    """Returns when a vault got its current location, or 0 if an earlier version did not record it."""
-    return epoch_s(vault["added"]) if vault.get("added") else 0.0
+    def _stored(self, vault: VaultDocument) -> Iterator[tuple[BackupJob, StoredImage, float]]:
+        """Yields (job, image, time of completion) for each backup stored at this location and not expired since."""
+        for job in self._documents.all(BACKUPS).values():
+            for image in job.images:
+                if job.finished and (image.vault, image.url) == (vault.name, vault.url) and not image.expired:
+                    yield job, image, job.finished.epoch_time

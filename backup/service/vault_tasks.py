@@ -1,189 +1,229 @@
-"""Runs vault tasks (verify, drill, expire, copy and others) in child processes.
-
-Scratch directories are removed when a task ends, and those of an earlier process at startup.
-"""
+"""Runs vault tasks (verify, drill, expire, copy and others) in worker processes, and keeps the listings current."""
 
 from __future__ import annotations
 
 import logging
 import secrets
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Final, Never
 
-from twisted.internet.defer import Deferred, DeferredList
+from twisted.internet.defer import ensureDeferred
+from twisted.python.failure import Failure
 
-from rewinddb.backup.service.images.local_capture import POLL_INTERVAL_S
-from rewinddb.backup.service.untyped_rows import BACKUPS, RUNNING, SUCCESSFUL, VAULTS, Row, time_at, vault_job_fields
-from rewinddb.backup.vaults.access import VaultMissing
+from rewinddb.backup.service.context import BackupContext
+from rewinddb.backup.service.documents import BACKUPS, TASKS, TaskJob, VaultDocument, find_vault, new_task
+from rewinddb.backup.service.vault_inventory import VaultInventory
+from rewinddb.backup.vault_requests import (
+    DeleteImages,
+    DeletionReport,
+    DrillReport,
+    ExpireImages,
+    HoldReport,
+    ListVault,
+    RunDrill,
+    SetHolds,
+    SyncReport,
+    SyncVault,
+    SynthesiseImage,
+    VerifySummary,
+    VerifyVault,
+)
+from rewinddb.backup.vaults.access import VaultMissing, VaultRef
+from rewinddb.backup.vaults.inventory import VaultListing
+from rewinddb.backup.vaults.manifest import ImageSummary
+from rewinddb.backup.vaults.retention import parse_policy
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
-from rewinddb.server.jobs.documents import SystemDocuments
-from rewinddb.server.jobs.launcher import Worker, WorkerFailed, WorkerLauncher, kill_stalled
-from rewinddb.server.jobs.sleeper import Sleeper
-from rewinddb.server.jobs.untyped_queue import Job
+from rewinddb.server.jobs.documents import LogEvent, ignore_logged_failure, replace, to_datum
+from rewinddb.server.jobs.launcher import Worker, WorkerFailed, kill_stalled
+from rewinddb.server.jobs.messages import Progress, ResultT, SimpleRequest
+from rewinddb.server.jobs.queue import RUNNING, SUCCESSFUL, Job
 
 log = logging.getLogger("rewinddb.backup")
 
+RETENTION_USER: Final = "retention"  # `requested_by` of the expiry task that follows a backup
+STALL_CHECK_INTERVAL_S: Final = 1.0
+
+TaskResult = VaultListing | VerifySummary | DrillReport | ImageSummary | SyncReport | DeletionReport | HoldReport
+
 
 class VaultTaskRunner:
-    """Runs the jobs of `backup_tasks` and caches vault listings. `retention_ms` is the clock used for retention."""
+    """Runs the jobs of `backup_tasks`. `retention_ms` is the clock by which backups age."""
 
-    def __init__(
-        self,
-        records: SystemDocuments,
-        launcher: WorkerLauncher,
-        sleeper: Sleeper,
-        in_thread: Callable[..., Deferred[Any]],
-        folder: Path,
-        cluster_id: str,
-        version: str,
-        stall_s: float,
-        retention_ms: Callable[[], int],
-    ) -> None:
-        self._records = records
-        self._launcher = launcher
-        self._sleeper = sleeper
-        self._in_thread = in_thread
-        self._folder = folder
-        self._cluster_id = cluster_id
-        self._version = version
-        self._stall_s = stall_s
-        self._aged_ms = retention_ms
-        self.inventories: dict[str, Row] = {}  # vault ID -> latest listing, with its time in `seen`
+    def __init__(self, context: BackupContext, inventory: VaultInventory, retention_ms: Callable[[], int]) -> None:
+        self._context = context
+        self._documents = context.documents
+        self._inventory = inventory
+        self._retention_ms = retention_ms
 
-    def clean_up(self) -> None:
-        """Removes the scratch directories of an earlier process. Blocks."""
-        shutil.rmtree(self._folder, ignore_errors=True)
-
-    def vault(self, name: str) -> Row:
-        """Returns a vault's document by name."""
-        for document in self._records.documents(VAULTS).values():
-            if document["name"] == name:
-                return document
-        raise RewindError(f"Vault `{name}` does not exist any more.")
-
-    # -- tasks
-
-    async def run_task(self, job: Job) -> Row:
+    async def run_task(self, job: Job[TaskJob]) -> TaskJob:
         """Runs a task on each of its vaults in turn. Failures are reported after all have been tried."""
-        results: Row = {}
+        results: dict[str, TaskResult] = {}
         failures: list[str] = []
-        for name in job.row["vaults"]:
-            try:
-                results[name] = outcome = await self._on_vault(job, self.vault(name))
-            except RewindError as error:
-                if job.cancelled:
-                    raise
-                failures.append(f"in vault {name}: {error}")
-                continue
-            job.update(result=dict(results))
-            if outcome.get("problems"):
-                problems = outcome["problems"]
-                failures.append(f"in vault {name}: {len(problems)} problems, the first: {problems[0]}")
+        try:
+            for name in job.row.vaults:
+                try:
+                    results[name] = result = await self._run_on_vault(job, self._vault(name))
+                except RewindError as error:
+                    job.check_cancelled()
+                    failures.append(f"in vault {name}: {error}")
+                    continue
+                job.row = replace(job.row, result=to_datum(results))
+                if problems := _problems(result):
+                    failures.append(f"in vault {name}: {len(problems)} problems, the first: {problems[0]}")
+        finally:  # record the deletions in each vault, even if another failed
+            for name, result in results.items():
+                if isinstance(result, DeletionReport) and not result.dry_run:
+                    self._documents.change(partial(_mark_expired, name, result.images)).addErrback(
+                        ignore_logged_failure
+                    )
         if failures:
             raise RewindError("; ".join(failures))
-        asked = job.row["images"]
-        done = {image for result in results.values() for image in result["images"]} if asked else set()
-        if not done.issuperset(asked):
-            nowhere = ", ".join(image for image in asked if image not in done)
-            raise RewindError(f"There is no image {nowhere} in any of the vaults {', '.join(job.row['vaults'])}.")
-        return {
-            "phase": None,
-            "result": results,
-            "rows": sum(int(result.get("rows") or 0) for result in results.values()),
-        }
+        reports = [result for result in results.values() if isinstance(result, DeletionReport | HoldReport)]
+        if missing := [image for image in job.row.images if not any(image in report.images for report in reports)]:
+            vaults = ", ".join(job.row.vaults)
+            raise RewindError(f"There is no image {', '.join(missing)} in any of the vaults {vaults}.")
+        for name, result in results.items():
+            if isinstance(result, ImageSummary):
+                self.after_new_image(name)
+        counted = [
+            result for result in results.values() if isinstance(result, VerifySummary | DrillReport | ImageSummary)
+        ]
+        return replace(job.row, phase=None, rows=sum(result.rows for result in counted))
 
-    async def _on_vault(self, job: Job, vault: Row) -> Row:
-        """Runs the task on one vault and returns its result. Raises RewindError."""
-        task, began_ms = job.row["task"], self._records.now_ms()
-        scratch = self._folder / f"scratch-{secrets.token_hex(6)}"
-        try:
-            outcome = await self._in_child(job, vault, self._task(task, vault, job.row, scratch))
-        finally:
-            await self._in_thread(shutil.rmtree, scratch, True)
-        if isinstance(outcome, RewindError):
-            raise outcome
-        if task == "look":
-            self._note(vault, outcome, began_ms)
-        elif not outcome.get("problems"):
-            await self.look(vault)
-        return outcome
+    def after_new_image(self, vault_name: str) -> None:
+        """Queues an expiry task after a new base backup. A vault without a retention policy is only listed."""
+        vault = self._vault(vault_name)
+        if not vault.retention:
+            self.list_in_background(vault)
+            return
+        task = new_task("expire", [vault.name], self._documents.now_ms(), RETENTION_USER)
+        self._documents.change(lambda catalog: [TASKS.put(catalog, task.id, task)]).addErrback(ignore_logged_failure)
 
-    def _task(self, task: str, vault: Row, row: Row, scratch: Path) -> Row:
-        plain: Row = {"job": task, "scratch": str(scratch), "now_ms": self._records.now_ms()}
-        if task in ("expire", "delete"):
-            plain["now_ms"] = self._aged_ms()
-        plain["data_dir"] = str(self._folder.parent)
-        running = [job["started"] for job in self._records.documents(BACKUPS).values() if job["state"] == RUNNING]
-        plain["running_since_ms"] = min((int(1000 * time["epoch_time"]) for time in running), default=None)
-        plain |= {"depth": row["depth"], "part": row["part"], "dry_run": row["dry_run"]}
-        plain |= {"images": row["images"], "is_one_of_several": len(row["vaults"]) > 1}
-        plain |= {"retention": vault["retention"] or {}, "cluster_id": self._cluster_id, "version": self._version}
-        if row["to"]:
-            plain["to"] = vault_job_fields(self.vault(row["to"]))
-        return plain
+    def list_in_background(self, vault: VaultDocument) -> None:
+        def log_failure(failure: Failure) -> None:
+            log.error("could not list vault %s: %s", vault.name, failure.getTraceback())
 
-    async def look(self, vault: Row) -> None:
-        """Lists a vault. The last listing is kept if it is unreachable, and emptied if it is gone from its location."""
-        began_ms = self._records.now_ms()
-        order = {"job": "look", "cluster_id": self._cluster_id, **vault_job_fields(vault)}
-        worker = self._launcher.start(order, lambda event: None)
-        outcome = await self._end_of(worker)
-        if isinstance(outcome, RewindError):
-            log.warning("vault %s cannot be looked at: %s", vault["name"], outcome)
-            if isinstance(outcome, WorkerFailed) and outcome.kind == VaultMissing.__name__:
-                self._note(vault, {"url": vault["url"], "images": []}, began_ms)
-        else:
-            self._note(vault, outcome, began_ms)
-        self._records.changed()
+        ensureDeferred(self._refresh_listing(vault)).addErrback(log_failure)
 
-    def _note(self, vault: Row, found: Row, began_ms: int) -> None:
-        """Caches a listing, unless one that started later is already cached."""
-        seen, known = time_at(began_ms), self.inventories.get(vault["id"])
-        if known is None or known["seen"]["epoch_time"] <= seen["epoch_time"]:
-            self.inventories[vault["id"]] = {**found, "seen": seen}
+    # -- internals
 
-    # -- children
+    def _vault(self, name: str) -> VaultDocument:
+        return find_vault(self._documents.catalog(), name)
 
-    async def _in_child(self, job: Job, vault: Row, plain: Row) -> Row | RewindError:
-        """Runs a child on a vault and returns its result or error."""
-        self._folder.mkdir(parents=True, exist_ok=True)
+    def _owned_ref(self, vault: VaultDocument) -> VaultRef:
+        return VaultRef(vault.access, vault.claimed, self._context.cluster_id)
 
-        def on_event(event: Row) -> None:
-            if event["event"] == "progress":
-                if "phase" in event:
-                    job.update(phase=f"{event['phase']} of {vault['name']}")
-                job.progress(float(event.get("percent") or 0), event["rows"], event["bytes"])
+    async def _run_on_vault(self, job: Job[TaskJob], vault: VaultDocument) -> TaskResult:
+        def on_progress(report: Progress) -> None:
+            if report.phase is not None:
+                job.row = replace(job.row, phase=f"{report.phase} of {vault.name}")
+            job.progress(report.percent or 0.0, report.rows, report.bytes)
 
-        worker = self._launcher.start({**plain, **vault_job_fields(vault)}, on_event)
+        job.check_cancelled()
+        began_ms, scratch = self._documents.now_ms(), self._context.work_dir / f"scratch-{secrets.token_hex(6)}"
+        self._context.work_dir.mkdir(parents=True, exist_ok=True)
+        worker = self._context.launcher.start(self._request(job.row, vault, scratch), on_progress=on_progress)
         job.on_cancel = worker.kill
-        if job.cancelled:
-            worker.kill(job.cancelled)
-        outcome = await self._end_of(worker)
-        job.on_cancel = None
-        return outcome
+        try:
+            result: TaskResult = await self._wait_for(worker)
+        finally:
+            job.on_cancel = None
+            await self._context.in_thread(shutil.rmtree, scratch, True)
+        if isinstance(result, VaultListing):
+            self._inventory.record(vault, result, began_ms)
+        elif not _problems(result):
+            await self._refresh_listing(vault)
+        return result
 
-    async def _end_of(self, worker: Worker) -> Row | RewindError:
-        """Waits for a child, killing it if it stalls. Returns its result or error."""
-        finished: Any = DeferredList([worker.done], consumeErrors=True)
-        while not finished.called:
-            await self._sleeper.sleep(POLL_INTERVAL_S)
-            kill_stalled([worker], self._launcher.seconds(), self._stall_s)
-        [(is_done, value)] = await finished
-        return _outcome(is_done, value)
+    def _request(self, task: TaskJob, vault: VaultDocument, scratch: Path) -> SimpleRequest[Any]:
+        ref, data_dir, skip_missing = self._owned_ref(vault), self._context.data_dir, len(task.vaults) > 1
+        match task.task:
+            case "look":
+                return ListVault(vault=ref)
+            case "verify":
+                part = None if task.part is None else (task.part[0], task.part[1])
+                return VerifyVault(vault=ref, depth=task.depth, part=part, scratch=scratch)
+            case "drill":
+                return RunDrill(vault=ref, scratch=scratch)
+            case "synthesise":
+                version = self._context.server_version
+                return SynthesiseImage(vault=ref, data_dir=data_dir, scratch=scratch, server_version=version)
+            case "sync" if task.to:
+                return SyncVault(vault=ref, data_dir=data_dir, to=self._vault(task.to).ref)
+            case "hold" | "release":
+                held = task.task == "hold"
+                return SetHolds(vault=ref, data_dir=data_dir, images=task.images, skip_missing=skip_missing, held=held)
+            case "delete":
+                return DeleteImages(
+                    vault=ref,
+                    data_dir=data_dir,
+                    images=task.images,
+                    skip_missing=skip_missing,
+                    retention=parse_policy(vault.retention or {}),
+                    now_ms=self._retention_ms(),
+                    dry_run=task.dry_run,
+                )
+            case "expire":
+                backups = self._documents.all(BACKUPS).values()
+                running = [job.started.epoch_time for job in backups if job.state == RUNNING and job.started]
+                return ExpireImages(
+                    vault=ref,
+                    data_dir=data_dir,
+                    retention=parse_policy(vault.retention or {}),
+                    now_ms=self._retention_ms(),
+                    dry_run=task.dry_run,
+                    running_since_ms=int(1000 * min(running)) if running else None,
+                )
+        raise RewindError(f"The task `{task.task}` is unknown or lacks a destination.")
+
+    async def _refresh_listing(self, vault: VaultDocument) -> None:
+        """Lists a vault. The last listing is kept if it is unreachable, and emptied if it is gone from its location."""
+        began_ms = self._documents.now_ms()
+        try:
+            listing = await self._wait_for(self._context.launcher.start(ListVault(vault=self._owned_ref(vault))))
+        except WorkerFailed as error:
+            log.warning("could not list vault %s: %s", vault.name, error)
+            if error.kind == VaultMissing.__name__:
+                self._inventory.record(vault, None, began_ms)
+        else:
+            self._inventory.record(vault, listing, began_ms)
+        self._documents.changed()
+
+    async def _wait_for(self, worker: Worker[ResultT, Never]) -> ResultT:
+        """Waits for a worker's result, killing the worker if it stalls."""
+        launcher = self._context.launcher
+
+        def watch() -> None:
+            if not worker.done.called:
+                kill_stalled([worker], launcher.seconds(), self._context.stall_s)
+                launcher.call_later(STALL_CHECK_INTERVAL_S, watch)
+
+        watch()
+        return await worker.done
 
 
-def _outcome(done: bool, value: Any) -> Row | RewindError:
-    if done:
-        return dict(value)
-    error = value.value
-    return error if isinstance(error, RewindError) else RewindError(f"{type(error).__name__}: {error}")
+def _problems(result: TaskResult) -> list[str]:
+    return result.problems if isinstance(result, VerifySummary | DrillReport | SyncReport) else []
 
 
-def describe_task(row: Row) -> tuple[str, str, Row]:
-    """Describes a finished task for `backup_log`."""
-    fields = {name: row[name] for name in ("name", "task", "vaults", "seconds", "result", "error")}
-    event = f"{row['task']} {'successful' if row['state'] == SUCCESSFUL else 'failed'}"
-    why = "" if row["error"] is None else f": {row['error']}"
-    return event, f"{event}: {row['name']} in {', '.join(row['vaults'])}, {row['seconds']} s{why}", fields
+def _mark_expired(vault_name: str, deleted: list[str], catalog: Catalog) -> Iterator[Effect]:
+    """Yields the effects that mark deleted base backups as expired in the rows of `backups`."""
+    for key, job in BACKUPS.all(catalog).items():
+        images = [
+            replace(image, expired=True) if image.vault == vault_name and image.image in deleted else image
+            for image in job.images
+        ]
+        if images != job.images:
+            yield BACKUPS.put(catalog, key, replace(job, images=images))
+
+
+def describe_task(job: TaskJob) -> LogEvent:
+    fields = {name: getattr(job, name) for name in ("name", "task", "vaults", "seconds", "result", "error")}
+    event = f"{job.task} {'successful' if job.state == SUCCESSFUL else 'failed'}"
+    reason = "" if job.error is None else f": {job.error}"
+    return LogEvent(event, f"{event}: {job.name} in {', '.join(job.vaults)}, {job.seconds} s{reason}", fields)

@@ -171,25 +171,41 @@ class UnusableAccess(BadSetting):
     is_of_source = True
 
 
-def open_job_vault(job: Mapping[str, Any]) -> Vault:
-    """Opens the vault named in a child process's job.
+@dataclass(frozen=True, slots=True)
+class VaultRef:
+    """A vault as a worker's request names it.
 
-    Raises:
-        UnusableAccess: its files, variables or options cannot be used.
-        PlaceLost: the job has `is_known` and the vault is missing, or it has a `cluster_id` and the vault belongs to
-            another cluster.
-        VaultUnavailable: the store cannot be reached.
+    Attributes:
+        is_known: it was claimed before, so it must have a label.
+        cluster_id: the cluster that must own it; None for any.
     """
-    try:
-        vault = open_vault(parse_access(job["vault"]))
-    except BadSetting as error:
-        raise UnusableAccess(error.message, error.hint) from error
-    label = vault.label() if job.get("is_known") or job.get("cluster_id") else None
-    if label is None and job.get("is_known"):
-        raise VaultMissing(vault)
-    if label is not None and label["cluster_id"] != job.get("cluster_id", label["cluster_id"]):
-        raise VaultMissing(vault, label["cluster_id"])
-    return vault
+
+    access: VaultAccess
+    is_known: bool = False
+    cluster_id: str | None = None
+
+    def open(self) -> Vault:
+        """Opens the vault.
+
+        Raises:
+            UnusableAccess: its files, variables or options cannot be used.
+            VaultMissing: the location is empty or holds another cluster's vault.
+            VaultUnavailable: the store cannot be reached.
+        """
+        try:
+            vault = open_vault(self.access)
+        except BadSetting as error:
+            raise UnusableAccess(error.message, error.hint) from error
+        label = vault.label() if self.is_known or self.cluster_id else None
+        if label is None and self.is_known:
+            raise VaultMissing(vault)
+        if label is not None and self.cluster_id not in (None, label["cluster_id"]):
+            raise VaultMissing(vault, label["cluster_id"])
+        return vault
+
+
+def open_job_vault(job: Mapping[str, Any]) -> Vault:
+    return VaultRef(parse_access(job["vault"]), bool(job.get("is_known")), job.get("cluster_id")).open()
 
 
 def prepare_for_writing(vault: Vault, cluster_id: str, is_known: bool, time_ms: int) -> None:

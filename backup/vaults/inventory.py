@@ -1,73 +1,112 @@
-"""Summarizes a vault as JSON: base backups, restorable ranges, sizes and damage."""
+"""Summarizes a vault: base backups, restorable ranges, sizes and damage.
+
+System tables and `--json` show these structs, so their field names are public. Times are in Unix milliseconds.
+"""
 
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Any
 
-from rewinddb.backup.vaults.manifest import summarize_image
+from msgspec import Struct, structs
+
+from rewinddb.backup.vaults.manifest import ImageSummary, summarize_image
 from rewinddb.backup.vaults.plan import RestorableRange, oldest_restorable_times, restorable_ranges
 from rewinddb.backup.vaults.vault import DamagedLabel, Vault
 from rewinddb.backup.vaults.vault_contents import VaultContents, list_contents
 
 
-def inventory(vault: Vault) -> dict[str, Any]:
-    """Lists the vault and returns its summary, with times in milliseconds. Raises VaultUnavailable."""
-    return describe(list_contents(vault), vault)
+class ListedImage(ImageSummary, frozen=True, kw_only=True):
+    held: bool = False
 
 
-def describe(contents: VaultContents, vault: Vault) -> dict[str, Any]:
-    """Like `inventory`, for an existing listing."""
-    label: dict[str, Any] = {}
+class ListedHistory(Struct, frozen=True):
+    """One branch of a forked log, with the base backups that were taken after the fork."""
+
+    history: str
+    after_index: int
+    last_index: int
+    last_ms: int
+    images: list[str]
+
+
+class SelectionWindow(Struct, frozen=True):
+    """The oldest time from which a selection can be restored up to the end of the log."""
+
+    selection: list[str]
+    since_ms: int
+
+
+class ListedLog(Struct, frozen=True):
+    slices: int = 0
+    bytes: int = 0
+    first_index: int | None = None
+    last_index: int | None = None
+
+
+class DamagedManifest(Struct, frozen=True):
+    name: str
+    why: str
+
+
+class VaultListing(Struct, frozen=True, kw_only=True):
+    url: str
+    cluster_id: str | None = None
+    encrypted: bool = False
+    histories: list[ListedHistory] = []
+    images: list[ListedImage] = []
+    ranges: list[RestorableRange] = []
+    reaches: list[SelectionWindow] = []
+    log: ListedLog = ListedLog()
+    stored_bytes: int = 0
+    damaged: list[DamagedManifest] = []
+
+
+def list_vault(vault: Vault) -> VaultListing:
+    """Raises VaultUnavailable."""
+    contents, label = list_contents(vault), None
     with suppress(DamagedLabel):  # the backups may still be intact; `verify` reports the label
-        label = vault.label() or label
-    log_bytes = sum(segment.stored_bytes for segment in contents.segments)
-    return {
-        "url": vault.url,
-        "cluster_id": label.get("cluster_id"),
-        "encrypted": vault.keyring.encrypts,
-        "histories": [
-            {
-                "history": one.history,
-                "after_index": one.after_index,
-                "last_index": one.last_index,
-                "last_ms": one.last_ms,
-                "images": [image.image for image in one.images if image.log_index > one.after_index],
-            }
-            for one in contents.histories
+        label = vault.label()
+    log = ListedLog(
+        len(contents.segments),
+        sum(segment.stored_bytes for segment in contents.segments),
+        min((segment.first_index for segment in contents.segments), default=None),
+        max((segment.last_index for segment in contents.segments), default=None),
+    )
+    oldest = oldest_restorable_times(contents.images, contents.segments)
+    return VaultListing(
+        url=vault.url,
+        cluster_id=None if label is None else label["cluster_id"],
+        encrypted=vault.keyring.encrypts,
+        histories=[
+            ListedHistory(
+                history.history,
+                history.after_index,
+                history.last_index,
+                history.last_ms,
+                [image.image for image in history.images if image.log_index > history.after_index],
+            )
+            for history in contents.histories
         ],
-        "images": [{**summarize_image(image), "held": image.image in contents.held} for image in contents.images],
-        "ranges": [
-            {
-                "first_index": found.first_index,
-                "last_index": found.last_index,
-                "first_ms": found.first_ms,
-                "last_ms": _idle_until(contents, found.last_index, found.last_ms),
-            }
-            for found in _ranges(contents)
+        images=[
+            ListedImage(**structs.asdict(summarize_image(image)), held=image.image in contents.held)
+            for image in contents.images
         ],
-        "reaches": [
-            {"selection": list(selection), "since_ms": since_ms}
-            for selection, since_ms in oldest_restorable_times(contents.images, contents.segments).items()
-        ],
-        "log": {
-            "slices": len(contents.segments),
-            "bytes": log_bytes,
-            "first_index": min((segment.first_index for segment in contents.segments), default=None),
-            "last_index": max((segment.last_index for segment in contents.segments), default=None),
-        },
-        "stored_bytes": log_bytes + sum(image.stored_bytes for image in contents.images),
-        "damaged": [{"name": name, "why": reason} for name, reason in contents.damaged],
-    }
+        ranges=[_extend_to_idle_mark(contents, found) for found in _ranges(contents)],
+        reaches=[SelectionWindow(list(selection), since_ms) for selection, since_ms in oldest.items()],
+        log=log,
+        stored_bytes=log.bytes + sum(image.stored_bytes for image in contents.images),
+        damaged=[DamagedManifest(name, reason) for name, reason in contents.damaged],
+    )
 
 
 def _ranges(contents: VaultContents) -> list[RestorableRange]:
     """Returns the restorable ranges of all histories."""
     if not contents.histories:
         return restorable_ranges(contents.images, contents.segments)
-    return [found for one in contents.histories for found in restorable_ranges(one.images, one.segments)]
+    return [found for history in contents.histories for found in restorable_ranges(history.images, history.segments)]
 
 
-def _idle_until(contents: VaultContents, last_index: int, last_ms: int) -> int:
-    """Returns the latest time at which `last_index` is known to have been the last entry."""
-    return max([last_ms, *(mark.time_ms for mark in contents.marks if mark.index == last_index)])
+def _extend_to_idle_mark(contents: VaultContents, found: RestorableRange) -> RestorableRange:
+    """Extends a range to the latest time at which its last entry is known to have been the last."""
+    idle_times = (mark.time_ms for mark in contents.marks if mark.index == found.last_index)
+    return RestorableRange(found.first_index, found.last_index, found.first_ms, max([found.last_ms, *idle_times]))

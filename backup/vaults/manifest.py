@@ -9,7 +9,7 @@ import secrets
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 import orjson
@@ -99,6 +99,25 @@ class ImageManifest:
     def is_full(self) -> bool:
         """Whether this is a full backup, on which the whole log can be replayed."""
         return not self.selection
+
+
+@dataclass(frozen=True, slots=True)
+class CaptureRequest:
+    """Parameters of a base backup.
+
+    Attributes:
+        selection: "db" or "db.table" names; empty for everything.
+        max_bytes_per_s: rate limit; 0 for none.
+    """
+
+    image: str
+    cluster_id: str
+    raft_term: int
+    time_ms: int
+    server_version: str
+    selection: tuple[str, ...] = ()
+    max_bytes_per_s: int = 0
+    parent: str | None = None  # for a synthetic backup, the base backup from which the checkpoint was rebuilt
 
 
 def image_name(time_ms: int, log_index: int) -> str:
@@ -192,20 +211,38 @@ def decode_segment(content: bytes, name: SliceName) -> ArchivedSegment:
     return ArchivedSegment(body.cluster_id, body.entries)
 
 
-def summarize_image(manifest: ImageManifest) -> dict[str, Any]:
-    """Returns the JSON summary of a base backup for listings."""
-    return {
-        "image": manifest.image,
-        "log_index": manifest.log_index,
-        "time_ms": manifest.time_ms,
-        "rows": manifest.rows,
-        "bytes": manifest.row_bytes,
-        "stored_bytes": manifest.stored_bytes,
-        "seconds": (manifest.ended_ms - manifest.began_ms) / 1000,
-        "selection": list(manifest.selection),
-        "parent": manifest.parent,
-        "tables": [
-            {"db": table.database, "table": table.name, "rows": table.rows, "bytes": table.row_bytes}
-            for table in manifest.tables
-        ],
-    }
+class TableSummary(msgspec.Struct, frozen=True):
+    db: str
+    table: str
+    rows: int
+    bytes: int
+
+
+class ImageSummary(msgspec.Struct, frozen=True, kw_only=True):
+    """A base backup as listings show it. The field names are public."""
+
+    image: str
+    log_index: int
+    time_ms: int
+    rows: int = 0
+    bytes: int = 0
+    stored_bytes: int = 0
+    seconds: float = 0.0
+    selection: list[str] = []
+    parent: str | None = None
+    tables: list[TableSummary] = []
+
+
+def summarize_image(manifest: ImageManifest) -> ImageSummary:
+    return ImageSummary(
+        image=manifest.image,
+        log_index=manifest.log_index,
+        time_ms=manifest.time_ms,
+        rows=manifest.rows,
+        bytes=manifest.row_bytes,
+        stored_bytes=manifest.stored_bytes,
+        seconds=(manifest.ended_ms - manifest.began_ms) / 1000,
+        selection=list(manifest.selection),
+        parent=manifest.parent,
+        tables=[TableSummary(table.database, table.name, table.rows, table.row_bytes) for table in manifest.tables],
+    )

@@ -53,6 +53,8 @@ class DamagedLabel(UnfitArchive):
 
 T = TypeVar("T")
 Options = Mapping[str, Any]
+Label = dict[str, Any]
+"""The content of vault.json. It is compared and hashed as a whole, including fields that this version does not know."""
 WRONG_CLOCK_HINT: Final = (
     "The clock of this machine may be wrong: S3 refuses one that is 15 minutes off. Look at `timedatectl`."
 )
@@ -200,7 +202,7 @@ class Vault:
 
     # -- the label
 
-    def label(self) -> dict[str, Any] | None:
+    def label(self) -> Label | None:
         """Returns the content of vault.json, or None for a new vault."""
         try:
             raw = self.get_stored(LABEL)

@@ -13,7 +13,8 @@ import pytest_twisted
 
 from rewinddb.app import worker
 from rewinddb.backup import vault_jobs
-from rewinddb.backup.vaults.access import VaultMissing, access_for_url
+from rewinddb.backup.vault_requests import CaptureImage, ListVault
+from rewinddb.backup.vaults.access import VaultMissing, VaultRef, access_for_url
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.server.jobs.launcher import COMMAND, WorkerFailed, WorkerLauncher
 from rewinddb.server.jobs.messages import encode_line
@@ -44,19 +45,18 @@ def test_unexpected_exception_is_blamed_on_the_source(monkeypatch, capsys):
 @pytest_twisted.ensureDeferred
 async def test_forked_worker_returns_its_result_or_error(tmp_path):
     Vault(f"file://{tmp_path}").claim("c", 1)
-    request = {"job": "look", "vault": access_for_url(f"file://{tmp_path}").as_plain(), "is_known": True}
+    request = ListVault(vault=VaultRef(access_for_url(f"file://{tmp_path}"), is_known=True))
     launcher = WorkerLauncher(asyncio.get_event_loop(), time.monotonic)
-    assert (await launcher.start(request, print).done)["images"] == []
+    assert (await launcher.start(request).done).cluster_id == "c"
     (tmp_path / "vault.json").unlink()
     with pytest.raises(WorkerFailed) as caught:
-        await launcher.start(request, print).done
+        await launcher.start(request).done
     assert caught.value.kind == VaultMissing.__name__
     launcher.stop()
 
 
 def test_worker_is_niced_ignores_signals_and_exits_with_its_input(tmp_path):
-    vault = access_for_url(f"file://{tmp_path}").as_plain()
-    request = {"job": "capture", "vault": vault, "cluster_id": "c", "is_known": False, "label": None}
+    request = CaptureImage(vault=VaultRef(access_for_url(f"file://{tmp_path}")), cluster_id="c", data_dir=tmp_path)
     with subprocess.Popen(COMMAND, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as process:
         process.stdin.write(encode_line(request))
         assert json.loads(process.stdout.readline())["label"]["cluster_id"] == "c"

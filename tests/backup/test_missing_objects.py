@@ -8,13 +8,14 @@ from pathlib import Path
 
 import pytest
 from fsspec.implementations.local import LocalFileSystem
+from msgspec import to_builtins
 
 from rewinddb.backup.images.expire import delete_images, expire
 from rewinddb.backup.recovery.verify import FILES, verify
 from rewinddb.backup.stores.fsspec_store import FsspecStore
 from rewinddb.backup.vaults.access import VaultMissing
 from rewinddb.backup.vaults.holds import hold
-from rewinddb.backup.vaults.inventory import inventory
+from rewinddb.backup.vaults.inventory import list_vault
 from rewinddb.backup.vaults.manifest import ImageBlock, ImageManifest, TableImage, encode
 from rewinddb.backup.vaults.retention import DAY_MS, RetentionPolicy, StillRequired
 from rewinddb.backup.vaults.vault import DamagedLabel, Vault, VaultUnavailable
@@ -216,7 +217,7 @@ def test_a_file_system_that_goes_from_folder_to_folder_leaves_none_out(vault, tm
 
 def test_a_vault_whose_label_is_damaged_still_tells_what_it_has(vault, tmp_path):
     (tmp_path / "vault" / "vault.json").write_text("")
-    assert len(inventory(vault)["images"]) == 3
+    assert len(to_builtins(list_vault(vault))["images"]) == 3
     assert [text for text in verify(vault, FILES, nothing).problems if "vault.json" in text]
     with pytest.raises(DamagedLabel):
         expire(vault, KEEP_ONE, NOW_MS)

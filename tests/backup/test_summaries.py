@@ -7,12 +7,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec import to_builtins
 
 from rewinddb.backup.recovery.drill import drill
 from rewinddb.backup.recovery.restore_plan import plan_from_vault
 from rewinddb.backup.recovery.verify import FILES, ROWS, verify
 from rewinddb.backup.vaults.holds import hold
-from rewinddb.backup.vaults.inventory import inventory
+from rewinddb.backup.vaults.inventory import list_vault
 from rewinddb.backup.vaults.plan import IdleMark
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.vault import Vault
@@ -56,7 +57,7 @@ def bytes_in(vault: Vault, folder: str) -> int:
 
 
 def test_what_a_vault_holds(vault: Vault) -> None:
-    told = inventory(vault)
+    told = to_builtins(list_vault(vault))
     assert all(image.pop("seconds") >= 0 for image in told["images"])
 
     def table(name: str, rows: int) -> dict[str, Any]:
@@ -128,10 +129,10 @@ def test_what_was_looked_at(vault: Vault, tmp_path: Path) -> None:
         "bytes": stored,
         "problems": [],
     }
-    assert verify(vault, FILES, nothing).as_plain() == {**told, "depth": FILES, "rows": 5, "notes": []}
-    whole = verify(vault, ROWS, nothing, tmp_path / "scratch").as_plain()
+    assert to_builtins(verify(vault, FILES, nothing).summary()) == {**told, "depth": FILES, "rows": 5, "notes": []}
+    whole = to_builtins(verify(vault, ROWS, nothing, tmp_path / "scratch").summary())
     assert whole == {**told, "depth": ROWS, "rows": 5 + 2, "notes": []}
-    tried = drill(vault, tmp_path / "scratch", nothing)
+    tried = to_builtins(drill(vault, tmp_path / "scratch", nothing))
     assert tried.pop("restore_seconds") > 0
     assert tried == {
         "image": "image-4",

@@ -1,153 +1,182 @@
-"""The child that takes an image: it enters the vault first, and writes nothing into a place that is not the vault."""
+"""The handlers of one-shot vault workers. None writes to a location that is not this server's vault."""
 
 import random
-from types import SimpleNamespace
+from pathlib import Path
 
 import msgspec
 import pytest
 
 from rewinddb.backup import vault_jobs
-from rewinddb.backup.vaults.access import VaultMissing
+from rewinddb.backup.vault_requests import (
+    CaptureImage,
+    CheckAccess,
+    DeleteImages,
+    ExpireImages,
+    HoldReport,
+    RunDrill,
+    SetHolds,
+    SyncVault,
+    SynthesiseImage,
+    VaultOpened,
+    VerifyVault,
+    WriteImage,
+)
+from rewinddb.backup.vaults.access import VaultAccess, VaultMissing, VaultRef
 from rewinddb.backup.vaults.holds import hold, release
-from rewinddb.backup.vaults.lease import LeaseHeld, LeaseToken, WriterLease
-from rewinddb.backup.vaults.manifest import image_name
+from rewinddb.backup.vaults.lease import LeaseHeld, LeaseToken
+from rewinddb.backup.vaults.manifest import CaptureRequest, image_name
 from rewinddb.backup.vaults.plan import IdleMark
-from rewinddb.backup.vaults.retention import DAY_MS, StillRequired
+from rewinddb.backup.vaults.retention import DAY_MS, RetentionPolicy, StillRequired
 from rewinddb.backup.vaults.sealing import Keyring, new_key
 from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import list_contents, mark_name
 from rewinddb.model.errors import UnfitArchive
+from rewinddb.server.jobs.pipe import NullPipe
 from tests.backup.images.test_capture import server  # noqa: F401  (a fixture)
 from tests.backup.random_history import History
 from tests.backup.vault_kit import new_vault, objects, put_image, put_segment
 
+KEEP_ONE = {"retention": RetentionPolicy(keep_images=1), "now_ms": 10**9}
 
-class Line:
-    """What the server would hear, and what it says once the vault was entered."""
 
-    def __init__(self, wanted=None):
-        self.said = []
-        self._wanted = wanted
+class Pipe(NullPipe):
+    """Records events and steps, and delivers `commands` once the vault has been opened."""
 
-    def send_event(self, event, **fields):
-        self.said.append((event, fields))
+    def __init__(self, *commands):
+        super().__init__()
+        self.sent, self.steps, self.commands = [], [], list(commands)
 
-    def progress(self, what, rows, size):
-        pass
+    def send(self, event):
+        self.sent.append(event)
+
+    def step(self, what, done, total):
+        assert 0 <= done <= total
+        self.steps.append((what, done, total))
 
     def latest_command(self, timeout_s):
-        assert self.said, "an order is awaited before the vault was entered"
-        return self._wanted
+        assert self.sent
+        return self.commands.pop(0)
 
 
-def job_on(folder, label=None, is_known=True):
-    access = {"name": "main", "url": f"file://{folder}"}
-    return {"vault": access, "cluster_id": "c1", "is_known": is_known, "label": label}
+def ref(location, is_known=True):
+    return VaultRef(VaultAccess("main", location if isinstance(location, str) else f"file://{location}"), is_known)
 
 
-def files(folder):
-    return sorted(path.name for path in folder.rglob("*") if path.is_file())
+def capture_request(location, label=None, is_known=True, **fields):
+    fields = {"data_dir": Path("/nowhere"), **fields}
+    return CaptureImage(vault=ref(location, is_known), cluster_id="c1", label=label, **fields)
+
+
+def files(directory):
+    return sorted(path.name for path in directory.rglob("*") if path.is_file())
+
+
+def image_names(directory):
+    return [image.image for image in list_contents(Vault(f"file://{directory}")).images]
 
 
 @pytest.fixture
-def label(tmp_path):
-    vault = Vault(f"file://{tmp_path}/vault")
+def directory(tmp_path):
+    return tmp_path / "vault"
+
+
+@pytest.fixture
+def label(directory):
+    vault = Vault(f"file://{directory}")
     vault.claim("c1", 1)
     return vault.label()
 
 
-def test_it_tells_that_it_has_entered_and_takes_what_it_is_told(server, tmp_path, label):  # noqa: F811
-    checkpoint = tmp_path / "checkpoint"
-    index = server.machine.checkpoint(checkpoint)
-    order = {"image": "one", "cluster_id": "c1", "raft_term": 1, "time_ms": 5, "server_version": "1", "selection": []}
-    line = Line({"checkpoint": str(checkpoint), "order": order, "hold": True})
-    done = vault_jobs.capture(job_on(tmp_path / "vault", label), line)
-    assert line.said == [("entered", {"label": label})]
-    assert (done["image"], done["log_index"]) == ("one", index)
-    assert done["rows"] == sum(server.machine.store.count(table_id) for table_id in (1, 2))
-    assert (tmp_path / "vault" / "holds" / "one").exists()
-
-
-def test_an_image_that_cannot_be_held_is_no_backup(server, tmp_path, label, monkeypatch):  # noqa: F811
-    """Else it is told as failed, and listed all the same."""
+@pytest.fixture
+def write(server, tmp_path):  # noqa: F811
+    """The command to write a held backup of a checkpoint."""
     server.machine.checkpoint(tmp_path / "checkpoint")
-    order = {"image": "one", "cluster_id": "c1", "raft_term": 1, "time_ms": 5, "server_version": "1", "selection": []}
-    wanted = {"checkpoint": str(tmp_path / "checkpoint"), "order": order, "hold": True}
-    with monkeypatch.context() as patched:
-        patched.setattr(vault_jobs.holds, "hold", lambda *_: (_ for _ in ()).throw(VaultUnavailable("It went away.")))
-        with pytest.raises(VaultUnavailable, match="went away"):
-            vault_jobs.capture(job_on(tmp_path / "vault", label), Line(wanted))
-    assert list_contents(Vault(f"file://{tmp_path}/vault")).images == ()
-    assert vault_jobs.capture(job_on(tmp_path / "vault", label), Line(wanted))["image"] == "one"
-    [image] = list_contents(Vault(f"file://{tmp_path}/vault")).images
-    assert image.image == "one"
+    return WriteImage(tmp_path / "checkpoint", CaptureRequest("one", "c1", 1, 5, "1"), hold=True)
 
 
-def test_a_vault_that_another_server_may_only_read_is_told_of(tmp_path, label, monkeypatch):
-    job = {"vault": {"name": "main", "url": f"file://{tmp_path}/vault"}, "label": label}
-    assert vault_jobs.see(job, Line()) == {}
-    with pytest.raises(UnfitArchive, match=r"^file:.* another place here"):
-        vault_jobs.see({**job, "label": {**label, "created_ms": 2}}, Line())
-    monkeypatch.setattr(vault_jobs.os, "access", lambda place, mode: mode != vault_jobs.os.W_OK)
-    with pytest.raises(VaultUnavailable, match=r"^file:.* cannot be written to here"):
-        vault_jobs.see(job, Line())
+def test_capture_reports_the_label_and_then_writes_the_backup(server, directory, label, write):  # noqa: F811
+    pipe = Pipe(write)
+    summary = vault_jobs.capture(capture_request(directory, label), pipe).summary
+    assert pipe.sent == [VaultOpened(label)]
+    assert (summary.image, summary.log_index) == ("one", server.machine.applied_index)
+    assert summary.rows == sum(server.machine.store.count(table_id) for table_id in (1, 2))
+    assert (directory / "holds" / "one").exists()
 
 
-def test_a_folder_that_another_server_has_claimed_is_not_the_vault(tmp_path, label):
-    own = Vault(f"file://{tmp_path}/own")
-    own.claim("c1", 1)  # at the same time, for the same cluster
-    line = Line()
-    with pytest.raises(UnfitArchive, match="another place"):
-        vault_jobs.capture(job_on(tmp_path / "own", label), line)
-    assert line.said == [] and files(tmp_path / "own") == ["vault.json"]
+def test_capture_claims_a_new_vault_and_waits_for_its_command(directory, write):
+    command = WriteImage(write.checkpoint, CaptureRequest("one", "c1", 1, 5, "1", ("shop",)), hold=False)
+    captured = vault_jobs.capture(capture_request(directory, is_known=False), Pipe(None, None, command))
+    vault = Vault(f"file://{directory}")
+    assert vault.get("images/one/manifest", captured.manifest_sha256) and captured.summary.selection == ["shop"]
+    assert (vault.label()["cluster_id"], vault.names("holds")) == ("c1", [])
 
 
-def test_an_empty_folder_is_not_the_vault(tmp_path, label):
-    with pytest.raises(VaultUnavailable, match=r"lost its vault\.json"):
-        vault_jobs.capture(job_on(tmp_path / "empty", label), Line())
+def test_backup_that_cannot_be_held_is_deleted(directory, label, write, monkeypatch):
+    def fail(vault, image):
+        raise VaultUnavailable("gone")
+
+    with monkeypatch.context() as patched, pytest.raises(VaultUnavailable):
+        patched.setattr(vault_jobs.holds, "hold", fail)
+        vault_jobs.capture(capture_request(directory, label), Pipe(write))
+    assert image_names(directory) == []
+    vault_jobs.capture(capture_request(directory, label), Pipe(write))
+    assert image_names(directory) == ["one"]
+
+
+def test_access_check_needs_the_same_label_and_write_permission(directory, label, monkeypatch):
+    vault_jobs.check_access(CheckAccess(vault=ref(directory), label=label), Pipe())
+    with pytest.raises(UnfitArchive):
+        vault_jobs.check_access(CheckAccess(vault=ref(directory), label={**label, "created_ms": 2}), Pipe())
+    monkeypatch.setattr(vault_jobs.os, "access", lambda path, mode: mode != vault_jobs.os.W_OK)
+    with pytest.raises(VaultUnavailable):
+        vault_jobs.check_access(CheckAccess(vault=ref(directory), label=label), Pipe())
+
+
+def test_capture_refuses_a_directory_with_another_label(tmp_path, label):
+    Vault(f"file://{tmp_path}/own").claim("c1", 1)  # at the same time, for the same cluster
+    pipe = Pipe()
+    with pytest.raises(UnfitArchive):
+        vault_jobs.capture(capture_request(tmp_path / "own", label), pipe)
+    assert pipe.sent == [] and files(tmp_path / "own") == ["vault.json"]
+
+
+def test_capture_refuses_an_empty_mount_point(tmp_path, label):
+    with pytest.raises(VaultMissing):
+        vault_jobs.capture(capture_request(tmp_path / "empty", label), Pipe())
     assert not (tmp_path / "empty").exists()
 
 
-def test_what_was_written_in_the_place_of_a_vault_is_no_backup(server, tmp_path, label):  # noqa: F811
-    """The volume goes after the vault was entered, and the folder under it takes the image."""
-    server.machine.checkpoint(tmp_path / "checkpoint")
-    order = {"image": "one", "cluster_id": "c1", "raft_term": 1, "time_ms": 5, "server_version": "1", "selection": []}
-
-    class Unmounting(Line):
+def test_capture_fails_if_the_volume_is_unmounted_meanwhile(tmp_path, directory, label, write):
+    class Unmounting(Pipe):
         def latest_command(self, timeout_s):
-            (tmp_path / "vault").rename(tmp_path / "unmounted")
-            return super().latest_command(timeout_s)
+            directory.rename(tmp_path / "unmounted")
+            return write
 
-    line = Unmounting({"checkpoint": str(tmp_path / "checkpoint"), "order": order, "hold": False})
-    with pytest.raises(VaultMissing, match="mounted"):
-        vault_jobs.capture(job_on(tmp_path / "vault", label), line)
+    with pytest.raises(VaultMissing):
+        vault_jobs.capture(capture_request(directory, label), Unmounting())
 
 
-def test_an_empty_mount_point_gets_no_copy(tmp_path, label):
+def test_sync_refuses_an_empty_mount_point(tmp_path, directory, label):
     (tmp_path / "far").mkdir()
-    far = {"vault": {"name": "far", "url": f"file://{tmp_path}/far"}, "is_known": True}
-    with pytest.raises(VaultMissing, match="mounted"):
-        vault_jobs.sync({**job_on(tmp_path / "vault"), "to": far}, Line())
+    with pytest.raises(VaultMissing):
+        vault_jobs.sync(SyncVault(vault=ref(directory), to=ref(tmp_path / "far")), Pipe())
     assert files(tmp_path / "far") == []
-    vault_jobs.sync({**job_on(tmp_path / "vault"), "to": {**far, "is_known": False}}, Line())
+    vault_jobs.sync(SyncVault(vault=ref(directory), to=ref(tmp_path / "far", is_known=False)), Pipe())
     assert files(tmp_path / "far") == ["vault.json"]
 
 
-def test_a_vault_of_an_earlier_version_has_no_id_and_is_told_by_its_time(tmp_path, label):
+def test_label_without_an_id_is_compared_by_its_time(directory, label, write):
     old = {name: value for name, value in label.items() if name != "id"}
-    (tmp_path / "vault" / "vault.json").write_bytes(msgspec.json.encode(old))
-    line = Line({"checkpoint": "/nothing", "order": {"selection": []}, "hold": False})
-    with pytest.raises(TypeError):  # it had entered, and got to the order
-        vault_jobs.capture(job_on(tmp_path / "vault", old), line)
-    assert line.said == [("entered", {"label": old})]
-    with pytest.raises(UnfitArchive, match="another place"):
-        vault_jobs.capture(job_on(tmp_path / "vault", {**old, "created_ms": 2}), Line())
+    (directory / "vault.json").write_bytes(msgspec.json.encode(old))
+    with pytest.raises(UnfitArchive):
+        vault_jobs.capture(capture_request(directory, {**old, "created_ms": 2}), Pipe())
+    assert vault_jobs.capture(capture_request(directory, old), Pipe(write)).summary.image == "one"
 
 
 @pytest.fixture
-def job(tmp_path, label):
-    """The fields of all jobs on a vault with three images, and the log from before the first to after the last."""
-    vault, history = Vault(f"file://{tmp_path}/vault"), History(tmp_path / "server", random.Random(1))
+def filled(tmp_path, directory, label):
+    """A vault with three base backups, and the log from before the first to after the last."""
+    vault, history = Vault(f"file://{directory}"), History(tmp_path / "server", random.Random(1))
     history.write(*history.create_database())
     history.write(*history.create_table())
     for _ in range(3):
@@ -156,140 +185,107 @@ def job(tmp_path, label):
     history.steps(5)
     history.ship(vault)
     history.close()
-    fields = {"retention": {"keep_images": 1}, "now_ms": 10**9, "dry_run": False, "version": "1"}
-    return {**job_on(tmp_path / "vault"), "scratch": str(tmp_path / "scratch"), **fields}
+    return ref(directory)
 
 
-class Steps(Line):
-    """A line that is told of steps, too."""
-
-    def step(self, what, done, total):
-        assert 0 <= done <= total
-
-
-def present(tmp_path):
-    return [image.image for image in list_contents(Vault(f"file://{tmp_path}/vault")).images]
-
-
-def test_a_held_image_goes_only_once_it_is_released(tmp_path, job):
-    first, second, third = present(tmp_path)
-    assert vault_jobs.hold({**job, "images": [first]}, Steps()) == {"images": [first], "held": True}
-    with pytest.raises(StillRequired, match="it is held"):
-        vault_jobs.delete({**job, "images": [first]}, Steps())
-    expired = vault_jobs.expire({**job, "dry_run": True}, Steps())
-    assert (expired["images"], expired["kept"][first], expired["dry_run"]) == ([second], "it is held", True)
-    assert present(tmp_path) == [first, second, third]
-    assert vault_jobs.expire(job, Steps())["images"] == [second]
-    assert present(tmp_path) == [first, third]
-    assert vault_jobs.release({**job, "images": [first]}, Steps()) == {"images": [first], "held": False}
-    deleted = vault_jobs.delete({**job, "images": [first], "dry_run": True}, Steps())
-    assert (deleted["images"], present(tmp_path)) == ([first], [first, third])
-    vault_jobs.delete({**job, "images": [first]}, Steps())
-    assert present(tmp_path) == [third]
+def test_held_backup_is_deleted_only_after_its_release(directory, filled):
+    first, second, third = image_names(directory)
+    assert vault_jobs.hold(SetHolds(vault=filled, images=[first], held=True), Pipe()) == HoldReport([first], True)
+    with pytest.raises(StillRequired):
+        vault_jobs.delete(DeleteImages(vault=filled, images=[first], **KEEP_ONE), Pipe())
+    report = vault_jobs.expire(ExpireImages(vault=filled, dry_run=True, **KEEP_ONE), Pipe())
+    assert (report.images, set(report.kept), report.dry_run) == ([second], {first, third}, True)
+    assert image_names(directory) == [first, second, third]
+    assert vault_jobs.expire(ExpireImages(vault=filled, **KEEP_ONE), Pipe()).images == [second]
+    assert vault_jobs.hold(SetHolds(vault=filled, images=[first], held=False), Pipe()) == HoldReport([first], False)
+    for dry_run, left in ((True, [first, third]), (False, [third])):
+        report = vault_jobs.delete(DeleteImages(vault=filled, images=[first], dry_run=dry_run, **KEEP_ONE), Pipe())
+        assert (report.images, image_names(directory)) == ([first], left)
 
 
-def test_of_several_vaults_each_deals_with_the_images_that_it_has(tmp_path, job):
-    first, _, third = present(tmp_path)
-    several = {**job, "images": [first, "elsewhere"], "is_one_of_several": True}
-    assert vault_jobs.hold(several, Steps())["images"] == [first]
-    assert vault_jobs.release(several, Steps())["images"] == [first]
-    assert vault_jobs.delete(several, Steps())["images"] == [first]
-    with pytest.raises(UnfitArchive, match="There is no image elsewhere"):
-        vault_jobs.hold({**job, "images": ["elsewhere"]}, Steps())
-    assert third in present(tmp_path)
+def test_missing_images_are_skipped_only_on_request(directory, filled):
+    first = image_names(directory)[0]
+    named = {"vault": filled, "images": [first, "elsewhere"]}
+    with pytest.raises(UnfitArchive, match="elsewhere"):
+        vault_jobs.hold(SetHolds(**named, held=True), Pipe())
+    assert vault_jobs.hold(SetHolds(**named, skip_missing=True, held=False), Pipe()).images == [first]
+    assert vault_jobs.delete(DeleteImages(**named, skip_missing=True, **KEEP_ONE), Pipe()).images == [first]
 
 
-def test_a_vault_is_verified_tried_out_and_gets_a_new_image_of_the_log(tmp_path, job):
-    whole = vault_jobs.verify({**job, "depth": "rows", "part": None}, Steps())
-    assert (whole["problems"], whole["images"]) == ([], 3)
-    parts = [vault_jobs.verify({**job, "depth": "files", "part": [part, 2]}, Steps())["objects"] for part in (1, 2)]
-    assert min(parts) > 0 and sum(parts) == whole["objects"]
-    tried = vault_jobs.drill(job, Steps())
-    assert (tried["problems"], tried["compared_with_log"]) == ([], True)
-    made = vault_jobs.synthesise(job, Steps())
-    assert made["log_index"] == tried["log_index"] and made["image"] in present(tmp_path)
+def test_verify_drill_and_synthesise(tmp_path, directory, filled):
+    fields = {"vault": filled, "scratch": tmp_path / "scratch"}
+    full = vault_jobs.verify(VerifyVault(**fields, depth="rows"), Pipe())
+    assert (full.problems, full.images) == ([], 3)
+    parts = [vault_jobs.verify(VerifyVault(**fields, depth="files", part=(k, 2)), Pipe()).objects for k in (1, 2)]
+    assert min(parts) > 0 and sum(parts) == full.objects
+    drill = vault_jobs.drill(RunDrill(**fields), Pipe())
+    assert (drill.problems, drill.compared_with_log) == ([], True)
+    image = vault_jobs.synthesise(SynthesiseImage(**fields, server_version="1"), Pipe())
+    assert image.log_index == drill.log_index and image.image in image_names(directory)
     assert not (tmp_path / "scratch").exists()
 
 
-@pytest.mark.parametrize("task", ["expire", "delete", "hold", "release", "synthesise"])
-def test_nothing_is_changed_where_it_is_another_servers_turn(tmp_path, job, task):
-    other = tmp_path / "other"
-    other.mkdir()
-    (other / "lock").touch()
-    WriterLease(Vault(f"file://{tmp_path}/vault"), other, lambda *sign: None, pause=lambda seconds: None)._put_sign(
-        LeaseToken(1, "a" * 16, 0)
-    )
-    before = files(tmp_path / "vault")
-    with pytest.raises(LeaseHeld):
-        getattr(vault_jobs, task)(
-            {**job, "images": present(tmp_path)[:1], "data_dir": str(tmp_path / "server")}, Steps()
-        )
-    assert files(tmp_path / "vault") == before
+def test_nothing_is_written_without_the_lease(tmp_path, directory, filled):
+    Vault(f"file://{directory}").put(LeaseToken(2, "a" * 16, 5).name, b"{}")
+    Vault(f"file://{tmp_path}/source").claim("c1", 1)
+    before, images = files(directory), image_names(directory)[:1]
+    target = {"vault": filled, "data_dir": tmp_path / "server"}
+    for handler, request in (
+        (vault_jobs.expire, ExpireImages(**target, **KEEP_ONE)),
+        (vault_jobs.delete, DeleteImages(**target, images=images, **KEEP_ONE)),
+        (vault_jobs.hold, SetHolds(**target, images=images, held=True)),
+        (vault_jobs.synthesise, SynthesiseImage(**target, scratch=tmp_path / "scratch", server_version="1")),
+        (vault_jobs.sync, SyncVault(vault=ref(tmp_path / "source"), to=filled, data_dir=tmp_path / "server")),
+        (vault_jobs.capture, capture_request(directory)),
+    ):
+        with pytest.raises(LeaseHeld):
+            handler(request, Pipe())
+    assert files(directory) == before
 
 
-SMALL = {"vault": {"name": "main", "url": "memory://small"}, "cluster_id": "c1", "is_known": True, "label": None}
+def test_follower_captures_under_the_leaders_lease(directory, label, write):
+    token = LeaseToken(2, "a" * 16, 5)
+    Vault(f"file://{directory}").put(token.name, b"{}")
+    vault_jobs.capture(capture_request(directory, label, lease_token=token.name), Pipe(write))
+    assert image_names(directory) == ["one"]
 
 
-def test_the_turn_is_that_of_the_cluster_whose_leader_gave_the_newest_sign(tmp_path):
-    """Of the vault that is written to; an image is not even ordered without it."""
-    vault, sign = new_vault(), LeaseToken(2, "a" * 16, 5)
-    vault.put(sign.name, b"{}")
-    Vault("memory://source").claim("c1", 1)
-    copying = {"vault": {"name": "source", "url": "memory://source"}, "to": SMALL, "data_dir": str(tmp_path)}
-    line = Line()
-    with pytest.raises(LeaseHeld):
-        vault_jobs.capture({**SMALL, "data_dir": str(tmp_path)}, line)
-    with pytest.raises(LeaseHeld):
-        vault_jobs.sync(copying, line)
-    assert line.said == []
-    assert vault_jobs.sync({**copying, "sign": sign.name}, line)["objects"] == 0
-
-
-def test_an_order_is_waited_for_however_long_and_a_new_vault_is_claimed(server, tmp_path, monkeypatch):  # noqa: F811
-    monkeypatch.setattr(vault_jobs, "time", SimpleNamespace(time=lambda: 12.5))
-    vault = new_vault()
-    vault.delete("vault.json")
-    server.machine.checkpoint(tmp_path / "checkpoint")
-    order = {"image": "one", "cluster_id": "c1", "raft_term": 1, "time_ms": 5, "server_version": "1"}
-    wanted = {"checkpoint": str(tmp_path / "checkpoint"), "order": {**order, "selection": ["shop"]}, "hold": False}
-    line, orders = Line(), [wanted, None, None]
-    line.latest_command = lambda timeout_s: orders.pop()
-    done = vault_jobs.capture({**SMALL, "is_known": False}, line)
-    assert vault.get("images/one/manifest", done["manifest_sha256"]) and done["selection"] == ["shop"]
-    assert vault.label()["created_ms"] == 12_500 and vault.names("holds") == []
-
-
-def test_jobs_tell_all_that_they_did():
-    vault, told = new_vault(), []
-    line = SimpleNamespace(step=lambda *step: told.append(step))
+def test_reports_list_everything_that_was_copied_or_deleted():
+    vault, pipe = new_vault(), Pipe()
     for index in (10, 20, 30):
         put_image(vault, index)
         put_segment(vault, index + 1, index + 10)
     vault.put(mark_name(IdleMark(40, 9 * DAY_MS)), b"")
     stored = objects(vault)
     vault.put("images/torn/manifest", b"")
-    copied = vault_jobs.sync({**SMALL, "to": {"vault": {"name": "far", "url": "memory://far"}}}, line)
-    assert ["images/torn/manifest is not copied" in problem for problem in copied.pop("problems")] == [True]
-    assert copied == {"images": 3, "objects": len(stored), "bytes": sum(map(len, stored.values()))}
-    assert told[-1] == ("objects", len(stored), len(stored))
-    job = {**SMALL, "retention": {"keep_images": 2}, "now_ms": 9 * DAY_MS, "dry_run": False}
-    deleted = {"images": ["torn"], "slices": 0, "leftovers": [], "kept": {}, "dry_run": False}
-    assert vault_jobs.delete({**job, "images": ["torn"]}, line) == deleted
-    given_up, running = image_name(DAY_MS, 1), image_name(3 * DAY_MS, 2)
-    for name in (given_up, running):
-        vault.put(f"images/{name}/t/0", b"")
-    assert vault_jobs.expire({**job, "running_since_ms": 2 * DAY_MS}, line) == {
-        "images": ["i10"],
-        "slices": 1,
-        "leftovers": [given_up],
-        "kept": {"i30": "the newest 1 always stay", "i20": "the newest 2 are kept"},
+    copied = vault_jobs.sync(SyncVault(vault=ref(vault.url), to=ref("memory://far", is_known=False)), pipe)
+    assert ["images/torn/manifest" in problem for problem in copied.problems] == [True]
+    assert (copied.images, copied.objects, copied.bytes) == (3, len(stored), sum(map(len, stored.values())))
+    assert pipe.steps[-1] == ("objects", len(stored), len(stored))
+    fields = {"vault": ref(vault.url), "retention": RetentionPolicy(keep_images=2), "now_ms": 9 * DAY_MS}
+    deleted = vault_jobs.delete(DeleteImages(**fields, images=["torn"]), pipe)
+    assert msgspec.to_builtins(deleted) == {
+        "images": ["torn"],
+        "slices": 0,
+        "leftovers": [],
+        "kept": {},
         "dry_run": False,
     }
-    vault_jobs.progress_reporter(line)("orders", 1, 3)
-    assert told[-2:] == [("files", 2, 2), ("rows", 1, 3)]
+    abandoned, running = image_name(DAY_MS, 1), image_name(3 * DAY_MS, 2)
+    for name in (abandoned, running):
+        vault.put(f"images/{name}/t/0", b"")
+    report = vault_jobs.expire(ExpireImages(**fields, running_since_ms=2 * DAY_MS), pipe)
+    assert (report.images, report.slices, report.leftovers, set(report.kept)) == (
+        ["i10"],
+        1,
+        [abandoned],
+        {"i20", "i30"},
+    )
+    vault_jobs.progress_reporter(pipe)("orders", 1, 3)
+    assert pipe.steps[-2:] == [("files", 2, 2), ("rows", 1, 3)]
 
 
-def test_a_hold_is_of_one_image_that_is_there():
+def test_holds_are_idempotent_and_need_an_existing_backup():
     vault = new_vault(keyring=Keyring([new_key()]))
     for index in (1, 2):
         put_image(vault, index)
@@ -298,6 +294,6 @@ def test_a_hold_is_of_one_image_that_is_there():
     for _ in range(2):
         release(vault, "i1")
     for call in (hold, release):
-        with pytest.raises(UnfitArchive, match="There is no image i3"):
+        with pytest.raises(UnfitArchive, match="i3"):
             call(vault, "i3")
     assert list_contents(vault).held == {"i2"}

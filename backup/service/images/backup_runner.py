@@ -8,42 +8,33 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
-from typing import Any, Final, Protocol
+from typing import Final
 
+from rewinddb.backup.service.archiver import REFUSED, Archiver
+from rewinddb.backup.service.context import BackupContext
+from rewinddb.backup.service.documents import VAULTS, BackupJob, StoredImage, VaultDocument, find_vault
 from rewinddb.backup.service.images.image_servers import ImageServer, ImageServerLost, LocalImageServer
-from rewinddb.backup.service.images.local_capture import POLL_INTERVAL_S, CaptureContext
+from rewinddb.backup.service.images.local_capture import POLL_INTERVAL_S, ServerData
 from rewinddb.backup.service.images.messages import ImageDestination, ImageOutcome, ImageSpec
-from rewinddb.backup.service.untyped_rows import SUCCESSFUL, VAULTS, Row
-from rewinddb.backup.vaults.access import stored_access
 from rewinddb.backup.vaults.manifest import image_name
+from rewinddb.backup.vaults.vault import Label
 from rewinddb.model.errors import RewindError
-from rewinddb.server.jobs.documents import SystemDocuments
-from rewinddb.server.jobs.untyped_queue import Job
+from rewinddb.server.jobs.documents import LogEvent, ignore_logged_failure, replace
+from rewinddb.server.jobs.queue import SUCCESSFUL, Job
 
 log = logging.getLogger("rewinddb.backup")
 
 LABEL_TIMEOUT_S: Final = 5.0  # how long to wait for the label of a new vault
-
-
-class VaultLabels(Protocol):
-    """The vault.json and lease token of each vault, by ID, as far as this server knows them."""
-
-    def label(self, vault_id: str) -> dict[str, Any] | None: ...
-    def lease_token(self, vault_id: str) -> str: ...
-    def record_label(self, vault_id: str, label: dict[str, Any]) -> None: ...
+LEASE_POLL_INTERVAL_S: Final = 0.2
 
 
 class BackupRunner:
     """Runs backup jobs. Until `set_servers` is called, all backups are taken locally."""
 
-    def __init__(
-        self, taker: CaptureContext, records: SystemDocuments, labels: VaultLabels, vault: Callable[[str], Row]
-    ) -> None:
-        """`vault` returns a vault's document by name, or raises RewindError."""
-        self._taker = taker
-        self._records = records
-        self._labels = labels
-        self._vault = vault
+    def __init__(self, context: BackupContext, source: ServerData, archiver: Archiver) -> None:
+        self._context = context
+        self._source = source
+        self._statuses = archiver.statuses
         self._own_name: Callable[[], str] = lambda: ""
         self._others: Callable[[], Sequence[ImageServer]] = list
 
@@ -51,151 +42,150 @@ class BackupRunner:
         """`others` returns the members to try before this server, best first."""
         self._own_name, self._others = own_name, others
 
-    async def back_up(self, job: Job) -> Row:
+    async def back_up(self, job: Job[BackupJob]) -> BackupJob:
         """Takes a base backup at the same log index into each of the job's vaults."""
-        vaults = [self._vault(name) for name in job.row["vaults"]]
-        passed: list[str] = []
+        await self._wait_for_lease(self._vaults(job.row))
+        vaults = self._vaults(job.row)
+        skipped: list[str] = []
         for server in await self._servers(vaults):
-            job.update(server=server.name, rows=0, bytes=0, percent=0, log_index=None)
+            job.row = replace(job.row, server=server.name, rows=0, bytes=0, percent=0, log_index=None)
             try:
-                result = await self._capture(job, server, vaults)
+                return await self._capture(job, server, vaults, skipped)
             except ImageServerLost as error:
-                passed.append(f"not taken by {server.name}: {error}")
-                log.warning("%s: the image is %s", job.row["name"], passed[-1])
-            else:
-                return {**result, "warnings": [*passed, *result["warnings"]]}
-        raise RewindError("No server could take the image: " + "; ".join(passed))
+                skipped.append(f"not taken by {server.name}: {error}")
+                log.warning("backup %s was %s", job.row.name, skipped[-1])
+        raise RewindError("No server could take the backup: " + "; ".join(skipped))
 
     # -- internals
 
-    async def _servers(self, vaults: Sequence[Row]) -> list[ImageServer]:
+    def _vaults(self, job: BackupJob) -> list[VaultDocument]:
+        return [find_vault(self._context.documents.catalog(), name) for name in job.vaults]
+
+    def _label(self, vault: VaultDocument) -> Label | None:
+        status = self._statuses.get(vault.id)
+        return None if status is None else status.label
+
+    async def _wait_for_lease(self, vaults: Sequence[VaultDocument]) -> None:
+        """Waits while all the vaults may be leased to another server. Raises RewindError once that is certain."""
+        while True:
+            statuses = [self._statuses[vault.id] for vault in vaults if vault.id in self._statuses]
+            if not statuses or not all(status.is_leased_elsewhere for status in statuses):
+                return
+            if all(status.state == REFUSED for status in statuses):
+                raise RewindError("; ".join(f"in vault {status.name}: {status.error}" for status in statuses))
+            await self._context.sleeper.sleep(LEASE_POLL_INTERVAL_S)
+
+    async def _servers(self, vaults: Sequence[VaultDocument]) -> list[ImageServer]:
         """Returns the servers to try, this one last. Others qualify only if they can verify the vaults' labels."""
         others = list(self._others())
         waited_s = 0.0
-        while others and any(self._labels.label(vault["id"]) is None for vault in vaults):
-            if waited_s >= LABEL_TIMEOUT_S or any(vault["pause"] for vault in vaults):
+        while others and any(self._label(vault) is None for vault in vaults):
+            if waited_s >= LABEL_TIMEOUT_S or any(vault.pause for vault in vaults):
                 others.clear()
             else:
-                await self._taker.sleeper.sleep(POLL_INTERVAL_S)
+                await self._context.sleeper.sleep(POLL_INTERVAL_S)
                 waited_s += POLL_INTERVAL_S
-        return [*others, LocalImageServer(self._own_name(), self._taker, self._note_label)]
+        return [*others, LocalImageServer(self._own_name(), self._context, self._source)]
 
-    def _note_label(self, name: str, label: dict[str, Any]) -> None:
-        self._labels.record_label(self._vault(name)["id"], label)
+    async def _capture(
+        self, job: Job[BackupJob], server: ImageServer, vaults: Sequence[VaultDocument], warnings: Sequence[str]
+    ) -> BackupJob:
+        spec = self._spec(job.row, vaults, is_local=isinstance(server, LocalImageServer))
+        expected_rows = len(vaults) * self._count_rows(spec.selection)
 
-    async def _capture(self, job: Job, server: ImageServer, vaults: Sequence[Row]) -> Row:
-        asked = self._asked(job.row, server, vaults)
-        total = len(vaults) * self._rows_of(asked.selection)
-
-        def progress(rows_in_all: int, rows: int, size: int) -> None:
-            job.progress(100 * rows_in_all / total if total else 0, rows, size)
+        def progress(total_rows: int, rows: int, size: int) -> None:
+            job.progress(100 * total_rows / expected_rows if expected_rows else 0, rows, size)
 
         job.on_cancel = server.cancel
         try:
-            if job.cancelled:
-                raise RewindError(job.cancelled)
-            log_index = await server.prepare(asked)
+            job.check_cancelled()
+            log_index = await server.prepare(spec)
             # Use the leader's clock, which stamped the entries, so that the backup is not older than any of them.
-            time_ms = self._records.now_ms()
-            job.update(log_index=log_index)
+            time_ms = self._context.documents.now_ms()
+            job.row = replace(job.row, log_index=log_index)
             image = image_name(time_ms, log_index)
             outcomes = await server.take_image(image, time_ms, progress)
         finally:
             job.on_cancel = None
             await server.end()
-        return self._sum_up(job, vaults, outcomes, image, log_index)
+        if isinstance(server, LocalImageServer):
+            for vault, label in zip(vaults, server.labels, strict=True):
+                if label is not None and vault.id in self._statuses:
+                    self._statuses[vault.id].label = label
+        return self._record_outcomes(job, image, list(zip(vaults, outcomes, strict=True)), list(warnings))
 
-    def _asked(self, row: Row, server: ImageServer, vaults: Sequence[Row]) -> ImageSpec:
-        is_here = isinstance(server, LocalImageServer)
-        return ImageSpec(
-            [
-                ImageDestination(
-                    stored_access(vault).as_plain(),
-                    vault["claimed"],
-                    None if is_here else self._labels.label(vault["id"]),
-                    self._labels.lease_token(vault["id"]),
-                )
-                for vault in vaults
-            ],
-            [*row["databases"], *row["tables"]],
-            row["max_bytes_per_s"],
-            row["hold"],
-            self._taker.source.applied_index,
-        )
-
-    def _sum_up(self, job: Job, vaults: Sequence[Row], outcomes: Sequence[ImageOutcome], image: str, index: int) -> Row:
-        images: list[Row] = []
-        errors: list[str] = []
-        warnings: list[str] = []
-        whole = ImageOutcome()
-        for vault, outcome in zip(vaults, outcomes, strict=True):
-            if outcome.error:
-                text = f"in vault {vault['name']}: {outcome.error}"
-                (errors if vault["required"] or len(vaults) == 1 else warnings).append(text)
-                continue
-            whole = outcome
-            images.append(
-                {
-                    "vault": vault["name"],
-                    "url": vault["url"],
-                    "image": image,
-                    "bytes": outcome.stored_bytes,
-                    "manifest_sha256": outcome.manifest_sha256 or None,
-                }
+    def _spec(self, job: BackupJob, vaults: Sequence[VaultDocument], is_local: bool) -> ImageSpec:
+        destinations = [
+            ImageDestination(
+                vault.access.as_plain(),
+                vault.claimed,
+                None if is_local else self._label(vault),
+                self._statuses[vault.id].lease_token if vault.id in self._statuses else "",
             )
-            missing = vault["missing"]
-            if missing is not None and not outcome.selection and index >= missing[1]:
-                self._records.amend(VAULTS, vault["id"], {"missing": None}, {"url": vault["url"], "missing": missing})
-        job.update(images=images)  # even if the job fails: these copies are complete and must expire eventually
-        if errors or not images:
-            good = f" (It is whole in vault {', '.join(image['vault'] for image in images)}.)" if images else ""
-            raise RewindError("; ".join(errors or warnings) + good)
-        return {
-            "rows": whole.rows,
-            "bytes": whole.bytes,
-            "log_index": index,
-            "images": images,
-            "warnings": warnings,
-            "tables_done": list(whole.tables),
-        }
+            for vault in vaults
+        ]
+        selection = [*job.databases, *job.tables]
+        return ImageSpec(destinations, selection, job.max_bytes_per_s, job.hold, self._source.applied_index)
 
-    def _rows_of(self, selection: Sequence[str]) -> int:
+    def _record_outcomes(
+        self, job: Job[BackupJob], image: str, outcomes: list[tuple[VaultDocument, ImageOutcome]], warnings: list[str]
+    ) -> BackupJob:
+        """Returns the final document. Raises RewindError if a required vault failed, or all did."""
+        complete = [(vault, outcome) for vault, outcome in outcomes if not outcome.error]
+        failed = [(vault, f"in vault {vault.name}: {outcome.error}") for vault, outcome in outcomes if outcome.error]
+        images = [
+            StoredImage(
+                vault=vault.name,
+                url=vault.url,
+                image=image,
+                bytes=outcome.stored_bytes,
+                manifest_sha256=outcome.manifest_sha256 or None,
+            )
+            for vault, outcome in complete
+        ]
+        job.row = replace(job.row, images=images)  # even if the job fails: these copies must expire eventually
+        for vault, outcome in complete:
+            if vault.missing is not None and not outcome.selection and (job.row.log_index or 0) >= vault.missing[1]:
+                self._clear_missing(vault)
+        errors = [error for vault, error in failed if vault.required]
+        if errors or not complete:
+            note = f" (It is complete in vault {', '.join(image.vault for image in images)}.)" if images else ""
+            raise RewindError("; ".join(errors or [error for _, error in failed]) + note)
+        totals = complete[-1][1]
+        warnings += [error for _, error in failed]
+        return replace(job.row, rows=totals.rows, bytes=totals.bytes, warnings=warnings, tables_done=totals.tables)
+
+    def _clear_missing(self, seen: VaultDocument) -> None:
+        """Records that a new full backup follows the gap in a vault's log, unless there is a newer gap."""
+
+        def clear(vault: VaultDocument) -> VaultDocument:
+            return replace(vault, missing=None) if (vault.url, vault.missing) == (seen.url, seen.missing) else vault
+
+        self._context.documents.update(VAULTS, seen.id, clear).addErrback(ignore_logged_failure)
+
+    def _count_rows(self, selection: Sequence[str]) -> int:
         """Estimates the number of rows to read."""
-        source = self._taker.source
-        total = 0
-        for table in source.catalog.tables.values():
-            database = source.catalog.databases_by_uuid[table.database].name
+        catalog, total = self._source.catalog, 0
+        for table in catalog.tables.values():
+            database = catalog.databases_by_uuid[table.database].name
             if not selection or database in selection or f"{database}.{table.name}" in selection:
-                total += source.count(table.table_id)
+                total += self._source.count(table.table_id)
         return total
 
 
-def _describe_selection(row: Row) -> str:
-    named = [*(f"database {name}" for name in row["databases"]), *(f"table {name}" for name in row["tables"])]
-    return ", ".join(named) or "the whole server"
+_LOGGED_FIELDS: Final = ("name", "databases", "tables", "rows", "bytes", "log_index", "seconds", "error", "server")
 
 
-def _describe_server(row: Row) -> str:
-    """Names the server that took a backup. Rows of earlier versions lack it."""
-    return f" by server {row['server']}" if row.get("server") else ""
-
-
-_LOGGED_FIELDS: Final = ("name", "databases", "tables", "rows", "bytes", "log_index", "seconds")
-
-
-def describe_backup(row: Row) -> tuple[str, str, Row]:
-    """Describes a finished backup for `backup_log`."""
-    fields = {name: row[name] for name in _LOGGED_FIELDS}
-    fields |= {"backup": row["id"], "where": row["images"], "error": row["error"], "server": row.get("server")}
-    if row["state"] != SUCCESSFUL:
-        return (
-            "backup failed",
-            f"backup failed: {row['name']} of {_describe_selection(row)}{_describe_server(row)}: {row['error']}",
-            fields,
-        )
-    places = ", ".join(f"{image['vault']} ({image['url']})" for image in row["images"])
+def describe_backup(job: BackupJob) -> LogEvent:
+    fields = {**{name: getattr(job, name) for name in _LOGGED_FIELDS}, "backup": job.id, "where": job.images}
+    named = [*(f"database {name}" for name in job.databases), *(f"table {name}" for name in job.tables)]
+    subject = f"{job.name} of {', '.join(named) or 'the whole server'}"
+    by_server = f" by server {job.server}" if job.server else ""
+    if job.state != SUCCESSFUL:
+        return LogEvent("backup failed", f"backup failed: {subject}{by_server}: {job.error}", fields)
+    locations = ", ".join(f"{image.vault} ({image.url})" for image in job.images)
     message = (
-        f"backup successful: {row['name']} of {_describe_selection(row)}: {row['rows']} rows, {row['bytes']} bytes at log index "
-        f"{row['log_index']} in {row['seconds']} s{_describe_server(row)}, in {places}"
+        f"backup successful: {subject}: {job.rows} rows, {job.bytes} bytes at log index {job.log_index} in "
+        f"{job.seconds} s{by_server}, in {locations}"
     )
-    return "backup successful", message, fields
+    return LogEvent("backup successful", message, fields)

@@ -11,7 +11,8 @@ import secrets
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from rewinddb.backup.service.images.local_capture import POLL_INTERVAL_S, CaptureContext, LocalCapture
+from rewinddb.backup.service.context import BackupContext
+from rewinddb.backup.service.images.local_capture import POLL_INTERVAL_S, LocalCapture, ServerData
 from rewinddb.backup.service.images.messages import (
     DONE,
     FAILED,
@@ -21,6 +22,7 @@ from rewinddb.backup.service.images.messages import (
     ImageRequest,
     ImageSpec,
 )
+from rewinddb.backup.vaults.vault import Label
 from rewinddb.model.errors import RewindError
 from rewinddb.server.jobs.sleeper import Sleeper
 
@@ -28,7 +30,7 @@ log = logging.getLogger("rewinddb.backup")
 
 RESEND_INTERVAL_S: Final = 1.0
 MEMBER_TIMEOUT_S: Final = 12.0
-"""Longer than `remote_requests.PATIENCE_S`, so that a partitioned member gives up before another starts."""
+"""Longer than `remote_requests.LEADER_TIMEOUT_S`, so that a partitioned member gives up before another starts."""
 
 CaptureProgress = Callable[[int, int, int], None]
 """Called with the total rows over all vaults, and the rows and bytes of the vault that is furthest ahead."""
@@ -43,7 +45,7 @@ class ImageServer(Protocol):
 
     name: str
 
-    async def prepare(self, asked: ImageSpec) -> int:
+    async def prepare(self, spec: ImageSpec) -> int:
         """Takes a checkpoint and returns its log index. Raises ImageServerLost, or RewindError to fail the backup."""
 
     async def take_image(self, image: str, time_ms: int, progress: CaptureProgress) -> list[ImageOutcome]:
@@ -58,37 +60,33 @@ class ImageServer(Protocol):
 class LocalImageServer:
     """Takes the backup on this server."""
 
-    def __init__(self, name: str, taker: CaptureContext, on_label: Callable[[str, dict[str, object]], None]) -> None:
-        """`on_label(vault name, vault.json)` is called for each vault that was opened."""
+    def __init__(self, name: str, context: BackupContext, source: ServerData) -> None:
         self.name = name
-        self._taker = taker
-        self._on_label = on_label
-        self._asked: ImageSpec | None = None
-        self._taking: LocalCapture | None = None
+        self._context = context
+        self._source = source
+        self._capture: LocalCapture | None = None
 
-    async def prepare(self, asked: ImageSpec) -> int:
-        self._asked = asked
-        self._taking = self._taker.begin(asked)
-        return await self._taking.checkpoint()
+    @property
+    def labels(self) -> list[Label | None]:
+        """The label of each vault, or None if it was not opened."""
+        return [] if self._capture is None else [vault.label for vault in self._capture.vaults]
+
+    async def prepare(self, spec: ImageSpec) -> int:
+        self._capture = LocalCapture(self._context, self._source, spec)
+        return await self._capture.checkpoint()
 
     async def take_image(self, image: str, time_ms: int, progress: CaptureProgress) -> list[ImageOutcome]:
-        taking, asked = self._taking, self._asked
-        assert taking is not None and asked is not None
-        outcomes = await taking.capture(
-            image, time_ms, lambda taking: progress(sum(taking.rows), max(taking.rows), max(taking.bytes))
-        )
-        for vault, label in zip(asked.vaults, taking.labels, strict=True):
-            if label is not None:
-                self._on_label(vault.access["name"], label)
-        return outcomes
+        capture = self._capture
+        assert capture is not None
+        return await capture.capture(image, time_ms, lambda: progress(*capture.progress))
 
     def cancel(self, reason: str) -> None:
-        if self._taking is not None:
-            self._taking.cancel(reason)
+        if self._capture is not None:
+            self._capture.cancel(reason)
 
     async def end(self) -> None:
-        if self._taking is not None:
-            await self._taking.end()
+        if self._capture is not None:
+            await self._capture.end()
 
 
 class RemoteImageServer:
@@ -102,28 +100,25 @@ class RemoteImageServer:
         self._send = send
         self._sleeper = sleeper
         self._seconds = seconds
-        self._order = ImageRequest(self.attempt)
-        self._sent_s = float("-inf")
-        self._heard_s = 0.0
+        self._reported_s = 0.0
         self._report: ImageProgress | None = None
         self._cancelled = ""
 
     def on_progress(self, report: ImageProgress) -> None:
-        """Records a progress report."""
         if report.attempt == self.attempt:
             self._report = report
-            self._heard_s = self._seconds()
+            self._reported_s = self._seconds()
 
-    async def prepare(self, asked: ImageSpec) -> int:
-        self._heard_s = self._seconds()  # restart the timeout: other members may have been tried first
-        report = await self._until(ImageRequest(self.attempt, asked), (READY,), lambda report: None)
+    async def prepare(self, spec: ImageSpec) -> int:
+        self._reported_s = self._seconds()  # restart the timeout: other members may have been tried first
+        report = await self._request_until(ImageRequest(self.attempt, spec), (READY,), lambda report: None)
         return report.log_index
 
     async def take_image(self, image: str, time_ms: int, progress: CaptureProgress) -> list[ImageOutcome]:
-        def tell(report: ImageProgress) -> None:
-            progress(report.rows_in_all, report.rows, report.bytes)
+        def on_report(report: ImageProgress) -> None:
+            progress(report.total_rows, report.rows, report.bytes)
 
-        report = await self._until(ImageRequest(self.attempt, image=image, time_ms=time_ms), (DONE,), tell)
+        report = await self._request_until(ImageRequest(self.attempt, image=image, time_ms=time_ms), (DONE,), on_report)
         return list(report.outcomes)
 
     def cancel(self, reason: str) -> None:
@@ -133,11 +128,11 @@ class RemoteImageServer:
     async def end(self) -> None:
         self._send(ImageRequest(self.attempt, is_over=True))
 
-    async def _until(
-        self, order: ImageRequest, states: tuple[str, ...], tell: Callable[[ImageProgress], None]
+    async def _request_until(
+        self, request: ImageRequest, states: tuple[str, ...], on_report: Callable[[ImageProgress], None]
     ) -> ImageProgress:
         """Repeats a request until the member reports one of `states`."""
-        self._sent_s = float("-inf")
+        sent_s = float("-inf")
         while True:
             if self._cancelled:
                 raise RewindError(self._cancelled)
@@ -147,10 +142,10 @@ class RemoteImageServer:
                     raise ImageServerLost(report.error)
                 if report.state in states:
                     return report
-                tell(report)
-            if now_s - self._heard_s > MEMBER_TIMEOUT_S:
-                raise ImageServerLost(f"nothing was heard of it for {MEMBER_TIMEOUT_S:.0f} seconds")
-            if now_s - self._sent_s >= RESEND_INTERVAL_S:
-                self._sent_s = now_s
-                self._send(order)
+                on_report(report)
+            if now_s - self._reported_s > MEMBER_TIMEOUT_S:
+                raise ImageServerLost(f"it did not respond for {MEMBER_TIMEOUT_S:.0f} seconds")
+            if now_s - sent_s >= RESEND_INTERVAL_S:
+                sent_s = now_s
+                self._send(request)
             await self._sleeper.sleep(POLL_INTERVAL_S)

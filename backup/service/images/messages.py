@@ -32,7 +32,7 @@ class ImageDestination(msgspec.Struct, array_like=True, frozen=True):
     is_known: bool
     label: dict[str, Any] | None = None
     lease_token: str = ""
-    """The leader's newest lease token (`backup.vaults.fence`)."""
+    """The leader's newest lease token (`backup.vaults.lease`)."""
 
 
 class ImageSpec(msgspec.Struct, array_like=True, frozen=True):
@@ -64,7 +64,7 @@ class ImageRequest(msgspec.Struct, array_like=True, frozen=True):
     """
 
     attempt: str
-    asked: ImageSpec | None = None
+    spec: ImageSpec | None = None
     image: str = ""
     time_ms: int = 0
     is_over: bool = False
@@ -72,12 +72,12 @@ class ImageRequest(msgspec.Struct, array_like=True, frozen=True):
 
 
 class ImageProgress(msgspec.Struct, array_like=True, frozen=True):
-    """A progress report. `rows` and `bytes` are those of the furthest vault, `rows_in_all` the sum over all vaults."""
+    """A progress report. `rows` and `bytes` are those of the furthest vault, `total_rows` the sum over all vaults."""
 
     attempt: str
     state: str
     log_index: int = 0
-    rows_in_all: int = 0
+    total_rows: int = 0
     rows: int = 0
     bytes: int = 0
     outcomes: list[ImageOutcome] = []
@@ -89,8 +89,8 @@ _request_decoder: Final = msgspec.msgpack.Decoder(ImageRequest)
 _progress_decoder: Final = msgspec.msgpack.Decoder(ImageProgress)
 
 
-def encode_request(order: ImageRequest) -> bytes:
-    return REQUEST_PREFIX + _encoder.encode(order)
+def encode_request(request: ImageRequest) -> bytes:
+    return REQUEST_PREFIX + _encoder.encode(request)
 
 
 def encode_progress(report: ImageProgress) -> bytes:
@@ -98,10 +98,10 @@ def encode_progress(report: ImageProgress) -> bytes:
 
 
 def decode_request(message: bytes) -> ImageRequest:
-    """Decodes a message that starts with ORDER. Raises msgspec.DecodeError."""
+    """Decodes a message that starts with REQUEST_PREFIX. Raises msgspec.DecodeError."""
     return _request_decoder.decode(message[len(REQUEST_PREFIX) :])
 
 
 def decode_progress(message: bytes) -> ImageProgress:
-    """Decodes a message that starts with REPORT. Raises msgspec.DecodeError."""
+    """Decodes a message that starts with PROGRESS_PREFIX. Raises msgspec.DecodeError."""
     return _progress_decoder.decode(message[len(PROGRESS_PREFIX) :])

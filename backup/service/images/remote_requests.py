@@ -1,18 +1,20 @@
 """Takes a base backup on a follower at the leader's request.
 
-The work continues only while the current leader repeats its request. Otherwise the child processes and the checkpoint
-are removed.
+The work continues only while the current leader repeats its request. Otherwise the workers and the checkpoint are
+removed.
 """
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 from twisted.internet.defer import ensureDeferred
+from twisted.python.failure import Failure
 
-from rewinddb.backup.service.images.local_capture import POLL_INTERVAL_S, CaptureContext, LocalCapture
+from rewinddb.backup.service.context import BackupContext
+from rewinddb.backup.service.images.local_capture import POLL_INTERVAL_S, LocalCapture, ServerData
 from rewinddb.backup.service.images.messages import (
     CAPTURING,
     DONE,
@@ -31,142 +33,134 @@ from rewinddb.model.errors import RewindError
 log = logging.getLogger("rewinddb.backup")
 
 LEADER_TIMEOUT_S: Final = 8.0
-UNKNOWN_ATTEMPT: Final = "it was started anew, or had given the image up"
+UNKNOWN_ATTEMPT: Final = "it has restarted or abandoned the backup"
 
 
 class ImageRequestHandler:
-    """The backups that this server is taking for the leader, normally at most one. Runs on the reactor thread."""
+    """The backup that this server is taking for the leader, if any. Runs on the reactor thread.
+
+    Args:
+        send: sends a message to a member, and may lose it.
+        leader_id: returns the leader as known here.
+    """
 
     def __init__(
         self,
-        taker: CaptureContext,
+        context: BackupContext,
+        source: ServerData,
         send: Callable[[int, bytes], object],
         leader_id: Callable[[], int | None],
-        seconds: Callable[[], float],
     ) -> None:
-        """`send(member, message)` may lose messages. `leader_id` returns the leader as known here."""
-        self._taker = taker
+        self._context = context
+        self._source = source
         self._send = send
         self._leader_id = leader_id
-        self._seconds = seconds
-        self._served: dict[str, _RemoteAttempt] = {}
+        self._attempt: _RemoteAttempt | None = None
+        self._requested_s = 0.0
 
     def on_message(self, member: int, message: bytes) -> None:
         """Handles a request. Raises msgspec.DecodeError."""
-        order = decode_request(message)
+        request = decode_request(message)
         if member != self._leader_id():
             return  # a deposed leader will notice, and a new one will repeat the request
-        served = self._served.get(order.attempt)
-        if order.is_over:
-            if served is not None:
-                del self._served[order.attempt]
-                served.give_up("The leader does not want it any more.")
+        attempt = self._attempt if self._attempt and self._attempt.id == request.attempt else None
+        if request.is_over:
+            if attempt is not None:
+                self._abandon("The leader cancelled the backup.")
             return
-        if served is None:
-            if order.asked is None:
-                self._send(member, encode_progress(ImageProgress(order.attempt, FAILED, error=UNKNOWN_ATTEMPT)))
+        if attempt is None:
+            if request.spec is None:
+                self._send(member, encode_progress(ImageProgress(request.attempt, FAILED, error=UNKNOWN_ATTEMPT)))
                 return
-            for other in [*self._served]:  # abandoned by this leader or the previous one
-                self._served.pop(other).give_up("The leader wants another one.")
-            served = _RemoteAttempt(self._taker, member, order.attempt, order.asked, lambda: self._tell(order.attempt))
-            self._served[order.attempt] = served
-            served.begin()
-        served.ordered_s = self._seconds()
-        served.add_order(order)
-        self._tell(order.attempt)
+            self._abandon("The leader requested another backup.")
+            self._attempt = attempt = _RemoteAttempt(self._context, member, request.attempt, self._report)
+            attempt.start(self._source, request.spec)
+        self._requested_s = self._context.launcher.seconds()
+        if request.image:
+            attempt.image_request = request
+        self._report(attempt)
 
     def tick(self) -> None:
-        """Called once per second. Abandons backups that the leader no longer requests."""
-        for attempt, served in [*self._served.items()]:
-            if self._seconds() - served.ordered_s > LEADER_TIMEOUT_S or self._leader_id() not in (served.member, None):
-                log.warning("an image for member %d is given up: it has not asked for it lately", served.member)
-                del self._served[attempt]
-                served.give_up("The leader was not heard of any more.")
+        """Called once per second. Abandons a backup that the leader no longer requests."""
+        if self._attempt is None:
+            return
+        is_silent = self._context.launcher.seconds() - self._requested_s > LEADER_TIMEOUT_S
+        if is_silent or self._leader_id() not in (self._attempt.member, None):
+            log.warning("abandoning a base backup for member %d, which no longer requests it", self._attempt.member)
+            self._abandon("The leader stopped requesting the backup.")
 
     def stop(self) -> None:
-        """Abandons all backups at shutdown."""
-        for served in self._served.values():
-            served.give_up("The server was stopped.")
-        self._served.clear()
+        self._abandon("The server was stopped.")
 
-    def _tell(self, attempt: str) -> None:
-        served = self._served.get(attempt)
-        if served is not None:
-            self._send(served.member, encode_progress(served.report()))
+    def _abandon(self, reason: str) -> None:
+        attempt, self._attempt = self._attempt, None
+        if attempt is not None:
+            attempt.abandon(reason)
+
+    def _report(self, attempt: _RemoteAttempt) -> None:
+        if attempt is self._attempt:
+            self._send(attempt.member, encode_progress(attempt.progress()))
 
 
 class _RemoteAttempt:
-    """One backup attempt for the leader."""
+    """One backup attempt for the leader `member`. `on_change` is called when its state changes."""
 
     def __init__(
-        self, taker: CaptureContext, member: int, attempt: str, asked: ImageSpec, changed: Callable[[], None]
+        self, context: BackupContext, member: int, attempt_id: str, on_change: Callable[[_RemoteAttempt], None]
     ) -> None:
-        self.member = member  # the requesting leader
-        self.ordered_s = 0.0
-        self._taker = taker
-        self._attempt = attempt
-        self._changed = changed
-        self._order: ImageRequest | None = None  # the request that carries the backup's name
+        self.id = attempt_id
+        self.member = member
+        self.image_request: ImageRequest | None = None  # the request that carries the backup's name
+        self._context = context
+        self._on_change = on_change
         self._state = PREPARING
         self._error = ""
         self._outcomes: list[ImageOutcome] = []
-        self._given_up = ""
-        self._asked = asked
-        self._taking: LocalCapture | None = None
+        self._abandoned = ""
+        self._capture: LocalCapture | None = None
 
-    def begin(self) -> None:
-        ensureDeferred(self._work()).addErrback(self._lost)
-
-    def add_order(self, order: ImageRequest) -> None:
-        if order.image:
-            self._order = order
-
-    def give_up(self, reason: str) -> None:
-        self._given_up = reason
-        if self._taking is not None:
-            self._taking.cancel(reason)
-
-    def report(self) -> ImageProgress:
-        taking = self._taking
-        if taking is None:
-            return ImageProgress(self._attempt, self._state, error=self._error)
-        rows_in_all, rows, size = sum(taking.rows), max(taking.rows), max(taking.bytes)
-        return ImageProgress(
-            self._attempt, self._state, taking.log_index, rows_in_all, rows, size, self._outcomes, self._error
+    def start(self, source: ServerData, spec: ImageSpec) -> None:
+        ensureDeferred(self._run(source, spec)).addErrback(self._on_failure).addCallback(
+            lambda _: self._on_change(self)
         )
 
-    async def _work(self) -> None:
+    def abandon(self, reason: str) -> None:
+        self._abandoned = reason
+        if self._capture is not None:
+            self._capture.cancel(reason)
+
+    def progress(self) -> ImageProgress:
+        capture = self._capture
+        if capture is None:
+            return ImageProgress(self.id, self._state, error=self._error)
+        return ImageProgress(self.id, self._state, capture.log_index, *capture.progress, self._outcomes, self._error)
+
+    async def _run(self, source: ServerData, spec: ImageSpec) -> None:
+        self._capture = capture = LocalCapture(self._context, source, spec)
         try:
-            self._taking = taking = self._taker.begin(self._asked)
-            try:
-                await self._take(taking)
-            finally:
-                await taking.end()
-        except RewindError as error:
-            log.warning("no image could be taken for member %d: %s", self.member, error)
-            self._state, self._error = FAILED, str(error)
-        self._changed()
+            await capture.wait_until_open()
+            log_index = await capture.checkpoint()
+            log.info("taking a base backup at log index %d for member %d", log_index, self.member)
+            self._state = READY
+            self._on_change(self)
+            while self.image_request is None:
+                self._check_abandoned()
+                await self._context.sleeper.sleep(POLL_INTERVAL_S)
+            self._check_abandoned()
+            self._state = CAPTURING
+            outcomes = await capture.capture(self.image_request.image, self.image_request.time_ms, lambda: None)
+            self._check_abandoned()
+            self._outcomes, self._state = outcomes, DONE
+        finally:
+            await capture.end()
 
-    async def _take(self, taking: LocalCapture) -> None:
-        await taking.entered()
-        log_index = await taking.checkpoint()
-        log.info("takes an image at log index %d for member %d", log_index, self.member)
-        self._state = READY
-        self._changed()
-        while self._order is None:
-            self._go_on()
-            await self._taker.sleeper.sleep(POLL_INTERVAL_S)
-        self._go_on()
-        self._state = CAPTURING
-        outcomes = await taking.capture(self._order.image, self._order.time_ms, lambda taking: None)
-        self._go_on()
-        self._outcomes, self._state = outcomes, DONE
+    def _check_abandoned(self) -> None:
+        if self._abandoned:
+            raise RewindError(self._abandoned)
 
-    def _go_on(self) -> None:
-        if self._given_up:
-            raise RewindError(self._given_up)
-
-    def _lost(self, failure: Any) -> None:
-        log.error("an image for member %d ended without a word: %s", self.member, failure.getTraceback())
+    def _on_failure(self, failure: Failure) -> None:
+        if isinstance(failure.value, RewindError):
+            log.warning("could not take a base backup for member %d: %s", self.member, failure.value)
+        else:
+            log.error("could not take a base backup for member %d: %s", self.member, failure.getTraceback())
         self._state, self._error = FAILED, str(failure.value)
-        self._changed()

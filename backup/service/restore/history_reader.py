@@ -17,14 +17,15 @@ from rewinddb.backup.recovery.local_log import LogSegmentReleased
 from rewinddb.backup.service.archiver import OK, STARTING, Archiver, LogState
 from rewinddb.backup.service.checkpoints.manager import CheckpointManager
 from rewinddb.backup.service.untyped_rows import BACKUPS, VAULTS, Row, vault_job_fields
-from rewinddb.backup.vaults.access import stored_access
+from rewinddb.backup.vault_requests import ListVault
+from rewinddb.backup.vaults.access import VaultRef, parse_access, stored_access
 from rewinddb.backup.vaults.plan import LogEndsEarly
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clock_steps import CLOCK_STEPS
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_time
-from rewinddb.server.jobs.documents import SystemDocuments
+from rewinddb.server.jobs.documents import SystemDocuments, to_datum
 from rewinddb.server.jobs.launcher import WorkerFailed, WorkerLauncher
 from rewinddb.server.jobs.sleeper import Sleeper
 
@@ -189,7 +190,7 @@ class HistoryReader:
 
     def look(self, access: Row) -> Deferred[Row]:
         """Lists a vault; see `backup.vaults.inventory`."""
-        return self._start({"job": "look", "vault": access})
+        return self._launcher.start(ListVault(vault=VaultRef(parse_access(access)))).done.addCallback(to_datum)
 
     def _start(self, order: Row) -> Deferred[Row]:
         return self._launcher.start(order, lambda event: None).done

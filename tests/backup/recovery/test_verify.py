@@ -4,13 +4,13 @@ import errno
 import hashlib
 import random
 from dataclasses import replace
-from importlib import import_module
 from pathlib import Path
 
 import pytest
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
+from msgspec import to_builtins
 
-from rewinddb.app.worker import JOBS
+from rewinddb.backup import vault_jobs
 from rewinddb.backup.images import capture_tables
 from rewinddb.backup.images.blocks import read_block
 from rewinddb.backup.images.capture import CaptureRequest, capture
@@ -22,10 +22,11 @@ from rewinddb.backup.recovery.rebuild import rebuild
 from rewinddb.backup.recovery.sources import vault_source
 from rewinddb.backup.recovery.synthesis import synthesise
 from rewinddb.backup.recovery.verify import FILES, MANIFEST, ROWS, compare_with_manifest, is_in_part, verify
-from rewinddb.backup.vaults.access import VaultMissing, parse_access, prepare_for_writing
+from rewinddb.backup.vault_requests import ListVault, RunDrill, SetHolds, VerifyVault
+from rewinddb.backup.vaults.access import VaultAccess, VaultMissing, VaultRef, parse_access, prepare_for_writing
 from rewinddb.backup.vaults.copying import copy_vault
 from rewinddb.backup.vaults.holds import hold, release
-from rewinddb.backup.vaults.inventory import inventory
+from rewinddb.backup.vaults.inventory import list_vault
 from rewinddb.backup.vaults.manifest import encode, image_name
 from rewinddb.backup.vaults.plan import StopPoint, plan_restore
 from rewinddb.backup.vaults.sealing import FIRST_VERSION, MAGIC, NO_KEY, Keyring, digest, new_key
@@ -34,6 +35,7 @@ from rewinddb.backup.vaults.vault_contents import list_contents
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW
 from rewinddb.model.errors import BadSetting, DiskFull, RewindError, UnfitArchive
 from rewinddb.model.packed_rows import encode_rows
+from rewinddb.server.jobs.pipe import NullPipe
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.rows import HASH_MODULUS, sum_of_digests
 from tests.backup.faults import WRITES, Killed, at_operation, make_faulty
@@ -84,7 +86,7 @@ def test_a_good_vault_has_no_problem_and_leaves_nothing_behind(vault, tmp_path, 
     for depth in (MANIFEST, FILES, ROWS):
         report = verify(vault, depth, nothing, tmp_path / "scratch")
         assert (report.problems, report.images) == ([], 3)
-    result = drill(vault, tmp_path / "scratch", nothing)
+    result = to_builtins(drill(vault, tmp_path / "scratch", nothing))
     assert (result["problems"], result["log_index"]) == ([], history.last_index)
     assert result["rows"] == sum(len(table.rows) for table in history.model.tables.values())
     assert result["compared_with_log"]
@@ -139,7 +141,7 @@ def test_a_lie_that_is_well_sealed_is_found_by_its_rows(vault, tmp_path, history
     vault.put(piece.name, encode_segment(ArchivedSegment(CLUSTER, log)))
     assert problems(vault, FILES, tmp_path) == []
     assert problems(vault, ROWS, tmp_path)
-    assert drill(vault, tmp_path / "scratch", nothing)["problems"]
+    assert to_builtins(drill(vault, tmp_path / "scratch", nothing))["problems"]
 
 
 def test_parts_come_to_the_whole(vault, tmp_path):
@@ -259,7 +261,7 @@ def test_a_copy_is_as_good(vault, tmp_path, keyring, history):
     assert copy_vault(vault, target, nothing).objects > 0
     assert copy_vault(vault, target, nothing).objects == 0
     assert problems(target, ROWS, tmp_path) == []
-    assert inventory(target)["ranges"] == inventory(vault)["ranges"]
+    assert to_builtins(list_vault(target))["ranges"] == to_builtins(list_vault(vault))["ranges"]
     with pytest.raises(UnfitArchive, match="not a vault"):
         copy_vault(Vault(f"memory://{tmp_path}/empty"), target, nothing)
 
@@ -349,14 +351,16 @@ def test_a_vault_is_entered_by_its_own_cluster_only(url):
         prepare_for_writing(vault, "c2", True, 1)
 
 
-@pytest.mark.parametrize("task", ["look", "verify", "drill", "expire", "hold", "synthesise", "bring_back"])
-def test_an_empty_mount_point_is_no_vault_without_problems(tmp_path, task):
-    (tmp_path / "vault").mkdir()
-    job = {"vault": {"name": "main", "url": f"file://{tmp_path}/vault"}, "is_known": True, "scratch": str(tmp_path)}
-    job |= {"depth": "files", "part": None, "retention": {}, "now_ms": 5, "dry_run": False, "images": ["a"]}
-    job |= {"version": "1", "to": "latest", "names": []}
-    with pytest.raises(VaultMissing, match="mounted"):
-        getattr(import_module(JOBS[task]), task)(job, None)
+def test_empty_mount_point_is_not_a_healthy_vault(tmp_path):
+    vault = VaultRef(VaultAccess("main", f"file://{tmp_path}"), is_known=True)
+    for handler, request in (
+        (vault_jobs.look, ListVault(vault=vault)),
+        (vault_jobs.verify, VerifyVault(vault=vault, depth="files", scratch=tmp_path)),
+        (vault_jobs.drill, RunDrill(vault=vault, scratch=tmp_path)),
+        (vault_jobs.hold, SetHolds(vault=vault, images=["a"], held=True)),
+    ):
+        with pytest.raises(VaultMissing):
+            handler(request, NullPipe())
 
 
 @pytest.mark.parametrize(
@@ -412,7 +416,7 @@ def test_an_image_of_the_first_format_is_read_and_verified(vault, tmp_path, hist
     vault.put(name, encode(replace(newest, tables=tuple(tables))))
     stored = of_the_first_format(vault, name)
     assert all(problems(vault, depth, tmp_path) == [] for depth in (MANIFEST, FILES, ROWS))
-    assert drill(vault, tmp_path / "scratch", nothing)["problems"] == []
+    assert to_builtins(drill(vault, tmp_path / "scratch", nothing))["problems"] == []
     for at in (4, 20, len(stored) - 1):
         (tmp_path / "vault" / name).write_bytes(stored[:at] + bytes((stored[at] ^ 2,)) + stored[at + 1 :])
         assert problems(vault, MANIFEST, tmp_path)
@@ -593,16 +597,20 @@ def test_a_drill_compares_the_newest_image_where_the_log_does_not_go_on(tmp_path
     vault = Vault(f"file://{tmp_path}/vault")
     history.steps(20)
     history.image(vault)
-    only = drill(vault, tmp_path / "scratch", nothing)
+    only = to_builtins(drill(vault, tmp_path / "scratch", nothing))
     assert (only["problems"], only["compared_with_log"], only["entries"]) == ([], False, 0)
     history.steps(20)
     history.image(vault)  # with a hole in the log before it
-    assert drill(vault, tmp_path / "scratch", nothing)["compared_with_log"] is False
+    assert to_builtins(drill(vault, tmp_path / "scratch", nothing))["compared_with_log"] is False
     newest = list_contents(vault).images[-1]
     name = f"images/{newest.image}/manifest"
     vault.delete(name)
     vault.put(name, encode(replace(newest, tables=tuple(replace(table, row_hash="1" * 64) for table in newest.tables))))
-    assert [text for text in drill(vault, tmp_path / "scratch", nothing)["problems"] if "other contents" in text]
+    assert [
+        text
+        for text in to_builtins(drill(vault, tmp_path / "scratch", nothing))["problems"]
+        if "other contents" in text
+    ]
 
 
 def test_a_part_of_the_log_that_goes_away_during_a_copy_ends_it(vault, tmp_path, keyring):

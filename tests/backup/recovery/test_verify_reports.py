@@ -9,6 +9,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from msgspec import to_builtins
 
 from rewinddb.backup.images.integrity import find_damaged
 from rewinddb.backup.recovery.drill import drill
@@ -184,7 +185,7 @@ def test_a_drill_proves_the_log_from_the_whole_image_before_the_newest(past: Sma
     for index, selection in ((1, []), (3, []), (4, ["shop.notes"]), (5, [])):
         past.image(index, *selection)
     past.ship((4, 6))
-    found = drill(past.vault, scratch, unheard)
+    found = to_builtins(drill(past.vault, scratch, unheard))
     assert (found["image"], found["entries"], found["compared_with_log"], found["problems"]) == ("image-5", 1, True, [])
     assert list(scratch.parent.iterdir()) == []
 
@@ -199,7 +200,9 @@ def test_a_drill_counts_the_rows_that_came_back(
         monkeypatch.setattr(
             CheckpointReader, "blocks", lambda image, table_id, times=times: [*blocks(image, table_id)] * times
         )
-        assert drill(past.vault, scratch, unheard)["problems"] == [f"table number 1 has {times} rows, but counts 1"]
+        assert to_builtins(drill(past.vault, scratch, unheard))["problems"] == [
+            f"table number 1 has {times} rows, but counts 1"
+        ]
 
 
 def test_a_new_image_is_of_the_last_entry_and_leaves_no_rows_behind(past: SmallPast, scratch: Path) -> None:

@@ -12,8 +12,6 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from rewinddb.backup.service.images import image_wiring
-from rewinddb.backup.service.images.image_wiring import wire_images
 from rewinddb.conf.settings import Settings
 from rewinddb.consensus.core import RaftCore
 from rewinddb.consensus.messages import NO_MEMBER
@@ -118,8 +116,6 @@ class FakeMember(FakeServer):
             propose=self.propose,
             on_removed=lambda error: None,
         )
-        monkeypatch.setattr(image_wiring, "time", SimpleNamespace(monotonic=self.clock.seconds))
-        self.images = wire_images(self.service, self.cluster, self.clock)
         self.shared_status = SharedStatus(self.cluster, self.clock.seconds)
         self.service.connect(self.cluster, self.shared_status)
         self.issues = IssueRegistry()
@@ -143,7 +139,6 @@ class FakeMember(FakeServer):
         """Once per second."""
         self.cluster.every_second()
         self.shared_status.tick()
-        self.images.tick()
         self.tell_alarms()
 
 
@@ -203,5 +198,4 @@ class FakeCluster:
 
     def stop(self) -> None:
         for world in self.worlds.values():
-            world.images.stop()
             world.stop()

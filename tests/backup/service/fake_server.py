@@ -24,9 +24,9 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.internet.task import Clock
 
 from rewinddb.app.worker import run_job
-from rewinddb.backup.service import service, wiring
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
 from rewinddb.backup.service.checkpoints.manager import CheckpointClocks, CheckpointLimits, CheckpointManager
+from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.service.tables import backup_tables
 from rewinddb.conf.settings import Backup
 from rewinddb.consensus.logstore import LogStore
@@ -38,6 +38,7 @@ from rewinddb.reql.index_functions import index_function
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.log_time import newest_timestamp_ms
 from rewinddb.server.jobs import pipe
+from rewinddb.server.jobs.documents import SystemDocuments
 from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.server.jobs.messages import Progress, encode_line, from_wire, message_types, to_wire
 from rewinddb.storage.machine import Machine
@@ -219,9 +220,6 @@ class FakeServer(SmallWorld):
         self.launcher = ThreadLauncher(self.clock)
         monkeypatch.setattr(pipe, "PROGRESS_INTERVAL_S", 0)
         in_thread = lambda call, *arguments: succeed(call(*arguments))  # noqa: E731
-        monkeypatch.setattr(wiring, "WorkerLauncher", lambda loop, seconds: self.launcher)
-        monkeypatch.setattr(wiring, "deferToThread", in_thread)
-        monkeypatch.setattr(service, "deferToThread", in_thread)
         self.checkpoints = CheckpointManager(
             directory=kept,
             rows=machine,
@@ -233,24 +231,29 @@ class FakeServer(SmallWorld):
             disk=lambda: (1 << 40, 1 << 40),
             in_thread=in_thread,
         )
-        self.service = wiring.create_backup_service(
-            Backup(),
-            self.folder,
-            self.log,  # type: ignore[arg-type]
-            store,
-            machine,
-            self._propose_late,
-            lambda: None,
-            None,  # type: ignore[arg-type]
-            self.clock,
-            "1.0",
-            self.data,
-            self.fibers,
-            SimpleNamespace(  # type: ignore[arg-type]
-                now_ms=lambda: self.now_ms, retention_ms=lambda: self.now_ms, check=lambda time_ms: None
-            ),
-            self.checkpoints,
-            lambda: self.room_for_log,
+        self.documents = SystemDocuments(
+            catalog=lambda: machine.catalog,
+            propose=self._propose_late,
+            is_leader=lambda: self.log.can_serve,
+            now_ms=written,
+            changed=lambda: None,
+            lock=self.data.catalog_lock,
+        )
+        self.server_context = SimpleNamespace(
+            settings=SimpleNamespace(backup=Backup()),
+            directory=self.folder,
+            timers=self.clock,
+            fibers=self.fibers,
+            log_time=SimpleNamespace(now_ms=written, retention_ms=written, check=lambda time_ms: None),
+            machine=machine,
+            log_store=store,
+            node=self.log,
+            replica=self.data,
+            documents=self.documents,
+            launcher=self.launcher,
+        )
+        self.service = BackupService(
+            self.server_context, checkpoints=self.checkpoints, log_limit=lambda: self.room_for_log, in_thread=in_thread
         )
         for table in backup_tables(self.service, takes_vaults):
             self.system.add(table)

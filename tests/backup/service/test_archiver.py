@@ -1,13 +1,14 @@
-"""Who gets which part of the log, how far behind a vault is, and for whom the log is kept."""
+"""The archiver supervises one worker per vault, computes archive lag, and decides how much log to retain."""
 
-from types import SimpleNamespace
+from pathlib import Path
 
 import pytest
-from twisted.internet.defer import Deferred
 
+from rewinddb.backup.service import archiver as archiver_module
 from rewinddb.backup.service.archiver import (
     BROKEN,
     OK,
+    PAUSED,
     RECORD_INTERVAL_BYTES,
     RECORD_INTERVAL_ENTRIES,
     REFUSED,
@@ -15,29 +16,34 @@ from rewinddb.backup.service.archiver import (
     STARTING,
     UNAVAILABLE,
     Archiver,
-    vault_rows,
 )
-from rewinddb.backup.service.issues import BackupIssues
-from rewinddb.backup.service.untyped_rows import time_at, vault_document, vault_job_fields
-from rewinddb.model.errors import ReqlOpFailedError, RewindError
+from rewinddb.backup.service.documents import VAULTS
+from rewinddb.backup.vault_requests import (
+    ArchiveError,
+    ArchiveLog,
+    ArchiveReady,
+    EntriesMissed,
+    LateSegmentDeleted,
+    LeaseDenied,
+    LeaseRenewed,
+    LogEnd,
+    SegmentArchived,
+)
+from rewinddb.server.jobs.documents import Timestamp, replace
+from rewinddb.wal.log_tail import Known
+from tests.backup.service.kit import ScriptedServer
+
+LABEL = {"id": "location"}
 
 
-class Clock:
-    def __init__(self):
-        self.s = 100.0
-
-    def ms(self):
-        return int(self.s * 1000)
-
-
-class State:
-    """A log of which 1000 bytes are written per entry."""
+class FakeLog:
+    """A `LogState` with 1000 bytes per entry."""
 
     def __init__(self):
         self.first_index = 1
         self.archivable_index = 10
         self.is_idle = True
-        self.changes = {}  # entry -> when it was made; those left out are no changes
+        self.changes = {}  # entry -> timestamp; other entries change no data
         self.folder = "/log"
 
     def terms(self, low, high):
@@ -50,322 +56,308 @@ class State:
         return 1000 * max(self.archivable_index + 1 - index, 0)
 
 
-class Child:
-    def __init__(self, job, hear):
-        self.job = job
-        self.hear = hear
-        self.done = Deferred()
-        self.orders = []
-        self.is_killed = False
-        self.last_output_s = 0.0
+class Server(ScriptedServer):
+    """Has the vault `main`, which was added at entry 10. Its stall timeout is 60 seconds."""
 
-    def send(self, order):
-        self.orders.append(order)
-
-    def kill(self, why, is_of_source=False):
-        self.is_killed = True
-        self.done.errback(RewindError(why))
-
-
-class Children:
-    def __init__(self, clock):
-        self.started = []
-        self.seconds = lambda: clock.s
-
-    def start(self, job, hear):
-        worker = Child(job, hear)
-        self.started.append(worker)
-        return worker
-
-
-class World:
-    def __init__(self, max_log_bytes=50_000):
-        self.clock = Clock()
-        self.state = State()
-        self.launcher = Children(self.clock)
-        self.documents = {}
-        self.max_log_bytes = max_log_bytes
-        self.signs = []
+    def __init__(self):
+        super().__init__(stall_s=20.0)
+        self.log = FakeLog()
+        self.log_limit = 50_000
+        self.tokens = []
         self.archiver = Archiver(
-            self.state,
-            self.launcher,
-            lambda: self.documents,
-            self.amend,
-            "c1",
-            self.clock.ms,
-            lambda: self.max_log_bytes,
-            20.0,
-            lambda key, sign: self.signs.append((key, sign)),
+            self.context, self.log, log_limit=lambda: self.log_limit, on_token=lambda *token: self.tokens.append(token)
         )
+        self.add_vault()
 
-    def amend(self, vault_id, changes):
-        self.documents[vault_id] = {**self.documents[vault_id], **changes}
+    def add_vault(self, name="main", **fields):
+        super().add_vault(name, since_index=10, noted_index=10, **fields)
 
-    def add(self, name, **fields):
-        self.documents[name] = vault_document(
-            name, {"id": name, "url": f"file:///{name}", **fields}, self.state.archivable_index
-        )
+    def tick(self, entries=0, times=1):
+        for _ in range(times):
+            self.advance(1)
+            self.log.archivable_index += entries
+            self.archiver.tick()
 
-    def tick(self, entries=0):
-        self.clock.s += 1
-        self.state.archivable_index += entries
-        self.archiver.tick()
+    def worker(self, name="main"):
+        return next(worker for worker in reversed(self.workers) if worker.request.vault.access.name == name)
 
-    def worker(self, name):
-        return next(worker for worker in reversed(self.launcher.started) if worker.job["vault"]["name"] == name)
-
-    def ready(self, name, index=10):
+    def ready(self, index=10):
         self.tick()
-        self.worker(name).hear({"event": "ready", "index": index, "time_ms": 5})
+        self.worker().emit(ArchiveReady(index, LABEL))
 
-    def ship(self, name, index):
-        self.worker(name).hear({"event": "shipped", "index": index, "time_ms": 5, "bytes": 7})
+    def ship(self, index, name="main"):
+        self.worker(name).emit(SegmentArchived(index, 7))
 
-    def row(self, name):
-        [row] = [row for row in vault_rows(self.archiver, self.documents, {}) if row["name"] == name]
-        return row
+    @property
+    def status(self):
+        return self.archiver.statuses["main"]
+
+    @property
+    def state(self):
+        return self.status.display_state, self.status.error
+
+    @property
+    def gap(self):
+        return self.archiver.gap_s(self.status)
 
 
 @pytest.fixture
-def world():
-    world = World()
-    world.add("a")
-    return world
+def server():
+    return Server()
 
 
-def test_a_vault_that_another_server_writes_into_is_refused_with_the_reason(world):
-    world.tick()
-    worker = world.worker("a")
-    worker.hear({"event": "others_write", "message": "it may write", "is_seen": False})
-    assert (world.row("a")["state"], world.row("a")["error"]) == (STARTING, "it may write")
-    worker.hear({"event": "others_write", "message": "it writes", "is_seen": True})
-    assert (world.row("a")["state"], world.row("a")["error"]) == (REFUSED, "it writes")
-    assert not world.documents["a"]["claimed"] and not world.archiver.lease_token("a")
-    assert world.archiver.statuses["a"].is_leased_elsewhere
-    worker.hear({"event": "sign", "key": "k", "sign": "writers/1"})
-    worker.hear({"event": "ready", "index": 10, "time_ms": 5})
-    assert (world.row("a")["state"], world.row("a")["error"]) == (OK, None)
-    assert world.signs == [("k", "writers/1")] and world.archiver.lease_token("a") == "writers/1"
-    assert not world.archiver.statuses["a"].is_leased_elsewhere
+# -- workers
 
 
-def test_a_child_per_vault_is_told_each_second(world):
-    world.add("b")
-    world.tick()
-    assert [worker.job["vault"]["name"] for worker in world.launcher.started] == ["a", "b"]
-    assert world.worker("a").job["start_after"] == 10 and not world.worker("a").job["is_known"]
-    world.tick(entries=5)
-    [order] = world.worker("a").orders
-    assert (order["last_index"], order["terms"], order["quiet_ms"]) == (15, [(1, 1)], world.clock.ms())
-    world.worker("a").hear({"event": "ready", "index": 10, "time_ms": 5})
-    assert world.documents["a"]["claimed"] and not world.documents["b"]["claimed"]
-    world.tick()
-    assert world.worker("a").orders[-1]["terms"] == [(1, 1)]
+def test_each_vault_has_a_worker_that_gets_the_end_of_the_log_every_second(server):
+    server.add_vault("far")
+    server.tick()
+    server.tick(entries=5)
+    idle_ms, server.log.first_index, server.log.is_idle = server.now_ms, 4, False
+    server.tick()
+    commands = [LogEnd(Known(1, 15, [(1, 1)]), idle_ms), LogEnd(Known(4, 15, [(4, 1)]), None)]
+    assert [worker.commands for worker in server.workers] == [commands, commands]
 
 
-def test_the_gap_counts_from_when_the_vault_was_last_complete(world):
-    world.ready("a")
-    for _ in range(30):
-        world.tick()  # a quiet log is no gap, however long
-    assert world.row("a")["gap"] == 0
-    world.tick(entries=3)
-    assert world.row("a")["gap"] == 1
-    world.tick(entries=3)
-    world.tick()
-    assert world.row("a")["gap"] == 3
-    world.ship("a", 13)
-    assert world.row("a")["gap"] == 2
-    world.ship("a", 16)
-    assert world.row("a")["gap"] == 0
-
-
-def test_a_new_leader_counts_from_the_first_change_that_the_vault_lacks(world):
-    """Not from the last one that it has, which may be of long ago."""
-    world.ready("a", 9)
-    assert world.row("a")["gap"] == 0  # the election made an entry, which is no change
-    world.state.changes = {10: world.clock.ms() - 4000}
-    assert world.row("a")["gap"] == 4
-    world.ship("a", 10)
-    assert world.row("a")["gap"] == 0
-
-
-def test_what_was_seen_when_this_server_led_before_tells_nothing(world):
-    world.ready("a")
-    world.archiver.stop()
-    world.clock.s += 3600
-    world.state.archivable_index = 500
-    world.state.changes = {500: world.clock.ms()}
-    world.ready("a", 499)
-    assert world.row("a")["gap"] == 1
-
-
-def test_a_paused_vault_lacks_what_was_changed_since(world):
-    world.ready("a")
-    world.amend("a", {"pause": True, "noted_index": 10})
-    world.tick()
-    for _ in range(3):
-        world.tick(entries=1)
-    assert (world.row("a")["state"], world.row("a")["gap"]) == ("paused", 3)
-    successor = World()
-    successor.documents = world.documents
-    successor.state.archivable_index, successor.state.changes = 13, {11: successor.clock.ms() - 90_000}
-    successor.tick()
-    assert successor.row("a")["gap"] == 91
-
-
-def test_troubles_are_states_and_go_away(world):
-    world.ready("a")
-    assert world.row("a")["state"] == OK
-    world.worker("a").hear({"event": "error", "message": "no route"})
-    assert (world.row("a")["state"], world.row("a")["error"]) == (UNAVAILABLE, "no route")
-    world.ship("a", 10)
-    assert (world.row("a")["state"], world.row("a")["error"]) == (OK, None)
-    world.worker("a").hear({"event": "missed", "first": 3, "last": 5})
-    world.tick()
-    assert world.row("a")["state"] == BROKEN
-    assert world.documents["a"]["missing"] == [3, 5]
-
-
-def test_a_child_that_ended_is_started_again_after_a_while(world):
-    world.ready("a")
-    world.worker("a").done.errback(RewindError("another cluster's vault"))
-    assert world.row("a")["state"] == REFUSED
-    for _ in range(int(RESTART_DELAY_S) - 1):
-        world.tick()
-    assert len(world.launcher.started) == 1
-    world.tick()
-    assert len(world.launcher.started) == 2
-
-
-def test_a_vault_that_takes_nothing_and_says_nothing_is_tried_anew(world):
-    world.ready("a")
-    for _ in range(200):
-        world.tick()  # there is nothing to take
-    assert len(world.launcher.started) == 1
-    world.tick(entries=5)
-    for _ in range(50):
-        world.tick()
-    first = world.worker("a")
-    first.last_output_s = world.clock.s  # it is slow
-    for _ in range(60):
-        world.tick()
-    assert not first.is_killed
-    world.tick()
-    assert first.is_killed and "seems to hang" in world.row("a")["error"]
-    world.tick()
-    assert len(world.launcher.started) == 2
-    world.ship("a", 15)
-    assert world.row("a")["state"] == OK
-
-
-def test_changes_of_a_vault_are_followed(world):
-    world.ready("a")
-    first = world.worker("a")
-    world.amend("a", {"retention": {"keep_images": 3}})
-    world.tick()
-    assert not first.is_killed
-    world.amend("a", {"url": "file:///elsewhere"})
-    world.tick()
-    assert first.is_killed and world.worker("a").job["vault"]["url"] == "file:///elsewhere"
-    world.amend("a", {"pause": True})
-    world.tick()
-    world.tick()
-    assert world.worker("a").is_killed and world.row("a")["state"] == "paused"
-    del world.documents["a"]
-    world.tick()
-    assert world.archiver.statuses == {}
-
-
-def test_what_an_ended_child_still_says_of_the_old_place_is_not_of_the_new_one(world):
-    """Else log would be released that the new place lacks."""
-    world.ready("a")
-    first = world.worker("a")
-    world.amend("a", {"url": "file:///elsewhere"})
-    world.tick(entries=5)
-    first.hear({"event": "shipped", "index": 15, "time_ms": 5, "bytes": 7})
-    assert world.archiver.keep_from() == 11 and world.row("a")["shipped_index"] is None
-    world.tick()
-    world.ship("a", 15)
-    assert world.archiver.keep_from() == 16
-
-
-def test_entries_that_came_late_from_another_server_are_told_of(world, caplog):
-    world.ready("a")
-    world.worker("a").hear({"event": "late", "first": 3, "last": 5})
-    assert "vault a: entries 3 to 5 came late" in caplog.text
-
-
-def test_what_is_known_of_a_place_goes_when_the_vault_moves(world):
-    """Who takes images is told of it, and may have looked there first."""
-    world.tick()
-    assert world.archiver.label("a") is None
-    world.archiver.record_label("a", {"id": "a place"})
-    world.archiver.record_label("gone", {"id": "a place"})
-    assert (world.archiver.label("a"), world.archiver.label("gone")) == ({"id": "a place"}, None)
-    world.amend("a", {"url": "file:///elsewhere"})
-    world.tick()
-    assert world.archiver.label("a") is None
-
-
-def test_the_log_is_kept_for_required_vaults_up_to_a_limit(world):
-    assert world.archiver.keep_from() == 11
-    world.add("b", required=False)
-    world.ready("a", 8)
-    assert world.archiver.keep_from() == 9
-    world.tick(entries=30)
-    assert world.archiver.keep_from() == 9
-    world.ship("a", 20)
-    assert world.archiver.keep_from() == 21
-    world.tick(entries=60)
-    assert world.archiver.keep_from() is None
-    assert world.archiver.statuses["a"].is_log_released
-    world.amend("a", {"required": False})
-    world.tick()
-    assert world.archiver.keep_from() is None
-
-
-def test_the_log_for_vaults_is_bounded_by_the_room_on_the_disk_and_told_of_long_before(world):
-    world.max_log_bytes = 20_000_000
-    world.state.bytes_from = lambda index: 1_000_000 * max(world.state.archivable_index + 1 - index, 0)
-    thresholds = SimpleNamespace(gap_s=1000.0, age_s=0)
-    vault_inventory = SimpleNamespace(lost=lambda vault: None, age_s=lambda: None)
-    alarms = BackupIssues(world.archiver, SimpleNamespace(is_leader=lambda: True), vault_inventory, thresholds)
-
-    def grows():
-        issues = list(alarms._of_held_log(world.archiver.statuses["a"], {}))
-        assert all(issue.is_critical for issue in issues)
-        return [issue.description for issue in issues]
-
-    world.ready("a", 10)
-    world.tick(entries=4)
-    assert grows() == []
-    world.tick(entries=2)
-    assert grows()[0].startswith(
-        "6 MB of log are kept for vault a, which is behind. At 20 MB they are released, and it will need a new backup."
+def test_request_names_the_labels_of_older_vaults(server):
+    """Ties are broken by ID, and a vault that an earlier version added is the oldest."""
+    for name, added_ms in (("b", 5), ("c", 5), ("d", 1), ("e", None)):
+        server.add_vault(name, label={"id": name}, added=added_ms and Timestamp.at(added_ms))
+    server.tick()
+    older = [sorted(server.worker(name).request.older_labels) for name in "bcde"]
+    assert older == [["d", "e"], ["b", "d", "e"], ["e"], []]
+    assert server.worker("d").request == ArchiveLog(
+        vault=server.vault("d").ref,
+        cluster_id="c1",
+        log_dir=Path("/log"),
+        start_after=10,
+        older_labels={"e": {"id": "e"}},
     )
-    assert world.archiver.keep_from() == 11
-    world.tick(entries=15)
-    assert world.archiver.keep_from() is None
 
 
-def test_what_a_vault_has_is_noted_now_and_then_for_the_other_members(world):
-    world.ready("a")
-    world.ship("a", 100)
-    assert world.documents["a"]["noted_index"] == 10
-    world.ship("a", 6000)
-    assert world.documents["a"]["noted_index"] == 6000
-    other = World()
-    other.documents = world.documents
-    assert other.archiver.keep_from() is None or other.archiver.keep_from() == 6001
+def test_vault_is_claimed_and_its_label_is_committed_once(server):
+    server.tick()
+    server.worker().emit(ArchiveReady(8, LABEL, "it is world-readable"))
+    for index in (9, 10):
+        server.tick()
+        server.ship(index)
+    assert (server.vault().claimed, server.vault().label, server.proposals) == (True, LABEL, 1)
+    assert (server.status.bytes, server.status.warning, server.status.label) == (14, "it is world-readable", LABEL)
 
 
-def test_an_impossible_vault_is_never_made(world):
-    with pytest.raises(ReqlOpFailedError, match="URL"):
-        world.add("x", url="nowhere")
+@pytest.mark.parametrize("url", ["file:///main", "file:///elsewhere"])
+def test_claim_keeps_a_concurrent_change_and_applies_only_to_the_same_location(server, url):
+    server.tick()
+    server.documents.update(VAULTS, "main", lambda vault: replace(vault, url=url, required=False))
+    server.worker().emit(ArchiveReady(10, LABEL))
+    assert (server.vault().required, server.vault().claimed) == (False, url == "file:///main")
+
+
+def test_vault_leased_to_another_server_is_refused(server):
+    server.tick()
+    worker = server.worker()
+    worker.emit(LeaseRenewed("k", "writers/1"))
+    worker.emit(LeaseDenied("it may write", False))
+    assert server.state == (STARTING, "it may write")
+    worker.emit(LeaseDenied("it writes", True))
+    assert server.state == (REFUSED, "it writes")
+    assert server.status.is_leased_elsewhere and not server.status.lease_token and not server.vault().claimed
+    worker.emit(LeaseRenewed("k", "writers/2"))
+    worker.emit(ArchiveReady(10))
+    assert (server.state, server.status.lease_token, server.status.is_leased_elsewhere) == (
+        (OK, ""),
+        "writers/2",
+        False,
+    )
+    assert server.tokens == [("k", "writers/1"), ("k", "writers/2")]
+
+
+def test_error_is_cleared_by_progress(server):
+    server.ready()
+    server.worker().emit(ArchiveError("no route"))
+    assert server.state == (UNAVAILABLE, "no route")
+    server.ship(10)
+    assert server.state == (OK, "")
 
 
 @pytest.mark.parametrize(
-    ("shipped", "fields", "is_followed"),
+    ("event", "pause", "state"),
+    [
+        (ArchiveError("no route"), False, UNAVAILABLE),
+        (ArchiveReady(10), False, BROKEN),
+        (ArchiveReady(10), True, PAUSED),
+    ],
+)
+def test_missed_entries_make_a_working_vault_broken(server, event, pause, state):
+    server.tick()
+    server.worker().emit(EntriesMissed(3, 5))
+    server.worker().emit(event)
+    server.change_vault(pause=pause)
+    server.tick()
+    assert (server.vault().missing, server.status.display_state) == ([3, 5], state)
+
+
+def test_failed_worker_is_restarted_after_a_delay(server):
+    server.ready()
+    server.worker().fail("another cluster's vault")
+    assert server.state == (REFUSED, "another cluster's vault")
+    server.tick(times=int(RESTART_DELAY_S) - 1)
+    assert len(server.workers) == 1
+    server.tick()
+    assert len(server.workers) == 2
+
+
+def test_failed_worker_is_restarted_at_once_if_the_vault_moves(server):
+    server.ready()
+    server.worker().fail("another cluster's vault")
+    server.change_vault(url="file:///elsewhere")
+    server.tick()
+    assert (server.state, len(server.workers)) == ((STARTING, ""), 2)
+
+
+def test_worker_is_replaced_only_if_it_is_both_behind_and_silent(server):
+    server.ready()
+    server.tick(times=200)
+    server.tick(entries=1, times=50)
+    first = server.worker()
+    first.last_output_s = server.clock.seconds()
+    server.tick(times=60)
+    assert not first.is_killed
+    server.tick()
+    assert first.is_killed and server.status.state == UNAVAILABLE
+    server.tick(entries=1, times=61)
+    assert len(server.workers) == 2 and not server.worker().is_killed
+
+
+def test_stall_timer_restarts_after_catching_up(server):
+    server.ready(9)
+    server.tick(times=50)
+    server.ship(10)
+    server.tick()
+    server.tick(entries=1, times=60)
+    assert not server.workers[0].is_killed
+
+
+def test_worker_is_stopped_when_its_vault_is_paused_or_removed(server):
+    server.ready()
+    server.change_vault(retention={"keep_images": 3})
+    server.tick()
+    assert not server.worker().is_killed
+    server.change_vault(pause=True)
+    server.tick(times=2)
+    assert server.worker().is_killed and server.state == (PAUSED, "")
+    server.change_vault(pause=False)
+    server.tick()
+    server.apply(VAULTS.delete("main"))
+    server.tick()
+    assert [worker.is_killed for worker in server.workers] == [True, True] and server.archiver.statuses == {}
+
+
+def test_state_of_the_old_location_is_discarded_when_a_vault_moves(server):
+    """Otherwise log would be released that the new location lacks."""
+    server.ready()
+    old = server.worker()
+    server.change_vault(url="file:///elsewhere")
+    server.tick(entries=5)
+    old.emit(SegmentArchived(15, 7))
+    assert (server.archiver.keep_from(), server.status.shipped_index, server.status.label) == (11, None, None)
+    assert old.is_killed and server.worker().request.vault.access.url == "file:///elsewhere"
+    server.ship(15)
+    assert server.archiver.keep_from() == 16
+
+
+def test_each_change_of_state_is_logged_once(server, caplog):
+    caplog.set_level("INFO", "rewinddb.backup")
+    server.ready()
+    for event, levels in (
+        (ArchiveError("no route"), ["WARNING"]),
+        (ArchiveReady(10, LABEL, "it is open"), ["INFO", "WARNING"]),
+        (ArchiveReady(10, LABEL), ["WARNING"]),
+        (LeaseDenied("it may write", False), []),
+        (LeaseDenied("it writes", True), ["ERROR"]),
+        (ArchiveReady(10, LABEL), ["INFO"]),
+        (LateSegmentDeleted(3, 5), ["WARNING", "WARNING"]),
+    ):
+        caplog.clear()
+        server.worker().emit(event)
+        server.worker().emit(event)
+        assert [record.levelname for record in caplog.records] == levels
+    caplog.clear()
+    for reason in ("damaged", "damaged", "gone"):
+        server.worker().fail(reason)
+        server.tick(times=int(RESTART_DELAY_S))
+    server.archiver.stop()
+    assert [record.args for record in caplog.records] == [("main", "damaged"), ("main", "gone")]
+
+
+# -- archive lag
+
+
+def test_gap_counts_from_the_start_until_the_position_is_known(server):
+    server.tick(times=3)
+    assert server.gap == 2
+
+
+def test_gap_counts_from_when_the_vault_was_last_complete(server):
+    server.ready()
+    server.tick(times=30)
+    assert server.gap == 0
+    server.tick(entries=3, times=2)
+    server.tick()
+    assert server.gap == 3
+    server.ship(13)
+    assert server.gap == 2
+    server.ship(16)
+    assert server.gap == 0
+
+
+def test_idle_time_does_not_evict_samples(monkeypatch):
+    monkeypatch.setattr(archiver_module, "MAX_SAMPLES", 5)
+    server = Server()
+    server.ready()
+    server.tick(entries=1)
+    server.tick(times=20)
+    assert server.gap == 21
+
+
+def test_new_leader_counts_the_gap_from_the_first_missing_change(server):
+    server.ready(3)
+    assert server.gap == 0, "the missing entries change no data"
+    server.log.changes = {4: server.now_ms - 9000, 7: server.now_ms - 5000, 10: server.now_ms + 5000}
+    assert server.gap == 9
+    del server.log.changes[4]
+    assert server.gap == 9, "the log is read once per position"
+    for shipped, gap_s in ((6, 5), (9, 0)):
+        server.ship(shipped)
+        assert server.gap == gap_s
+
+
+def test_samples_from_an_earlier_leadership_are_discarded(server):
+    server.ready()
+    server.archiver.stop()
+    server.advance(3600)
+    server.log.archivable_index, server.log.changes = 500, {500: server.now_ms}
+    server.ready(499)
+    assert server.gap == 1
+
+
+def test_gap_of_a_paused_vault_grows_also_under_the_next_leader(server):
+    server.ready()
+    server.tick(entries=5)
+    server.ship(15)
+    server.change_vault(pause=True)
+    server.tick()
+    assert server.gap == 0, "the reported position takes precedence over the recorded one"
+    server.tick(entries=1, times=3)
+    assert server.gap == 3
+    server.archiver.stop()
+    server.log.changes = {11: server.now_ms - 90_000}
+    server.tick()
+    assert server.gap == 91
+
+
+@pytest.mark.parametrize(
+    ("shipped", "fields", "is_contiguous"),
     [
         (19, {}, True),
         (18, {}, False),
@@ -376,156 +368,45 @@ def test_an_impossible_vault_is_never_made(world):
         (19, {"pause": True, "noted_index": 10}, True),
     ],
 )
-def test_whether_a_log_that_begins_at_20_goes_on_where_a_vault_ends(world, shipped, fields, is_followed):
-    """In doubt it does."""
-    world.state.first_index, world.state.archivable_index = 20, 30
-    assert world.archiver.is_contiguous("a")
+def test_contiguity_with_a_log_that_starts_at_20(server, shipped, fields, is_contiguous):
+    server.log.first_index, server.log.archivable_index = 20, 30
+    assert server.archiver.is_contiguous("main")
     if shipped is not None:
-        world.ready("a", shipped)
-    world.amend("a", fields)
-    world.tick()
-    assert world.archiver.is_contiguous("a") == is_followed
+        server.ready(shipped)
+    server.change_vault(**fields)
+    server.tick()
+    assert server.archiver.is_contiguous("main") == is_contiguous
 
 
-def test_a_child_is_told_of_its_vault_the_log_and_the_places_of_older_vaults(world):
-    """Of two that were added at once the one with the lower key is older, and one of an earlier version is."""
-    for name, added_ms in (("b", 5), ("c", 5), ("d", 1), ("e", None), ("unread", 1)):
-        world.add(name)
-        world.amend(name, {"label": None if name == "unread" else {"id": name}})
-        if added_ms:
-            world.amend(name, {"added": time_at(added_ms)})
-    world.tick()
-    assert [sorted(world.worker(name).job["others"]) for name in "bcde"] == [["d", "e"], ["b", "d", "e"], ["e"], []]
-    told = {"job": "ship", "log": "/log", "cluster_id": "c1", "start_after": 10, "others": {"e": {"id": "e"}}}
-    assert world.worker("d").job == {**told, **vault_job_fields(world.documents["d"])}
-    world.state.first_index, world.state.is_idle = 4, False
-    world.tick(entries=2)
-    assert world.worker("d").orders == [{"first_index": 4, "last_index": 12, "terms": [(4, 1)], "quiet_ms": None}]
+# -- log retention
 
 
-def test_the_row_of_a_vault_before_and_after_it_has_said_something(world):
-    settings = {
-        name: value for name, value in world.documents["a"].items() if not name.endswith(("index", "claimed", "label"))
-    }
-    unknown = {"state": STARTING, "error": None, "gap": None, "shipped_index": None, "inventory": None}
-    assert world.row("a") == {**settings, **unknown}
-    for _ in range(3):
-        world.tick()
-    assert world.row("a") == {**settings, **unknown, "gap": 2}
-    world.worker("a").hear({"event": "ready", "index": 8, "label": {"id": "place"}, "warning": "it is open"})
-    for index in (9, 10):
-        world.ship("a", index)
-    [row] = vault_rows(world.archiver, world.documents, {"a": {"images": []}})
-    assert row == {**settings, **unknown, "state": OK, "gap": 0, "shipped_index": 10, "inventory": {"images": []}}
-    status = world.archiver.statuses["a"]
-    assert (status.bytes, status.warning, status.label) == (14, "it is open", {"id": "place"})
-    assert world.documents["a"]["label"] == {"id": "place"}
+def test_log_is_retained_from_the_archived_position(server):
+    assert server.archiver.keep_from() == 11
+    server.ready(8)
+    server.tick(entries=30)
+    assert server.archiver.keep_from() == 9
+    server.ship(20)
+    assert server.archiver.keep_from() == 21
+    server.change_vault(required=False)
+    assert server.archiver.keep_from() is None
 
 
-def test_each_trouble_and_its_end_are_in_the_servers_log_once(world, caplog):
-    caplog.set_level("INFO", "rewinddb.backup")
-    world.ready("a")
-    for event in (
-        {"event": "error", "message": "no route"},
-        {"event": "ready", "index": 10, "warning": "it is open"},
-        {"event": "ready", "index": 10, "warning": ""},
-        {"event": "others_write", "message": "it may write", "is_seen": False},
-        {"event": "others_write", "message": "it writes", "is_seen": True},
-        {"event": "ready", "index": 10},
-    ):
-        for _ in range(2):
-            world.worker("a").hear(event)
-    for why in ("damaged", "damaged", "gone"):
-        world.worker("a").done.errback(RewindError(why))
-        world.clock.s += RESTART_DELAY_S
-        world.tick()
-    world.archiver.stop()
-    assert caplog.messages == [
-        "vault a: no route",
-        "vault a is back",
-        "vault a: it is open",
-        "vault a: it is no longer open to others",
-        "the log is not shipped to vault a: it writes",
-        "vault a is back",
-        "the log is no longer shipped to vault a: damaged",
-        "the log is no longer shipped to vault a: gone",
-    ]
-
-
-def test_a_sign_is_worth_nothing_once_another_server_writes(world):
-    world.ready("a")
-    world.worker("a").hear({"event": "sign", "key": "k", "sign": "writers/1"})
-    world.worker("a").hear({"event": "others_write", "message": "it writes", "is_seen": True})
-    assert (world.archiver.lease_token("a"), world.archiver.lease_token("gone")) == ("", "")
-
-
-def test_a_vault_that_was_refused_is_tried_at_once_when_it_is_changed(world):
-    world.ready("a")
-    world.worker("a").done.errback(RewindError("another cluster's vault"))
-    world.amend("a", {"url": "file:///elsewhere"})
-    world.tick()
-    assert (world.row("a")["state"], world.row("a")["error"], len(world.launcher.started)) == (STARTING, None, 2)
-    del world.documents["a"]
-    world.tick()
-    assert world.worker("a").is_killed
-
-
-@pytest.mark.parametrize("catches_up", [False, True])
-def test_the_patience_with_a_vault_begins_anew(world, catches_up):
-    """When it falls behind again, and for the child that follows one that hung."""
-    world.ready("a", 9)
-    for _ in range(50 if catches_up else 62):
-        world.tick()
-    if catches_up:
-        world.ship("a", 10)
-    else:
-        assert world.row("a")["state"] == UNAVAILABLE
-    world.tick()
-    worker = world.worker("a")
-    for _ in range(60):
-        world.tick(entries=1)
-    assert not worker.is_killed
-
-
-def test_a_gap_is_counted_by_the_clock_however_long_the_log_was_quiet(monkeypatch):
-    monkeypatch.setattr("rewinddb.backup.service.archiver.MAX_SAMPLES", 5)
-    world = World()
-    world.add("a")
-    world.ready("a")
-    world.tick(entries=1)
-    for _ in range(20):
-        world.tick()
-    assert world.row("a")["gap"] == 21
-
-
-def test_the_gap_of_a_vault_that_catches_up_with_a_new_leader_shrinks(world):
-    """The log is read once for each entry that the vault ends with. A time that is yet to come is no gap."""
-    now_ms = world.clock.ms() + 1000
-    world.state.changes = {4: now_ms - 9000, 7: now_ms - 5000, 10: now_ms + 5000}
-    world.ready("a", 3)
-    assert world.row("a")["gap"] == 9
-    del world.state.changes[4]
-    assert world.row("a")["gap"] == 9
-    for shipped, gap_s in ((6, 5), (9, 0)):
-        world.ship("a", shipped)
-        assert world.row("a")["gap"] == gap_s
-
-
-def test_only_required_vaults_that_are_behind_hold_log_and_lose_it(world, caplog):
+def test_only_required_lagging_vaults_retain_log_and_lose_it_at_the_limit(server, caplog):
     for name in ("behind", "complete", "optional"):
-        world.add(name, required=name != "optional")
-    world.tick(entries=30)
+        server.add_vault(name, required=name != "optional")
+    server.tick(entries=30)
     for name, index in (("behind", 35), ("complete", 40), ("optional", 12)):
-        world.ship(name, index)
-    statuses = world.archiver.statuses.values()
-    assert [world.archiver.retained_bytes(status) for status in statuses] == [30_000, 5_000, 0, 0]
-    assert world.archiver.keep_from() == 11 and not any(status.is_log_released for status in statuses)
-    world.max_log_bytes = 29_999
-    assert world.archiver.keep_from() is world.archiver.keep_from() is None
+        server.ship(index, name)
+    statuses = server.archiver.statuses.values()
+    assert [server.archiver.retained_bytes(status) for status in statuses] == [30_000, 5_000, 0, 0]
+    assert server.archiver.keep_from() == 11 and not any(status.is_log_released for status in statuses)
+    server.log_limit = 29_999
+    assert server.archiver.keep_from() is server.archiver.keep_from() is None
     assert [status.is_log_released for status in statuses] == [True, True, False, False]
-    assert [message.split()[1] for message in caplog.messages] == ["a", "behind"]
-    world.worker("a").hear({"event": "missed", "first": 11, "last": 20})
-    assert not world.archiver.statuses["a"].is_log_released and "vault a lacks the log entries 11 to 20" in caplog.text
+    assert [record.args[0] for record in caplog.records] == ["main", "behind"]
+    server.worker().emit(EntriesMissed(11, 20))
+    assert not server.status.is_log_released
 
 
 @pytest.mark.parametrize(
@@ -537,48 +418,12 @@ def test_only_required_vaults_that_are_behind_hold_log_and_lose_it(world, caplog
         (9, RECORD_INTERVAL_BYTES, 10),
     ],
 )
-def test_a_note_is_made_after_many_entries_or_many_bytes(world, shipped, log_bytes, noted):
-    """And nothing is written without news."""
-    world.ready("a")
-    before, world.state.bytes_from = world.documents["a"], {11: log_bytes}.get
-    world.tick()
-    world.ship("a", shipped)
-    assert world.documents["a"]["noted_index"] == noted and (world.documents["a"] is before) == (noted == 10)
-
-
-@pytest.mark.parametrize(
-    ("event", "fields", "state"),
-    [
-        ({"event": "error", "message": "no route"}, {"missing": [3, 5]}, UNAVAILABLE),
-        ({"event": "ready", "index": 10}, {"missing": [3, 5]}, BROKEN),
-        ({"event": "ready", "index": 10}, {"missing": [3, 5], "pause": True}, "paused"),
-    ],
-)
-def test_that_a_vault_needs_an_image_is_its_state_only_while_it_could_take_one(world, event, fields, state):
-    world.tick()
-    world.worker("a").hear(event)
-    world.amend("a", fields)
-    world.tick()
-    assert world.row("a")["state"] == state
-
-
-def test_a_vault_that_has_everything_has_no_gap_between_two_ticks_nor_when_it_is_paused(world):
-    """What it has said counts before what was noted."""
-    world.ready("a")
-    world.tick(entries=5)
-    world.ship("a", 15)
-    for fields in ({}, {"pause": True}):
-        world.amend("a", fields)
-        world.tick()
-        world.clock.s += 0.5
-        assert world.row("a")["gap"] == 0
-
-
-def test_a_label_is_noted_once(world):
-    """Each note is an entry that is shipped in turn."""
-    world.tick()
-    world.worker("a").hear({"event": "ready", "index": 10, "label": {"id": "place"}})
-    noted = world.documents["a"]
-    world.tick()
-    world.ship("a", 10)
-    assert world.documents["a"] is noted
+def test_position_is_committed_after_many_entries_or_bytes(server, shipped, log_bytes, noted):
+    server.ready()
+    server.tick()
+    server.log.bytes_from = lambda index: log_bytes
+    server.ship(shipped)
+    assert (server.vault().noted_index, server.proposals) == (noted, 1 if noted == 10 else 2)
+    server.archiver.stop()
+    server.log_limit = log_bytes
+    assert server.archiver.keep_from() == noted + 1, "as on any other member"

@@ -1,23 +1,27 @@
-"""Each figure for Prometheus is what the service knows, and there is none of what it does not know."""
+"""The Prometheus metrics of backups. Unknown values are omitted."""
 
 from types import SimpleNamespace
 
 import pytest
 
+from rewinddb.backup.service.documents import TASKS, new_task
 from rewinddb.backup.service.metrics import BackupCollector
 from rewinddb.backup.service.recovery_window import RecoveryWindow
 from rewinddb.backup.service.summary import BackupSummary, VaultSummary
+from rewinddb.server.jobs.documents import Timestamp, replace
+from tests.backup.service.kit import ScriptedServer
 
 COUNTS = {"backups successful": 2, "backups failed": 1}
 
 
-def figures(summary=None, tasks=()):
-    backups = dict(enumerate({"state": state} for state in ("successful", "failed", "running", "successful")))
-    service = SimpleNamespace(
-        summary=lambda: summary,
-        records=SimpleNamespace(now_ms=lambda: 90_000, documents={"backups": backups}.get),
-        backup_issues=SimpleNamespace(newest=lambda collection, fits: next(filter(fits, tasks), None)),
-    )
+def metrics(summary=None, tasks=()):
+    server = ScriptedServer()
+    server.now_ms = 90_000
+    for at, state in enumerate(("successful", "failed", "running", "successful")):
+        server.add_backup(str(at), state=state)
+    for task in tasks:
+        server.put(TASKS, replace(new_task("", [], 0, "admin"), finished=Timestamp.at(0), **task))
+    service = SimpleNamespace(summary=lambda: summary, records=server.documents)
     return {
         " ".join([sample.name.removeprefix("rewinddb_"), *sample.labels.values()]): sample.value
         for metric in BackupCollector(service).collect()
@@ -25,10 +29,10 @@ def figures(summary=None, tasks=()):
     }
 
 
-def test_the_figures_of_a_summary():
+def test_summary_is_exported():
     main = VaultSummary("1", "main", "", "ok", True, 1.5, 40, 700, 3, None, None)
     far = VaultSummary("2", "far", "", "refused", False, 80.0, 20, 300, None, None, None)
-    assert figures(BackupSummary([None] * 4, 55.0, [main, far], RecoveryWindow(30_000))) == {
+    assert metrics(BackupSummary([None] * 4, 55.0, [main, far], RecoveryWindow(30_000))) == {
         **COUNTS,
         "backup_alarms": 4,
         "backup_age_seconds": 55,
@@ -45,10 +49,10 @@ def test_the_figures_of_a_summary():
     }
 
 
-@pytest.mark.parametrize("reach", [None, RecoveryWindow(None)])
-def test_what_is_not_known_has_no_figure(reach):
-    assert figures() == COUNTS
-    assert figures(BackupSummary([], None, [], reach)) == {**COUNTS, "backup_alarms": 0}
+@pytest.mark.parametrize("window", [None, RecoveryWindow(None)])
+def test_unknown_values_are_omitted(window):
+    assert metrics() == COUNTS
+    assert metrics(BackupSummary([], None, [], window)) == {**COUNTS, "backup_alarms": 0}
 
 
 @pytest.mark.parametrize(
@@ -59,6 +63,6 @@ def test_what_is_not_known_has_no_figure(reach):
         ("failed", None, 0, 0),
     ],
 )
-def test_the_time_to_restore_is_that_of_the_slowest_vault_in_the_last_drill(state, result, success, seconds):
+def test_restore_time_is_that_of_the_slowest_vault(state, result, success, seconds):
     tasks = [{"task": "verify"}, {"task": "drill", "state": state, "result": result}]
-    assert figures(tasks=tasks) == {**COUNTS, "drill_success": success, "drill_restore_seconds": seconds}
+    assert metrics(tasks=tasks) == {**COUNTS, "drill_success": success, "drill_restore_seconds": seconds}

@@ -1,4 +1,4 @@
-"""What people are told of how far back they can go, before they have to."""
+"""The recovery window: how it is computed, described and reported as an issue."""
 
 import pytest
 
@@ -8,20 +8,20 @@ from rewinddb.backup.service.recovery_window import (
     describe_window,
     recovery_window_issues,
 )
+from rewinddb.backup.vaults.inventory import SelectionWindow, VaultListing
 
 HOUR_MS, DAY_MS = 3_600_000, 86_400_000
 NOW_MS = 100 * DAY_MS
 TABLES = [("shop", "items"), ("shop", "carts"), ("logs", "events")]
 
 
-def vault(**since):
-    """What a vault holds: days ago, for everything or by the name of a database or table."""
-    return {
-        "reaches": [
-            {"selection": [] if name == "everything" else [name.replace("__", ".")], "since_ms": NOW_MS - ago * DAY_MS}
-            for name, ago in since.items()
-        ]
-    }
+def vault(**days):
+    """A listing with windows of so many days, for everything or for a database or table."""
+    windows = [
+        SelectionWindow([] if name == "everything" else [name.replace("__", ".")], NOW_MS - ago * DAY_MS)
+        for name, ago in days.items()
+    ]
+    return VaultListing(url="", reaches=windows)
 
 
 def test_what_leads_furthest_back_counts():
@@ -29,9 +29,6 @@ def test_what_leads_furthest_back_counts():
     assert compute_recovery_window(
         NOW_MS - DAY_MS, [vault(everything=9), vault(everything=5)], TABLES
     ) == RecoveryWindow(NOW_MS - 9 * DAY_MS)
-    assert compute_recovery_window(NOW_MS - DAY_MS, [{}], TABLES) == RecoveryWindow(NOW_MS - DAY_MS), (
-        "a member of an earlier version listed it"
-    )
     assert compute_recovery_window(None, [], TABLES) == RecoveryWindow(None)
 
 

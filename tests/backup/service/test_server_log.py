@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from rewinddb.backup.service.wiring import SCAN_BYTES, ServerLog
+from rewinddb.backup.service.archiver import SCAN_BYTES, ServerLog
 from rewinddb.consensus.messages import ENTRY_OVERHEAD_BYTES, Entry, EntryKind
 from rewinddb.model.effect import encode
 from tests.backup.service.checkpoints.kit import KeptServer

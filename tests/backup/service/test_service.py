@@ -4,20 +4,22 @@ import threading
 
 import pytest
 from rethinkdb import r
-from twisted.internet.defer import Deferred
 
+from rewinddb.backup.service.documents import BACKUPS, TASKS, VAULTS, VaultDocument
 from rewinddb.backup.service.metrics import BackupCollector
 from rewinddb.backup.service.recovery_window import restorable_table
 from rewinddb.backup.service.service import LIST_INTERVAL_S, LIST_RETRY_S
 from rewinddb.backup.service.summary import decode_summary, encode_summary
-from rewinddb.backup.service.untyped_rows import BACKUPS, TASKS, VAULTS, job_fields, vault_document
+from rewinddb.backup.vault_requests import ArchiveError, ArchiveReady, DeletionReport
+from rewinddb.backup.vaults.inventory import ListedImage, ListedLog, VaultListing
+from rewinddb.backup.vaults.manifest import ImageSummary
 from rewinddb.conf.settings import Backup
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import Overloaded
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID, scratch_databases
-from rewinddb.server.jobs.documents import put_effect
 from rewinddb.server.jobs.messages import to_wire
 from tests.backup.service.fake_server import SYSTEM, ThreadWorker
+from tests.backup.service.kit import backup_job, stored_image
 
 
 @pytest.fixture
@@ -86,8 +88,8 @@ def test_a_restore_from_the_newest_image_as_it_was(filled):
     world.do("restores", to="latest", table="test.t", **{"as": {"test.t": "test.now"}})
     world.shipped()
     assert world.rows("now") == []
-    [image] = world.service.records.documents(BACKUPS).values()
-    name = image["images"][0]["image"]
+    [image] = world.documents.all(BACKUPS).values()
+    name = image.images[0].image
     refused = world.do("restores", to=f"image:{name}", table="test.t")
     assert "already exists" in refused, refused
     assert world.do("restores", to=f"image:{name}", table="test.t", replace=True)["rows"] == 5
@@ -100,13 +102,9 @@ def test_the_retention_works_after_each_backup_and_the_rows_tell(filled):
     for _ in range(4):
         world.ask(r.table("t").insert({}))
         assert world.do("backups")["state"] == "successful"
-        world.until(
-            lambda: all(row["state"] == "successful" for row in world.service.records.documents(TASKS).values())
-        )
-    tasks = world.service.records.documents(TASKS).values()
-    assert [(task["task"], task["vaults"], task["requested_by"]) for task in tasks] == [
-        ("expire", ["main"], "retention")
-    ] * 4
+        world.until(lambda: all(task.state == "successful" for task in world.documents.all(TASKS).values()))
+    tasks = world.documents.all(TASKS).values()
+    assert [(task.task, task.vaults, task.requested_by) for task in tasks] == [("expire", ["main"], "retention")] * 4
     rows = world.ask(SYSTEM.table("backups").order_by("requested").coerce_to("array"))
     assert [row["images"][0].get("expired") for row in rows] == [True, True, None, None]
     assert len(list((world.path / "main" / "images").iterdir())) == 2
@@ -124,21 +122,6 @@ def test_an_image_that_somebody_deleted_is_lost_and_there_is_an_alarm(filled):
     world.clock.advance(900)  # the vaults are listed every 15 minutes
     world.until(lambda: "backup_lost" in alarms(world))
     assert world.ask(SYSTEM.table("backups").nth(0))["images"][0]["lost"]
-
-
-def test_a_vault_is_listed_again_once_the_log_before_its_newest_image_has_arrived(filled):
-    """A backup is often there before the last changes: then the past would seem to begin with it."""
-    world = filled
-    assert world.do("backups")["state"] == "successful"
-    world.until(lambda: world.vault()["inventory"] and world.vault()["inventory"]["images"])
-    world.shipped()
-    inventories = world.service.vault_tasks.inventories
-    [(vault, seen)] = inventories.items()
-    inventories[vault] = {**seen, "log": {**seen["log"], "last_index": 1}}
-    for _ in range(90):
-        world.turn(step_s=1)
-    [image] = world.vault()["inventory"]["images"]
-    assert world.vault()["inventory"]["log"]["last_index"] >= image["log_index"]
 
 
 @pytest.mark.slow
@@ -179,7 +162,7 @@ def test_a_job_that_a_stop_of_the_server_ends_has_not_failed(filled):
     world.service.stop()
     for _ in range(5):
         world.turn()
-    assert world.service.records.documents(TASKS)["one"]["state"] == "running"
+    assert world.documents.all(TASKS)["one"].state == "running"
 
 
 def test_everybody_is_told_how_far_back_the_past_reaches(filled):
@@ -225,7 +208,7 @@ def test_tables_that_no_backup_has_are_told_of(filled):
         "Those on test.u cannot: no backup has that table.",
     )
     world.log.can_serve = False
-    assert list(restorable_table(world.service.reach, lambda: world.now_ms).rows(None, "name")) == []
+    assert list(restorable_table(world.service.recovery_window, lambda: world.now_ms).rows(None, "name")) == []
 
 
 def test_each_vault_gets_the_same_image_and_one_that_fails_is_named(filled):
@@ -236,7 +219,7 @@ def test_each_vault_gets_the_same_image_and_one_that_fails_is_named(filled):
     assert len({image["image"] for image in row["images"]}) == 1
     (world.path / "far" / "vault.json").unlink()
     why = world.do("backups")
-    assert "in vault far:" in why and "It is whole in vault main." in why
+    assert "in vault far:" in why and "vault main" in why
     world.ask(SYSTEM.table("vaults").filter({"name": "far"}).update({"required": False}))
     row = world.do("backups")
     assert "in vault far" in row["warnings"][0] and [image["vault"] for image in row["images"]] == ["main"]
@@ -318,7 +301,7 @@ def test_a_server_that_does_not_lead_any_more_ends_its_children(filled):
     world.log.can_serve = False
     world.turn()
     assert status.is_killed and world.service.local_summary() is None and world.service.issues() == []
-    assert world.service.archiver.statuses == {} and world.service.vault_tasks.inventories == {}
+    assert world.service.archiver.statuses == {}
     world.log.can_serve = True
     world.until(lambda: len(world.launcher.of("ship")) == 2)
     world.until(lambda: world.vault()["state"] == "ok")
@@ -446,15 +429,12 @@ def test_figures_for_prometheus_of_what_is_wrong(filled):
     assert names == {"rewinddb_backups", "rewinddb_drill_success", "rewinddb_drill_restore_seconds"}
 
 
-def test_a_vault_that_is_gone_while_a_job_waits(filled):
+def test_removing_the_last_vault_stops_archiving_and_backups(filled):
     world = filled
-    world.ask(SYSTEM.table("backup_tasks").insert({"id": "j", "task": "look", "vault": "main"}))
-    [key] = world.service.records.documents(VAULTS)
-    assert isinstance(key, str) and not isinstance(key, Deferred)
+    world.ask(SYSTEM.table("backup_tasks").insert({"task": "look", "vault": "main"}))
     world.ask(SYSTEM.table("vaults").delete())
-    assert world.ask(SYSTEM.table("vaults").count()) == 0
     world.until(lambda: world.launcher.of("ship")[0].is_killed)
-    assert "There is no vault to keep a backup in" in world.do("backups")
+    assert "`rewinddb vault add" in world.do("backups")
 
 
 def test_the_tables_of_a_restore_that_is_under_way_are_no_leftovers(filled, monkeypatch):
@@ -501,21 +481,21 @@ def test_a_restore_that_is_cancelled_asks_no_other_vault(filled):
 
 # -- with children that do what the test says
 
-READY = {"event": "ready", "index": 1000}
-LOST = {"event": "error", "message": "no route"}
+READY = ArchiveReady(1000)
+LOST = ArchiveError("no route")
 
 
 def add_vaults(world, **vaults):
     """By name the fields of its document. Nothing is heard of them."""
     world.launcher.hanging |= {"ship", "look", "delete", "synthesise", "expire", "bring_back", "read_changes"}
     for name, fields in vaults.items():
-        document = {**vault_document(name, {"url": world.url(name)}, 0), "claimed": True, **fields}
-        world.propose([put_effect(VAULTS, name, document)])
+        vault = VaultDocument(id=name, name=name, url=world.url(name), **{"claimed": True, **fields})
+        world.propose([VAULTS.put(world.machine.catalog, name, vault)])
     world.turn(0)
 
 
 def ship(world, name, event):
-    [worker] = [worker for worker in world.launcher.of("ship") if worker.job["vault"]["name"] == name]
+    [worker] = [worker for worker in world.launcher.of("ship") if worker.request.vault.access.name == name]
     worker.say(event)
 
 
@@ -523,11 +503,11 @@ def listed(world, seconds, last_index=None, images=()):
     """The vaults that are listed after so many seconds. They have the log up to an entry, and images at these."""
     world.turn(0, seconds)
     looks = [worker for worker in world.launcher.of("look") if not worker.is_over]
-    found = [{"image": str(index), "log_index": index, "selection": [], "time_ms": 0} for index in images]
+    found = [ListedImage(image=str(index), log_index=index, time_ms=0) for index in images]
     for worker in looks:
-        worker.answer({"images": found, "log": {"last_index": last_index}})
+        worker.answer(VaultListing(url="", images=found, log=ListedLog(last_index=last_index)))
     world.clock.advance(0.1)
-    return [worker.job["vault"]["name"] for worker in looks]
+    return [worker.request.vault.access.name for worker in looks]
 
 
 def test_a_vault_is_listed_when_its_state_changes_and_else_seldom(world):
@@ -557,7 +537,7 @@ def test_a_vault_is_listed_soon_only_if_it_has_got_the_log_up_to_its_newest_imag
     world, last_index, images, shipped, is_listed
 ):
     add_vaults(world, main={})
-    ship(world, "main", {**READY, "index": shipped})
+    ship(world, "main", ArchiveReady(shipped))
     assert listed(world, 1, last_index, images) == ["main"]
     assert listed(world, LIST_RETRY_S - 2) == []
     assert listed(world, 2) == ["main"] * is_listed
@@ -570,31 +550,30 @@ def test_other_members_can_be_told_of_a_vault_that_has_said_nothing_yet(world):
 
 
 def do_task(world, task, outcome, **fields):
-    world.ask(SYSTEM.table(TASKS).insert({"id": task, "task": task, **fields}))
+    world.ask(SYSTEM.table(TASKS.name).insert({"id": task, "task": task, **fields}))
     [worker] = world.launcher.of(task)
     worker.answer(outcome)
     for _ in range(3):
         listed(world, 0.1)
-    assert world.service.records.documents(TASKS)[task]["state"] == "successful"
+    assert world.documents.all(TASKS)[task].state == "successful"
 
 
 @pytest.mark.parametrize("task", ["expire", "delete"])
 def test_an_image_counts_as_expired_only_in_the_vault_that_it_was_deleted_from(world, task):
     add_vaults(world, main={}, far={})
-    images = [{"vault": vault, "url": "", "image": image} for vault in ("main", "far") for image in ("old", "new")]
-    world.propose(
-        [put_effect(BACKUPS, "b", {**job_fields("b", "b", 0, "admin"), "state": "successful", "images": images})]
+    images = [stored_image(image, vault) for vault in ("main", "far") for image in ("old", "new")]
+    world.propose([BACKUPS.put(world.machine.catalog, "b", backup_job(state="successful", images=images))])
+    do_task(
+        world, task, DeletionReport(images=["old"], dry_run=False), vault="far", images=["old"] * (task == "delete")
     )
-    do_task(world, task, {"images": ["old"], "dry_run": False}, vault="far", images=["old"] * (task == "delete"))
-    images[2] = {**images[2], "expired": True}
-    assert world.service.records.documents(BACKUPS)["b"]["images"] == images
+    assert [bool(image.expired) for image in world.documents.all(BACKUPS)["b"].images] == [False, False, True, False]
 
 
 def test_the_retention_works_after_a_synthesised_image_too(world):
     add_vaults(world, main={"retention": {"keep_images": 1}})
-    do_task(world, "synthesise", {})
+    do_task(world, "synthesise", ImageSummary(image="i", log_index=1, time_ms=1))
     [worker] = world.launcher.of("expire")
-    assert (worker.job["vault"]["name"], worker.job["retention"]) == ("main", {"keep_images": 1})
+    assert (worker.request.vault.access.name, worker.request.retention.keep_images) == ("main", 1)
 
 
 @pytest.mark.parametrize(

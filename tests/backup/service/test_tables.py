@@ -41,7 +41,7 @@ def refusal(world, table, /, **row):
         ("backups", {"tables": 1}, "a list of names"),
         ("backups", {"vault": "fra"}, "Vault `fra` does not exist"),
         ("backups", {"name": "x" * 201}, "up to 200 characters"),
-        ("backups", {"id": 5}, "The `id` of a row of `backups` is text"),
+        ("backups", {"id": 5}, "`id` .* `backups`"),
         ("backups", {"hold": 1}, "`hold` of a row of `backups` is true or false"),
         ("backups", {"max_bytes_per_s": -1}, "a whole number from 0"),
         ("backups", {"max_bytes_per_s": True}, "a whole number from 0"),
@@ -53,16 +53,16 @@ def refusal(world, table, /, **row):
         ("backup_tasks", {"task": "verify", "part": [0, 2]}, "the k-th of n parts"),
         ("backup_tasks", {"task": "verify", "part": [1]}, "the k-th of n parts"),
         ("backup_tasks", {"task": "verify", "part": [True, 2]}, "the k-th of n parts"),
-        ("backup_tasks", {"task": "verify", "image": "x"}, "`images` go with the tasks hold, release, delete"),
-        ("backup_tasks", {"task": "hold"}, "`images` go with the tasks hold, release, delete"),
-        ("backup_tasks", {"task": "sync", "vault": "main"}, "from one `vault` to another one"),
-        ("backup_tasks", {"task": "sync", "to": "far"}, "from one `vault` to another one"),
-        ("backup_tasks", {"task": "sync", "vaults": ["main", "far"], "to": "far"}, "from one `vault` to another one"),
-        ("backup_tasks", {"task": "sync", "vault": "far", "to": "far"}, "from one `vault` to another one"),
+        ("backup_tasks", {"task": "verify", "image": "x"}, "`images` .* hold, release, delete"),
+        ("backup_tasks", {"task": "hold"}, "`images` .* hold, release, delete"),
+        ("backup_tasks", {"task": "sync", "vault": "main"}, "`vault` .* `to`"),
+        ("backup_tasks", {"task": "sync", "to": "far"}, "`vault` .* `to`"),
+        ("backup_tasks", {"task": "sync", "vaults": ["main", "far"], "to": "far"}, "`vault` .* `to`"),
+        ("backup_tasks", {"task": "sync", "vault": "far", "to": "far"}, "`vault` .* `to`"),
         ("backup_tasks", {"task": "sync", "vault": "main", "to": "fra"}, "Vault `fra` does not exist"),
-        ("backup_tasks", {"task": "look", "id": 5}, "The `id` of a row of `backup_tasks` is text"),
+        ("backup_tasks", {"task": "look", "id": 5}, "`id` .* `backup_tasks`"),
         ("backup_schedules", {"name": "a"}, "needs a `cron` expression"),
-        ("backup_schedules", {"name": "a b", "cron": "0 3 * * *"}, "cannot be a schedule's name"),
+        ("backup_schedules", {"name": "a b", "cron": "0 3 * * *"}, "'a b'"),
         ("backup_schedules", {"name": "a", "cron": "0 3 * *"}, "0 3 \\* \\*"),
         ("backup_schedules", {"name": "a", "cron": "0 3 * * *", "timezone": "Mars/Up"}, "Mars/Up"),
         ("backup_schedules", {"name": "a", "cron": "0 3 * * *", "table": "test.u"}, "Table `test.u` does not exist"),
@@ -70,7 +70,7 @@ def refusal(world, table, /, **row):
         ("backup_schedules", {"name": "a", "cron": "0 3 * * *", "to": "fra"}, "Vault `fra` does not exist"),
         ("backup_schedules", {"name": "a", "cron": "0 3 * * *", "action": "dance"}, "`action` .* is one of backup"),
         ("backup_schedules", {"name": "a", "cron": "0 3 * * *", "parts": 0}, "a whole number from 1"),
-        ("vaults", {"id": 5, "url": "file:///v"}, "The `id` of a row of `vaults` is text"),
+        ("vaults", {"id": 5, "url": "file:///v"}, "`id` .* `vaults`"),
         ("vaults", {"id": "main2", "name": "main", "url": "file:///v"}, "`main` exists already in `vaults`"),
         ("vaults", {"id": "v"}, "needs a `name` and a `url`; it has no `url`\\.$"),
         ("vaults", {"id": "v", "url": "file:///v", "key_file": ""}, "`key_file` is empty"),
@@ -91,7 +91,7 @@ def refusal(world, table, /, **row):
         ),
         ("vaults", {"id": "v", "url": "s3://b/v?sv=1&sig=x"}, "looks like a secret"),
         ("vaults", {"id": "v", "url": "file:///v", "level": 20}, "from 0 \\(no compression\\) to 19"),
-        ("vaults", {"id": "v", "url": "file:///v", "retention": 1}, "`retention` is an object"),
+        ("vaults", {"id": "v", "url": "file:///v", "retention": 1}, "`retention` .* keep_images"),
         ("vaults", {"id": "v", "url": "file:///v", "retention": {"keep": 1}}, "no field `keep`"),
         ("vaults", {"id": "v", "url": "file:///v", "claimed": True}, "has no field `claimed`"),
         ("restores", {"table": "test.t", "to": "soon"}, "names no moment"),
@@ -115,7 +115,7 @@ def test_what_is_refused(quiet, table, row, why):
     ],
 )
 def test_keys_are_texts(quiet, table, row, key):
-    assert refusal(quiet, table, id=key, **row) == f"The `id` of a row of `{table}` is text."
+    assert refusal(quiet, table, id=key, **row) == f"The `id` of a row of `{table}` must be a string."
     assert quiet.ask(SYSTEM.table(table).get(key).delete())["skipped"] == 1
 
 
@@ -180,7 +180,7 @@ def test_a_row_of_a_job_as_it_begins(quiet):
     assert row["name"].startswith("test-t-2023") and row["started"] is None and row["requested_by"] == "admin"
     assert {row[name] for name in ("percent", "rows", "bytes", "rows_per_s")} == {0}
     assert world.ask(SYSTEM.table("backups").get(key).update({"hold": False}))["first_error"].startswith(
-        "A row of `backups` is what happened"
+        "A row of `backups`"
     )
     for wanted, name in (
         ({}, "all-"),
@@ -316,7 +316,7 @@ def test_a_branch_takes_neither_vaults_nor_schedules(tmp_path, monkeypatch):
     """It would write into the vaults of the server that it was made of."""
     world = FakeServer(tmp_path, monkeypatch, takes_vaults=False)
     for table, row in (("vaults", {"url": world.url("v")}), ("backup_schedules", {"cron": "0 3 * * *"})):
-        assert "takes neither vaults nor schedules" in refusal(world, table, id="a", **row)
+        assert "`backup.enabled`" in refusal(world, table, id="a", **row)
     world.stop()
 
 

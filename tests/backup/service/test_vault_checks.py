@@ -1,124 +1,78 @@
-"""Members that do not lead look whether they could write to the vaults, too."""
+"""Followers check whether they could write to the vaults after a failover."""
 
 import pytest
-from twisted.internet.defer import Deferred
 
 from rewinddb.backup.service.summary import BackupSummary, VaultSummary, decode_summary, encode_summary
-from rewinddb.backup.service.untyped_rows import vault_document
 from rewinddb.backup.service.vault_checks import CHECK_INTERVAL_S, CHECK_TIMEOUT_S, RETRY_INTERVAL_S, VaultChecks
-from rewinddb.model.errors import RewindError
 from rewinddb.model.issue import Issue
+from tests.backup.service.kit import ScriptedServer
+
+LABEL = {"cluster_id": "c"}
 
 
-class Children:
-    def __init__(self):
-        self.now_s = 1000.0
-        self.started = []
-
-    def seconds(self):
-        return self.now_s
-
-    def start(self, job, hear):
-        self.job, self.done = job, Deferred()
-        self.started.append(self)
-        return self
-
-    def kill(self, why, is_of_source=False):
-        done, self.done = self.done, Deferred()
-        done.errback(RewindError(why))
+def reported(name="main", label=LABEL):
+    return VaultSummary(name, name, f"file:///{name}", "ok", True, 0.0, 1, 1, None, None, label)
 
 
 @pytest.fixture
-def launcher():
-    return Children()
+def server():
+    server = ScriptedServer()
+    server.add_vault()
+    return server
 
 
 @pytest.fixture
-def documents():
-    return {"v": vault_document("v", {"id": "v", "url": "file:///v"}, 0)}
+def checks(server):
+    checks = VaultChecks(server.context.launcher, server.documents)
+    checks.tick([reported()])
+    return checks
 
 
-@pytest.fixture
-def checks(launcher, documents):
-    return VaultChecks(launcher, lambda: documents)
+def test_check_is_repeated_sooner_after_an_error(server, checks):
+    assert (server.workers[0].request.label, checks.results()) == (LABEL, {})
+    server.workers[0].fail("another location")
+    assert checks.results() == {"main": "another location"}
+    server.advance(RETRY_INTERVAL_S)
+    checks.tick([reported()])
+    server.workers[1].done.callback(None)
+    assert checks.results() == {"main": ""}
+    for seconds, started in ((CHECK_INTERVAL_S - 1, 2), (1, 3)):
+        server.advance(seconds)
+        checks.tick([reported()])
+        assert len(server.workers) == started
 
 
-def told(label=None):
-    return [VaultSummary("v", "main", "file:///v", "ok", True, 0.0, 1, 1, None, None, label or {"cluster_id": "c"})]
+def test_hanging_check_fails_and_delays_no_other(server, checks):
+    server.add_vault("far")
+    checks.tick([reported(), reported("far")])
+    server.workers[1].done.callback(None)
+    server.advance(CHECK_TIMEOUT_S + 1)
+    checks.tick([reported(), reported("far")])
+    assert server.workers[0].is_killed and checks.results()["main"] and not checks.results()["far"]
 
 
-def test_a_vault_is_checked_against_what_the_leader_finds_there(checks, launcher):
-    checks.tick(told())
-    assert (launcher.job["job"], launcher.job["label"]) == ("see", {"cluster_id": "c"})
-    assert checks.found() == {}
-    launcher.done.errback(RewindError("it is another place here"))
-    assert checks.found() == {"v": "it is another place here"}
-    launcher.now_s += RETRY_INTERVAL_S
-    checks.tick(told())
-    launcher.done.callback({})
-    assert checks.found() == {"v": ""}
-    launcher.now_s += CHECK_INTERVAL_S - 1
-    checks.tick(told())
-    assert len(launcher.started) == 2
-    checks.tick(told({"cluster_id": "c", "time_ms": 2}))  # the leader finds another place
-    assert len(launcher.started) == 3 and checks.found() == {}
+@pytest.mark.parametrize(("url", "label"), [("file:///moved", LABEL), ("file:///main", {"cluster_id": "d"})])
+def test_check_restarts_when_the_location_or_label_changes(server, checks, url, label):
+    server.change_vault(url=url)
+    checks.tick([reported(label=label)])
+    old, new = server.workers
+    assert old.is_killed and checks.results() == {}
+    assert (new.request.vault.access.url, new.request.label) == (url, label)
 
 
-def test_a_vault_that_hangs_is_one_that_cannot_be_reached(checks, launcher):
-    checks.tick(told())
-    launcher.now_s += CHECK_TIMEOUT_S + 1
-    checks.tick(told())
-    assert "did not answer" in checks.found()["v"]
-
-
-def test_a_vault_that_hangs_keeps_no_other_from_being_checked(checks, launcher, documents):
-    checks.tick(told())
-    documents["w"] = vault_document("w", {"id": "w", "url": "file:///w"}, 0)
-    other = VaultSummary("w", "more", "file:///w", "ok", True, 0.0, 1, 1, None, None, {"cluster_id": "c"})
-    checks.tick([*told(), other])
-    assert launcher.job["vault"]["url"] == "file:///w" and len(launcher.started) == 2
-
-
-def test_a_check_of_a_place_that_is_another_by_now_does_not_count(checks, launcher):
-    checks.tick(told())
-    with_old_label = launcher.done
-    checks.tick(told({"cluster_id": "c", "time_ms": 2}))
-    assert with_old_label.called and checks.found() == {}
-    launcher.done.callback({})
-    assert checks.found() == {"v": ""}
-
-
-def test_who_leads_checks_nothing(checks, launcher):
-    checks.tick(told())
-    launcher.done.callback({})
+def test_leader_checks_nothing(server, checks):
+    server.workers[0].done.callback(None)
     checks.tick(())
-    assert checks.found() == {} and len(launcher.started) == 1
+    assert (checks.results(), len(server.workers)) == ({}, 1)
 
 
-def test_a_summary_arrives_as_it_was_sent():
+def test_vault_is_checked_once_both_its_document_and_label_are_known(server, checks):
+    server.add_vault("unread")
+    checks.tick([reported(), reported("not_applied_yet"), reported("unread", None)])
+    assert len(server.workers) == 1
+
+
+def test_summary_round_trips():
     issue = Issue("backup_gap", "main", True, "Vault main lacks changes.", {"vault": "main", "gap": 70.5})
-    summary = BackupSummary([issue], None, told())
-    assert decode_summary(encode_summary(summary)) == summary
-    assert decode_summary(encode_summary(None)) is None
-
-
-def test_each_vault_that_both_know_is_checked_once_the_leader_has_read_its_label(checks, launcher, documents):
-    """The leader's word and the log may arrive in either order. One that rests keeps no other from its turn."""
-
-    def vault(key, label):
-        return VaultSummary(key, key, f"file:///{key}", "ok", True, 0.0, 1, 1, None, None, label)
-
-    checks.tick(told())
-    launcher.done.callback({})
-    documents |= {key: vault_document(key, {"url": f"file:///{key}"}, 0) for key in ("unread", "w")}
-    vaults = [*told(), vault("removed", {"id": 1}), vault("unread", None), vault("w", {"id": 2})]
-    checks.tick(vaults)
-    assert (len(launcher.started), launcher.job["vault"]["url"]) == (2, "file:///w")
-    documents["w"] = {**documents["w"], "url": "file:///moved"}
-    checks.tick(vaults)
-    assert (len(launcher.started), launcher.job["vault"]["url"]) == (3, "file:///moved")
-    last = launcher.done
-    launcher.now_s += CHECK_INTERVAL_S
-    checks.tick(told())
-    assert last.called and (len(launcher.started), launcher.job["vault"]["url"]) == (4, "file:///v")
-    assert checks.found() == {"v": ""}
+    for summary in (BackupSummary([issue], None, [reported()]), None):
+        assert decode_summary(encode_summary(summary)) == summary

@@ -1,148 +1,107 @@
-"""What is told of backups is what the vaults have: an image that is gone does not count, whatever was said once."""
+"""A backup counts only while a vault has it, whatever its job once reported."""
 
 import pytest
-from twisted.internet.defer import DeferredLock, succeed
 
-from rewinddb.backup.service.untyped_rows import BACKUPS, SUCCESSFUL, VAULTS, job_fields, time_at, vault_document
+from rewinddb.backup.service.documents import BACKUPS
 from rewinddb.backup.service.vault_inventory import VaultInventory
-from rewinddb.model.catalog import Catalog
-from rewinddb.server.jobs.documents import SystemDocuments
+from rewinddb.server.jobs.documents import Timestamp, time_at
+from tests.backup.service.kit import ScriptedServer, listing, stored_image
 
 
-class World:
-    """One vault, `main`, and a clock."""
-
+class Server(ScriptedServer):
     def __init__(self):
-        self.catalog = Catalog()
-        self.now_ms = 1_000_000_000
-        self.records = SystemDocuments(
-            lambda: self.catalog, self.propose, lambda: True, lambda: self.now_ms, lambda: None, DeferredLock()
-        )
-        self.inventories = {}
-        self.vault_inventory = VaultInventory(self.records, self.inventories)
-        self.add_vault()
+        super().__init__()
+        self.inventory = VaultInventory(self.documents)
+        self.add_vault(added=Timestamp.at(self.now_ms))
 
-    def propose(self, effects):
-        for effect in effects:
-            self.catalog.apply(effect)
-        return succeed(None)
-
-    def add_vault(self):
-        document = vault_document("main", {"id": "main", "url": "file:///v"}, 0)
-        self.records.put(VAULTS, "main", {**document, "added": time_at(self.now_ms)})
-
-    @property
-    def vault(self):
-        return self.records.documents(VAULTS)["main"]
-
-    def back_up(self, name, **fields):
-        """A backup that is finished now."""
-        image = {"vault": "main", "url": "file:///v", "image": name, **fields.pop("image", {})}
-        row = {**job_fields(name, name, self.now_ms, "admin"), "databases": [], "tables": [], "images": [image]}
-        self.records.put(BACKUPS, name, {**row, "state": SUCCESSFUL, "finished": time_at(self.now_ms), **fields})
-
-    def look(self, *images):
-        """The vault is seen to hold these: (name, time in milliseconds)."""
-        listed = [{"image": name, "time_ms": time_ms, "selection": []} for name, time_ms in images]
-        self.inventories["main"] = {"images": listed, "seen": time_at(self.now_ms)}
+    def list(self, vault="main", selection=(), **ages_s):
+        """Records a listing, a second later, of base backups that are given as name=age."""
+        self.advance(1)
+        times_ms = {name: self.now_ms - 1000 * age_s for name, age_s in ages_s.items()}
+        self.inventory.record(self.vault(vault), listing(selection, **times_ms), self.now_ms)
 
     def lost(self):
-        return [image["image"] for _, image in self.vault_inventory.lost(self.vault)]
+        return [image.image for _, image in self.inventory.lost(self.vault())]
+
+    def has_lost_all(self):
+        return self.inventory.has_lost_all(self.vault())
 
 
 @pytest.fixture
-def world():
-    return World()
+def server():
+    return Server()
 
 
-def test_the_age_is_that_of_the_newest_image_that_is_there(world):
-    assert world.vault_inventory.age_s() is None
-    world.back_up("a")
-    world.now_ms += 5000
-    assert world.vault_inventory.age_s() == 5.0  # as long as nobody has looked
-    world.look(("old", world.now_ms - 60_000))
-    assert world.vault_inventory.age_s() == 60.0
-    assert world.lost() == ["a"] and not world.vault_inventory.has_lost_all(world.vault)
-    world.now_ms += 1000
-    world.back_up("b")  # after the look
-    assert world.vault_inventory.age_s() == 0.0
-    world.now_ms += 1000
-    world.look()
-    assert world.vault_inventory.age_s() is None and world.vault_inventory.has_lost_all(world.vault)
+def test_age_is_that_of_the_newest_existing_backup(server):
+    assert server.inventory.age_s() is None
+    server.add_backup("a")
+    server.advance(5)
+    assert server.inventory.age_s() == 5
+    server.list(old=60)
+    assert (server.inventory.age_s(), server.lost(), server.has_lost_all()) == (60, ["a"], False)
+    server.add_backup("after_the_listing")
+    assert (server.inventory.age_s(), server.lost()) == (0, ["a"])
+    server.list()
+    assert (server.inventory.age_s(), server.has_lost_all()) == (None, True)
 
 
-def test_a_vault_that_was_emptied_and_added_anew_has_no_backup(world):
-    world.back_up("a")
-    world.now_ms += 1000
-    world.look(("a", world.now_ms))
-    world.now_ms += 1000
-    world.add_vault()
-    assert world.vault_inventory.inventory(world.vault) is None and world.vault_inventory.age_s() is None
-    assert not world.vault_inventory.has_lost_all(world.vault)  # that is not known before it was looked at
-    world.now_ms += 1000
-    world.look()
-    assert world.vault_inventory.has_lost_all(world.vault)
+def test_listing_from_before_the_vault_was_added_again_is_ignored(server):
+    server.add_backup("a")
+    server.list(a=0)
+    server.advance(1)
+    server.add_vault(added=Timestamp.at(server.now_ms))
+    assert (server.inventory.listing(server.vault()), server.inventory.age_s()) == (None, None)
+    assert not server.has_lost_all()
+    server.list()
+    assert server.has_lost_all()
 
 
-def test_rows_of_backups_say_which_images_are_lost(world):
-    world.back_up("a")
-    world.back_up("b", image={"expired": True})
-    world.back_up("c", tables=["test.t"])
-    world.now_ms += 1000
-    world.look(("a", world.now_ms))
-    rows = world.vault_inventory.backup_rows(world.records.documents(BACKUPS).values())
-    assert {row["id"]: row["images"][0].get("lost", False) for row in rows} == {"a": False, "b": False, "c": True}
+def test_listing_that_started_earlier_does_not_replace_a_later_one(server):
+    server.list()
+    server.inventory.record(server.vault(), listing(expired_meanwhile=0), server.now_ms - 1)
+    assert server.inventory.listing(server.vault()).images == []
 
 
-def test_an_image_that_a_wrong_clock_dated_tells_nothing(world):
-    world.look(("ahead", world.now_ms + 200_000_000), ("good", world.now_ms - 1000))
-    assert world.vault_inventory.age_s() == 1.0
+def test_missing_vault_is_shown_with_only_its_url(server):
+    server.inventory.record(server.vault(), None, 5)
+    assert server.inventory.as_row("main") == {"url": "file:///main", "images": [], "seen": time_at(5)}
+
+
+@pytest.mark.parametrize(("ahead_s", "age_s"), [(200_000, 1), (5, 0)])
+def test_backup_dated_in_the_future_counts_only_within_a_day(server, ahead_s, age_s):
+    server.list(ahead=-ahead_s, good=1)
+    assert server.inventory.age_s() == age_s
 
 
 @pytest.mark.parametrize(
     "fields",
-    [{"image": {"vault": "far"}}, {"image": {"url": "file:///old"}}, {"image": {"expired": True}}, {"finished": None}],
+    [
+        {"images": [stored_image("a", vault="far", url="file:///main")]},
+        {"images": [stored_image("a", url="file:///old")]},
+        {"images": [stored_image("a", expired=True)]},
+        {"finished": None},
+    ],
 )
-def test_what_is_not_in_this_place_neither_counts_nor_is_lost(world, fields):
-    world.back_up("a", **fields)
-    assert world.vault_inventory.age_s() is None
-    world.now_ms += 1000
-    world.look()
-    assert world.lost() == []
+def test_backup_elsewhere_expired_or_unfinished_neither_counts_nor_is_lost(server, fields):
+    server.add_backup("a", **fields)
+    assert server.inventory.age_s() is None
+    server.list()
+    assert server.lost() == []
 
 
-@pytest.mark.parametrize("part", [{"databases": ["shop"]}, {"tables": ["shop.orders"]}])
-def test_an_image_of_a_part_is_none_of_the_whole_server(world, part):
-    world.back_up("a", **part)
-    assert world.vault_inventory.age_s() is None
-    world.now_ms += 1000
-    world.look(("b", world.now_ms))
-    world.inventories["main"]["images"][0]["selection"] = ["shop"]
-    assert world.vault_inventory.age_s() is None
-    assert world.lost() == ["a"] and not world.vault_inventory.has_lost_all(world.vault)
+@pytest.mark.parametrize("selection", [{"databases": ["shop"]}, {"tables": ["shop.orders"]}])
+def test_partial_backup_does_not_count_as_full(server, selection):
+    server.add_backup("a", **selection)
+    assert server.inventory.age_s() is None
+    server.list(selection=["shop"], b=0)
+    assert (server.inventory.age_s(), server.lost(), server.has_lost_all()) == (None, ["a"], False)
 
 
-def test_the_newest_image_of_all_vaults_counts_and_one_is_lost_only_where_it_is_gone(world):
-    world.records.put(VAULTS, "far", vault_document("far", {"url": "file:///far"}, 0))
-    images = [
-        {"vault": name, "url": url, "image": "a"} for name, url in (("far", "file:///far"), ("main", "file:///v"))
-    ]
-    world.back_up("a", images=images)
-    world.now_ms += 9000
-    world.look(("a", world.now_ms - 9000), ("b", world.now_ms - 4000))
-    world.inventories["far"] = world.inventories["main"]
-    world.look(("c", world.now_ms - 7000))
-    world.now_ms += 1
-    assert world.vault_inventory.age_s() == pytest.approx(4.001)
-    [row] = world.vault_inventory.backup_rows(world.records.documents(BACKUPS).values())
-    assert row["images"] == [images[0], {**images[1], "lost": True}]
-    world.look(("a little ahead", world.now_ms + 5000))
-    assert world.vault_inventory.age_s() == 0
-
-
-def test_a_backup_that_ended_after_a_listing_began_is_not_lost(world):
-    world.look()
-    for name in ("at once", "later"):
-        world.back_up(name)
-        world.now_ms += 1000
-    assert world.lost() == []
+def test_backup_is_marked_lost_only_in_the_vault_that_lacks_it(server):
+    server.add_vault("far")
+    server.add_backup("a", images=[stored_image("a", "far"), stored_image("a")])
+    server.list("far", a=9, b=4)
+    server.list(c=7)
+    assert server.inventory.age_s() == 5
+    [row] = server.inventory.mark_lost(server.stored(BACKUPS).values())
+    assert [image.get("lost") for image in row["images"]] == [None, True]

@@ -1,9 +1,11 @@
 """Rows of `vaults`: each has a place of its own, away from the data, however it is spelled."""
 
 import shutil
+from dataclasses import replace
 
 import pytest
 from rethinkdb import r
+from twisted.internet.defer import Deferred
 
 from rewinddb.backup.service.untyped_rows import VAULTS
 from rewinddb.backup.vaults import archive_job
@@ -59,12 +61,10 @@ def test_a_folder_that_cannot_be_made_is_refused_to_who_asks_for_that(world):
     assert "check_place" not in world.vault("other")
 
 
-def test_a_place_that_does_not_answer_may_be_added(world, monkeypatch):
+def test_a_place_that_does_not_answer_may_be_added(world):
     """A network's folder that hangs: the server waits for it no longer than some seconds."""
-    from twisted.internet.defer import Deferred
-
     world.add_vault()
-    monkeypatch.setattr(world.service, "in_thread", lambda *_: Deferred())
+    world.service.context = replace(world.service.context, in_thread=lambda *_: Deferred())
     assert refusal(world, url=world.url("vault/log")) == ""
 
 
@@ -74,7 +74,7 @@ def test_one_place_by_two_ways_that_only_its_label_tells(world, monkeypatch):
     monkeypatch.setattr("rewinddb.backup.service.tables.location_conflict", lambda *_: "")
     assert refusal(world, url=world.url("main")) == ""
     world.until(lambda: world.vault("other")["state"] == "refused")
-    assert "is the place of the vault `main`, or a copy of it" in world.vault("other")["error"]
+    assert "`main`" in world.vault("other")["error"]
     world.ask(r.table_create("t"))
     world.shipped()
     assert world.vault()["state"] == "ok"

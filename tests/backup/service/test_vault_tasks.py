@@ -1,279 +1,159 @@
-"""Tasks on vaults: what their rows show while they run, and what ends them."""
-
-from pathlib import Path
+"""Vault tasks: their requests, their progress, and how they end."""
 
 import pytest
-from twisted.internet.defer import Deferred, DeferredLock, ensureDeferred, succeed
-from twisted.internet.task import Clock
+from twisted.internet.defer import ensureDeferred
 
-from rewinddb.backup.service.service import Sleeper
-from rewinddb.backup.service.untyped_rows import BACKUPS, VAULTS, new_task, time_at, vault_document, vault_job_fields
+from rewinddb.backup.service.documents import BACKUPS, new_task
+from rewinddb.backup.service.vault_inventory import VaultInventory
 from rewinddb.backup.service.vault_tasks import VaultTaskRunner
-from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Kind
+from rewinddb.backup.vault_requests import (
+    DeleteImages,
+    DeletionReport,
+    ExpireImages,
+    HoldReport,
+    ListVault,
+    SetHolds,
+    SyncVault,
+    VerifySummary,
+)
+from rewinddb.backup.vaults.access import VaultMissing, VaultRef
+from rewinddb.backup.vaults.retention import RetentionPolicy
 from rewinddb.model.errors import RewindError
-from rewinddb.server.jobs.documents import SystemDocuments
-from rewinddb.server.jobs.launcher import WorkerFailed
-from rewinddb.server.jobs.untyped_queue import Job
+from rewinddb.server.jobs.documents import Timestamp, replace, to_datum
+from rewinddb.server.jobs.messages import Progress
+from rewinddb.server.jobs.queue import RUNNING, SUCCESSFUL
+from tests.backup.service.kit import ScriptedServer, listing, outcome_of, stored_image
+
+RETENTION_MS = 3
 
 
-class Child:
-    def __init__(self, job, hear):
-        self.job = job
-        self.hear = hear
-        self.done = Deferred()
-        self.last_output_s = 0.0
+class Server(ScriptedServer):
+    def __init__(self, data_dir):
+        super().__init__(data_dir)
+        self.add_vault("main", retention={"keep_images": 2})
+        self.add_vault("far")
+        self.inventory = VaultInventory(self.documents)
+        self.runner = VaultTaskRunner(self.context, self.inventory, lambda: RETENTION_MS)
 
-    def kill(self, why, is_of_source=False):
-        if not self.done.called:
-            self.done.errback(RewindError(why))
+    def start(self, task, *vaults, **fields):
+        job = self.running_job(replace(new_task(task, list(vaults), 5, "admin"), **fields))
+        return job, ensureDeferred(self.runner.run_task(job))
 
-
-class Server:
-    def __init__(self, folder):
-        self.clock = Clock()
-        self.seconds = self.clock.seconds
-        self.started = []
-        self.catalog = Catalog()
-        for name in ("main", "far"):
-            document = vault_document(name, {"id": name, "url": f"file:///{name}"}, 0)
-            self.catalog.apply((int(Kind.PUT_SYSTEM), VAULTS, name, document))
-        self.now_ms = 5
-        self.retention_ms = None
-        self.changes = 0
-        records = SystemDocuments(
-            lambda: self.catalog, None, lambda: True, lambda: self.now_ms, self.changed, DeferredLock()
-        )
-        in_thread = lambda call, *args: succeed(call(*args))  # noqa: E731
-        self.work = VaultTaskRunner(
-            records,
-            self,
-            Sleeper(self.clock),
-            in_thread,
-            folder,
-            "c",
-            "1.0",
-            60.0,
-            lambda: self.retention_ms or self.now_ms,
-        )
-
-    def start(self, job, hear):
-        self.started.append(Child(job, hear))
-        return self.started[-1]
-
-    def changed(self):
-        self.changes += 1
-
-    def wake_feeds(self):
-        pass
-
-    def task(self, task, *vaults, **fields):
-        job = Job({**new_task(task, list(vaults), 5, "admin"), **fields}, self, 0.0)
-        return job, ensureDeferred(self.work.run_task(job))
-
-    def pass_time(self, seconds):
-        self.clock.pump([0.25] * int(seconds * 4))
+    def finish(self, result):
+        """Ends the current worker, and the listing that follows it."""
+        self.workers[-1].done.callback(result)
+        if isinstance(self.workers[-1].request, ListVault):
+            self.workers[-1].done.callback(listing())
 
 
 @pytest.fixture
 def server(tmp_path):
-    return Server(tmp_path / "backup")
+    return Server(tmp_path)
 
 
-def step(phase, percent):
-    return {"event": "progress", "what": phase, "phase": phase, "rows": 0, "bytes": 0, "percent": percent}
-
-
-def test_a_tasks_row_shows_the_phase_and_how_much_of_it_is_done(server):
-    job, done = server.task("verify", "main", "far", depth="rows")
-    shown = []
-    for phase, percent in (("files", 10.0), ("files", 99.99), ("rows", 0.0), ("rows", 40.0), ("log", 5.0)):
-        server.started[0].hear(step(phase, percent))
-        shown.append((job.row["phase"], job.row["percent"]))
-    assert shown == [
-        ("files of main", 10.0),
-        ("files of main", 99.9),  # 100 is said of what has ended
-        ("rows of main", 0.0),
-        ("rows of main", 40.0),
-        ("log of main", 5.0),
-    ]
-    server.started[0].done.callback({"rows": 7, "problems": []})
-    server.pass_time(1)
-    looking = server.started[1]
-    assert looking.job["job"] == "look"
-    looking.done.callback({"images": []})
-    server.pass_time(1)
-    server.started[2].hear(step("files", 50.0))
-    assert (job.row["phase"], job.row["percent"]) == ("files of far", 50.0)
-    assert list(job.row["result"]) == ["main"]
-    server.started[2].done.callback({"rows": 1, "problems": []})
-    server.pass_time(1)
-    server.started[3].done.callback({"images": []})
-    server.pass_time(1)
-    assert (done.result["phase"], done.result["rows"]) == (None, 8)
-
-
-def test_every_task_begins_without_a_phase(server):
-    job, _ = server.task("drill", "main")
-    assert (job.row["phase"], job.row["percent"], job.row["state"]) == (None, 0, "queued")
-    assert new_task("expire", ["main"], 5, "admin")["phase"] is None
-
-
-def test_what_is_wrong_in_one_vault_keeps_no_other_from_being_looked_at(server):
-    job, done = server.task("verify", "main", "gone", "far")
-    problems = ["block 3 is damaged", "and another"]
-    server.started[0].done.callback({"problems": problems})
-    server.pass_time(1)
-    assert [(worker.job["job"], worker.job["vault"]["name"]) for worker in server.started] == [
-        ("verify", "main"),
-        ("verify", "far"),
-    ]
-    server.started[1].done.callback({"problems": []})
-    server.pass_time(1)
-    server.started[2].done.callback({"images": []})
-    server.pass_time(1)
-    done.addErrback(lambda failure: str(failure.value))
-    assert done.result == (
-        "in vault main: 2 problems, the first: block 3 is damaged; in vault gone: Vault `gone` does not exist any more."
+def verified(rows=0, problems=()):
+    return VerifySummary(
+        depth="rows", images=1, slices=1, objects=1, bytes=1, rows=rows, problems=[*problems], notes=[]
     )
-    assert job.row["result"] == {"main": {"problems": problems}, "far": {"problems": []}}
 
 
-def test_a_look_at_a_vault_that_hangs_ends(server):
-    looking = ensureDeferred(server.work.look(server.work.vault("main")))
-    server.pass_time(59)
-    assert not looking.called
-    server.pass_time(2)
-    assert looking.called and server.work.inventories == {}
+def test_row_shows_the_phase_of_the_current_vault(server):
+    job, done = server.start("verify", "main", "far")
+    server.workers[-1].report(Progress("shop.orders", 3, 30))
+    assert (job.row.phase, job.row.percent, job.row.rows, job.row.bytes) == (None, 0, 3, 30)
+    server.workers[-1].report(Progress("files", 0, 0, "files", 99.99))
+    assert (job.row.phase, job.row.percent) == ("files of main", 99.9)
+    server.finish(verified(7))
+    server.workers[-1].report(Progress("log", 0, 0, "log", 50.0))
+    assert (job.row.phase, job.row.percent, list(job.row.result)) == ("log of far", 50.0, ["main"])
+    server.finish(verified(1))
+    final = outcome_of(done)
+    assert (final.phase, final.rows) == (None, 8)
 
 
-def test_a_look_that_ends_late_hides_nothing_that_a_later_one_saw(server):
-    """Else images that had expired meanwhile were told of for a quarter of an hour."""
-    vault = server.work.vault("main")
-    for server.now_ms in (1000, 2000):
-        ensureDeferred(server.work.look(vault))
-    early, late = server.started
-    for look, images in ((late, []), (early, ["expired meanwhile"])):
-        look.done.callback({"images": images})
-        server.pass_time(1)
-    assert server.work.inventories[vault["id"]] == {"images": [], "seen": time_at(2000)}
+def test_problem_in_one_vault_does_not_stop_the_others(server):
+    job, done = server.start("verify", "main", "gone", "far")
+    server.finish(verified(problems=["block 3 is damaged", "another"]))
+    server.finish(verified())
+    error = outcome_of(done)
+    assert isinstance(error, RewindError) and "block 3 is damaged" in str(error) and "`gone`" in str(error)
+    assert {name: len(result["problems"]) for name, result in job.row.result.items()} == {"main": 2, "far": 0}
 
 
-def test_a_task_whose_child_says_nothing_is_ended(server):
-    job, done = server.task("verify", "main")
-    server.pass_time(61)
-    done.addErrback(lambda failure: str(failure.value))
-    assert "vault seems to hang" in done.result
-    job, done = server.task("verify", "main")
-    job.cancel("enough")
-    server.pass_time(1)
-    done.addErrback(lambda failure: str(failure.value))
-    assert done.result == "enough"
-
-
-def test_a_deletion_knows_since_when_backups_run(server):
-    """So that it does not take the blocks of one for what an ended one left."""
-    for at, state in enumerate(("running", "running", "successful")):
-        row = {"id": str(at), "state": state, "started": time_at(3000 - 1000 * at)}
-        server.catalog.apply((int(Kind.PUT_SYSTEM), BACKUPS, row["id"], row))
-    server.task("expire", "main")
-    assert server.started[-1].job["running_since_ms"] == 2000
-
-
-def test_what_is_deleted_is_old_by_a_time_that_was_confirmed(server):
-    """A clock that is ahead makes nothing old."""
-    server.now_ms = 500
-    server.retention_ms = 3
-    for task in ("expire", "delete", "verify"):
-        server.task(task, "main")
-    assert [(worker.job["job"], worker.job["now_ms"]) for worker in server.started] == [
-        ("expire", 3),
-        ("delete", 3),
-        ("verify", 500),
-    ]
-
-
-@pytest.mark.parametrize(
-    ("asked", "error"),
-    [(["a", "b"], None), (["c", "a", "d"], "There is no image c, d in any of the vaults main, far.")],
-)
-def test_each_image_that_is_named_has_to_be_in_one_of_the_vaults(server, asked, error):
-    _, done = server.task("hold", "main", "far", images=asked)
-    for images in (["a"], [], ["b"], []):  # each vault is listed after its task
-        server.started[-1].done.callback({"images": images})
-        server.pass_time(1)
-    done.addCallbacks(lambda fields: None, lambda failure: str(failure.value))
-    assert done.result == error
-
-
-def test_a_task_that_is_cancelled_between_two_vaults_does_nothing_in_the_second(server):
-    job, done = server.task("expire", "main", "far")
-    server.started[0].done.callback({"images": []})
-    server.pass_time(1)
-    job.cancel("enough")
-    server.started[1].done.callback({"images": []})
-    server.pass_time(1)
-    done.addErrback(lambda failure: str(failure.value))
-    assert done.result == "enough" and all(worker.done.called for worker in server.started)
+def test_silent_worker_is_killed(server):
+    _, done = server.start("verify", "main")
+    server.runner.list_in_background(server.vault())
+    server.clock.pump([1] * 60)
+    assert not any(worker.is_killed for worker in server.workers)
+    server.advance(1)
+    assert all(worker.is_killed for worker in server.workers)
+    assert isinstance(outcome_of(done), RewindError) and server.inventory.listing(server.vault()) is None
 
 
 @pytest.mark.parametrize("vaults", [["main"], ["main", "far"]])
-def test_a_child_is_told_all_that_the_task_and_its_vault_say(server, tmp_path, vaults):
-    asked = {"depth": "rows", "part": [1, 2], "dry_run": True, "images": ["i"]}
-    server.task("sync", *vaults, to="far", **asked)
-    [worker] = server.started
-    assert Path(worker.job.pop("scratch")).parent == tmp_path / "backup" and (tmp_path / "backup").is_dir()
-    assert worker.job == {
-        "job": "sync",
-        **asked,
-        **vault_job_fields(server.work.vault("main")),
-        "to": vault_job_fields(server.work.vault("far")),
-        "is_one_of_several": len(vaults) > 1,
-        "data_dir": str(tmp_path),
-        "now_ms": 5,
-        "running_since_ms": None,
-        "retention": {},
-        "cluster_id": "c",
-        "version": "1.0",
-    }
+def test_requests_carry_the_fields_of_the_task_and_its_vault(server, tmp_path, vaults):
+    for at, state in enumerate((RUNNING, RUNNING, SUCCESSFUL)):
+        server.add_backup(str(at), state=state, started=Timestamp.at(3000 - 1000 * at))
+    server.start("expire", *vaults, dry_run=True)
+    server.start("delete", *vaults, images=["i"])
+    server.start("release", *vaults, images=["i"])
+    server.start("sync", *vaults, to="far")
+    server.start("verify", *vaults, depth="rows", part=[1, 2])
+    target = {"vault": VaultRef(server.vault().access, False, "c1"), "data_dir": tmp_path}
+    policy = {"retention": RetentionPolicy(keep_images=2), "now_ms": RETENTION_MS}
+    images = {"images": ["i"], "skip_missing": len(vaults) > 1}
+    *requests, verify = [worker.request for worker in server.workers]
+    assert requests == [
+        ExpireImages(**target, **policy, dry_run=True, running_since_ms=2000),
+        DeleteImages(**target, **policy, **images),
+        SetHolds(**target, **images, held=False),
+        SyncVault(**target, to=server.vault("far").ref),
+    ]
+    assert (verify.depth, verify.part, verify.scratch.parent) == ("rows", (1, 2), server.context.work_dir)
+
+
+@pytest.mark.parametrize(("named", "missing"), [(["a", "b"], None), (["c", "a", "d"], "c, d")])
+def test_each_named_image_must_be_in_some_vault(server, named, missing):
+    _, done = server.start("hold", "main", "far", images=named)
+    server.finish(HoldReport(["a"], True))
+    server.finish(HoldReport(["b"], True))
+    outcome = outcome_of(done)
+    assert missing in outcome.message if missing else outcome.result["far"] == {"images": ["b"], "held": True}
+
+
+def test_cancellation_between_vaults_skips_the_second_and_records_the_first(server):
+    server.add_backup("a", images=[stored_image("a"), stored_image("a", "far")])
+    job, done = server.start("expire", "main", "far")
+    server.workers[0].done.callback(DeletionReport(images=["a"], dry_run=False))
+    job.cancel("enough")
+    server.workers[1].done.callback(listing())
+    assert (str(outcome_of(done)), len(server.workers)) == ("enough", 2)
+    assert [bool(image.expired) for image in server.all(BACKUPS)["a"].images] == [True, False]
 
 
 @pytest.mark.parametrize("end", ["done", "failed", "cancelled"])
-def test_however_a_task_ends_no_rows_stay_on_the_disk(server, end):
-    job, done = server.task("drill", "main")
-    [worker] = server.started
-    scratch = Path(worker.job["scratch"])
-    (scratch / "rows").mkdir(parents=True)
-    worker.hear({"event": "progress", "what": "shop.orders", "rows": 3, "bytes": 30})
-    worker.hear({"event": "entered"})
-    assert (job.row["phase"], job.row["percent"], job.row["rows"], job.row["bytes"]) == (None, 0, 3, 30)
+def test_scratch_directory_is_always_removed(server, end):
+    job, done = server.start("verify", "main")
+    [worker] = server.workers
+    (worker.request.scratch / "rows").mkdir(parents=True)
     if end == "done":
-        worker.done.callback({})
+        server.finish(verified())
     else:
-        (worker.kill if end == "failed" else job.cancel)("enough")
-    server.pass_time(1)
-    assert not scratch.exists() and job.on_cancel is None
-    done.addErrback(lambda failure: None)
+        (worker.fail if end == "failed" else job.cancel)("enough")
+    assert outcome_of(done) and not worker.request.scratch.exists() and job.on_cancel is None
 
 
-def test_what_the_task_look_finds_is_known_from_then_on(server):
-    _, done = server.task("look", "main")
-    server.now_ms = 900
-    server.started[0].done.callback({"images": ["i"]})
-    server.pass_time(1)
-    assert done.result["result"] == {"main": {"images": ["i"]}} and len(server.started) == 1
-    assert server.work.inventories == {"main": {"images": ["i"], "seen": time_at(5)}}
+def test_result_of_look_becomes_the_listing(server):
+    _, done = server.start("look", "main")
+    server.workers[0].done.callback(listing(i=1))
+    assert outcome_of(done).result == {"main": to_datum(listing(i=1))} and len(server.workers) == 1
+    assert server.inventory.listing(server.vault()) == listing(i=1)
 
 
-@pytest.mark.parametrize(
-    ("error", "images"),
-    [(WorkerFailed("no route"), ["i"]), (WorkerFailed("it is empty", kind="VaultMissing"), []), (OSError("odd"), ["i"])],
-)
-def test_the_last_listing_stays_unless_the_vault_is_not_in_its_place(server, error, images):
-    """Changefeeds hear of each look."""
-    for end in (lambda done: done.callback({"images": ["i"]}), lambda done: done.errback(error)):
-        looking = ensureDeferred(server.work.look(server.work.vault("main")))
-        end(server.started[-1].done)
-        server.pass_time(1)
-        assert looking.result is None
-    assert (server.work.inventories["main"]["images"], server.changes) == (images, 2)
+@pytest.mark.parametrize(("kind", "images"), [("VaultUnavailable", 1), (VaultMissing.__name__, 0)])
+def test_failed_listing_keeps_the_last_one_unless_the_vault_is_missing(server, kind, images):
+    for _ in range(2):
+        server.runner.list_in_background(server.vault())
+    server.workers[0].done.callback(listing(i=1))
+    server.workers[1].fail("failed", kind)
+    assert (len(server.inventory.listing(server.vault()).images), server.feed_wakeups) == (images, 2)

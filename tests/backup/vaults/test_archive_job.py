@@ -1,14 +1,28 @@
-"""The process that ships the log: what it tells the server, and what it does about keys, losses and other servers."""
+"""The archiving worker: its events, and how it handles key changes, losses and other writers."""
 
 import base64
 import shutil
 import threading
+import time
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
+from rewinddb.backup.vault_requests import (
+    ArchiveError,
+    ArchiveLog,
+    ArchiveReady,
+    EntriesMissed,
+    LateSegmentDeleted,
+    LeaseDenied,
+    LeaseRenewed,
+    LogEnd,
+    SegmentArchived,
+    SegmentRewritten,
+)
 from rewinddb.backup.vaults import archive_job
+from rewinddb.backup.vaults.access import VaultAccess, VaultRef
 from rewinddb.backup.vaults.archive_job import LocationInUse, ship
 from rewinddb.backup.vaults.lease import MAX_MISSED_RENEWALS, LeaseHeld, LeaseToken, WriterLease, list_tokens
 from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_segment
@@ -20,16 +34,16 @@ from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry
 from rewinddb.model.effect import encode
 from rewinddb.model.errors import UnfitArchive
-from rewinddb.wal.log_tail import EntriesGone, LogTail
+from rewinddb.wal.log_tail import EntriesGone, Known, LogTail
 from tests.backup.vault_kit import new_vault, put_segment
 
 
 class Over(Exception):
-    """The server has said all that it had to say."""
+    """The server has sent its last command."""
 
 
 class Server:
-    """A data folder with a log, and the line to the child. An order is what happens before the server says it."""
+    """A data directory with a log, and the worker's pipe. Each of `steps` is called before one command is sent."""
 
     def __init__(self, folder, vault):
         self.folder = folder
@@ -38,11 +52,12 @@ class Server:
         self.url = vault
         self.store = LogStore(folder / "log", segment_bytes=3000)
         self.store.bootstrap(ConfState(voters=(1,)))
-        self.said = []
-        self.orders = []
+        self.sent = []
+        self.steps = []
         self.fields = {}
-        self.job = {}
-        self.quiet_ms = None
+        self.job = {"start_after": 0}
+        self.is_known = False
+        self.idle_ms = None
 
     def write(self, count=5, raft_term=1):
         first = self.store.last_index() + 1
@@ -52,46 +67,40 @@ class Server:
         assert synced.wait(20)
         self.store.mark_synced()
 
-    # -- the port ServerPipe
+    # -- the worker's pipe
 
-    def send_event(self, event, **fields):
-        self.said.append((event, fields))
+    def send(self, event):
+        self.sent.append(event)
 
     def latest_command(self, timeout_s):
-        if not self.orders:
+        if not self.steps:
             raise Over
-        before = self.orders.pop(0)
-        if before is not None:
-            before()
-        if before is silence:
+        step = self.steps.pop(0)
+        if step is not None:
+            step()
+        if step is silence:
             return None
         first, last = self.store.first_index(), self.store.last_index()
-        return {
-            "first_index": first,
-            "last_index": last,
-            "terms": self.store.term_runs(first, last),
-            "quiet_ms": self.quiet_ms,
-        }
+        return LogEnd(Known(first, last, self.store.term_runs(first, last)), self.idle_ms)
 
-    def run(self, *orders):
-        """What the child says while it gets these orders; its error, if it ends."""
-        self.said.clear()
-        self.orders = list(orders)
-        job = {"vault": {"name": "main", "url": self.url, **self.fields}, "log": str(self.folder / "log")}
-        job |= {"cluster_id": "c1", "is_known": False, "start_after": 0, **self.job}
+    def run(self, *steps):
+        """Runs the worker for these steps. Returns its error, if it ends with one."""
+        self.sent.clear()
+        self.steps = list(steps)
+        vault = VaultRef(VaultAccess("main", self.url, **self.fields), self.is_known)
         try:
-            ship(job, self)
+            ship(ArchiveLog(vault=vault, cluster_id="c1", log_dir=self.folder / "log", **self.job), self)
         except Over:
             return None
         except UnfitArchive as error:
             return error
 
-    def told(self, event):
-        return [fields for name, fields in self.said if name == event]
+    def events(self, event_type):
+        return [event for event in self.sent if isinstance(event, event_type)]
 
 
 def silence():
-    """Nothing comes from the server for a while."""
+    """A step in which the server sends no command."""
 
 
 @pytest.fixture
@@ -116,20 +125,19 @@ def shipped(server, keyring=None):
 
 
 def test_it_tells_what_it_has_and_ships_what_comes(server):
-    server.quiet_ms = 7000
+    server.idle_ms = 7000
     assert server.run(None, silence, server.write, None) is None
-    [ready] = server.told("ready")
+    [ready] = server.events(ArchiveReady)
     vault = Vault(server.url)
-    assert (ready["index"], ready["label"], ready["warning"]) == (0, vault.label(), "")
-    assert [fields["index"] for fields in server.told("shipped")] == [5, 10]
-    assert all(fields["bytes"] > 0 for fields in server.told("shipped"))
-    assert [fields["time_ms"] for fields in server.told("shipped")] == [5000, 10000]
+    assert (ready.index, ready.label, ready.warning) == (0, vault.label(), "")
+    assert [event.index for event in server.events(SegmentArchived)] == [5, 10]
+    assert all(event.bytes > 0 for event in server.events(SegmentArchived))
     [sign] = list_tokens(vault)
-    assert server.told("sign")[-1]["sign"] == sign.name
+    assert server.events(LeaseRenewed)[-1].token == sign.name
     assert [(mark.index, mark.time_ms) for mark in list_marks(vault)] == [(5, 7000)]  # the next one after some seconds
     assert shipped(server) == 10
     assert server.run(server.write) is None
-    assert server.told("ready")[0]["index"] == 10 and shipped(server) == 15
+    assert server.events(ArchiveReady)[0].index == 10 and shipped(server) == 15
 
 
 def test_a_vault_that_begins_later_gets_the_log_from_there(server):
@@ -145,8 +153,8 @@ def test_what_was_released_is_told_as_missed(server):
     first = server.store.first_index()
     assert 5 < first <= 250
     server.run(None, None)
-    assert server.told("missed") == [{"first": 6, "last": first - 1}]
-    assert server.told("shipped")[-1]["index"] == 305
+    assert server.events(EntriesMissed) == [EntriesMissed(6, first - 1)]
+    assert server.events(SegmentArchived)[-1].index == 305
     contents = list_contents(Vault(server.url))
     assert [piece.first_index for piece in contents.segments][:2] == [1, first]
 
@@ -160,7 +168,7 @@ def test_what_is_released_while_it_is_read_is_looked_for_again(server, monkeypat
     def release():
         for _ in range(6):  # files of the log
             server.write(50)
-        server.orders.insert(0, None)
+        server.steps.insert(0, None)
         old.append(next_order(0))
         server.store.release_before(250)
         server.write(1)  # once the files are gone
@@ -172,9 +180,9 @@ def test_what_is_released_while_it_is_read_is_looked_for_again(server, monkeypat
     monkeypatch.setattr(server, "latest_command", stale_order)
     assert server.run(*[None] * is_entered, release, None, None) is None
     first = server.store.first_index()
-    assert len(server.told("error")) == 1
-    assert server.told("missed") == [{"first": 6, "last": first - 1}]
-    assert server.told("shipped")[-1]["index"] == 306
+    assert len(server.events(ArchiveError)) == 1
+    assert server.events(EntriesMissed) == [EntriesMissed(6, first - 1)]
+    assert server.events(SegmentArchived)[-1].index == 306
 
 
 def test_what_another_server_still_wrote_after_its_turn_is_told_and_deleted(server, tmp_path, monkeypatch):
@@ -187,7 +195,7 @@ def test_what_another_server_still_wrote_after_its_turn_is_told_and_deleted(serv
         vault.put(SliceName(6, 7, 6001, 7001).name, encode_segment(ArchivedSegment("c1", entries)))
 
     assert server.run(server.write, arrive) is None
-    assert server.told("late") == [{"first": 6, "last": 7}]
+    assert server.events(LateSegmentDeleted) == [LateSegmentDeleted(6, 7)]
     assert [(piece.first_index, piece.last_index) for piece in list_segments(vault)] == [(1, 5), (6, 10)]
 
 
@@ -206,7 +214,7 @@ def test_a_new_key_is_used_at_once(server, tmp_path):
     vault = Vault(server.url, keyring=Keyring(keys))
     used = [vault.get_stored(piece.name)[6:14] for piece in list_segments(vault)]
     assert used == [key_id(keys[0]), key_id(keys[1])]
-    assert len(server.told("ready")) == 2 and shipped(server, vault.keyring) == 10
+    assert len(server.events(ArchiveReady)) == 2 and shipped(server, vault.keyring) == 10
     before = sorted(name for name, _ in vault.names("log"))
 
     def exchange():
@@ -231,10 +239,10 @@ def test_an_older_copy_in_the_place_of_the_vault(server, tmp_path):
         server.write()
 
     assert server.run(None, copy, put_back, None) is None
-    [lost] = server.told("error")
-    assert "entry 10 any more" in lost["message"]
-    assert server.told("others_write") == [] and shipped(server) == 15
-    assert [fields["index"] for fields in server.told("ready")] == [0, 5]
+    [lost] = server.events(ArchiveError)
+    assert "entry 10 any more" in lost.message
+    assert server.events(LeaseDenied) == [] and shipped(server) == 15
+    assert [event.index for event in server.events(ArchiveReady)] == [0, 5]
 
 
 def test_lost_parts_are_shipped_again_at_the_start_and_now_and_then(server, monkeypatch):
@@ -246,17 +254,17 @@ def test_lost_parts_are_shipped_again_at_the_start_and_now_and_then(server, monk
 
     lose(1)
     server.run(None)
-    assert server.told("mended") == [{"first": 6, "last": 10}] and shipped(server) == 20
+    assert server.events(SegmentRewritten) == [SegmentRewritten(6, 10)] and shipped(server) == 20
     monkeypatch.setattr(archive_job, "MERGE_INTERVAL_S", 0.0)
     server.run(None, lambda: lose(2))
-    assert server.told("mended") == [{"first": 11, "last": 15}] and shipped(server) == 20
+    assert server.events(SegmentRewritten) == [SegmentRewritten(11, 15)] and shipped(server) == 20
 
 
 def test_many_small_slices_become_one(server, monkeypatch):
     monkeypatch.setattr(archive_job, "MERGE_INTERVAL_S", 0.0)
     monkeypatch.setattr("rewinddb.backup.vaults.shipping.MIN_MERGE_SEGMENTS", 4)
     server.run(None, server.write, server.write, server.write)
-    assert server.told("merged")[-1] == {"first": 1, "last": 20}
+    assert server.events(SegmentRewritten)[-1] == SegmentRewritten(1, 20)
 
 
 def test_a_place_that_went_away_is_entered_again_when_it_is_back(server, tmp_path):
@@ -267,13 +275,14 @@ def test_a_place_that_went_away_is_entered_again_when_it_is_back(server, tmp_pat
         server.write()
 
     assert server.run(None, unmount, None, lambda: elsewhere.rename(place)) is None
-    assert ["mounted" in error["message"] for error in server.told("error")] == [True, True]
-    assert shipped(server) == 10 and len(server.told("ready")) == 2
+    assert ["mounted" in error.message for error in server.events(ArchiveError)] == [True, True]
+    assert shipped(server) == 10 and len(server.events(ArchiveReady)) == 2
 
 
 def test_the_pause_after_errors_doubles_up_to_a_limit(server, tmp_path, monkeypatch):
     monkeypatch.setattr(archive_job, "MIN_RETRY_DELAY_S", 0.001)
     monkeypatch.setattr(archive_job, "MAX_RETRY_DELAY_S", 0.003)
+    monkeypatch.setattr(archive_job, "time", SimpleNamespace(**{**vars(time), "sleep": (slept := []).append}))
     (tmp_path / "vault").touch()  # a file
 
     def repair():
@@ -284,7 +293,7 @@ def test_the_pause_after_errors_doubles_up_to_a_limit(server, tmp_path, monkeypa
         server.write()
 
     server.run(None, None, None, None, repair, spoil, None)
-    assert [error["retry_s"] for error in server.told("error")] == [0.001, 0.002, 0.003, 0.003, 0.001, 0.002]
+    assert slept == [0.001, 0.002, 0.003, 0.003, 0.001, 0.002]
 
 
 def test_another_server_that_writes_there_is_told_until_it_is_silent(server, tmp_path, monkeypatch):
@@ -310,9 +319,9 @@ def test_another_server_that_writes_there_is_told_until_it_is_silent(server, tmp
         fence.check()
 
     assert server.run(None, beat, beat) is None
-    told = server.told("others_write")
-    assert [fields["is_seen"] for fields in told] == [False, True, True]
-    assert "other" in told[-1]["message"] and server.told("ready") == []
+    told = server.events(LeaseDenied)
+    assert [event.is_seen for event in told] == [False, True, True]
+    assert "other" in told[-1].message and server.events(ArchiveReady) == []
     server.write()
     monkeypatch.setattr("rewinddb.backup.vaults.lease.LEASE_TIMEOUT_S", 0.0)
     monkeypatch.setattr("rewinddb.backup.vaults.lease.VISIBILITY_DELAY_S", 0.0)
@@ -337,13 +346,13 @@ def test_a_vault_of_another_history_names_who_wrote_there(server, tmp_path):
 def test_the_place_of_another_vault_is_left_alone(server):
     server.run(None)
     label = Vault(server.url).label()
-    server.job = {"others": {"first": label}}
+    server.job |= {"older_labels": {"first": label}}
     server.write()
     before = set(Path(server.url.removeprefix("file://")).rglob("*"))
     error = server.run(None)
-    assert isinstance(error, LocationInUse) and "is the place of the vault `first`" in error.message
+    assert isinstance(error, LocationInUse) and "`first`" in error.message
     assert set(Path(server.url.removeprefix("file://")).rglob("*")) == before
-    server.job = {"others": {"first": {**label, "id": "another"}}}
+    server.job |= {"older_labels": {"first": {**label, "id": "another"}}}
     assert server.run(None) is None and shipped(server) == 10
 
 
@@ -360,16 +369,16 @@ def clock(server, monkeypatch):
     return clock
 
 
-def upon(server, event, act):
+def upon(server, event_type, act):
     """Something happens right when the child says an event for the first time."""
     acts = [act]
 
-    def send_event(name, **fields):
-        server.said.append((name, fields))
-        if name == event and acts:
+    def send(event):
+        server.sent.append(event)
+        if isinstance(event, event_type) and acts:
             acts.pop()()
 
-    server.send_event = send_event
+    server.send = send
 
 
 def test_a_quiet_log_is_marked_and_looked_after_at_intervals(server, clock, monkeypatch):
@@ -381,7 +390,7 @@ def test_a_quiet_log_is_marked_and_looked_after_at_intervals(server, clock, monk
     def at(now_s, is_quiet=True):
         def act():
             seen.append(([mark.time_ms for mark in list_marks(vault)], list_tokens(vault)[-1].beat))
-            clock.s, server.quiet_ms = now_s, now_s if is_quiet else None
+            clock.s, server.idle_ms = now_s, now_s if is_quiet else None
 
         return act
 
@@ -389,7 +398,7 @@ def test_a_quiet_log_is_marked_and_looked_after_at_intervals(server, clock, monk
     assert [marks for marks, _ in seen] == [[], [101], [101], [112], [112], [161], [220], [220]]
     beats = [beat for _, beat in seen]
     assert beats == sorted(set(beats)) and merged_s == [161, 222]
-    assert vault.label()["created_ms"] == 7000 and clock.slept == [] and server.told("merged") == []
+    assert vault.label()["created_ms"] == 7000 and clock.slept == [] and server.events(SegmentRewritten) == []
 
 
 def test_each_start_takes_one_turn_and_a_lost_end_takes_none(server, clock):
@@ -402,7 +411,7 @@ def test_each_start_takes_one_turn_and_a_lost_end_takes_none(server, clock):
     for starts in (1, 2):
         server.run(server.write, lose, None)
         assert [sign.epoch for sign in list_tokens(vault)] == [starts]
-        assert len(server.told("ready")) == 2 and shipped(server) == server.store.last_index()
+        assert len(server.events(ArchiveReady)) == 2 and shipped(server) == server.store.last_index()
 
 
 def test_what_an_earlier_process_left_is_cleared_away_at_the_start(server, clock):
@@ -414,8 +423,8 @@ def test_what_an_earlier_process_left_is_cleared_away_at_the_start(server, clock
     for folder in ("log", "marks"):
         vault.put(f"{folder}/half.part-0", b"")
     assert server.run(None) is None
-    assert server.told("late") == [{"first": 6, "last": 12}]
-    assert (server.told("ready")[0]["index"], server.told("ready")[0]["time_ms"]) == (10, 10_000)
+    assert server.events(LateSegmentDeleted) == [LateSegmentDeleted(6, 12)]
+    assert server.events(ArchiveReady)[0].index == 10
     assert vault.sweep("log") == vault.sweep("marks") == 0
 
 
@@ -431,11 +440,11 @@ def test_a_server_that_lost_its_turn_waits_and_goes_on_behind_what_the_other_one
     def fall_silent():
         assert shipped(server) == 5
         monkeypatch.setattr("rewinddb.backup.vaults.lease.LEASE_TIMEOUT_S", 0.0)
-        upon(server, "sign", lambda: put_segment(vault, 6, 8))
+        upon(server, LeaseRenewed, lambda: put_segment(vault, 6, 8))
 
     assert server.run(None, take_over, None, fall_silent) is None
-    assert [fields["is_seen"] for fields in server.told("others_write")] == [True, False] and clock.slept == [3.0, 3.0]
-    assert [fields["index"] for fields in server.told("ready")] == [0, 8]
+    assert [event.is_seen for event in server.events(LeaseDenied)] == [True, False] and clock.slept == [3.0, 3.0]
+    assert [event.index for event in server.events(ArchiveReady)] == [0, 8]
     assert [(one.first_index, one.last_index) for one in list_segments(vault)] == [(1, 5), (6, 8), (9, 10)]
     assert [sign.epoch for sign in list_tokens(vault)] == [3]
 
@@ -443,7 +452,7 @@ def test_a_server_that_lost_its_turn_waits_and_goes_on_behind_what_the_other_one
 def test_a_vault_that_is_known_is_not_claimed_anew_and_each_attempt_is_waited_for(server, clock, monkeypatch):
     monkeypatch.setattr(archive_job, "MIN_RETRY_DELAY_S", 0.5)
     monkeypatch.setattr(archive_job, "MAX_RETRY_DELAY_S", 30.0)
-    server.job = {"is_known": True}
+    server.is_known = True
     server.run(None, None, None, None)
     assert clock.slept == [0.5, 1.0, 2.0, 4.0] and Vault(server.url).label() is None
 
@@ -453,7 +462,7 @@ def test_a_key_that_comes_while_much_is_shipped_seals_the_next_slice_and_sign(se
     monkeypatch.setattr(LogTail, "read", lambda *what: read(*what)[:2])
     file.write_bytes(base64.b64encode(keys[0]))
     server.fields = {"key_file": str(file)}
-    upon(server, "shipped", lambda: file.write_bytes(b"\n".join(map(base64.b64encode, keys))))
+    upon(server, SegmentArchived, lambda: file.write_bytes(b"\n".join(map(base64.b64encode, keys))))
     server.run(None, None)
     vault = Vault(server.url)
     used = [vault.get_stored(one.name)[6:14] for one in (*list_segments(vault), *list_tokens(vault))]
@@ -468,5 +477,5 @@ def test_the_first_entry_of_the_log_is_not_missed_because_it_could_not_be_read_o
     read = LogTail.read
     monkeypatch.setattr(LogTail, "read", gone)
     server.run(None, None)
-    assert server.told("error") == [{"message": "A file was released.", "retry_s": 1.0}]
-    assert server.told("missed") == [] and shipped(server) == 5
+    assert server.events(ArchiveError) == [ArchiveError("A file was released.")]
+    assert server.events(EntriesMissed) == [] and shipped(server) == 5

@@ -5,12 +5,13 @@ from dataclasses import replace
 
 import pytest
 from fsspec.implementations.memory import MemoryFileSystem
+from msgspec import to_builtins
 
 from rewinddb.backup.recovery.restore_plan import plan_from_vault
 from rewinddb.backup.recovery.verify import verify
 from rewinddb.backup.vaults.histories import LogHistory, _Branch, _first_difference, conflicting_groups, find_histories
 from rewinddb.backup.vaults.history_choice import AmbiguousHistory, common_prefix, history_at, select_history
-from rewinddb.backup.vaults.inventory import inventory
+from rewinddb.backup.vaults.inventory import list_vault
 from rewinddb.backup.vaults.manifest import (
     ArchivedSegment,
     ImageManifest,
@@ -141,7 +142,7 @@ def test_a_merged_slice_belongs_to_the_history_of_its_parts(vault, mixed):
 
 
 def test_the_moments_of_each_history_are_listed(vault, mixed):
-    told = inventory(vault)
+    told = to_builtins(list_vault(vault))
     assert sorted((one["first_index"], one["last_index"]) for one in told["ranges"]) == [(FORK, 21), (FORK, 42)]
     assert {one["last_index"]: one["images"] for one in told["histories"]} == {21: ["original"], 42: ["copy"]}
 

@@ -3,6 +3,7 @@
 import re
 
 import pytest
+from msgspec import to_builtins
 
 from rewinddb.backup.vaults.manifest import (
     ArchivedSegment,
@@ -79,7 +80,7 @@ def test_an_image_is_shown_with_its_sums_and_its_duration():
     )
     image = image_at(9, "shop", tables=tables, began_ms=9500, ended_ms=12_000, parent="i2", left_out=((3, "x.y"),))
     assert decode(encode(image), "m") == image
-    assert summarize_image(image) == {
+    assert to_builtins(summarize_image(image)) == {
         "image": "i9",
         "log_index": 9,
         "time_ms": 9000,

@@ -3,6 +3,7 @@
 import random
 
 import pytest
+from msgspec import to_builtins
 
 from rewinddb.backup.recovery.drill import drill
 from rewinddb.backup.recovery.gap_report import format_gap
@@ -174,7 +175,7 @@ def test_a_drill_says_which_copies_were_not_in_step(tmp_path):
     history.write((PUT_ROW, 2, primary_key_bytes(7), b'{"id":7}'))
     history.ship(vault)
     history.close()
-    found = drill(vault, tmp_path / "scratch", lambda *told: None)
+    found = to_builtins(drill(vault, tmp_path / "scratch", lambda *told: None))
     assert found["not_in_step"] == [{"table": "shop.orders", "since": "1970-01-01T00:00:02.000Z", "until": None}]
 
 

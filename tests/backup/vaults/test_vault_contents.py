@@ -7,8 +7,9 @@ from dataclasses import replace
 
 import orjson
 import pytest
+from msgspec import to_builtins
 
-from rewinddb.backup.vaults.inventory import inventory
+from rewinddb.backup.vaults.inventory import list_vault
 from rewinddb.backup.vaults.plan import IdleMark
 from rewinddb.backup.vaults.sealing import Keyring, UnknownKey, new_key, seal
 from rewinddb.backup.vaults.vault import Vault
@@ -179,13 +180,13 @@ def test_a_vault_without_a_label_tells_what_it_has():
     """As a folder into which somebody has copied images and the log."""
     vault = new_vault()
     vault.delete("vault.json")
-    assert inventory(vault)["log"] == {"slices": 0, "bytes": 0, "first_index": None, "last_index": None}
+    assert to_builtins(list_vault(vault))["log"] == {"slices": 0, "bytes": 0, "first_index": None, "last_index": None}
     put_image(vault, 2)
     size = put_segment(vault, 3, 4).stored_bytes + put_segment(vault, 5, 6).stored_bytes
     vault.put("images/torn/manifest", b"")
     for mark in (IdleMark(4, 50_000), IdleMark(6, 5500)):
         vault.put(mark_name(mark), b"")
-    told = inventory(vault)
+    told = to_builtins(list_vault(vault))
     assert told["cluster_id"] is None
     assert told["log"] == {"slices": 2, "bytes": size, "first_index": 3, "last_index": 6}
     assert told["ranges"] == [{"first_index": 2, "last_index": 6, "first_ms": 2000, "last_ms": 6000}]

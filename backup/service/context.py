@@ -1,0 +1,40 @@
+"""The services and settings that the components of the backup service share."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from twisted.internet.defer import Deferred
+
+from rewinddb.server.jobs.documents import SystemDocuments
+from rewinddb.server.jobs.launcher import WorkerLauncher
+from rewinddb.server.jobs.sleeper import Sleeper
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BackupContext:
+    """Built once by `BackupService`.
+
+    Attributes:
+        in_thread: calls a blocking function in a thread.
+        stall_s: the time after which a silent worker is killed.
+        max_bytes_per_s: the default rate limit of base backups; 0 for none.
+    """
+
+    documents: SystemDocuments
+    launcher: WorkerLauncher
+    sleeper: Sleeper
+    in_thread: Callable[..., Deferred[Any]]
+    data_dir: Path
+    cluster_id: str
+    server_version: str
+    stall_s: float
+    max_bytes_per_s: int
+
+    @property
+    def work_dir(self) -> Path:
+        """Holds scratch files and is emptied at startup. It is on the data's disk, so checkpoints can be hard links."""
+        return self.data_dir / "backup"

@@ -1,0 +1,354 @@
+"""The system documents of the backup service: vaults, schedules, and the jobs of `backups` and `backup_tasks`.
+
+Each is parsed from a row that a user wrote. Unknown fields are errors, and each message says what is allowed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import UTC, datetime
+from typing import Any, Final, Self
+from uuid import uuid4
+
+from msgspec import UNSET, UnsetType, structs
+
+from rewinddb.backup.service.cron import check_cron
+from rewinddb.backup.vaults.access import ACCESS_FIELDS, NAME, VaultAccess, VaultRef, parse_access, stored_access
+from rewinddb.backup.vaults.retention import POLICY_FIELDS, parse_policy
+from rewinddb.backup.vaults.sealing import DEFAULT_LEVEL
+from rewinddb.backup.vaults.vault import Label, check_new_url
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.errors import RewindError
+from rewinddb.model.suggestions import did_you_mean
+from rewinddb.server.jobs.documents import Collection, Document, Timestamp, replace
+from rewinddb.server.jobs.queue import JobDocument
+from rewinddb.server.system_tables.row_parser import RowParser, checked, refuse
+
+SCHEDULED_TASKS: Final = ("verify", "drill", "expire", "synthesise", "sync", "look")
+IMAGE_TASKS: Final = ("hold", "release", "delete")  # tasks on named base backups
+TASK_KINDS: Final = (*SCHEDULED_TASKS, *IMAGE_TASKS)
+ACTIONS: Final = ("backup", *SCHEDULED_TASKS)
+DEPTHS: Final = ("manifest", "files", "rows")
+MAX_VERIFY_PARTS: Final = 10_000
+MAX_NAME_LENGTH: Final = 200
+
+
+class VaultDocument(Document, frozen=True, kw_only=True):
+    """A vault's settings (see `VaultAccess`), and what the leader has learned about its location.
+
+    Attributes:
+        required: whether the WAL is retained until this vault has it, and whether a backup fails without it.
+        since_index: the entry after which archiving to this location started.
+        noted_index: the vault has the log at least up to this entry.
+        claimed: whether this cluster has written its label there.
+        missing: the first and last entry that were released before they were archived.
+        added: when it got its current location; None if an earlier version added it.
+    """
+
+    id: str
+    name: str
+    url: str
+    level: int = DEFAULT_LEVEL
+    key_file: str = ""
+    passphrase_file: str = ""
+    options_file: str = ""
+    environment: dict[str, str] = {}
+    options: dict[str, Any] = {}
+    required: bool = True
+    pause: bool = False
+    retention: dict[str, Any] | None = None
+    since_index: int = 0
+    noted_index: int = 0
+    claimed: bool = False
+    label: Label | None = None
+    missing: list[int] | None = None
+    added: Timestamp | None = None
+
+    @property
+    def access(self) -> VaultAccess:
+        return stored_access(structs.asdict(self))
+
+    @property
+    def ref(self) -> VaultRef:
+        return VaultRef(self.access, self.claimed)
+
+    @property
+    def added_s(self) -> float:
+        return 0.0 if self.added is None else self.added.epoch_time
+
+
+class StoredImage(Document, frozen=True, kw_only=True):
+    """A base backup that a job wrote to one vault."""
+
+    vault: str
+    url: str
+    image: str
+    bytes: int = 0
+    manifest_sha256: str | None = None
+    expired: bool | UnsetType = UNSET
+
+
+class BackupJob(JobDocument, frozen=True, kw_only=True):
+    """A row of `rethinkdb.backups`. `server` is the member that takes the backup."""
+
+    databases: list[str] = []
+    tables: list[str] = []
+    vaults: list[str]
+    max_bytes_per_s: int = 0
+    hold: bool = False
+    server: str | None = None
+    images: list[StoredImage] = []
+    warnings: list[str] | UnsetType = UNSET
+    tables_done: list[str] | UnsetType = UNSET
+
+    @property
+    def is_full(self) -> bool:
+        return not self.databases and not self.tables
+
+    def without_progress(self) -> Self:
+        return replace(super().without_progress(), server=None, images=[])
+
+
+class TaskJob(JobDocument, frozen=True, kw_only=True):
+    """A row of `rethinkdb.backup_tasks`.
+
+    Attributes:
+        part: [k, n] to verify only the k-th of n parts.
+        to: the destination vault of `sync`.
+        result: vault name -> the result of its worker (see `vault_requests`).
+    """
+
+    task: str
+    vaults: list[str]
+    depth: str = "files"
+    part: list[int] | None = None
+    dry_run: bool = False
+    to: str | None = None
+    images: list[str] = []
+    phase: str | None = None
+    result: dict[str, dict[str, Any]] | None = None
+
+    def without_progress(self) -> Self:
+        return replace(super().without_progress(), phase=None, result=None)
+
+
+class ScheduleDocument(Document, frozen=True, kw_only=True):
+    """A row of `rethinkdb.backup_schedules`. For `last_due_ms`, see `scheduler`."""
+
+    id: str
+    name: str
+    cron: str
+    timezone: str = "UTC"
+    action: str = "backup"
+    enabled: bool = True
+    databases: list[str] = []
+    tables: list[str] = []
+    vaults: list[str] = []
+    depth: str = "files"
+    parts: int = 1
+    to: str | None = None
+    last_due_ms: int
+    runs: int = 0
+
+
+VAULTS: Final = Collection("vaults", VaultDocument)
+BACKUPS: Final = Collection("backups", BackupJob)
+TASKS: Final = Collection("backup_tasks", TaskJob)
+SCHEDULES: Final = Collection("backup_schedules", ScheduleDocument)
+
+
+def find_vault(catalog: Catalog, name: str) -> VaultDocument:
+    """Returns the vault that a job names. Raises RewindError if it has been removed."""
+    for vault in VAULTS.all(catalog).values():
+        if vault.name == name:
+            return vault
+    raise RewindError(f"Vault `{name}` no longer exists.")
+
+
+def vault_names(catalog: Catalog) -> list[str]:
+    return sorted(vault.name for vault in VAULTS.all(catalog).values())
+
+
+def new_task(task: str, vaults: list[str], now_ms: int, user: str) -> TaskJob:
+    """Returns a task that the server starts itself."""
+    name, requested = f"{task}-{now_ms}", Timestamp.at(now_ms)
+    return TaskJob(id=str(uuid4()), name=name, requested=requested, requested_by=user, task=task, vaults=vaults)
+
+
+def default_backup_name(databases: Sequence[str], tables: Sequence[str], now_ms: int) -> str:
+    """Returns a name such as `mydb-20260301T120000Z`, `all-...` or `several-...`."""
+    named = [*databases, *(table.replace(".", "-") for table in tables)]
+    stamp = datetime.fromtimestamp(now_ms / 1000, UTC).strftime("%Y%m%dT%H%M%SZ")
+    return f"{named[0] if len(named) == 1 else 'several' if named else 'all'}-{stamp}"
+
+
+# -- parsing rows; all raise ReqlOpFailedError
+
+
+def parse_vault(key: Any, row: Mapping[str, Any], since_index: int) -> VaultDocument:
+    fields = RowParser(VAULTS.name, row)
+    fields.any("id")
+    _check_key(VAULTS.name, key)
+    given = {name: fields.any(name) for name in ACCESS_FIELDS}
+    access = checked(lambda: parse_access({**given, "name": given["name"] or key}))
+    checked(lambda: check_new_url(access.url))
+    vault = VaultDocument(
+        id=key,
+        **access.as_plain(),
+        required=fields.flag("required", True),
+        pause=fields.flag("pause", False),
+        retention=_parse_retention(fields.any("retention")),
+        since_index=since_index,
+        noted_index=since_index,
+    )
+    fields.end()
+    return vault
+
+
+def parse_backup(key: Any, row: Mapping[str, Any], catalog: Catalog, now_ms: int, user: str) -> tuple[BackupJob, bool]:
+    """Returns the job, and whether the insert waits for it."""
+    fields = RowParser(BACKUPS.name, row)
+    fields.any("id")
+    databases, tables = fields.names("databases", "database"), fields.names("tables", "table")
+    job = BackupJob(
+        id=key,
+        requested=Timestamp.at(now_ms),
+        requested_by=user,
+        databases=databases,
+        tables=tables,
+        vaults=fields.names("vaults", "vault") or vault_names(catalog),
+        name=fields.text("name") or default_backup_name(databases, tables, now_ms),
+        max_bytes_per_s=fields.number("max_bytes_per_s", 0, 0, 1 << 40),
+        hold=fields.flag("hold", False),
+    )
+    waits = fields.flag("wait", False)
+    fields.end()
+    check_key_and_name(BACKUPS.name, key, job.name)
+    _check_selection(catalog, databases, tables)
+    _check_vault_names(catalog, job.vaults)
+    return job, waits
+
+
+def parse_task(key: Any, row: Mapping[str, Any], catalog: Catalog, now_ms: int, user: str) -> tuple[TaskJob, bool]:
+    """Returns the job, and whether the insert waits for it."""
+    fields = RowParser(TASKS.name, row)
+    fields.any("id")
+    task = fields.text("task", "", TASK_KINDS)
+    if not task:
+        raise refuse(f"A row of `{TASKS.name}` needs a `task`: one of {', '.join(TASK_KINDS)}.")
+    vaults = fields.names("vaults", "vault")
+    job = TaskJob(
+        id=key,
+        name=fields.text("name") or f"{task}-{now_ms}",
+        requested=Timestamp.at(now_ms),
+        requested_by=user,
+        task=task,
+        vaults=vaults or vault_names(catalog),
+        depth=fields.text("depth", "files", DEPTHS),
+        part=_parse_part(fields.any("part")),
+        dry_run=fields.flag("dry_run", False),
+        to=fields.text("to"),
+        images=fields.names("images", "image"),
+    )
+    waits = fields.flag("wait", False)
+    fields.end()
+    check_key_and_name(TASKS.name, key, job.name)
+    _check_vault_names(catalog, [*vaults, *filter(None, [job.to])])
+    if task == "sync" and (not job.to or len(job.vaults) != 1 or job.to in vaults):
+        raise refuse("The task `sync` needs one source `vault` and a different destination `to`.")
+    if bool(job.images) != (task in IMAGE_TASKS):
+        raise refuse(f"`images` is required by the tasks {', '.join(IMAGE_TASKS)}, and not allowed for others.")
+    return job, waits
+
+
+def parse_schedule(key: Any, row: Mapping[str, Any], catalog: Catalog, now_ms: int) -> ScheduleDocument:
+    fields = RowParser(SCHEDULES.name, row)
+    fields.any("id")
+    name, cron = fields.text("name") or key, fields.text("cron")
+    schedule = ScheduleDocument(
+        id=key,
+        name=name,
+        cron=cron,
+        timezone=fields.text("timezone", "UTC"),
+        action=fields.text("action", "backup", ACTIONS),
+        enabled=fields.flag("enabled", True),
+        databases=fields.names("databases", "database"),
+        tables=fields.names("tables", "table"),
+        vaults=fields.names("vaults", "vault"),
+        depth=fields.text("depth", "files", DEPTHS),
+        parts=fields.number("parts", 1, 1, MAX_VERIFY_PARTS),
+        to=fields.text("to"),
+        last_due_ms=now_ms,
+    )
+    fields.end()
+    check_key_and_name(SCHEDULES.name, key, name)
+    if not NAME.match(name):
+        raise refuse(f"{name!r} is not a valid schedule name: use up to 64 letters, digits, - and _.")
+    if cron is None:
+        raise refuse("A schedule needs a `cron` expression, such as '0 3 * * *' for every day at 03:00.")
+    checked(lambda: check_cron(cron, schedule.timezone))
+    _check_selection(catalog, schedule.databases, schedule.tables)
+    _check_vault_names(catalog, [*schedule.vaults, *filter(None, [schedule.to])])
+    return schedule
+
+
+def check_key_and_name(table: str, key: Any, name: str) -> None:
+    _check_key(table, key)
+    if not name or len(name) > MAX_NAME_LENGTH:
+        raise refuse(f"The `name` of a row of `{table}` must be a string of up to {MAX_NAME_LENGTH} characters.")
+
+
+def _check_key(table: str, key: Any) -> None:
+    if not isinstance(key, str):
+        raise refuse(f"The `id` of a row of `{table}` must be a string.")
+
+
+def _parse_retention(retention: Any) -> dict[str, Any] | None:
+    if retention is None:
+        return None
+    if not isinstance(retention, dict):
+        raise refuse(f"`retention` must be an object with any of: {', '.join(POLICY_FIELDS)}.")
+    checked(lambda: parse_policy(retention))
+    return dict(retention)
+
+
+def _parse_part(part: Any) -> list[int] | None:
+    if part is None:
+        return None
+    is_pair = isinstance(part, list) and len(part) == 2 and all(type(number) is int for number in part)
+    if not is_pair or not 1 <= part[0] <= part[1] <= MAX_VERIFY_PARTS:
+        raise refuse(f"`part` must be [k, n] for the k-th of n parts, with 1 <= k <= n <= {MAX_VERIFY_PARTS}.")
+    return list(part)
+
+
+def _check_vault_names(catalog: Catalog, names: Iterable[str]) -> None:
+    """Rejects unknown vault names, and any request if there is no vault."""
+    known = vault_names(catalog)
+    if not known:
+        raise refuse(
+            "There is no vault to keep a backup in. Add one: `rewinddb vault add main file:///var/backups/rewinddb` or "
+            "r.db('rethinkdb').table('vaults').insert({name: 'main', url: 'file:///var/backups/rewinddb'})"
+        )
+    for name in names:
+        if name not in known:
+            hint = did_you_mean(name, known) or f"The vaults are: {', '.join(known)}."
+            raise refuse(f"Vault `{name}` does not exist. {hint}")
+
+
+def _check_selection(catalog: Catalog, databases: Sequence[str], tables: Sequence[str]) -> None:
+    """Rejects unknown databases and tables."""
+
+    def check_database(name: str) -> None:
+        if name not in catalog.databases:
+            raise refuse(f"Database `{name}` does not exist. {did_you_mean(name, catalog.databases)}".rstrip())
+
+    for name in databases:
+        check_database(name)
+    for name in tables:
+        database, _, table = name.partition(".")
+        if not table:
+            raise refuse(f"`{name}` in `tables` is not of the form DATABASE.TABLE.")
+        check_database(database)
+        if table not in catalog.databases[database].tables:
+            known = (f"{database}.{other}" for other in catalog.databases[database].tables)
+            raise refuse(f"Table `{name}` does not exist. {did_you_mean(name, known)}".rstrip())

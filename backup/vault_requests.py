@@ -1,0 +1,280 @@
+"""The requests, events and results of the workers that operate on a vault (`vault_jobs`, `vaults/archive_job`).
+
+The results of tasks are stored in `rethinkdb.backup_tasks` and printed by `--json`, so their field names are public.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from msgspec import UNSET, Struct, UnsetType
+
+from rewinddb.backup.vaults.access import VaultRef
+from rewinddb.backup.vaults.inventory import VaultListing
+from rewinddb.backup.vaults.manifest import CaptureRequest, ImageSummary
+from rewinddb.backup.vaults.retention import RetentionPolicy
+from rewinddb.backup.vaults.vault import Label
+from rewinddb.server.jobs.messages import Command, Event, ResultT, SimpleRequest, WorkerRequest
+from rewinddb.wal.log_tail import Known
+
+# -- log archiving
+
+
+class LogEnd(Command, tag="log_end", frozen=True):
+    """The current extent of the server's log. `idle_ms` is the time, if no later entry is in progress."""
+
+    known: Known
+    idle_ms: int | None
+
+
+class ArchiveReady(Event, tag="ready", frozen=True):
+    """The lease is held, and the vault has the log up to `index`. `warning` is a non-fatal problem, or ""."""
+
+    index: int
+    label: Label | None = None
+    warning: str = ""
+
+
+class SegmentArchived(Event, tag="archived", frozen=True):
+    index: int
+    bytes: int
+
+
+class SegmentRewritten(Event, tag="rewritten", frozen=True):
+    """Entries were merged into one segment, or archived again after a loss. Shows that the worker is alive."""
+
+    first: int
+    last: int
+
+
+class ArchiveError(Event, tag="error", frozen=True):
+    """An error after which the worker retries."""
+
+    message: str
+
+
+class EntriesMissed(Event, tag="missed", frozen=True):
+    """Entries were released from the WAL before they were archived."""
+
+    first: int
+    last: int
+
+
+class LateSegmentDeleted(Event, tag="late", frozen=True):
+    """Entries that another server wrote after losing its lease were deleted."""
+
+    first: int
+    last: int
+
+
+class LeaseRenewed(Event, tag="lease_renewed", frozen=True):
+    """This server's new lease token, for the other members. For `key`, see `lease.LastToken`."""
+
+    key: str
+    token: str
+
+
+class LeaseDenied(Event, tag="lease_denied", frozen=True):
+    """Another server may hold the lease. With `is_seen`, it was seen writing."""
+
+    message: str
+    is_seen: bool
+
+
+ArchiveEvent = (
+    ArchiveReady
+    | SegmentArchived
+    | SegmentRewritten
+    | ArchiveError
+    | EntriesMissed
+    | LateSegmentDeleted
+    | LeaseRenewed
+    | LeaseDenied
+)
+
+
+class ArchiveLog(WorkerRequest[None, ArchiveEvent, LogEnd], tag="ship", frozen=True, kw_only=True):
+    """Archives the log until the worker is stopped.
+
+    Attributes:
+        start_after: the entry after which a new vault starts.
+        older_labels: the labels of the vaults that were added earlier, by name, whose locations must not be reused.
+    """
+
+    is_long_running = True
+
+    vault: VaultRef
+    cluster_id: str
+    log_dir: Path
+    start_after: int
+    older_labels: dict[str, Label] = {}
+
+
+# -- base backups
+
+
+class VaultOpened(Event, tag="opened", frozen=True):
+    label: Label | None
+
+
+class WriteImage(Command, tag="write_image", frozen=True):
+    checkpoint: Path
+    image: CaptureRequest
+    hold: bool
+
+
+class CapturedImage(Struct, frozen=True):
+    summary: ImageSummary
+    manifest_sha256: str
+
+
+class CaptureImage(WorkerRequest[CapturedImage, VaultOpened, WriteImage], tag="capture", frozen=True, kw_only=True):
+    """Opens a vault, waits for a checkpoint, and takes a base backup of it.
+
+    Attributes:
+        label: the label that the leader sees; None on the leader itself.
+        lease_token: the leader's newest lease token.
+    """
+
+    vault: VaultRef
+    cluster_id: str
+    data_dir: Path
+    label: Label | None = None
+    lease_token: str = ""
+
+
+# -- tasks
+
+
+class VerifySummary(Struct, frozen=True, kw_only=True):
+    """What a verification read, and the problems that it found."""
+
+    depth: str
+    images: int
+    slices: int
+    objects: int
+    bytes: int
+    rows: int
+    problems: list[str]
+    notes: list[str]
+
+
+class DrillReport(Struct, frozen=True, kw_only=True):
+    """The outcome of a restore drill.
+
+    Attributes:
+        compared_with_log: whether the base backup was also rebuilt from the previous one and the log.
+        problems: differences from the manifests.
+        not_in_step: replicated tables that were out of sync.
+    """
+
+    image: str
+    log_index: int
+    time_ms: int
+    rows: int
+    bytes: int
+    entries: int
+    restore_seconds: float
+    compared_with_log: bool
+    problems: list[str]
+    not_in_step: list[Any] | UnsetType = UNSET
+
+
+class DeletionReport(Struct, frozen=True, kw_only=True):
+    """What was deleted, or would be in a dry run.
+
+    Attributes:
+        slices: the number of archived segments.
+        leftovers: base backups that were never finished.
+        kept: backup name -> reason for keeping it.
+    """
+
+    images: list[str]
+    slices: int = 0
+    leftovers: list[str] = []
+    kept: dict[str, str] = {}
+    dry_run: bool
+
+
+class HoldReport(Struct, frozen=True):
+    images: list[str]
+    held: bool
+
+
+class SyncReport(Struct, frozen=True):
+    """What was copied, not counting existing objects. `problems` describes what could not be copied."""
+
+    images: int
+    objects: int
+    bytes: int
+    problems: list[str]
+
+
+class VaultRequest(SimpleRequest[ResultT], frozen=True, kw_only=True):
+    vault: VaultRef
+
+
+class WriteRequest(VaultRequest[ResultT], frozen=True, kw_only=True):
+    """A request that modifies a vault. A command that runs without a server has no `data_dir` and needs no lease."""
+
+    data_dir: Path | None = None
+
+
+class ImagesRequest(WriteRequest[ResultT], frozen=True, kw_only=True):
+    """A request about named base backups. With `skip_missing`, those that are not in this vault are ignored."""
+
+    images: list[str]
+    skip_missing: bool = False
+
+
+class ListVault(VaultRequest[VaultListing], tag="look", frozen=True, kw_only=True):
+    pass
+
+
+class CheckAccess(VaultRequest[None], tag="check_access", frozen=True, kw_only=True):
+    """Checks, without writing, that this server could write to the vault that has the leader's `label`."""
+
+    label: Label
+
+
+class VerifyVault(VaultRequest[VerifySummary], tag="verify", frozen=True, kw_only=True):
+    depth: str
+    part: tuple[int, int] | None = None
+    scratch: Path
+
+
+class RunDrill(VaultRequest[DrillReport], tag="drill", frozen=True, kw_only=True):
+    scratch: Path
+
+
+class SynthesiseImage(WriteRequest[ImageSummary], tag="synthesise", frozen=True, kw_only=True):
+    scratch: Path
+    server_version: str
+
+
+class SyncVault(WriteRequest[SyncReport], tag="sync", frozen=True, kw_only=True):
+    """Copies the objects that the vault `to` lacks."""
+
+    to: VaultRef
+
+
+class ExpireImages(WriteRequest[DeletionReport], tag="expire", frozen=True, kw_only=True):
+    """Applies a retention policy. `running_since_ms` is the start time of the oldest running backup."""
+
+    retention: RetentionPolicy
+    now_ms: int
+    dry_run: bool = False
+    running_since_ms: int | None = None
+
+
+class DeleteImages(ImagesRequest[DeletionReport], tag="delete", frozen=True, kw_only=True):
+    """Deletes base backups unless the retention policy or a hold covers them."""
+
+    retention: RetentionPolicy
+    now_ms: int
+    dry_run: bool = False
+
+
+class SetHolds(ImagesRequest[HoldReport], tag="hold", frozen=True, kw_only=True):
+    held: bool

@@ -1,0 +1,137 @@
+"""The conditions of each backup issue. `test_issues` covers them on a whole server."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from rewinddb.backup.service.archiver import ArchiveStatus
+from rewinddb.backup.service.documents import BACKUPS, TASKS, new_task
+from rewinddb.backup.service.issues import BackupIssues
+from rewinddb.backup.service.vault_inventory import VaultInventory
+from rewinddb.backup.vaults.inventory import ListedLog, VaultListing
+from rewinddb.backup.vaults.plan import RestorableRange
+from rewinddb.server.jobs.documents import Timestamp, replace
+from rewinddb.server.jobs.queue import FAILED, QUEUED, RUNNING, SUCCESSFUL
+from tests.backup.service.kit import ScriptedServer, backup_job, listing
+
+HOUR_S = 3600
+
+
+class Server(ScriptedServer):
+    def __init__(self):
+        super().__init__()
+        self.inventory = VaultInventory(self.documents)
+        self.add_vault()
+
+    def issues(self, max_age_s=0, gap_s=0.0, retained=0, shipped_index=7):
+        status = ArchiveStatus(self.vault(), 0.0)
+        status.shipped_index = shipped_index
+        archiver = SimpleNamespace(
+            statuses={"main": status}, gap_s=lambda _: gap_s, retained_bytes=lambda _: retained, log_limit=lambda: 20
+        )
+        return BackupIssues(
+            self.documents, archiver, self.inventory, max_gap_s=60, max_age_s=max_age_s, access_errors=lambda _: {}
+        ).issues()
+
+    def kinds(self, **arguments):
+        return [issue.kind for issue in self.issues(**arguments)]
+
+    def add_task(self, task, state, ago_ms=0, vaults=("main",)):
+        finished = Timestamp.at(self.now_ms - ago_ms) if state in (FAILED, SUCCESSFUL) else None
+        job = replace(new_task(task, [*vaults], 0, "admin"), state=state, finished=finished, error=f"{ago_ms} ago")
+        self.put(TASKS, job)
+        return job
+
+
+@pytest.fixture
+def server():
+    return Server()
+
+
+def test_missing_or_old_backup_is_reported_on_the_leader(server):
+    assert server.kinds(max_age_s=HOUR_S) == ["backup_too_old"]
+    server.add_backup("a")
+    assert server.kinds(max_age_s=HOUR_S) == []
+    server.advance(2 * HOUR_S)
+    assert (server.kinds(max_age_s=HOUR_S), server.kinds()) == (["backup_too_old"], [])
+    server.is_leader = False
+    assert server.kinds(max_age_s=HOUR_S) == []
+
+
+def test_jobs_dated_far_in_the_future_are_ignored(server):
+    future = Timestamp.at(server.now_ms + 10**10)
+    server.add_backup("good", finished=future)
+    server.add_backup("bad", state=FAILED, finished=future)
+    assert server.kinds(max_age_s=HOUR_S) == ["backup_too_old"]
+
+
+@pytest.mark.parametrize("shipped_index", [7, None])
+@pytest.mark.parametrize("pause", [False, True])
+def test_archive_lag_over_the_limit_is_critical(server, shipped_index, pause):
+    server.change_vault(pause=pause)
+    assert server.issues(gap_s=59.0, shipped_index=shipped_index) == []
+    [issue] = server.issues(gap_s=61.04, shipped_index=shipped_index)
+    assert (issue.kind, issue.about, issue.is_critical) == ("backup_gap", "main", True)
+    assert issue.info == {"vault": "main", "url": "file:///main", "gap": 61.0, "error": None}
+    assert ("`rewinddb vault resume main`" in issue.description) == pause
+
+
+def test_retained_log_is_reported_long_before_the_limit(server):
+    assert server.issues(retained=5) == []
+    [issue] = server.issues(retained=6)
+    assert (issue.kind, issue.info["log_bytes"], issue.info["limit_bytes"]) == ("backup_log_grows", 6, 20)
+
+
+def test_lost_backups_are_reported_until_the_next_one(server):
+    server.add_backup("a")
+    server.advance(1)
+    server.inventory.record(server.vault(), listing(), server.now_ms)
+    assert server.kinds(max_age_s=HOUR_S) == ["backup_lost"]
+    server.advance(1)
+    server.add_backup("b")
+    assert server.kinds(max_age_s=HOUR_S) == []
+
+
+@pytest.mark.parametrize(
+    ("range_ends", "last_index", "missing", "kinds"),
+    [
+        ([40, 90], 90, None, []),
+        ([20, 40], 90, None, ["backup_lost"]),
+        ([40], None, None, []),
+        ([], 90, None, []),
+        ([40], 90, [41, 50], ["backup_vault_broken"]),
+    ],
+)
+def test_log_is_lost_only_after_the_last_restorable_range(server, range_ends, last_index, missing, kinds):
+    server.change_vault(missing=missing)
+    ranges = [RestorableRange(1, last, 0, 0) for last in range_ends]
+    found = VaultListing(url="", ranges=ranges, log=ListedLog(last_index=last_index))
+    server.inventory.record(server.vault(), found, server.now_ms)
+    assert server.kinds() == kinds
+
+
+def test_failure_is_reported_until_the_next_job_has_finished(server):
+    task = server.add_task("verify", FAILED)
+    server.add_backup("b", state=FAILED, error="full")
+    for state in (RUNNING, QUEUED):
+        server.add_task("verify", state)
+        server.put(BACKUPS, backup_job(state, state=state))
+    assert [issue.info for issue in server.issues()] == [
+        {"task": task.id, "vaults": ["main"], "error": task.error},
+        {"backup": "b", "name": "b", "error": "full"},
+    ]
+
+
+def test_failure_in_a_vault_that_was_replaced_is_not_reported(server):
+    server.add_task("verify", FAILED)
+    server.change_vault(added=Timestamp.at(server.now_ms + 1))
+    assert server.kinds() == []
+
+
+def test_last_finished_task_of_each_kind_decides(server):
+    server.change_vault(added=Timestamp.at(server.now_ms))
+    tasks = [("verify", SUCCESSFUL), ("verify", FAILED), ("drill", FAILED), ("drill", SUCCESSFUL), ("expire", FAILED)]
+    for ago_ms, (task, state) in enumerate(tasks, 1):
+        server.add_task(task, state, ago_ms, vaults=("main", "removed"))
+    [issue] = server.issues()
+    assert (issue.kind, issue.is_critical, issue.info["error"]) == ("backup_drill_failed", True, "3 ago")

@@ -1,0 +1,342 @@
+"""Jobs run in sequence, and a crash, a leader change or a cancellation never turns one into a success."""
+
+import pytest
+from twisted.internet.defer import Deferred
+
+from rewinddb.model.errors import Overloaded, RewindError
+from rewinddb.server.jobs import queue as queue_module
+from rewinddb.server.jobs.documents import Collection, LogEvent, Timestamp, put_effect, replace, time_at, to_datum
+from rewinddb.server.jobs.queue import (
+    FAILED,
+    FEED_INTERVAL_S,
+    INTERRUPTED,
+    MAX_ATTEMPTS,
+    QUEUED,
+    RUNNING,
+    STEPPED_DOWN,
+    SUCCESSFUL,
+    JobDeleted,
+    JobDocument,
+    JobQueue,
+)
+from tests.server.jobs.kit import LateLog
+
+JOBS = Collection("jobs", JobDocument)
+
+
+def document(name, state=QUEUED, at_ms=0, **fields):
+    return JobDocument(id=name, name=name, state=state, requested=Timestamp.at(at_ms), requested_by="admin", **fields)
+
+
+class Server(LateLog):
+    """A queue whose jobs end when the test says so. `started` holds (job, the Deferred that its work awaits)."""
+
+    def __init__(self, is_resumable=False):
+        super().__init__()
+        self.started, self.outcomes = [], []
+        self.is_resumable = is_resumable
+        self.restart()
+
+    def restart(self):
+        self.queue = JobQueue(
+            JOBS,
+            self.documents,
+            seconds=self.seconds,
+            work=self._work,
+            describe=lambda job: LogEvent(job.state, f"{job.name} {job.state}", {}),
+            is_resumable=self.is_resumable,
+        )
+
+    async def _work(self, job):
+        self.started.append((job, Deferred()))
+        fields = await self.started[-1][1]
+        return replace(job.row, **fields)
+
+    def add(self, *arguments, **fields):
+        self.put(JOBS, document(*arguments, **fields))
+
+    def tick(self, is_leader=True):
+        self.is_leader = is_leader
+        self.queue.tick()
+        self.apply_all()
+
+    def finish(self, error=None, **fields):
+        work = self.started[-1][1]
+        work.callback(fields) if error is None else work.errback(error)
+        self.apply_all()
+
+    def wait_for(self, job_id):
+        self.queue.when_done(job_id, lambda error, row=None: self.outcomes.append(type(error) if error else row.state))
+        self.apply_all()
+
+    def delete(self, job_id):
+        """Deletes a row as the system table does."""
+        self.queue.mark_deleted(job_id)
+        self.apply(JOBS.delete(job_id))
+        return self.queue.cancel(job_id, "cancelled")
+
+    def states(self):
+        return {key: job.state for key, job in self.all(JOBS).items()}
+
+    def started_ids(self):
+        return [job.id for job, _ in self.started]
+
+
+@pytest.fixture
+def server():
+    return Server()
+
+
+def test_jobs_run_oldest_first_and_waiters_are_notified(server):
+    server.add("b", at_ms=2)
+    server.add("a", at_ms=1)
+    server.wait_for("b")
+    assert server.states() == {"a": RUNNING, "b": QUEUED}
+    server.finish()
+    assert server.started_ids() == ["a", "b"] and server.outcomes == []
+    server.finish(RewindError("the disk is full"))
+    assert server.all(JOBS)["b"].error == "the disk is full"
+    server.wait_for("a")
+    assert (server.events(), server.outcomes) == ([SUCCESSFUL, FAILED], [FAILED, SUCCESSFUL])
+
+
+@pytest.mark.parametrize(
+    ("error", "end", "level"),
+    [
+        (None, {"state": SUCCESSFUL, "percent": 100, "rows": 100, "rows_per_s": 25}, "INFO"),
+        (RewindError("full"), {"state": FAILED, "error": "full", "rows_per_s": 5}, "ERROR"),
+    ],
+)
+def test_row_shows_progress_and_keeps_unknown_fields(server, caplog, error, end, level):
+    caplog.set_level("INFO", "rewinddb.backup")
+    requested = {**to_datum(document("a", schedule="s")), "from_a_newer_version": 1}
+    server.apply(put_effect("jobs", "a", requested))
+    server.tick()
+    started = {**requested, "state": RUNNING, "started": time_at(server.now_ms)}
+    server.now_ms += 2000
+    server.queue.running.progress(33.333, 20, 700)
+    running = {**started, "percent": 33.3, "rows": 20, "bytes": 700, "rows_per_s": 10}
+    assert (server.queue.rows(), server.stored(JOBS)) == ([running], {"a": started})
+    server.now_ms += 2000
+    server.finish(error, rows=100)
+    assert server.queue.rows() == [{**running, "seconds": 4, "finished": time_at(server.now_ms), **end}]
+    assert [record.levelname for record in caplog.records] == [level]
+
+
+def test_feed_notifications_are_rate_limited(server):
+    server.add("a")
+    server.tick()
+    for rows in range(30):
+        server.now_ms += round(1000 * FEED_INTERVAL_S * 0.4)
+        server.queue.running.progress(1, rows, 1)
+    server.finish()
+    assert server.feed_wakeups == 1 + 10 + 1
+
+
+def test_unexpected_exception_fails_the_job(server):
+    server.add("a")
+    server.tick()
+    server.finish(KeyError("odd"))
+    assert "odd" in server.all(JOBS)["a"].error
+
+
+def test_job_left_running_by_an_earlier_leader_fails(server):
+    server.add("a", RUNNING)
+    server.tick()
+    job = server.all(JOBS)["a"]
+    assert (job.state, job.error, server.events(), server.started) == (FAILED, INTERRUPTED, [FAILED], [])
+    assert job.finished is not None
+
+
+def test_stepping_down_cancels_the_job_and_its_result_is_discarded(server):
+    server.add("a")
+    server.tick(is_leader=False)
+    assert not server.started
+    server.tick()
+    reasons = []
+    server.queue.running.on_cancel = reasons.append
+    server.tick(is_leader=False)
+    server.tick(is_leader=False)
+    server.finish()
+    assert (reasons, server.states()) == ([STEPPED_DOWN], {"a": RUNNING})
+    server.tick()
+    assert (server.all(JOBS)["a"].error, server.events()) == (INTERRUPTED, [FAILED])
+
+
+def test_reelected_leader_fails_other_jobs_while_its_own_is_ending(server):
+    server.add("own")
+    server.tick()
+    server.tick(is_leader=False)
+    server.add("other", RUNNING)
+    server.tick()
+    assert server.states() == {"own": RUNNING, "other": FAILED}
+
+
+def test_outcome_that_cannot_be_committed_is_a_failure(server):
+    server.add("a")
+    server.wait_for("a")
+    server.is_full = True
+    server.finish()
+    assert (server.outcomes, server.states()) == ([Overloaded], {"a": RUNNING})
+    server.is_full = False
+    server.tick()
+    assert (server.all(JOBS)["a"].error, len(server.started)) == (INTERRUPTED, 1)
+
+
+def test_nothing_is_committed_or_started_after_stop(server):
+    server.add("a", at_ms=1)
+    server.add("b", at_ms=2)
+    server.tick()
+    server.queue.stop()
+    assert server.queue.running.cancelled
+    server.finish()
+    server.tick()
+    assert server.states() == {"a": RUNNING, "b": QUEUED}
+
+
+def test_cancelled_job_fails_even_if_its_work_completes(server):
+    server.add("a")
+    server.tick()
+    assert server.queue.cancel("a", "enough")
+    with pytest.raises(RewindError, match="enough"):
+        server.queue.running.disable_cancel()
+    server.finish()
+    assert server.all(JOBS)["a"].error == "enough"
+
+
+def test_job_past_its_point_of_no_return_is_not_cancelled(server):
+    server.add("a")
+    server.tick()
+    server.queue.running.disable_cancel()
+    server.queue.cancel("a", "enough")
+    server.finish()
+    assert server.states() == {"a": SUCCESSFUL}
+
+
+def test_job_cancelled_before_its_start_is_applied_does_no_work(server):
+    server.add("a")
+    server.queue.tick()
+    server.queue.cancel("a", "enough")
+    assert (server.states(), server.started) == ({"a": FAILED}, [])
+
+
+def test_waiters_for_a_deleted_job_get_an_error(server):
+    server.wait_for("never there")
+    for at, name in enumerate(("running", "deleted here", "deleted elsewhere")):
+        server.add(name, at_ms=at)
+    server.wait_for("deleted here")
+    server.wait_for("deleted elsewhere")
+    assert not server.delete("deleted here")
+    server.apply(JOBS.delete("deleted elsewhere"))
+    server.tick(is_leader=False)
+    assert server.outcomes == [JobDeleted] * 3
+
+
+def test_waiter_is_notified_of_a_job_that_another_leader_ran(server):
+    server.add("a")
+    server.is_leader = False
+    server.wait_for("a")
+    server.add("a", SUCCESSFUL)
+    server.tick(is_leader=False)
+    assert server.outcomes == [SUCCESSFUL]
+
+
+@pytest.mark.parametrize("is_dry_run", [False, True])
+def test_deleted_row_is_not_recreated_and_its_key_can_be_reused(server, is_dry_run):
+    server.add("a", dry_run=is_dry_run)
+    server.tick()
+    assert server.delete("a")
+    server.finish()
+    assert (server.states(), server.events()) == ({}, [] if is_dry_run else [FAILED])
+    server.add("a")
+    server.tick()
+    server.finish()
+    assert server.states() == {"a": SUCCESSFUL}
+
+
+def test_row_whose_deletion_is_in_flight_is_not_written(server):
+    server.add("running", at_ms=1)
+    server.add("queued", at_ms=2)
+    server.tick()
+    server.queue.mark_deleted("running")
+    server.queue.mark_deleted("queued")
+    server.finish()
+    assert server.states() == {"running": RUNNING, "queued": QUEUED}
+
+
+def test_job_runs_if_its_deletion_was_lost_in_a_leader_change(server):
+    server.add("a")
+    server.queue.mark_deleted("a")
+    server.tick(is_leader=False)
+    server.tick()
+    assert server.started_ids() == ["a"]
+
+
+def test_oldest_and_future_dated_finished_jobs_are_trimmed(server, monkeypatch):
+    monkeypatch.setattr(queue_module, "MAX_FINISHED_JOBS", 3)
+    for name, at_ms in (("a", 30), ("b", 10), ("c", server.now_ms + 3_600_000), ("d", 40), ("e", 20)):
+        server.add(name, SUCCESSFUL, at_ms)
+    server.add("runs", at_ms=1)
+    server.add("waits", at_ms=2)
+    server.tick()
+    server.finish()
+    assert sorted(server.states()) == ["a", "d", "runs", "waits"]
+
+
+def test_interrupted_scheduled_job_is_retried_a_limited_number_of_times(server):
+    server.add("a", RUNNING, schedule="s", rows=7)
+    for _ in range(MAX_ATTEMPTS + 1):
+        server.restart()
+        server.tick()
+        server.tick()
+    jobs = sorted(server.all(JOBS).values(), key=lambda job: job.attempt or 1)
+    assert [(job.state, job.schedule, job.rows) for job in jobs] == [(FAILED, "s", rows) for rows in (7, 0, 0)]
+
+
+def test_reelected_leader_retries_its_scheduled_job(server):
+    server.add("a", schedule="s")
+    server.tick()
+    server.tick(is_leader=False)
+    server.is_leader = True
+    server.finish(RewindError("killed"))
+    assert [job.row.attempt or 1 for job, _ in server.started] == [1, 2]
+
+
+def test_resumable_job_continues_from_its_committed_state():
+    server = Server(is_resumable=True)
+    server.add("a", attempt=1)
+    server.wait_for("a")
+    for attempt in range(1, MAX_ATTEMPTS + 1):
+        job = server.queue.running
+        assert (job.row.attempt, job.row.rows, server.outcomes) == (attempt, 5 * (attempt - 1), [])
+        server.put(JOBS, replace(job.row, rows=5 * attempt))
+        job.row = replace(job.row, rows=99)
+        server.tick(is_leader=False)
+        server.finish(RewindError("killed"))
+        server.tick()
+        server.tick()
+    assert (len(server.started), server.all(JOBS)["a"].error, server.events()) == (MAX_ATTEMPTS, INTERRUPTED, [FAILED])
+
+
+@pytest.mark.parametrize("is_applied", [False, True])
+def test_resumable_job_does_not_continue_once_deleted(is_applied):
+    server = Server(is_resumable=True)
+    server.add("a")
+    server.tick()
+    server.tick(is_leader=False)
+    server.tick()
+    server.apply(JOBS.delete("a")) if is_applied else server.queue.mark_deleted("a")
+    proposals = server.proposals
+    server.finish(RewindError("killed"))
+    assert (server.proposals, len(server.started)) == (proposals, 1)
+
+
+def test_resumable_job_waits_until_the_log_accepts_writes():
+    server = Server(is_resumable=True)
+    server.add("a", RUNNING)
+    server.is_full = True
+    server.tick()
+    server.is_full = False
+    server.tick()
+    server.tick()
+    assert [job.row.attempt for job, _ in server.started] == [2]
