@@ -90,9 +90,7 @@ class DriverPool:
             self.drivers.append(one)
             self._selector.register(one.socket, selectors.EVENT_READ, one)
 
-    def poll(
-        self, handle: Callable[[RawDriver, int, bytes], None], is_lost: Callable[[RawDriver], RawDriver]
-    ) -> None:
+    def poll(self, handle: Callable[[RawDriver, int, bytes], None], is_lost: Callable[[RawDriver], RawDriver]) -> None:
         """Handles the responses that arrive within half a second. `is_lost` returns a closed driver's replacement."""
         for key, _ in self._selector.select(0.5):
             driver: RawDriver = key.data

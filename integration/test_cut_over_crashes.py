@@ -17,7 +17,10 @@ from integration.replication_kit import SHOP
 
 OVER = ("holding", "the source refuses writes", "the last changes arrive", "comparing both sides", "here")
 BACK = ("returning", "the last changes are written back", "returned")
-QUICK = ("the last changes arrive", "the last changes are written back")  # in a short run, for victims other than the server
+QUICK = (
+    "the last changes arrive",
+    "the last changes are written back",
+)  # in a short run, for victims other than the server
 ROUNDS = 20  # a run with this many rounds is a long one
 NAMES = ("shop.rows", "shop.counters", "shop.direct")
 VICTIMS = ("server", "children", "source")

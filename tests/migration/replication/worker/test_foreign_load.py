@@ -1,6 +1,5 @@
 """Foreign load is the number of queries that the source has served and this process has not sent."""
 
-
 import pytest
 from rethinkdb import r
 from rethinkdb.errors import ReqlDriverError
