@@ -47,6 +47,7 @@ from rewinddb.branches.record import (
 from rewinddb.branches.settings import WRITE_HOOKS, branch_settings
 from rewinddb.conf.settings import Settings
 from rewinddb.model.errors import Corrupt, DiskFull, RewindError
+from rewinddb.model.formatting import format_size
 from rewinddb.model.issue import Issue
 from rewinddb.model.suggestions import did_you_mean
 from rewinddb.os_calls import sync_path
@@ -290,8 +291,8 @@ class BranchService:
         free, size = disk_for_branch(lambda: self.space_left)(self._data_dir)
         if free < reserved_bytes(size):  # the new branch would refuse all writes
             raise DiskFull(
-                f"Not enough disk space for a branch: branches use {self.used_bytes // 1_000_000} MB of their limit "
-                f"of {self.max_bytes // 1_000_000} MB, and part of the disk is reserved for the server.",
+                f"Not enough disk space for a branch: branches use {format_size(self.used_bytes)} of their limit "
+                f"of {format_size(self.max_bytes)}, and part of the disk is reserved for the server.",
                 "Drop a branch, or reset a large one: `rewinddb branch list` shows their sizes.",
             )
 
@@ -424,11 +425,11 @@ def create_branch_service(
 def branch_issues(branches: BranchService) -> Iterator[Issue]:
     """Yields the rows of `current_issues` about branches."""
     for branch in branches:
-        record, own_mb = branch.record, branch.size.own // 1_000_000
+        record, own = branch.record, format_size(branch.size.own)
         name, info = record.name, {"branch": record.name, "port": record.port}
         if branch.size.is_mostly_unshared:
             text = (
-                f"Branch {name} uses {own_mb} MB of disk space, nearly as much as a full copy, because it shares few "
+                f"Branch {name} uses {own} of disk space, nearly as much as a full copy, because it shares few "
                 f"files with the server. `rewinddb branch drop {name}` frees that space."
             )
             yield Issue("branch_is_a_copy", name, False, text, {**info, "own_bytes": branch.size.own})
@@ -440,7 +441,7 @@ def branch_issues(branches: BranchService) -> Iterator[Issue]:
             yield Issue("branch_failed", name, False, text, info)
     if branches.space_left <= 0:
         text = (
-            f"Branches use {branches.used_bytes // 1_000_000} MB of disk space, which is their limit "
+            f"Branches use {format_size(branches.used_bytes)} of disk space, which is their limit "
             "(`branches.max_bytes`): they refuse writes. Drop a branch, or reset a large one."
         )
         yield Issue("branches_full", "", False, text, {"limit_bytes": branches.max_bytes})

@@ -70,7 +70,7 @@ def _format_history(result: Row) -> list[str]:
         if version["table"] != result["table"]:
             line += f"  in {version['table']}"
         if version["query"]:
-            line += f"  by {version['user']}, query {version['query']}"
+            line += f"  by {version['user'] or 'an unknown user'}, query {version['query']}"
         if version["gap"]:
             line += "  (the log before this is missing)"
         lines.append(line)

@@ -209,7 +209,7 @@ branches:
   cache_bytes: 67_108_864
 
 # Another server whose tables are here as a live copy that can only be read (docs/from-rethinkdb.md). It is followed
-# once this server has started with it here, until `rewinddb follow --stop`. What is changed here counts from the next
+# once this server has started with it here, until `rewinddb replicate --stop`. What is changed here counts from the next
 # start. There can be one:
 #
 #   - url: rethinkdb://admin@db1:28015,db2:28015

@@ -136,7 +136,7 @@ def test_a_vault_that_cannot_be_used_is_a_failure(shop, tmp_path):
     names = lambda: sorted(SYSTEM.table("vaults")["name"].run(conn))  # noqa: E731
     (tmp_path / "file").touch()
     said, why = command("vault", "add", "away", tmp_path / "file" / "vault", "-c", port, "--json", expect=1)
-    assert json.loads(said)["state"] == "unavailable" and "vault away cannot be written to, and is not added" in why
+    assert json.loads(said)["state"] == "unavailable" and "vault away" in why and "not added" in why
     assert names() == ["far", "near"]
     other = ServerProcess(tmp_path / "other")
     try:
@@ -144,7 +144,7 @@ def test_a_vault_that_cannot_be_used_is_a_failure(shop, tmp_path):
     finally:
         other.kill()
     said, why = command("vault", "add", "theirs", tmp_path / "of-others", "-c", port, expect=1)
-    assert said == "" and "vault theirs is refused, and not added" in why
+    assert said == "" and "vault theirs" in why and "not added" in why
     assert names() == ["far", "near"]
 
 

@@ -323,12 +323,12 @@ def test_command_output_and_errors(serve):
     assert re.search(rf"\nstaging +{port} +awake .* (89|90) minutes\n", said(server, "list")[1])
     assert said(server, "create", "staging")[::2] == (
         1,
-        "Error: There is a branch staging already. `rewinddb branch reset staging` makes it anew.\n",
+        "Error: The branch staging already exists. `rewinddb branch reset staging` recreates it.\n",
     )
     assert said(server, "create", "x", "--expires", "soon")[0] == 2
     assert said(server, "run", "no-such-command")[0] == 2
     assert f"staging is ready on port {port}" in said(server, "reset", "staging")[1]
-    assert said(server, "drop", "staging") == (0, "staging is gone.\n", "")
+    assert said(server, "drop", "staging") == (0, "branch staging dropped\n", "")
     assert said(server, "list") == (0, "The server has no branches.\n", "")
 
 

@@ -44,7 +44,7 @@ def test_second_invocation_reports_and_changes_the_source(command, source, conn,
     assert "as before: 1 table" in command()
     other = f"rethinkdb://localhost:{source.port}"
     assert "--new-address" in command(url=other, code=1)
-    assert "as changed" in command("--new-address", "--max-rate", "500000", url=other)
+    assert "new settings" in command("--new-address", "--max-rate", "500000", url=other)
     shown = json.loads(command("--json", url=other))
     assert (shown["url"], shown["max_bytes_per_second"], shown["only"]) == (other, 500_000, ["shop.users"])
 

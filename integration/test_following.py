@@ -357,7 +357,7 @@ def test_comparison_under_concurrent_writes(source, there, conn, server):
     assert {name: compared["different"] for name, compared in found.items()} == {"shop.busy": 0, "shop.odd": 0}
     assert found["shop.odd"]["rows"] == SHOP.table("odd").count().run(there)
     assert found["shop.busy"]["rows"] > 3000
-    assert "all as in the source" in rewinddb("follow", "--compare", "shop.odd", *connect_flags)
+    assert "all equal" in rewinddb("follow", "--compare", "shop.odd", *connect_flags)
     assert tables(conn)["shop.odd"]["compared"]["time"] > tables(conn)["shop.busy"]["compared"]["time"]
 
 

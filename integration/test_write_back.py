@@ -85,7 +85,7 @@ def test_dropped_database_is_restored_after_interruption(
     until(lambda: r.db_list().contains("shop").run(there) and SHOP.table_list().contains("users").run(there))
     running.send_signal(signal.SIGINT)
     output, _ = running.communicate(timeout=DEADLINE_S)
-    assert (running.returncode == 1 and "goes on with what is left" in output) or "successful" in output
+    assert (running.returncode == 1 and "same command" in output) or "successful" in output
     restore(*flags, "-i", "shop")
     assert rows(there, USERS) == before
     assert USERS.index_status().pluck("index", "function").run(there) == index

@@ -32,7 +32,7 @@ from rewinddb.backup.vaults.vault_contents import list_segments
 from rewinddb.backup.vaults.vault_time import log_end_ms
 from rewinddb.model.clocks import WallClock
 from rewinddb.model.errors import RewindError
-from rewinddb.model.formatting import format_time
+from rewinddb.model.formatting import format_size, format_time
 from rewinddb.os_calls import wall_seconds
 
 QUIET_S: Final = MARK_INTERVAL_S + 5  # a running cluster writes into its vault more often than this
@@ -79,7 +79,7 @@ def restore_newest(
             say(f"Warning: {other.url} was written later, but has no backup: its changes cannot be restored")
 
     def restore(planned: RestorePlan) -> NewCluster:
-        say(f"Restoring the cluster {archive.cluster_id} from {archive.url}: {planned.stored_bytes >> 20} MiB")
+        say(f"Restoring the cluster {archive.cluster_id} from {archive.url}: {format_size(planned.stored_bytes)}")
         return restore_to_directory(planned, staging, _progress(say), now_ms, archive.cluster_id)
 
     latest = parse_recovery_target("latest", now_ms())

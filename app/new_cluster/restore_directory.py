@@ -24,6 +24,7 @@ from rewinddb.backup.recovery.restore_plan import RestorePlan, suggesting_workar
 from rewinddb.backup.service.restore.request import check_definitions
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import BadSetting, DiskFull
+from rewinddb.model.formatting import format_size
 from rewinddb.os_calls import sync_path
 from rewinddb.server.cluster.new_log import copy_effects, create_log
 from rewinddb.server.host.data_directory import DataDirectory
@@ -121,7 +122,9 @@ def _lock_staging(data_dir: Path) -> DataDirectory:
 def _check_space(directory: Path, needed: int) -> None:
     free = shutil.disk_usage(directory).free
     if needed + MIN_FREE_BYTES > free:
-        raise DiskFull(f"The restore needs more than {needed >> 20} MiB; {directory.parent} has {free >> 20} MiB free.")
+        raise DiskFull(
+            f"The restore needs more than {format_size(needed)}; {directory.parent} has {format_size(free)} free."
+        )
 
 
 def _read_catalog(rows: Path) -> Catalog:

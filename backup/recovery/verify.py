@@ -41,6 +41,7 @@ from rewinddb.backup.vaults.vault_contents import (
     unfinished_images,
 )
 from rewinddb.model.errors import DiskFull, RewindError, SyncFailed, UnfitArchive
+from rewinddb.model.formatting import format_size
 from rewinddb.model.packed_rows import encode_rows
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.rows import HASH_MODULUS, sum_of_digests
@@ -303,6 +304,6 @@ def check_free_space(folder: Path, row_bytes: int) -> None:
     needed = row_bytes + row_bytes // 4 + SPARE_BYTES
     if free < needed:
         raise DiskFull(
-            f"{place} has {free >> 20} MiB free; rebuilding a backup there needs about {needed >> 20} MiB.",
+            f"{place} has {format_size(free)} free; rebuilding a backup there needs about {format_size(needed)}.",
             "Make space, or verify on another machine with `rewinddb verify --vault URL`.",
         )

@@ -13,6 +13,7 @@ from rewinddb.backup.service.documents import BACKUPS, TASKS, VAULTS, TaskJob, V
 from rewinddb.backup.service.vault_inventory import MAX_AHEAD_S, VaultInventory
 from rewinddb.backup.vaults.access import find_secret
 from rewinddb.backup.vaults.vault import parse_other_owner
+from rewinddb.model.formatting import format_duration, format_size
 from rewinddb.model.issue import Issue
 from rewinddb.server.jobs.documents import Row, SystemDocuments
 from rewinddb.server.jobs.queue import FAILED, JobT
@@ -114,8 +115,8 @@ class BackupIssues:
             yield Issue("backup_log_limit", name, True, text, info)
         elif retained > limit * RETAINED_LOG_WARNING_RATIO:
             text = (
-                f"{retained // 1_000_000} MB of log are kept for vault {name}, which is behind. At "
-                f"{limit // 1_000_000} MB they are released, and it will need a new backup. Repair or remove the vault."
+                f"{format_size(retained)} of log are kept for vault {name}, which is behind. At "
+                f"{format_size(limit)} they are released, and it will need a new backup. Repair or remove the vault."
             )
             yield Issue("backup_log_grows", name, True, text, {**info, "log_bytes": retained, "limit_bytes": limit})
 
@@ -160,7 +161,7 @@ class BackupIssues:
                 text = "There are vaults, but none is known to hold a backup of the whole server."
                 yield Issue("backup_too_old", "all", False, text, {"age": None})
         elif age_s > self._max_age_s:
-            text = f"The newest backup of the whole server is {age_s / 3600:.1f} hours old."
+            text = f"The newest backup of the whole server is {format_duration(age_s)} old."
             yield Issue("backup_too_old", "all", True, text, {"age": round(age_s)})
 
     def _job_issues(self) -> Iterator[Issue]:

@@ -11,13 +11,13 @@ from typing import Any, Final
 import msgspec
 
 from rewinddb.backup.vaults.inventory import VaultListing
+from rewinddb.model.formatting import format_duration
 from rewinddb.model.issue import Issue
 from rewinddb.model.pseudo_time import make_time
 from rewinddb.reql.env import Env
 from rewinddb.server.system_tables import Row, SystemTable
 
 TOLERANCE_MS: Final = 2 * 3_600_000  # tolerance: checkpoints are up to an hour apart, and the first follows startup
-UNITS: Final = (("day", 86_400_000), ("hour", 3_600_000), ("minute", 60_000))
 EVERYTHING: Final = "everything"  # ID of the row for all tables
 
 
@@ -56,25 +56,18 @@ def compute_recovery_window(
     )
 
 
-def span_in_words(span_ms: int) -> str:
-    """Formats a duration in the largest unit of which it has at least two: `9 days`, `26 hours`."""
-    unit, unit_ms = next((unit for unit in UNITS if span_ms >= 2 * unit[1]), UNITS[-1])
-    count = span_ms // unit_ms
-    return unit if count <= 1 else f"{count} {unit}s"
-
-
 def describe_window(window: RecoveryWindow, now_ms: int) -> str:
     """Describes the recovery window for users."""
     if window.since_ms is None:
         return "Nothing can be taken back: no checkpoint and no backup in a vault has the log behind it up to now."
-    text = f"Single queries of the last {span_in_words(now_ms - window.since_ms)} can be taken back."
+    text = f"Single queries of the last {format_duration((now_ms - window.since_ms) / 1000)} can be taken back."
     return " ".join([text, *(_describe_table_window(name, since_ms, now_ms) for name, since_ms in window.less.items())])
 
 
 def _describe_table_window(name: str, since_ms: int | None, now_ms: int) -> str:
     if since_ms is None:
         return f"Those on {name} cannot: no backup has that table."
-    return f"On {name} only those of the last {span_in_words(now_ms - since_ms)}."
+    return f"On {name} only those of the last {format_duration((now_ms - since_ms) / 1000)}."
 
 
 def recovery_window_issues(window: RecoveryWindow, now_ms: int, desired_ms: int) -> Iterator[Issue]:

@@ -17,6 +17,7 @@ from rewinddb.consensus.flush_policy import DEFAULT_FLUSH_BYTES
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.node import Node
 from rewinddb.model.errors import DiskFull, FolderGone, NoSpace, Overloaded
+from rewinddb.model.formatting import format_size
 from rewinddb.model.issue import Issue
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.host.data_directory import DataDirectory
@@ -181,7 +182,7 @@ class DiskSpaceMonitor:
             self._on_fatal(
                 DiskFull(
                     f"The storage engine in {self._path} found the disk full, and has not written since, although "
-                    f"{self.free_bytes // 1_000_000} MB are free.",
+                    f"{format_size(self.free_bytes)} are free.",
                     "Restart the server. All acknowledged writes are safe in the log.",
                 )
             )
@@ -196,7 +197,7 @@ class DiskSpaceMonitor:
         allowed = "read, but neither written nor deleted" if is_waiting else "read and deleted, but not written"
         self._replica.may_delete = not is_waiting
         self._replica.shortage = (
-            f"{self._disk_name} is full ({self.free_bytes // 1_000_000} MB are free): rows can be {allowed} until "
+            f"{self._disk_name} is full ({format_size(self.free_bytes)} are free): rows can be {allowed} until "
             f"there is more space. The data directory is {self._path}."
         )
         if not was_short:

@@ -10,12 +10,12 @@ import logging
 import re
 import sys
 import threading
-from datetime import UTC, datetime
 from types import TracebackType
 from typing import Any, Final
 
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.escaping import escape_indented, escape_line
+from rewinddb.model.formatting import format_time
 from rewinddb.model.text_files import read_text
 
 _log: Final = logging.getLogger("rewinddb.server")
@@ -23,7 +23,7 @@ _STANDARD_FIELDS = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asc
 
 
 def _time(record: logging.LogRecord) -> str:
-    return datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    return format_time(record.created * 1000)
 
 
 def _fields(record: logging.LogRecord) -> dict[str, Any]:

@@ -9,6 +9,7 @@ from typing import Final
 
 import msgspec
 
+from rewinddb.model.formatting import format_size
 from rewinddb.model.issue import Issue
 from rewinddb.os_calls import wall_seconds
 from rewinddb.reql.env import Env
@@ -102,8 +103,7 @@ def disk_issues(cluster: Cluster) -> Iterator[Issue]:
     status = cluster.status()
     if status.is_disk_low:
         text = (
-            f"Its disk is nearly full: {status.free_bytes // 1_000_000} MB are free. Free some space, or enlarge "
-            "the disk."
+            f"Its disk is nearly full: {format_size(status.free_bytes)} are free. Free some space, or enlarge the disk."
         )
         yield Issue("disk_nearly_full", "", True, text, {"free_bytes": status.free_bytes})
 

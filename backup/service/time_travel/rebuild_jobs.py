@@ -17,6 +17,7 @@ from rewinddb.backup.recovery.sources import RestoreSource
 from rewinddb.backup.recovery.target_scan import NotFoundAtTarget, TargetScan, narrow_plan, scan_to_target
 from rewinddb.model.catalog import Table
 from rewinddb.model.errors import NoSpace
+from rewinddb.model.formatting import format_size
 from rewinddb.model.selection import TableName
 from rewinddb.server.jobs.pipe import ServerPipe
 
@@ -84,6 +85,6 @@ def check_free_space(folder: Path, name: TableName, size: int) -> None:
     free = shutil.disk_usage(folder).free
     if size > free // 2:
         raise NoSpace(
-            f"A past copy of {name} needs about {size >> 20} MB of disk space, and {free >> 20} MB are free.",
+            f"A past copy of {name} needs about {format_size(size)} of disk space, and {format_size(free)} are free.",
             "Half of that must stay free. Restore the table elsewhere, or serve it with `rewinddb at`.",
         )

@@ -167,7 +167,7 @@ def test_rows_need_a_quarter_more_room_and_some_is_left_for_others(
     free = {tmp_path: (500 << 20) + SPARE_BYTES}
     monkeypatch.setattr(shutil, "disk_usage", lambda place: SimpleNamespace(free=free[place]))
     check_free_space(scratch, 400 << 20)
-    with pytest.raises(DiskFull, match=r"^\S+ has 756 MiB free; .* needs about 761 MiB"):
+    with pytest.raises(DiskFull, match=r"^\S+ has 79\d\.\d MB free; .* needs about 79\d\.\d MB"):
         check_free_space(scratch, 404 << 20)
     past.image(2)
     past.ship()

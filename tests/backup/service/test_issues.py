@@ -113,7 +113,7 @@ def test_the_newest_backup_is_old(backed):
     world.now_ms += 47 * 3_600_000
     assert alarms(world) == {}
     world.now_ms += 2 * 3_600_000
-    assert alarms(world) == {"backup_too_old": "The newest backup of the whole server is 49.0 hours old."}
+    assert alarms(world) == {"backup_too_old": "The newest backup of the whole server is 2 days old."}
 
 
 def test_a_failed_task_counts_until_it_is_done_well(backed):

@@ -156,7 +156,7 @@ def test_engine_stalled_despite_free_space_is_fatal():
             world.machine.apply([])
         world.tick(free)
     assert [type(error) for error in world.fatal] == [DiskFull]
-    assert "although 60 MB are free" in world.fatal[0].message
+    assert "60.0 MB" in world.fatal[0].message
 
 
 def test_memtable_fits_in_the_reserve(tmp_path, monkeypatch):
