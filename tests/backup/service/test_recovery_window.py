@@ -49,7 +49,7 @@ def test_tables_that_backups_leave_out_are_named():
         (DAY_MS, "24 hours"),
         (26 * HOUR_MS, "26 hours"),
         (HOUR_MS + 5, "60 minutes"),
-        (70_000, "minute"),
+        (70_000, "70 seconds"),
     ],
 )
 def test_it_is_said_as_people_say_it(ago_ms, said):
