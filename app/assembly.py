@@ -35,8 +35,7 @@ from rewinddb.branches.table import branches_table
 from rewinddb.conf.settings import Http, Settings
 from rewinddb.consensus.core import SoftState
 from rewinddb.consensus.flush_policy import FlushPolicy
-from rewinddb.consensus.listeners import NodeListeners
-from rewinddb.consensus.node import Node
+from rewinddb.consensus.node import Node, NodeListeners
 from rewinddb.consensus.ports import StateMachine, Transport
 from rewinddb.migration.cutover.wiring import CutoverComponents
 from rewinddb.migration.replication.issues import share_replication_issues

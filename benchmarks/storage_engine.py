@@ -156,13 +156,17 @@ def images(bench: Bench, folder: Path) -> Iterator[tuple[str, float]]:
     begun = time.perf_counter()
     image = CheckpointReader(folder / "copy")
     yield "opening an image, ms", (time.perf_counter() - begun) * 1e3
-    yield "image, µs a row", measure(lambda: sum(len(block.rows) for block in image.all_blocks()))
+    yield (
+        "image, µs a row",
+        measure(lambda: sum(len(block.rows) for table in image.counts for block in image.blocks(table))),
+    )
     loads = iter(range(ROUNDS))
 
     def load() -> int:
         loading = BulkLoad(folder / f"load{next(loads)}")
-        for block in image.all_blocks():
-            loading.add(*block)
+        for table in sorted(image.counts):
+            for block in image.blocks(table):
+                loading.add(*block)
         loading.finish(image.catalog, image.applied_index)
         return bench.rows
 

@@ -30,7 +30,7 @@ from rewinddb.consensus.messages import ConfState
 from rewinddb.consensus.node import Node
 from rewinddb.wal.async_sync import AsyncSyncer, open_aio_syncer
 from rewinddb.wal.reader import open_log
-from rewinddb.wal.record import Kind, Record, encode_all
+from rewinddb.wal.record import Kind, Record, encode
 from rewinddb.wal.writer import LogWriter
 
 WRITERS = (1, 16, 64)
@@ -108,7 +108,7 @@ class InlineLog:
         waiting, self._waiting = self._waiting, []
         records = [Record(Kind.ENTRY, 1, self._index + at, payload) for at, (payload, _) in enumerate(waiting, 1)]
         self._index += len(waiting)
-        data = encode_all(records, 1, 0)
+        data = b"".join([encode(record, 1, 0) for record in records])
         if self._end + len(data) > INLINE_BYTES:
             self._end = 0
         os.pwrite(self._handle, data, self._end)

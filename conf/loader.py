@@ -18,7 +18,7 @@ from rewinddb.model.user_paths import VARIABLE, expand_home, has_variable
 
 T = TypeVar("T")
 
-_TYPE_NAMES = {bool: "true or false", str: "text"}
+_TYPE_NAMES = {bool: "true or false", str: "a string"}
 
 
 def override(raw: Mapping[str, Any], path: str, value: Any) -> dict[str, Any]:
@@ -31,60 +31,60 @@ def override(raw: Mapping[str, Any], path: str, value: Any) -> dict[str, Any]:
 
 def build(cls: type[T], raw: Any) -> T:
     """An instance of the dataclass `cls` from nested mappings; raises BadSetting with every mistake found."""
-    mistakes: list[str] = []
-    built = _build_section(cls, raw, "", mistakes)
-    if mistakes:
-        raise BadSetting("\n".join(mistakes))
+    errors: list[str] = []
+    built = _build_section(cls, raw, "", errors)
+    if errors:
+        raise BadSetting("\n".join(errors))
     return cast(T, built)
 
 
-def _build_section(cls: type[Any], raw: Any, at: str, mistakes: list[str]) -> Any:
+def _build_section(cls: type[Any], raw: Any, at: str, errors: list[str]) -> Any:
     if raw is None:
         raw = {}
     if not isinstance(raw, Mapping):
-        mistakes.append(f"{at.rstrip('.')}: found {describe_value(raw)}; allowed: a section of settings")
+        errors.append(f"{at.rstrip('.')}: found {describe_value(raw)}; allowed: a section of settings")
         return None
     known = {field.name: field for field in fields(cls)}
     kinds = get_type_hints(cls)
     values: dict[str, Any] = {}
     for key, value in raw.items():
         if key not in known:
-            mistakes.append(f"{at}{key}: no such setting; known here: {', '.join(sorted(known))}")
+            errors.append(f"{at}{key}: no such setting; valid settings here: {', '.join(sorted(known))}")
         elif get_origin(kinds[key]) is tuple:
             inner = get_args(kinds[key])[0]
             make = _parse_strings if inner is str else partial(_build_sections, inner)
-            values[key] = make(value, f"{at}{key}", mistakes)
+            values[key] = make(value, f"{at}{key}", errors)
         elif is_dataclass(kinds[key]):
-            values[key] = _build_section(cast(type[Any], kinds[key]), value, f"{at}{key}.", mistakes)
+            values[key] = _build_section(cast(type[Any], kinds[key]), value, f"{at}{key}.", errors)
         else:
             wrong = _check_value(kinds[key], value, known[key].metadata) or _check_variables(value, known[key].metadata)
             if wrong:
                 found = "a value that is not shown" if known[key].metadata.get("secret") else describe_value(value)
-                mistakes.append(f"{at}{key}: found {found}; allowed: {wrong}")
+                errors.append(f"{at}{key}: found {found}; allowed: {wrong}")
             elif known[key].metadata.get("is_file"):
                 try:
                     value = expand_home(value)
                 except BadSetting as error:
-                    mistakes.append(f"{at}{key}: {error}")
+                    errors.append(f"{at}{key}: {error}")
             values[key] = value
-    return cls(**values) if not mistakes else None
+    return cls(**values) if not errors else None
 
 
-def _build_sections(cls: type[Any], raw: Any, at: str, mistakes: list[str]) -> Any:
+def _build_sections(cls: type[Any], raw: Any, at: str, errors: list[str]) -> Any:
     """Builds a list of sections of type `cls`."""
     if raw is None:
         raw = []
     if not isinstance(raw, list):
-        mistakes.append(f"{at}: found {describe_value(raw)}; allowed: a list of sections")
+        errors.append(f"{at}: found {describe_value(raw)}; allowed: a list of sections")
         return None
-    return tuple(_build_section(cls, item, f"{at}[{number}].", mistakes) for number, item in enumerate(raw))
+    return tuple(_build_section(cls, item, f"{at}[{number}].", errors) for number, item in enumerate(raw))
 
 
-def _parse_strings(raw: Any, at: str, mistakes: list[str]) -> tuple[str, ...]:
+def _parse_strings(raw: Any, at: str, errors: list[str]) -> tuple[str, ...]:
     """Parses a list of strings, or one comma-separated string."""
     parts = [part.strip() for part in raw.split(",")] if isinstance(raw, str) else [] if raw is None else raw
     if not isinstance(parts, list) or not all(isinstance(part, str) for part in parts):
-        mistakes.append(f"{at}: found {describe_value(raw)}; allowed: a list of texts")
+        errors.append(f"{at}: found {describe_value(raw)}; allowed: a list of strings")
         return ()
     return tuple(filter(None, parts))
 
@@ -104,7 +104,7 @@ def _check_value(kind: Any, value: Any, limits: Mapping[str, Any]) -> str:
         return "" if fits else f"a whole number from {low} to {high}"
     if type(value) is not kind:
         return _TYPE_NAMES[kind]
-    return "" if value or not limits.get("needed") else "text that is not empty"
+    return "" if value or not limits.get("needed") else "a non-empty string"
 
 
 def _check_variables(value: Any, limits: Mapping[str, Any]) -> str:
@@ -117,12 +117,12 @@ def _check_variables(value: Any, limits: Mapping[str, Any]) -> str:
         is_open = has_variable(value) and not Path(value).exists()
     else:
         is_open = VARIABLE.search(value) is not None
-    return "a text whose variables are filled in, which the server does not do" if is_open else ""
+    return "a value without variables, which the server does not expand" if is_open else ""
 
 
 def describe_value(value: Any) -> str:
     """Formats a value for an error message."""
-    kind = {bool: "", int: "", str: "the text ", float: "the number ", type(None): "nothing"}.get(type(value))
+    kind = {bool: "", int: "", str: "the string ", float: "the number ", type(None): "nothing"}.get(type(value))
     if kind is None:
         return "a list" if isinstance(value, list) else "a section" if isinstance(value, dict) else f"{value}"
     if value is None:

@@ -263,9 +263,9 @@ def load(path: Path | None, overrides: Mapping[str, Any] | None = None) -> Setti
     if settings.admin.initial_password and settings.admin.initial_password_file:
         raise BadSetting("admin: initial_password and initial_password_file are both set; allowed: one of them")
     if settings.cluster.join and not settings.cluster.enabled:
-        raise BadSetting("cluster.enabled: found false beside a token in cluster.join; allowed: true")
+        raise BadSetting("cluster.enabled: found false, but cluster.join has a token; allowed: true")
     if not settings.bootstrap.vault and settings.bootstrap != Bootstrap():
-        raise BadSetting("bootstrap.vault: found nothing; allowed: a URL, as other settings of bootstrap are set")
+        raise BadSetting("bootstrap.vault: found nothing; allowed: a URL, because other bootstrap settings are set")
     _check_ports(settings)
     _check_peers(settings.cluster)
     _check_addresses(settings.http)
@@ -276,16 +276,14 @@ def _check_peers(cluster: Cluster) -> None:
     if not cluster.peers:
         return
     if not cluster.secret_file:
-        raise BadSetting("cluster.secret_file: found nothing; allowed: a file, as cluster.peers is set")
+        raise BadSetting("cluster.secret_file: found nothing; allowed: a file, because cluster.peers is set")
     if len(set(cluster.peers)) != len(cluster.peers) or len(cluster.peers) == 1:
-        raise BadSetting(
-            f"cluster.peers: found {', '.join(cluster.peers)}; allowed: the names of two servers or more, each one once"
-        )
+        raise BadSetting(f"cluster.peers: found {', '.join(cluster.peers)}; allowed: two or more distinct server names")
     for name in cluster.peers:
         if not _PEER.fullmatch(name):
             raise BadSetting(f"cluster.peers: found {name!r}; allowed: names such as db1 or db1.example.org:29015")
     if not cluster.port:
-        raise BadSetting("cluster.port: found 0; allowed: a port that the others know, as cluster.peers is set")
+        raise BadSetting("cluster.port: found 0; allowed: a fixed port, because cluster.peers is set")
 
 
 def _check_addresses(http: Http) -> None:
@@ -328,15 +326,17 @@ def _check_ports(settings: Settings) -> None:
             continue
         other = taken.setdefault((ports.address, ports.port), section)
         if ports.port and other != section:
-            raise BadSetting(f"{section}.port: found {ports.port}; allowed: another port than {other}.port has")
+            raise BadSetting(f"{section}.port: found {ports.port}; allowed: a port other than {other}.port")
 
 
 def _check_tls(section: str, tls: Tls) -> None:
     if bool(tls.certificate_file) != bool(tls.key_file):
         missing = "key_file" if tls.certificate_file else "certificate_file"
-        raise BadSetting(f"{section}.tls.{missing}: found nothing; allowed: a file, as its counterpart is set")
+        raise BadSetting(
+            f"{section}.tls.{missing}: found nothing; allowed: a file, because TLS needs certificate and key"
+        )
     if tls.ca_file and not tls.certificate_file:
-        raise BadSetting(f"{section}.tls.ca_file: found {tls.ca_file!r}; allowed: only beside a certificate_file")
+        raise BadSetting(f"{section}.tls.ca_file: found {tls.ca_file!r}; allowed: only together with certificate_file")
     for name in ("certificate_file", "key_file", "ca_file"):
         file = getattr(tls, name)
         if file and not Path(file).is_file():

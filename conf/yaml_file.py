@@ -28,11 +28,11 @@ def read_yaml(path: Path) -> dict[str, Any]:
     except yaml.YAMLError as error:
         raise BadSetting(f"{path} is not valid YAML: {error}") from error
     except RecursionError as error:
-        raise BadSetting(f"{path} has sections that lie too deep in one another.") from error
+        raise BadSetting(f"{path} is nested too deeply.") from error
     if raw is None:
         return {}
     if not isinstance(raw, dict):
-        raise BadSetting(f"{path} has to hold settings as `key: value`; it holds {describe_value(raw)}.")
+        raise BadSetting(f"{path} must contain settings as `key: value`, but contains {describe_value(raw)}.")
     return raw
 
 
@@ -52,19 +52,19 @@ class _StrictLoader(yaml.SafeLoader):
             TypeError,
         ) as error:  # a date such as 2024-02-30
             shown = f"{node.value[:40]!r}: " if isinstance(node, yaml.ScalarNode) else ""
-            said = f"{shown}{error}; put a text between quotes"
-            raise yaml.constructor.ConstructorError(None, None, said, node.start_mark) from error
+            problem = f"{shown}{error}; put strings in quotes"
+            raise yaml.constructor.ConstructorError(None, None, problem, node.start_mark) from error
 
     def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> dict[Hashable, Any]:
         seen: set[Any] = set()
         for key_node, _ in node.value if isinstance(node, yaml.MappingNode) else ():
             key = self.construct_object(key_node, deep=True)
             if not isinstance(key, Hashable):
-                said = "a section or list stands in the place of a name; if this is a template, fill it in"
-                raise yaml.constructor.ConstructorError(None, None, said, key_node.start_mark)
+                problem = "found a section or list where a key was expected; if this is a template, expand it first"
+                raise yaml.constructor.ConstructorError(None, None, problem, key_node.start_mark)
             if key in seen:
                 raise yaml.constructor.ConstructorError(
-                    None, None, f"the key `{key}` stands twice in one section", key_node.start_mark
+                    None, None, f"the key `{key}` appears twice in one section", key_node.start_mark
                 )
             seen.add(key)
         return super().construct_mapping(node, deep)

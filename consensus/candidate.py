@@ -111,7 +111,7 @@ def on_vote_reply(raft: RaftState, message: Message) -> None:
 
 def on_propose(_raft: RaftState, _message: Message) -> None:
     """Rejects the proposal: there is no leader during an election."""
-    raise NotLeader("No leader is known at the moment.")
+    raise NotLeader("No leader is currently known.")
 
 
 def on_append(raft: RaftState, message: Message) -> None:

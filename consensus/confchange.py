@@ -207,4 +207,4 @@ def _check(membership: Membership, progress: dict[int, Progress]) -> None:
         if not progress[member].is_learner:
             raise BadConfChange(f"{member} is in Learners, but is not marked as learner")
     if not membership.is_joint and (membership.learners_next or membership.auto_leave):
-        raise BadConfChange("only a joint config has next learners and leaves by itself")
+        raise BadConfChange("LearnersNext and AutoLeave require a joint config")

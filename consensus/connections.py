@@ -1,6 +1,6 @@
 """Twisted protocols for the one-way connections between servers: the dialer sends and the listener receives.
 
-This is the only module of the package that uses a socket; `links.LinkHandshake` implements the handshake. Sending never
+This is the only module of the package that uses a socket; `link_protocol` implements the handshake. Sending never
 blocks: data that the socket cannot accept is buffered up to a limit and dropped beyond it.
 """
 
@@ -47,19 +47,15 @@ _log = logging.getLogger("rewinddb.consensus")
 SLICE_BYTES: Final = 128 << 10
 """Larger frames are authenticated and written in slices of this size (0.05 ms each), yielding between slices."""
 
-CLOSED_BY_PEER: Final = "the other server ended it, or is gone"  # a stop and a kill are indistinguishable
+CLOSED_BY_PEER: Final = "the peer closed the connection or stopped"  # a stop and a kill are indistinguishable
 
-NO_TLS_BANNER: Final = b"This port speaks no TLS.\n"
+NO_TLS_BANNER: Final = b"This port does not use TLS.\n"
 """Sent to a TLS client, so that its OpenSSL reports a protocol mismatch."""
 CLOSED_BEFORE_HANDSHAKE: Final = (
-    "the other server ended it before it said anything: `cluster.tls` may be set on one of both only"
+    "the peer closed the connection before the handshake: check that `cluster.tls` is set on both or neither"
 )
-LOCAL_TLS_MISSING: Final = (
-    "the other server speaks TLS and this one does not: set `cluster.tls` on all servers, or on none"
-)
-PEER_TLS_MISSING: Final = (
-    "this server speaks TLS and the other one does not: set `cluster.tls` on all servers, or on none"
-)
+LOCAL_TLS_MISSING: Final = "the peer uses TLS and this server does not: set `cluster.tls` on all servers, or on none"
+PEER_TLS_MISSING: Final = "this server uses TLS and the peer does not: set `cluster.tls` on all servers, or on none"
 _NOT_TLS: Final = frozenset({"wrong version number", "record layer failure", "packet length too long"})
 """OpenSSL's error reasons for non-TLS input."""
 
@@ -126,7 +122,7 @@ class LinkManager(Protocol):
 
 
 class OutgoingLink(Protocol):
-    """The interface of `peers.Link` used by an outgoing connection."""
+    """The interface of `peers.PeerLink` used by an outgoing connection."""
 
     member_id: int
     status: LinkStatus
@@ -150,9 +146,7 @@ def describe_tls_error(error: BaseException | None) -> str:
         return ""
     reasons = [reason for *_, reason in error.args[0]] if error is not None and error.args else []
     return (
-        PEER_TLS_MISSING
-        if _NOT_TLS.intersection(reasons)
-        else f"TLS failed: {', '.join(reasons) or 'it gives no reason'}"
+        PEER_TLS_MISSING if _NOT_TLS.intersection(reasons) else f"TLS failed: {', '.join(reasons) or 'no reason given'}"
     )
 
 
@@ -199,7 +193,7 @@ class PeerConnection(TwistedProtocol):
         self._write(self._handshake.begin())
 
     def _on_handshake_timeout(self) -> None:
-        self.abort("it did not greet in time")
+        self.abort("the handshake timed out")
 
     def dataReceived(self, data: bytes) -> None:
         self._last_received_s = self._reactor.seconds()
@@ -234,7 +228,7 @@ class PeerConnection(TwistedProtocol):
     def _ping(self) -> None:
         self._timer = self._reactor.callLater(self._limits.ping_interval_s, self._ping)
         if self._reactor.seconds() - self._last_received_s > self._limits.ping_timeout_s:
-            self.abort("it was silent for too long")
+            self.abort("the peer stopped responding")
         else:
             self.ping()
 
@@ -265,7 +259,7 @@ class PeerConnection(TwistedProtocol):
         """Sends a frame. Returns False if it was dropped because it is too large or the buffer is full."""
         size = len(payload)
         if size > self._limits.frame_bytes:
-            _log.error("a frame of %d bytes is above the limit of %d", size, self._limits.frame_bytes)
+            _log.error("dropped a frame of %d bytes, which exceeds the limit of %d", size, self._limits.frame_bytes)
             return False
         if size <= SLICE_BYTES and self._sliced is None and not self._send_queue and not self._is_paused:
             self._write(self._handshake.outgoing.pack(channel, payload))
@@ -324,21 +318,21 @@ class PeerConnection(TwistedProtocol):
 
     def on_authenticated(self) -> None:
         """Called once the peer is authenticated."""
-        raise AssertionError("each side does this in its own way")
+        raise NotImplementedError
 
     def on_refused(self, refusal: LinkRefused) -> None:
         """Called when either side refuses the link."""
 
     def ping(self) -> None:
         """Called periodically to keep the connection alive."""
-        raise AssertionError("each side does this in its own way")
+        raise NotImplementedError
 
     def _receive(self, channel: Channel, payload: bytes) -> None:
-        raise AssertionError("each side does this in its own way")
+        raise NotImplementedError
 
     def on_closed(self, problem: str) -> None:
         """Called when the connection has closed."""
-        raise AssertionError("each side does this in its own way")
+        raise NotImplementedError
 
 
 class OutgoingConnection(PeerConnection):
@@ -380,7 +374,7 @@ class IncomingConnection(PeerConnection):
     def connectionMade(self) -> None:
         self._links.unauthenticated.add(self)
         if len(self._links.unauthenticated) > self._limits.unauthenticated:
-            self.abort("too many connections wait to be greeted")
+            self.abort("too many unauthenticated connections")
             return
         super().connectionMade()
 
@@ -394,7 +388,7 @@ class IncomingConnection(PeerConnection):
         before = links.incoming.get(peer.member_id)
         links.incoming[peer.member_id] = self
         if before is not None:
-            before.abort("the member called again")
+            before.abort("replaced by a new connection from the member")
             links.on_incoming_lost(peer.member_id)
         links.on_peer_connected(peer.member_id)
 
@@ -427,19 +421,19 @@ class IncomingConnection(PeerConnection):
         elif channel is Channel.QUERIES:
             self._links.on_query(self._peer().member_id, payload)
         elif channel is Channel.SNAPSHOT:
-            word = decode_transfer_message(payload)
-            message = getattr(word, "message", None)
+            transfer_message = decode_transfer_message(payload)
+            message = getattr(transfer_message, "message", None)
             if message is not None:
                 self._check_sender(message)
             assert self._receiver is not None
-            self._receiver.on_transfer_message(word)
+            self._receiver.on_transfer_message(transfer_message)
 
     def _check_sender(self, message: Message) -> Message:
         """Returns `message` if this peer may send it to this server. Raises `LinkBroken` otherwise."""
         own, peer = self._links.identity.member_id, self._peer().member_id
         is_own = message.sender == peer or (message.kind in _FORWARDED_KINDS and message.sender != STORAGE)
         if message.to != own or not is_own or message.kind in LOCAL_KINDS:
-            raise LinkBroken(f"Member {peer} sends a {message.kind.name} from {message.sender} to {message.to}.")
+            raise LinkBroken(f"Member {peer} may not send a {message.kind.name} from {message.sender} to {message.to}.")
         return message
 
     def on_closed(self, problem: str) -> None:
@@ -450,7 +444,7 @@ class IncomingConnection(PeerConnection):
         peer = self.peer
         if peer is not None and links.incoming.get(peer.member_id) is self:
             del links.incoming[peer.member_id]
-            _log.info("the link from member %d ended: %s", peer.member_id, problem)
+            _log.info("the link from member %d was closed: %s", peer.member_id, problem)
             links.on_incoming_lost(peer.member_id)
         elif peer is None and self.problem:
             transport: Any = self.transport

@@ -11,13 +11,16 @@
 
 Invariant: `messages_after_sync` are sent only after the writes of this `Ready` and all earlier ones are synced, and
 `synced` is called in `Ready` order. With `async_storage_writes`, several `Ready`s may be in flight; without it,
-`advance` completes each before the next. The semantics follow etcd's raft message by message.
+each must be synced and applied before the next. The semantics follow etcd's raft message by message.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Final
+
+import msgspec
 
 from rewinddb.consensus import candidate, confchange, follower, leader, reconfigure, replication
 from rewinddb.consensus.messages import (
@@ -39,11 +42,65 @@ from rewinddb.consensus.messages import (
     entries_bytes,
 )
 from rewinddb.consensus.raftlog import Storage
-from rewinddb.consensus.ready import RaftStatus, Ready, SoftState
+from rewinddb.consensus.reads import ReadState
 from rewinddb.consensus.state import RaftConfig, RaftState, Role, log
+from rewinddb.consensus.tracker import Membership, Progress
 from rewinddb.model.errors import NotLeader, Overloaded
 
 __all__ = ["RaftConfig", "RaftCore", "RaftStatus", "Ready", "Role", "SoftState", "Storage"]
+
+
+class SoftState(msgspec.Struct, frozen=True, gc=False):
+    """Volatile state that is not persisted: the current leader and this member's role."""
+
+    leader_id: int
+    role: Role
+
+
+class Ready(msgspec.Struct):
+    """A batch of work for the caller. See `consensus.core` for the required order."""
+
+    soft_state: SoftState | None
+    """Set when leader or role changed."""
+    hard_state: HardState | None
+    """Set if it changed. It must be written; `must_sync` says whether it must also be synced."""
+    must_sync: bool
+    entries: list[Entry]
+    snapshot: Snapshot | None
+    committed_entries: list[Entry]
+    messages: list[Message]
+    messages_after_sync: list[Message]
+    read_states: list[ReadState]
+    own_messages: list[Message]
+    """Messages from this member to itself, such as its own vote. `synced` delivers them."""
+    appended: Message | None
+    """The storage acknowledgement for the entries and snapshot. `synced` delivers it."""
+    committed_bytes: int
+
+    @property
+    def is_only_commit(self) -> bool:
+        """Whether the hard state, if any, changes only the commit index and nothing waits for the write."""
+        return self.appended is None and not (self.must_sync or self.messages_after_sync or self.own_messages)
+
+    @property
+    def needs_write(self) -> bool:
+        """Whether anything waits for the disk: something to write, or a message that waits for older writes."""
+        return bool(self.entries or self.hard_state or self.snapshot or self.messages_after_sync or self.own_messages)
+
+
+@dataclass(frozen=True, slots=True)
+class RaftStatus:
+    """A member's view of its group, for monitoring."""
+
+    member_id: int
+    hard_state: HardState
+    soft_state: SoftState
+    applied: int
+    last_index: int
+    transferee: int
+    membership: Membership
+    progress: dict[int, Progress]
+    """Filled on the leader only."""
 
 
 class RaftCore(RaftState):
@@ -57,7 +114,6 @@ class RaftCore(RaftState):
         self._reported_leader = self.leader_id
         self._reported_role = self.role
         self._reported_hard = HardState(self.raft_term, self.vote, self.log.committed)
-        self._outstanding: Ready | None = None
 
     # -- inputs
 
@@ -179,7 +235,7 @@ class RaftCore(RaftState):
         leader change or a timeout.
         """
         if self.leader_id == NO_MEMBER:
-            raise NotLeader("No leader is known at the moment.")
+            raise NotLeader("No leader is currently known.")
         HANDLERS[self.role][Kind.READ_INDEX](self, Message(Kind.READ_INDEX, entries=[Entry(0, 0, data=context)]))
 
     def transfer_leadership(self, to: int) -> None:
@@ -228,7 +284,6 @@ class RaftCore(RaftState):
     def ready(self) -> Ready:
         """Returns the pending work and marks it as in progress. The caller must perform it."""
         is_async = self.config.async_storage_writes
-        assert is_async or self._outstanding is None, "the last Ready was not advanced"
         # Hot path: calls are skipped where possible, since each adds a microsecond to a single client's commit.
         if self.has_unsent:
             replication.broadcast_append(self)
@@ -243,13 +298,16 @@ class RaftCore(RaftState):
             else:
                 own = [message for message in after_sync if message.to == self.id]
                 after_sync = [message for message in after_sync if message.to != self.id]
-        told, hard_state = self._reported_hard, self._changed_hard_state()
+        reported, hard_state = self._reported_hard, self._changed_hard_state()
         snapshot = raft_log.next_snapshot() if raft_log.snapshot is not None else None
         ready = Ready(
             self._changed_soft_state(),
             hard_state,
             bool(entries)
-            or (hard_state is not None and (hard_state.raft_term != told.raft_term or hard_state.vote != told.vote)),
+            or (
+                hard_state is not None
+                and (hard_state.raft_term != reported.raft_term or hard_state.vote != reported.vote)
+            ),
             entries,
             snapshot,
             committed,
@@ -267,8 +325,6 @@ class RaftCore(RaftState):
             raft_log.accept_unstable()
         if committed:
             raft_log.accept_applying(committed[-1].index, ready.committed_bytes, not is_async)
-        if not is_async:
-            self._outstanding = ready
         return ready
 
     def _changed_soft_state(self) -> SoftState | None:
@@ -278,8 +334,8 @@ class RaftCore(RaftState):
         return SoftState(self.leader_id, self.role)
 
     def _changed_hard_state(self) -> HardState | None:
-        told, commit = self._reported_hard, self.log.committed
-        if commit == told.commit and self.raft_term == told.raft_term and self.vote == told.vote:
+        reported, commit = self._reported_hard, self.log.committed
+        if commit == reported.commit and self.raft_term == reported.raft_term and self.vote == reported.vote:
             return None
         self._reported_hard = HardState(self.raft_term, self.vote, commit)
         return self._reported_hard
@@ -308,12 +364,6 @@ class RaftCore(RaftState):
         """Reports that the committed entries of `ready` have been applied."""
         if ready.committed_entries:
             self._entries_applied(ready.committed_entries, ready.committed_bytes)
-
-    def advance(self, ready: Ready) -> None:
-        """Calls both `synced` and `applied`."""
-        self._outstanding = None
-        self.synced(ready)
-        self.applied(ready)
 
     # -- acknowledgements from storage and the state machine
 
@@ -347,7 +397,7 @@ class RaftCore(RaftState):
                 leader.propose(self, [(EntryKind.CONF_CHANGE_V2, b"")])
             except NotLeader:
                 # A leadership transfer is in progress. The leader retries after the next applied entry.
-                log.info("member %x leaves the joint configuration later", self.id)
+                log.info("member %x postpones leaving the joint configuration", self.id)
 
     # -- accessors
 
@@ -451,4 +501,4 @@ HANDLERS: Final[list[Sequence[Handler]]] = [
         _COMMON_HANDLERS, _CANDIDATE_HANDLERS, {Kind.PRE_VOTE_REPLY: candidate.on_vote_reply}
     ),  # Role.PRE_CANDIDATE
 ]
-"""The message handlers, indexed as `RULES[role][kind]`."""
+"""The message handlers, indexed as `HANDLERS[role][kind]`."""

@@ -30,6 +30,7 @@ class Flusher:
     def __init__(
         self,
         policy: FlushPolicy,
+        *,
         flush: Callable[[], Deferred[int]],
         release: Callable[[int], None],
         slowest: Callable[[], int | None],
@@ -72,7 +73,7 @@ class Flusher:
     def _failed(self, failure: Failure) -> None:
         error = failure.value
         if isinstance(error, NoSpace):  # the data is still in the log
-            _log.warning("the applied state could not be made durable, which is tried again: %s", error.message)
+            _log.warning("flushing the applied state failed and will be retried: %s", error.message)
             self.policy.postponed(self._seconds())
         else:
             self._on_failure(error if isinstance(error, Exception) else RewindError(f"A flush failed: {error!r}."))

@@ -18,9 +18,9 @@ from rewinddb.model.errors import NotLeader
 def on_propose(raft: RaftState, message: Message) -> None:
     """Forwards a proposal to the leader, or raises `NotLeader`."""
     if raft.leader_id == NO_MEMBER:
-        raise NotLeader("No leader is known at the moment.")
+        raise NotLeader("No leader is currently known.")
     if not raft.config.forward_proposals:
-        raise NotLeader(f"Member {raft.leader_id:x} leads, not this one.")
+        raise NotLeader(f"This member is not the leader; member {raft.leader_id:x} is.")
     message.to = raft.leader_id
     raft.send(message)
 
@@ -84,7 +84,7 @@ def restore(raft: RaftState, snapshot: Snapshot) -> bool:
         return False
     conf = snapshot.conf
     if raft.id not in conf.voters + conf.learners + conf.voters_outgoing:
-        log.warning("member %x refuses a snapshot of a group that it is not in", raft.id)
+        log.warning("member %x rejects a snapshot whose configuration does not include it", raft.id)
         return False
     if raft_log.matches(snapshot.index, snapshot.raft_term):
         raft_log.commit_to(snapshot.index)
@@ -93,7 +93,7 @@ def restore(raft: RaftState, snapshot: Snapshot) -> bool:
     fresh = Tracker(raft.tracker.max_inflight, raft.tracker.max_inflight_bytes)
     switch_to(raft, *confchange.restore(fresh, raft_log.last_index, conf))
     raft.tracker.votes = {}
-    log.info("member %x takes a snapshot up to index %d", raft.id, snapshot.index)
+    log.info("member %x restores a snapshot at index %d", raft.id, snapshot.index)
     return True
 
 
@@ -107,7 +107,7 @@ def on_transfer(raft: RaftState, message: Message) -> None:
 def on_forget_leader(raft: RaftState, _message: Message) -> None:
     """Forgets the leader, so that this member can grant a vote before its election timeout."""
     if raft.config.lease_reads:
-        log.error("member %x cannot forget its leader: the leader's reads rely on it", raft.id)
+        log.error("member %x cannot forget its leader: lease reads are enabled", raft.id)
         return
     raft.leader_id = NO_MEMBER
 

@@ -27,7 +27,7 @@ def on_beat(raft: RaftState, _message: Message) -> None:
 def on_check_quorum(raft: RaftState, _message: Message) -> None:
     """Steps down unless a quorum has been active since the last check."""
     if not raft.tracker.is_quorum_active():
-        log.warning("member %x steps down: it hears of no quorum", raft.id)
+        log.warning("member %x steps down: it has lost contact with a quorum", raft.id)
         raft.become_follower(raft.raft_term, NO_MEMBER)
     for member in raft.others:
         raft.tracker.progress[member].recent_active = False
@@ -77,19 +77,19 @@ def _require_leadership(raft: RaftState) -> None:
     if raft.id not in raft.tracker.progress:
         raise NotLeader("This member was removed from the group.")
     if raft.transferee != NO_MEMBER:
-        raise NotLeader(f"Leadership is being handed over to member {raft.transferee:x}.")
+        raise NotLeader(f"Leadership is being transferred to member {raft.transferee:x}.")
 
 
 def _overloaded(raft: RaftState) -> Overloaded:
     return Overloaded(
-        f"{raft.uncommitted_bytes} bytes of changes wait for a quorum; the limit is {raft.max_uncommitted_bytes}."
+        f"{raft.uncommitted_bytes} bytes of writes are waiting for a quorum; the limit is {raft.max_uncommitted_bytes}."
     )
 
 
 def _conf_change_problem(raft: RaftState, change: ConfChange) -> str:
     """The reason why a configuration change cannot be proposed now, or an empty string."""
     if raft.pending_conf_index > raft.log.applied:
-        return f"the one at index {raft.pending_conf_index} may not be applied yet (applied: {raft.log.applied})"
+        return f"the change at index {raft.pending_conf_index} may not be applied yet (applied: {raft.log.applied})"
     if raft.tracker.membership.is_joint and change.changes:
         return "the joint configuration has to be left first"
     if not raft.tracker.membership.is_joint and not change.changes:

@@ -239,13 +239,13 @@ class FrameCodec:
         return code.digest()
 
     def _next_sequence(self, channel: int) -> bytes:
-        place = _SEQUENCE.pack(self._count, channel)
+        sequence = _SEQUENCE.pack(self._count, channel)
         self._count += 1
-        return place
+        return sequence
 
     def _one_time_key(self, channel: int) -> bytes:
-        place = self._next_sequence(channel)
-        return blake2b(place, key=self._key, digest_size=POLY1305_KEY_BYTES, person=b"large frame").digest()
+        sequence = self._next_sequence(channel)
+        return blake2b(sequence, key=self._key, digest_size=POLY1305_KEY_BYTES, person=b"large frame").digest()
 
     def pack(self, channel: Channel, payload: bytes) -> bytes:
         """Encodes a frame. Raises `LinkBroken` if it exceeds the size limit."""
@@ -264,7 +264,7 @@ class FrameCodec:
 
     def _check(self, size: int) -> None:
         if size > self.max_bytes:
-            raise LinkBroken(f"A frame of {size} bytes is above the limit of {self.max_bytes}.")
+            raise LinkBroken(f"A frame of {size} bytes exceeds the limit of {self.max_bytes}.")
 
     def feed(self, data: bytes) -> Iterator[tuple[Channel, bytes]]:
         """Yields the frames completed by `data`. Raises `LinkBroken`, after which the link must not be used."""
@@ -273,7 +273,7 @@ class FrameCodec:
         while len(buffer) >= _HEADER.size:
             length, channel, mac = _HEADER.unpack_from(buffer)
             if length > self.max_bytes:
-                raise LinkBroken(f"A frame of {length} bytes came; the limit is {self.max_bytes}.")
+                raise LinkBroken(f"Received a frame of {length} bytes; the limit is {self.max_bytes}.")
             end = _HEADER.size + length
             if len(buffer) < end:
                 return
@@ -281,9 +281,9 @@ class FrameCodec:
                 payload = bytes(view[_HEADER.size : end])
             del buffer[:end]
             if not hmac.compare_digest(mac, self._mac(channel, payload)):
-                raise LinkBroken("A frame was changed, repeated or left out on its way.")
+                raise LinkBroken("A frame failed authentication: it was modified, replayed or dropped in transit.")
             if channel not in Channel._value2member_map_:
-                raise LinkBroken(f"A frame came for the unknown channel {channel}.")
+                raise LinkBroken(f"Received a frame for the unknown channel {channel}.")
             yield Channel(channel), payload
 
 
@@ -345,8 +345,8 @@ class LinkHandshake:
         """The bytes to send first; empty on the listening side."""
         return self._pack(self._own) if self._dialed_member else b""
 
-    def _pack(self, greeting: _HandshakeMessage) -> bytes:
-        return self.outgoing.pack(Channel.HANDSHAKE, _encoder.encode(greeting))
+    def _pack(self, message: _HandshakeMessage) -> bytes:
+        return self.outgoing.pack(Channel.HANDSHAKE, _encoder.encode(message))
 
     def receive(self, data: bytes, answer: Callable[[bytes], object]) -> Iterator[tuple[Channel, bytes]]:
         """Consumes bytes, sends handshake replies through `answer`, and yields the frames after the handshake.
@@ -358,36 +358,36 @@ class LinkHandshake:
                 yield channel, payload
                 continue
             if channel is not Channel.HANDSHAKE:
-                raise LinkBroken("Something else than a greeting came first.")
+                raise LinkBroken("Received a frame before the handshake completed.")
             try:
-                greeting = _handshake_decoder.decode(payload)
+                message = _handshake_decoder.decode(payload)
             except UNDECODABLE as error:
-                raise LinkBroken("The other side does not speak this protocol.") from error
+                raise LinkBroken("The peer does not use the RewindDB cluster protocol.") from error
             try:
-                self._take(greeting, payload, answer)
+                self._take(message, payload, answer)
             except LinkRefused as refusal:
-                if not isinstance(greeting, Refusal):
+                if not isinstance(message, Refusal):
                     signed = _refusal_text(payload, refusal.message)
                     mac = self._secret.mac(signed) if isinstance(refusal, NotAdmitted) else b""
                     answer(self._pack(Refusal(refusal.message, mac)))
                 raise
 
-    def _take(self, greeting: _HandshakeMessage, payload: bytes, answer: Callable[[bytes], object]) -> None:
-        if isinstance(greeting, Refusal):
-            if greeting.mac and self._secret.is_valid(greeting.mac, _refusal_text(self._own_bytes, greeting.reason)):
-                raise Dismissed(greeting.reason[:500])
-            raise LinkRefused(f"The other server refuses the link: {greeting.reason[:500]}")
-        if isinstance(greeting, Hello):
+    def _take(self, message: _HandshakeMessage, payload: bytes, answer: Callable[[bytes], object]) -> None:
+        if isinstance(message, Refusal):
+            if message.mac and self._secret.is_valid(message.mac, _refusal_text(self._own_bytes, message.reason)):
+                raise Dismissed(message.reason[:500])
+            raise LinkRefused(f"The other server refuses the link: {message.reason[:500]}")
+        if isinstance(message, Hello):
             if self._other is not None:
-                raise LinkBroken("A second hello came.")
-            self._check(greeting)
-            self._other, self._other_bytes = greeting, payload
+                raise LinkBroken("Received a second hello.")
+            self._check(message)
+            self._other, self._other_bytes = message, payload
             answer(self._pack(self._proof(b"dialer") if self._dialed_member else self._own))
             return
         if self._other is None:
-            raise LinkBroken("A proof came before a hello.")
+            raise LinkBroken("Received a proof before a hello.")
         peer_role = b"listener" if self._dialed_member else b"dialer"
-        if not self._secret.is_valid(greeting.mac, self._labelled(b"proof of the " + peer_role)):
+        if not self._secret.is_valid(message.mac, self._labelled(b"proof of the " + peer_role)):
             raise LinkRefused("The other server does not know this cluster's secret.")
         if not self._dialed_member:
             answer(self._pack(self._proof(b"listener")))
@@ -396,24 +396,24 @@ class LinkHandshake:
     def _check(self, hello: Hello) -> None:
         own = self._identity
         if hello.magic != MAGIC or len(hello.nonce) != NONCE_BYTES or hello.nonce == self._own.nonce:
-            raise LinkBroken("The other side does not speak this protocol.")
+            raise LinkBroken("The peer does not use the RewindDB cluster protocol.")
         self._version = min(hello.newest, self._own.newest)
         if self._version < max(hello.oldest, self._own.oldest):
             raise LinkRefused(
-                f"Server versions do not fit: one speaks link versions {hello.oldest} to {hello.newest},"
+                f"The server versions are incompatible: one supports link versions {hello.oldest} to {hello.newest},"
                 f" the other {self._own.oldest} to {self._own.newest}."
             )
         if hello.cluster_id != own.cluster_id:
             raise OtherCluster(hello)
         if hello.member_id == own.member_id:
-            raise LinkRefused(f"Both servers say that they are member {own.member_id}.")
+            raise LinkRefused(f"Both servers claim to be member {own.member_id}.")
         if self._dialed_member and hello.member_id != self._dialed_member:
-            raise LinkRefused(f"Member {hello.member_id} answers where member {self._dialed_member} was called.")
+            raise LinkRefused(f"Member {hello.member_id} answered at the address of member {self._dialed_member}.")
         if not self._dialed_member and hello.to != own.member_id:
-            raise LinkRefused(f"Member {hello.to} was called, but this is member {own.member_id}.")
+            raise LinkRefused(f"The peer expected member {hello.to}, but this is member {own.member_id}.")
         if not self._dialed_member and self._is_connected(hello):
             raise LinkRefused(
-                f"Member {hello.member_id} is linked already. If two servers run with copies of one data folder, stop "
+                f"Member {hello.member_id} is already connected. If two servers use copies of one data directory, stop "
                 "one of them, or start the copy with --as-new-cluster."
             )
         reason = self._admit(hello.member_id, hello.server_id) if self._admit else ""

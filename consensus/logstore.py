@@ -165,7 +165,7 @@ class LogStore:
     def snapshot(self) -> Snapshot:
         """The newest snapshot of the applied state. Raises SnapshotUnavailable."""
         if self.snapshot_source is None:
-            raise SnapshotUnavailable("This member makes no snapshots.")
+            raise SnapshotUnavailable("This member does not create snapshots.")
         return self.snapshot_source()
 
     # -- what the node writes
@@ -324,7 +324,7 @@ class LogStore:
         if first <= self._last_index:
             self._truncate_after(first - 1, records)
         elif first > self._last_index + 1:
-            raise Corrupt(f"Entry {first} was to follow entry {self._last_index} of the log.")
+            raise Corrupt(f"Cannot append entry {first} to a log that ends at {self._last_index}.")
         note, size = self._terms.note, 0
         raft_term = self._terms.last_term
         for entry in entries:

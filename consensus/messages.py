@@ -233,7 +233,7 @@ def decode_message(data: bytes | memoryview) -> Message:
     try:
         return _message_decoder.decode(data)
     except UNDECODABLE as error:
-        raise BadMessage(f"A peer sent bytes that are no Raft message: {error}.") from error
+        raise BadMessage(f"A peer sent a malformed Raft message: {error}.") from error
 
 
 def encode_conf_change(change: ConfChange) -> bytes:
@@ -250,7 +250,7 @@ def decode_conf_change(data: bytes) -> ConfChange:
     try:
         return _conf_change_decoder.decode(data)
     except UNDECODABLE as error:
-        raise BadMessage(f"An entry holds no configuration change: {error}.") from error
+        raise BadMessage(f"A configuration change entry is malformed: {error}.") from error
 
 
 def encode_conf_state(state: ConfState) -> bytes:
@@ -262,7 +262,7 @@ def decode_conf_state(data: bytes) -> ConfState:
     try:
         return _conf_state_decoder.decode(data)
     except UNDECODABLE as error:
-        raise BadMessage(f"Bytes are no configuration: {error}.") from error
+        raise BadMessage(f"A stored configuration is malformed: {error}.") from error
 
 
 def entries_bytes(entries: list[Entry]) -> int:

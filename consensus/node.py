@@ -19,17 +19,16 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from threading import get_ident
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.threads import deferToThread
 
-from rewinddb.consensus.core import RaftConfig, RaftCore, RaftStatus, Ready, Role
+from rewinddb.consensus.core import RaftConfig, RaftCore, RaftStatus, Ready, Role, SoftState
 from rewinddb.consensus.flush_policy import FlushPolicy
 from rewinddb.consensus.flusher import Flusher
-from rewinddb.consensus.listeners import NodeListeners
 from rewinddb.consensus.logstore import LogStore
-from rewinddb.consensus.messages import ConfChange, Entry, EntryKind, Message, Snapshot, decode_conf_change
+from rewinddb.consensus.messages import ConfChange, ConfState, Entry, EntryKind, Message, Snapshot, decode_conf_change
 from rewinddb.consensus.ports import Done, NoPeers, Reactor, Snapshots, StateMachine, Transport
 from rewinddb.consensus.waiters import DelayHook, EntryWaiters, ReadWaiters, as_indeterminate
 from rewinddb.model.errors import LeadershipLost, NotLeader, Overloaded, RewindError, Unfinished
@@ -48,6 +47,15 @@ STALL_RETRY_S: Final = 0.005
 LEADERSHIP_LOST: Final = "Leadership was lost before this was known to be committed."
 _NORMAL: Final = EntryKind.NORMAL
 _LEADER: Final = Role.LEADER
+
+
+class NodeListeners(NamedTuple):
+    """All callbacks run on the reactor thread."""
+
+    on_applied: Callable[[int], None] | None = None  # gets the applied index, before the entries' waiters run
+    on_leadership: Callable[[SoftState], None] | None = None  # the leader or this member's role changed
+    on_conf_change: Callable[[ConfChange, ConfState], None] | None = None
+    on_fatal: Callable[[RewindError], None] | None = None  # called once, when the node has failed
 
 
 class Node:
@@ -88,14 +96,14 @@ class Node:
         self._queue_bytes = queue_bytes
         self.flusher = Flusher(
             flush_policy or FlushPolicy(),
-            lambda: in_thread(machine.flush),
-            store.release_before,
-            lambda: self.slowest_match,
-            reactor.seconds,
-            self.fail,
+            flush=lambda: in_thread(machine.flush),
+            release=store.release_before,
+            slowest=lambda: self.slowest_match,
+            seconds=reactor.seconds,
+            on_failure=self.fail,
         )
-        slices = min(config.max_committed_bytes, APPLY_BYTES)
-        self.core = RaftCore(replace(config, applied=machine.applied_index, max_committed_bytes=slices), store)
+        max_bytes = min(config.max_committed_bytes, APPLY_BYTES)
+        self.core = RaftCore(replace(config, applied=machine.applied_index, max_committed_bytes=max_bytes), store)
         self.applied_index = machine.applied_index
         self.failed: RewindError | None = None
         self.on_applied, self.on_leadership, self.on_conf_change, self.on_fatal = listeners or NodeListeners()
@@ -178,7 +186,9 @@ class Node:
         if not self._is_open:
             raise self._not_running_error()
         if self._store.queued_bytes > self._queue_bytes:
-            raise Overloaded(f"{self._store.queued_bytes} bytes wait for the disk; the limit is {self._queue_bytes}.")
+            raise Overloaded(
+                f"{self._store.queued_bytes} bytes are waiting for the disk; the limit is {self._queue_bytes}."
+            )
         core = self.core
         log_index = core.propose(payload)
         if not self._is_iteration_scheduled:
@@ -207,7 +217,11 @@ class Node:
             self._waiters.add(log_index, raft_term, done)
         else:
             is_same = self.core.log.term_or_zero(log_index) == raft_term
-            answer = None if is_same else LeadershipLost("Another leader's entry has this index, or it is long past.")
+            answer = (
+                None
+                if is_same
+                else LeadershipLost("The entry at this index is from another term or has been released.")
+            )
             self._soon(lambda: done(answer))
 
     def fail_waiters(self, raft_term: int, why: str = LEADERSHIP_LOST) -> None:
@@ -285,9 +299,9 @@ class Node:
         """Stops the node after a fatal error. Acknowledged writes are durable; the others are indeterminate."""
         if self.failed is not None:
             return
-        fatal = error if isinstance(error, RewindError) else RewindError(f"The log could not go on: {error!r}.")
+        fatal = error if isinstance(error, RewindError) else RewindError(f"The Raft node failed: {error!r}.")
         self.failed = fatal
-        _log.error("this member stops taking part: %s", fatal, exc_info=error)
+        _log.error("this member has stopped after a fatal error: %s", fatal, exc_info=error)
         try:
             self._shut_down(as_indeterminate(fatal))
         finally:
@@ -369,10 +383,9 @@ class Node:
             self._transport.send(ready.messages)
         if ready.hard_state is not None and ready.is_only_commit:
             self._store.defer_commit(ready.hard_state)
+        elif ready.snapshot is not None:
+            self._install(ready, ready.snapshot)
         elif ready.needs_write:
-            if ready.snapshot is not None:
-                self._install(ready, ready.snapshot)
-                return
             is_written = self._store.append(ready.entries, ready.hard_state, self._synced)
             self._pending.append((ready, is_written))
             if not is_written and len(self._pending) == 1:
@@ -467,7 +480,7 @@ class Node:
     def _install(self, ready: Ready, snapshot: Snapshot) -> None:
         """Replaces the state and the log with a snapshot. No other `Ready` is handled until this completes."""
         if self._snapshots is None:
-            raise RewindError(f"A leader sent a snapshot (of index {snapshot.index}), but this member takes none.")
+            raise RewindError(f"Received a snapshot at index {snapshot.index}, but snapshots are not enabled.")
         self.is_installing = True
 
         def installed(error: Exception | None) -> None:

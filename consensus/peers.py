@@ -1,4 +1,4 @@
-"""The Raft transport: maintains the connections to the other servers, using `links` and `snapshot_transfer`.
+"""The Raft transport: maintains the connections to the other servers.
 
 Every server connects to every other one and sends on the connection that it opened, so servers need not agree on who
 dials. Only pongs and snapshot transfer replies flow in the other direction.
@@ -46,10 +46,10 @@ class NoSnapshotStore:
     """A snapshot store for servers that neither send nor receive snapshots."""
 
     def open(self, snapshot: object) -> SnapshotSource:
-        raise SnapshotUnavailable("This server makes no snapshots.")
+        raise SnapshotUnavailable("This server does not create snapshots.")
 
     def create_sink(self, snapshot: object, size: int) -> SnapshotSink:
-        raise SnapshotUnavailable("This server takes no snapshots.")
+        raise SnapshotUnavailable("This server does not accept snapshots.")
 
 
 class PeerLink:
@@ -92,7 +92,7 @@ class PeerLink:
         self.connection = connection
         self._backoff.reset()
         self.status.is_up, self.status.problem = True, ""
-        _log.info("linked to member %d", self.member_id)
+        _log.info("connected to member %d", self.member_id)
         self.snapshot_sender.link_up()
 
     def on_disconnected(self, problem: str) -> None:
@@ -104,7 +104,7 @@ class PeerLink:
             self.snapshot_sender.link_down()
             self.links.member.report_unreachable(self.member_id)
         if problem != self.status.problem:
-            _log.warning("no link to member %d at %s: %s", self.member_id, self.status.address, problem)
+            _log.warning("no connection to member %d at %s: %s", self.member_id, self.status.address, problem)
         self.status.is_up, self.status.problem = False, problem
         if self._is_open:
             self.snapshot_sender.tick(self.links.reactor.seconds())
@@ -130,11 +130,11 @@ class PeerLink:
             self._connector.disconnect()
 
     def send(self, messages: Sequence[Message]) -> None:
-        """Sends messages, routing snapshots to the shipper and throttling catch-up."""
+        """Sends messages, routing snapshots to their sender and throttling catch-up."""
         connection = self.connection
         for message in messages:
             if message.kind is Kind.SNAPSHOT:
-                self.snapshot_sender.ship(message, self.links.reactor.seconds())
+                self.snapshot_sender.start(message, self.links.reactor.seconds())
             elif message.kind is Kind.APPEND and connection is not None and (self._held or is_catching_up(message)):
                 self._held.append(message)
                 self._release()
@@ -240,7 +240,7 @@ class PeerLinks:
         member: Returns the node, which may be created after its links.
         tls: `CertificateOptions` with the server's certificate and the cluster CA as `trustRoot`, used on both sides of
             every link. Without it, the identity must have a secret.
-        admit: See `links.Admit`.
+        admit: See `link_protocol.Admit`.
         on_query: Receives (member_id, payload) from another server's `send_query`.
         on_incoming_lost: Called when a member's connection to this server closes. Its last messages may be lost.
         on_other_cluster: Called with the `Hello` of a connecting member of another cluster.
@@ -292,7 +292,7 @@ class PeerLinks:
         return self._member()
 
     def _admit_known(self, member_id: int, _server_id: str) -> str:
-        return "" if member_id in self._links else f"This server knows no member {member_id}."
+        return "" if member_id in self._links else f"Member {member_id} is unknown to this server."
 
     def log_refusal(self, address: str, problem: str) -> None:
         """Logs a refused connection, with exponentially decreasing frequency for each address and reason."""
@@ -327,20 +327,20 @@ class PeerLinks:
             link.close()
         self._links.clear()
         for connection in [*self.unauthenticated, *self.incoming.values()]:
-            connection.abort("this server stops")
+            connection.abort("this server is stopping")
         return self._port.stopListening() if self._port is not None else None
 
     def set_members(self, addresses: Mapping[int, tuple[str, int]]) -> None:
         """Sets the members to connect to, as member ID → (host, port). Closes links to and from all others."""
-        wanted = {member: place for member, place in addresses.items() if member != self.identity.member_id}
+        others = {member: address for member, address in addresses.items() if member != self.identity.member_id}
         for member, link in list(self._links.items()):
-            if wanted.get(member) != (link.host, link.port):
+            if others.get(member) != (link.host, link.port):
                 del self._links[member]
                 link.close()
                 caller = self.incoming.get(member)
-                if member not in wanted and caller is not None:
-                    caller.abort("it is no member any more")
-        for member, (host, port) in wanted.items():
+                if member not in others and caller is not None:
+                    caller.abort("the member was removed")
+        for member, (host, port) in others.items():
             if member not in self._links:
                 self._links[member] = PeerLink(self, member, host, port)
                 if self._is_running:

@@ -49,7 +49,7 @@ class Snapshots(Protocol):
     """Creates and installs snapshots: states that replace the log up to an index."""
 
     def newest(self) -> Snapshot:
-        """A snapshot to ship to a member that is far behind. Raises SnapshotUnavailable while there is none."""
+        """A snapshot to send to a member that is far behind. Raises SnapshotUnavailable while there is none."""
 
     def install(self, snapshot: Snapshot, done: Done) -> None:
         """Durably replaces the applied state with a snapshot that has been received, then calls `done`."""

@@ -148,7 +148,7 @@ class RaftLog:
         offset = self.offset
         if low >= offset:
             if high > self.last_index + 1:
-                raise Corrupt(f"Entries up to {high} were asked from a log that ends at {self.last_index}.")
+                raise Corrupt(f"Entries up to {high} were requested from a log that ends at {self.last_index}.")
             return limit_entries(self.entries[low - offset : high - offset], max_bytes)
         if low < self.first_index():
             raise Compacted(f"The log starts after index {low}.")
@@ -269,7 +269,7 @@ class RaftLog:
         if index > self.last_index:
             raise Corrupt(
                 f"Index {index} is committed, but this member's log ends at {self.last_index}.",
-                "Its log was cut or lost: remove this member and add it again with an empty data folder.",
+                "Its log was truncated or lost: remove this member and add it again with an empty data directory.",
             )
         self.committed = index
 
@@ -305,7 +305,7 @@ class RaftLog:
         """Marks entries up to `index` as applied."""
         if index > self.committed or index < self.applied:
             raise Corrupt(
-                f"Index {index} was applied, which is outside what is applied and committed"
+                f"Index {index} was applied, but is not between the applied and the commit index"
                 f" ({self.applied} to {self.committed})."
             )
         self.applied = index

@@ -4,11 +4,11 @@ Both sides are state machines without I/O of their own. Invariant: the receiver'
 it has been completely received and verified.
 
     sender                      receiver
-    Offer(ship, message, size) ─►
-                             ◄─ Want(ship, offset)      where to start; data from earlier attempts is kept
-    Piece(ship, offset, data) ─► …                      a window of chunks is in flight
-                             ◄─ Want(ship, offset)      everything before the offset is stored
-                             ◄─ Done(ship) or Failed(ship, reason)
+    Offer(id, message, size) ───►
+                             ◄─ Ack(id, offset)         where to start; data from earlier attempts is kept
+    Chunk(id, offset, data) ───► …                      a window of chunks is in flight
+                             ◄─ Ack(id, offset)         everything before the offset is stored
+                             ◄─ Done(id) or Failed(id, reason)
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ class SnapshotStore(Protocol):
 class SnapshotOffer(msgspec.Struct, array_like=True, tag="offer"):
     """Announces a snapshot, with the core's SNAPSHOT message."""
 
-    ship: bytes
+    transfer_id: bytes
     message: Message
     size: Natural
 
@@ -83,14 +83,14 @@ class SnapshotOffer(msgspec.Struct, array_like=True, tag="offer"):
 class SnapshotAck(msgspec.Struct, array_like=True, tag="want"):
     """Acknowledges the bytes before `offset` and requests more."""
 
-    ship: bytes
+    transfer_id: bytes
     offset: Natural
 
 
 class SnapshotChunk(msgspec.Struct, array_like=True, tag="piece"):
     """A chunk of the snapshot."""
 
-    ship: bytes
+    transfer_id: bytes
     offset: Natural
     data: bytes
 
@@ -98,13 +98,13 @@ class SnapshotChunk(msgspec.Struct, array_like=True, tag="piece"):
 class SnapshotDone(msgspec.Struct, array_like=True, tag="done"):
     """Reports that the snapshot was received and verified."""
 
-    ship: bytes
+    transfer_id: bytes
 
 
 class SnapshotFailed(msgspec.Struct, array_like=True, tag="failed"):
     """Reports that the receiver cannot accept the snapshot."""
 
-    ship: bytes
+    transfer_id: bytes
     reason: str
 
 
@@ -113,8 +113,8 @@ _encoder: Final = msgspec.msgpack.Encoder()
 _decoder: Final[msgspec.msgpack.Decoder[TransferMessage]] = msgspec.msgpack.Decoder(TransferMessage)
 
 
-def encode_transfer_message(word: TransferMessage) -> bytes:
-    return _encoder.encode(word)
+def encode_transfer_message(part: TransferMessage) -> bytes:
+    return _encoder.encode(part)
 
 
 def decode_transfer_message(data: bytes) -> TransferMessage:
@@ -122,7 +122,7 @@ def decode_transfer_message(data: bytes) -> TransferMessage:
     try:
         return _decoder.decode(data)
     except UNDECODABLE as error:
-        raise LinkBroken(f"A peer sent something else than a part of a snapshot: {error}.") from error
+        raise LinkBroken(f"A peer sent a malformed snapshot transfer message: {error}.") from error
 
 
 def transfer_id_of(snapshot: Snapshot) -> bytes:
@@ -133,12 +133,11 @@ def transfer_id_of(snapshot: Snapshot) -> bytes:
 
 @dataclass(slots=True)
 class _Transfer:
-    ship: bytes
+    transfer_id: bytes
     message: Message
     source: SnapshotSource
     acked: int = 0
     sent: int = 0
-    begun_s: float = 0.0
 
 
 class SnapshotSender:
@@ -146,7 +145,7 @@ class SnapshotSender:
 
     Args:
         write: Sends an encoded transfer message on the link.
-        report: Called exactly once for each call of `ship`, with whether the snapshot was delivered.
+        report: Called exactly once for each call of `start`, with whether the snapshot was delivered.
         wait_s: Returns how long to wait before sending more (rate limit).
         sent: Called with the size of each chunk sent.
         later: Schedules a call after a delay.
@@ -182,7 +181,7 @@ class SnapshotSender:
         """(bytes acknowledged, total bytes) of the transfer in progress."""
         return (self._current.acked, self._current.source.size) if self._current else None
 
-    def ship(self, message: Message, now_s: float) -> None:
+    def start(self, message: Message, now_s: float) -> None:
         """Starts sending the snapshot of `message`, replacing any transfer in progress."""
         self._end(False)
         assert message.snapshot is not None
@@ -201,7 +200,9 @@ class SnapshotSender:
         assert self._current is not None
         self._current.sent = self._current.acked
         self._write(
-            encode_transfer_message(SnapshotOffer(self._current.ship, self._current.message, self._current.source.size))
+            encode_transfer_message(
+                SnapshotOffer(self._current.transfer_id, self._current.message, self._current.source.size)
+            )
         )
 
     def link_up(self) -> None:
@@ -223,20 +224,26 @@ class SnapshotSender:
         if self._current is not None and now_s - self._last_received_s > self._timeout_s:
             self._end(False)
 
-    def on_reply(self, word: TransferMessage, now_s: float) -> None:
+    def on_reply(self, part: TransferMessage, now_s: float) -> None:
         """Handles a message from the receiver."""
         transfer = self._current
-        if transfer is None or isinstance(word, SnapshotOffer | SnapshotChunk) or word.ship != transfer.ship:
+        if (
+            transfer is None
+            or isinstance(part, SnapshotOffer | SnapshotChunk)
+            or part.transfer_id != transfer.transfer_id
+        ):
             return
         self._last_received_s = now_s
-        if isinstance(word, SnapshotAck):
-            if not transfer.acked <= word.offset <= transfer.source.size:
-                raise LinkBroken(f"A peer wants a snapshot from offset {word.offset} of {transfer.source.size} on.")
-            transfer.acked = word.offset
-            transfer.sent = max(transfer.sent, word.offset)
+        if isinstance(part, SnapshotAck):
+            if not transfer.acked <= part.offset <= transfer.source.size:
+                raise LinkBroken(
+                    f"A peer acknowledged invalid offset {part.offset} of a {transfer.source.size}-byte snapshot."
+                )
+            transfer.acked = part.offset
+            transfer.sent = max(transfer.sent, part.offset)
             self._fill_window()
-        elif isinstance(word, SnapshotFailed):
-            _log.warning("member %x does not take a snapshot: %s", transfer.message.to, word.reason[:500])
+        elif isinstance(part, SnapshotFailed):
+            _log.warning("member %x rejected a snapshot: %s", transfer.message.to, part.reason[:500])
             self._end(False)
         else:
             self._end(True)
@@ -250,7 +257,7 @@ class SnapshotSender:
             wait_s = self._wait_s()
             if wait_s > 0 and self._later is not None:
                 self._is_paused = True
-                self._later(wait_s, self._go_on)
+                self._later(wait_s, self._resume)
                 return
             try:
                 data = transfer.source.read(transfer.sent, min(self._chunk_bytes, size - transfer.sent))
@@ -260,11 +267,11 @@ class SnapshotSender:
             if not data:
                 self._end(False)
                 return
-            self._write(encode_transfer_message(SnapshotChunk(transfer.ship, transfer.sent, data)))
+            self._write(encode_transfer_message(SnapshotChunk(transfer.transfer_id, transfer.sent, data)))
             transfer.sent += len(data)
             self._sent(len(data))
 
-    def _go_on(self) -> None:
+    def _resume(self) -> None:
         self._is_paused = False
         self._fill_window()
 
@@ -292,56 +299,56 @@ class SnapshotReceiver:
         self._offer: SnapshotOffer | None = None
         self._sink: SnapshotSink | None = None
 
-    def on_transfer_message(self, word: TransferMessage) -> None:
+    def on_transfer_message(self, part: TransferMessage) -> None:
         """Handles a message from the sender. Raises `LinkBroken` on a protocol violation."""
-        if isinstance(word, SnapshotOffer):
-            self._begin(word)
-        elif isinstance(word, SnapshotChunk):
-            self._add(word)
+        if isinstance(part, SnapshotOffer):
+            self._begin(part)
+        elif isinstance(part, SnapshotChunk):
+            self._add(part)
 
     def _begin(self, offer: SnapshotOffer) -> None:
         snapshot = offer.message.snapshot
-        if offer.message.kind is not Kind.SNAPSHOT or snapshot is None or offer.ship != transfer_id_of(snapshot):
-            raise LinkBroken("A peer offers a snapshot under a wrong name.")
+        if offer.message.kind is not Kind.SNAPSHOT or snapshot is None or offer.transfer_id != transfer_id_of(snapshot):
+            raise LinkBroken("A peer offered a snapshot with a wrong transfer ID.")
         self.close()
         if offer.size > self._max_bytes:
             reason = f"it has {offer.size} bytes; the limit is {self._max_bytes}"
-            self._write(encode_transfer_message(SnapshotFailed(offer.ship, reason)))
+            self._write(encode_transfer_message(SnapshotFailed(offer.transfer_id, reason)))
             return
         try:
             sink = self._contents.create_sink(snapshot, offer.size)
         except (RewindError, OSError) as error:
-            self._write(encode_transfer_message(SnapshotFailed(offer.ship, str(error))))
+            self._write(encode_transfer_message(SnapshotFailed(offer.transfer_id, str(error))))
             return
         self._offer, self._sink = offer, sink
-        self._go_on(offer, sink)
+        self._resume(offer, sink)
 
     def _add(self, chunk: SnapshotChunk) -> None:
         offer, sink = self._offer, self._sink
-        if offer is None or sink is None or chunk.ship != offer.ship:
+        if offer is None or sink is None or chunk.transfer_id != offer.transfer_id:
             return  # left over from an abandoned attempt
         if chunk.offset != sink.offset or sink.offset + len(chunk.data) > offer.size or not chunk.data:
-            raise LinkBroken("A peer sends a piece of a snapshot that does not follow the one before.")
+            raise LinkBroken("A peer sent a snapshot chunk out of order.")
         try:
             sink.write(chunk.data)
         except (RewindError, OSError) as error:
-            self._write(encode_transfer_message(SnapshotFailed(offer.ship, str(error))))
+            self._write(encode_transfer_message(SnapshotFailed(offer.transfer_id, str(error))))
             self.close()
             return
-        self._go_on(offer, sink)
+        self._resume(offer, sink)
 
-    def _go_on(self, offer: SnapshotOffer, sink: SnapshotSink) -> None:
+    def _resume(self, offer: SnapshotOffer, sink: SnapshotSink) -> None:
         if sink.offset < offer.size:
-            self._write(encode_transfer_message(SnapshotAck(offer.ship, sink.offset)))
+            self._write(encode_transfer_message(SnapshotAck(offer.transfer_id, sink.offset)))
             return
         self._sink = None
 
         def done(error: Exception | None) -> None:
             if error is None:
                 self._deliver(offer.message)
-                self._write(encode_transfer_message(SnapshotDone(offer.ship)))
+                self._write(encode_transfer_message(SnapshotDone(offer.transfer_id)))
             else:
-                self._write(encode_transfer_message(SnapshotFailed(offer.ship, str(error))))
+                self._write(encode_transfer_message(SnapshotFailed(offer.transfer_id, str(error))))
 
         sink.finish(done)
 

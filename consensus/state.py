@@ -76,7 +76,7 @@ class RaftConfig:
     """Grants no vote for one election timeout after a restart, since a lease acknowledged earlier may still be valid.
     """
     rng: Callable[[int], int] | None = None
-    """The RNG: `dice(n)` returns a number in [0, n). Defaults to a fixed sequence per member."""
+    """`rng(n)` returns a number in [0, n). Defaults to a fixed sequence per member."""
     clock: Callable[[], int] | None = None
     """A monotonic clock for the lease, in any unit, never negative; without one, ticks are counted."""
     lease: int = 0
@@ -93,9 +93,9 @@ class RaftConfig:
         if self.election_ticks <= self.heartbeat_ticks:
             raise BadSetting("The election timeout must be longer than the heartbeat interval.")
         if self.max_inflight_messages <= 0:
-            raise BadSetting("At least one append message must be allowed under way.")
+            raise BadSetting("At least one append message must be allowed in flight.")
         if 0 < self.max_inflight_bytes < self.max_message_bytes:
-            raise BadSetting("The bytes under way to a member must allow for one whole message.")
+            raise BadSetting("max_inflight_bytes must be at least max_message_bytes.")
         if self.lease_reads and not self.check_quorum:
             raise BadSetting("Reads under a lease need check_quorum.")
         if self.clock is not None and self.lease <= 0:
@@ -106,12 +106,12 @@ def seeded_rng(seed: int) -> Callable[[int], int]:
     """Returns a deterministic pseudo-random generator for `seed`."""
     state = seed * 2654435761 + 1
 
-    def throw(sides: int) -> int:
+    def draw(limit: int) -> int:
         nonlocal state
         state = (state * 6364136223846793005 + 1442695040888963407) & ((1 << 64) - 1)
-        return (state >> 33) % sides
+        return (state >> 33) % limit
 
-    return throw
+    return draw
 
 
 class RaftState:
@@ -164,7 +164,7 @@ class RaftState:
                 raise Corrupt(
                     f"The stored commit index {hard_state.commit} is outside the log"
                     f" ({self.log.committed} to {self.log.last_index}).",
-                    "The log was cut or lost: remove this member and add it again with an empty data folder.",
+                    "The log was truncated or lost: remove this member and add it again with an empty data directory.",
                 )
             self.log.committed = hard_state.commit
             self.raft_term = hard_state.raft_term
@@ -232,11 +232,11 @@ class RaftState:
     def become_pre_candidate(self) -> None:
         """Enters the pre-vote phase without changing term or vote."""
         if self.role is Role.LEADER:
-            raise Corrupt("A leader cannot ask whether it might lead.")
+            raise Corrupt("A leader cannot become a pre-candidate.")
         self.tracker.votes = {}
         self.leader_id = NO_MEMBER
         self.role = Role.PRE_CANDIDATE
-        log.debug("member %x asks for votes before term %d", self.id, self.raft_term + 1)
+        log.debug("member %x requests pre-votes for term %d", self.id, self.raft_term + 1)
 
     def become_candidate(self) -> None:
         """Starts a new term and votes for this member."""
@@ -250,7 +250,7 @@ class RaftState:
     def become_leader(self) -> None:
         """Becomes the leader and appends a no-op, whose commit also commits the entries of earlier terms."""
         if self.role is Role.FOLLOWER:
-            raise Corrupt("A follower cannot lead without an election.")
+            raise Corrupt("A follower cannot become the leader without an election.")
         self.reset(self.raft_term)
         self.leader_id = self.id
         self.role = Role.LEADER
@@ -261,7 +261,7 @@ class RaftState:
         self.pending_conf_index = self.log.last_index
         self.term_start = self.log.last_index + 1
         self.append_new([(EntryKind.NORMAL, b"")])
-        log.info("member %x leads from term %d, log index %d", self.id, self.raft_term, self.term_start)
+        log.info("member %x is the leader in term %d, from log index %d", self.id, self.raft_term, self.term_start)
 
     # -- the leader's own log
 

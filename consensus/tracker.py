@@ -265,8 +265,8 @@ class Tracker:
 
     def is_quorum_active(self) -> bool:
         """Whether a quorum has been active since the last check."""
-        heard = {member: progress.recent_active for member, progress in self.progress.items()}
-        return joint_vote_result(self.membership.voters, self.membership.outgoing, heard) is Vote.WON
+        active = {member: progress.recent_active for member, progress in self.progress.items()}
+        return joint_vote_result(self.membership.voters, self.membership.outgoing, active) is Vote.WON
 
     def record_vote(self, member: int, granted: bool) -> Vote:
         """Records a member's first vote and returns the state of the election."""

@@ -20,8 +20,8 @@ _log = logging.getLogger("rewinddb.consensus")
 
 MAX_ELECTION_TIMEOUTS: Final = 5  # unconfirmed reads fail after this many election timeouts
 
-_ENTRY_REPLACED: Final = "Another leader's entries took the place of this one."
-_CALLBACK_FAILED: Final = "what waited for the log failed when it was told"
+_ENTRY_REPLACED: Final = "This entry was replaced by another leader's."
+_CALLBACK_FAILED: Final = "a log waiter's callback failed"
 
 
 DelayHook = Callable[[int], list[Callable[[], None]] | None]
@@ -71,7 +71,7 @@ class EntryWaiters:
 
     def fail_up_to_index(self, log_index: int) -> None:
         """Fails the waiters up to a snapshot's index, since it is unknown whether it contains their entries."""
-        error = LeadershipLost("A snapshot of another leader took the place of this entry, or holds it.")
+        error = LeadershipLost("Another leader's snapshot replaced the log, and may or may not contain this entry.")
         self._fail_where(lambda index, _: index <= log_index, error)
 
     def fail_up_to_term(self, raft_term: int, error: Exception) -> None:
@@ -117,8 +117,8 @@ class _ReadBatch:
 class ReadWaiters:
     """Reads that wait for a read index, and then for the applied index to reach it.
 
-    `request_read_index` submits a ReadIndex request to the core and raises NotLeader if no leader is known. Reads that arrive in the
-    same reactor iteration share one request.
+    `request_read_index` submits a ReadIndex request to the core and raises NotLeader if no leader is known. Reads
+    that arrive in the same reactor iteration share one request.
     """
 
     request_read_index: Callable[[bytes], None]
@@ -192,7 +192,7 @@ class ReadWaiters:
         except NotLeader:
             if read.started_tick == self._tick:  # first attempt: fail now, so that the caller can find the leader
                 del self._requested[context]
-                _report_all(read.callbacks, NotLeader("No leader is known at the moment."))
+                _report_all(read.callbacks, NotLeader("No leader is currently known."))
 
 
 def _report_all(callbacks: list[Done], error: Exception | None) -> None:

@@ -1,4 +1,4 @@
-"""`rewinddb`, but every sync of its log fails once a file of the given name exists.
+"""Runs `rewinddb`, but every WAL sync fails once the trigger file exists.
 
 python -m integration.failing_sync TRIGGER serve ...
 """
@@ -13,7 +13,7 @@ from rewinddb.wal.files import OsFiles
 
 
 def fail_when(trigger):
-    sync, told = OsFiles.datasync, AioSyncer._on_result
+    sync, on_result = OsFiles.datasync, AioSyncer._on_result
 
     def datasync(self, handle):
         if trigger.exists():
@@ -21,7 +21,9 @@ def fail_when(trigger):
         sync(self, handle)
 
     def telling(self, result):
-        told(self, -errno.EIO if trigger.exists() else result)  # as the kernel tells it, and caio since 1.0
+        on_result(
+            self, -errno.EIO if trigger.exists() else result
+        )  # a negative errno, as from the kernel and from caio since 1.0
 
     OsFiles.datasync, AioSyncer._on_result = datasync, telling
 

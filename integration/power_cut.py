@@ -1,9 +1,9 @@
-"""`rewinddb`, but it keeps beside its log an image of what a disk would surely hold if the power went now.
+"""Runs `rewinddb` and maintains a copy of the WAL with only the bytes that would survive a power loss.
 
     python -m integration.power_cut IMAGE serve ...
 
-One rule: bytes reach the image when they are synced, never before. Names (create, rename, remove) reach it at once,
-as a journaling file system orders them; `wal/` has its own tests with names that come late.
+Bytes reach the copy only when they are synced. Directory operations reach it immediately, as on a journaling file
+system. The tests of `wal/` cover directory operations that are delayed.
 """
 
 import os
@@ -16,41 +16,41 @@ from rewinddb.wal.files import OsFiles
 
 
 class Image:
-    """The durable image of all files that the log writes."""
+    """The durable contents of all WAL files."""
 
-    def __init__(self, folder):
-        self.folder = Path(folder)
-        self.folder.mkdir(parents=True, exist_ok=True)
+    def __init__(self, directory):
+        self.directory = Path(directory)
+        self.directory.mkdir(parents=True, exist_ok=True)
         self.names = {}  # handle -> name
         self.dirty = defaultdict(list)  # name -> (offset, bytes) not synced
 
     def opened(self, handle, path):
         self.names[handle] = path.name
-        (self.folder / path.name).touch()
+        (self.directory / path.name).touch()
 
     def written(self, handle, data, offset):
         self.dirty[self.names[handle]].append((offset, bytes(data)))
 
     def synced(self, handle):
         name = self.names[handle]
-        with (self.folder / name).open("r+b") as file:
+        with (self.directory / name).open("r+b") as file:
             for offset, data in self.dirty.pop(name, ()):
                 file.seek(offset)
                 file.write(data)
 
     def renamed(self, old, new):
-        (self.folder / old.name).rename(self.folder / new.name)
+        (self.directory / old.name).rename(self.directory / new.name)
         self.names = {handle: new.name if name == old.name else name for handle, name in self.names.items()}
         if old.name in self.dirty:
             self.dirty[new.name] = self.dirty.pop(old.name)
 
     def removed(self, path):
-        (self.folder / path.name).unlink()
+        (self.directory / path.name).unlink()
         self.dirty.pop(path.name, None)
 
 
 def watch(image):
-    """Puts the image behind every file operation of the log."""
+    """Mirrors every file operation of the WAL into the durable copy."""
     plain = {name: getattr(OsFiles, name) for name in ("open", "pwrite", "datasync", "rename", "remove")}
 
     def opening(self, path, *, writable, create=False):
@@ -71,7 +71,7 @@ def watch(image):
     begin = AioSyncer.begin
 
     def beginning(self, handle, ended):
-        """Nothing else is written until it has ended."""
+        """Nothing else is written until the sync completes."""
 
         def telling(error):
             if error is None:
@@ -94,7 +94,7 @@ def watch(image):
 
 
 def cut_power(log, image, rng):
-    """Makes the folder `log` what it might be after a power cut: the image, and any of the pages not yet synced."""
+    """Simulates a power loss: `log` gets the durable contents and a random subset of the unsynced pages."""
     kept = 0
     for path in image.iterdir():
         durable = bytearray(path.read_bytes())

@@ -1,7 +1,7 @@
-"""A small file system of its own for a server, that can be filled up and freed again.
+"""A small private file system for a server, which tests can fill and free.
 
-It is a tmpfs in a mount namespace of its own, which needs no rights beyond those to make one: what is to see it runs
-behind `inside`. Some containers do not even give those.
+It is a tmpfs in its own mount namespace, so commands must be prefixed with `inside` to see it. It needs only the
+permission to create a namespace, which some containers deny.
 """
 
 import functools
@@ -17,19 +17,19 @@ FREE = "import os, sys; s = os.statvfs(sys.argv[1]); print(s.f_bavail * s.f_frsi
 
 @functools.cache
 def is_supported():
-    """Whether this machine lets us mount a file system of our own."""
+    """Whether this machine allows mounting a private file system."""
     return not subprocess.run(["unshare", "-rm", "mount", "-t", "tmpfs", "none", "/mnt"], check=False).returncode
 
 
 class SmallDisk:
-    """Mounted at a folder until `close`. Takes `megabytes` of 2**20 bytes."""
+    """Mounted at a directory until `close`. The size is in MiB."""
 
-    def __init__(self, folder, megabytes):
-        folder.mkdir(parents=True)
-        self.folder = folder
+    def __init__(self, directory, megabytes):
+        directory.mkdir(parents=True)
+        self.folder = directory
         script = 'mount -t tmpfs -o size="$1" none "$2" && echo mounted && exec cat'
         self._holder = subprocess.Popen(
-            ["unshare", "-rm", "sh", "-c", script, "sh", f"{megabytes}m", str(folder)],
+            ["unshare", "-rm", "sh", "-c", script, "sh", f"{megabytes}m", str(directory)],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
@@ -38,10 +38,10 @@ class SmallDisk:
         pid = str(self._holder.pid)
         self.inside = ("nsenter", "-t", pid, "-U", "-m", "--preserve-credentials", f"--wd={ROOT}", "--")
         self.server = (*self.inside, *COMMAND)
-        """The command of a server that sees it."""
+        """The command for a server that sees this file system."""
 
     def run(self, *command):
-        """A command that sees it."""
+        """The command, run in the mount namespace."""
         subprocess.run([*self.inside, *command], check=True)
 
     @property
@@ -49,15 +49,15 @@ class SmallDisk:
         return json.loads(subprocess.check_output([*self.inside, sys.executable, "-c", FREE, str(self.folder)]))
 
     def fill(self, leave_bytes=0):
-        """Takes what is free, but for so many bytes (to a megabyte)."""
+        """Fills the free space, leaving the given number of bytes (rounded to a megabyte)."""
         name = str(self.folder / "ballast")
         size = ["bs=1MB", f"count={(self.free_bytes - leave_bytes) // 1_000_000}"] if leave_bytes else ["bs=64K"]
         command = ["dd", "if=/dev/zero", f"of={name}", "oflag=append", "conv=notrunc", *size]
-        # Filled to the brim, dd ends with an error: there is no space left.
+        # dd fails with ENOSPC when it fills the disk completely.
         subprocess.run([*self.inside, *command], check=bool(leave_bytes), stderr=subprocess.DEVNULL)
 
     def free(self):
-        """Gives back what was taken."""
+        """Frees the space used by `fill`."""
         self.run("rm", "-f", str(self.folder / "ballast"))
 
     def close(self):

@@ -346,7 +346,7 @@ def test_monitors_are_told_by_the_last_server_that_a_majority_is_lost(cluster_of
         assert not system.table("table_status").nth(0)["status"]["ready_for_writes"].run(conn)
         assert list(system.table("server_status")["name"].run(conn)) == [last.name]
         wait_until(lambda: "warning rewinddb.server: nobody leads" in last.process.output, "a line in the log")
-        assert "ended: the other server ended it, or is gone" in last.process.output
+        assert "the peer closed the connection or stopped" in last.process.output
         lost[0].start()
         assert wait_until(lambda: r.table("t").insert({}).run(conn), "a write")["inserted"] == 1
         assert issues.count().run(conn) == 0

@@ -166,7 +166,7 @@ def test_a_nearly_full_disk_moves_the_lead_to_another_server(cluster_of, small_d
         small_disk.fill()
         for n in range(300):
             assert r.table("t").insert({"id": f"fill-{n}", "text": "x" * 20_000}).run(conn)["inserted"] == 1
-        wait_until(lambda: "could not be made durable" in on_disk.process.output, "rows that find no space")
+        wait_until(lambda: "flushing the applied state failed" in on_disk.process.output, "rows that find no space")
         small_disk.free()
         with on_disk.connect() as own:
             wait_until(lambda: r.table("t", read_mode="outdated").count().run(own) == 301, "all rows on that disk")
@@ -226,8 +226,8 @@ def test_members_of_which_one_speaks_tls_both_say_so(cluster_of, with_tls):
         told = second.process.output
     except StartupFailed as error:  # it waits for the other one
         told = str(error)
-    wait_until(lambda: "the other server speaks TLS and this one does not" in first.process.output, "its word")
-    assert "this server speaks TLS and the other one does not: set `cluster.tls`" in told
+    wait_until(lambda: "the peer uses TLS" in first.process.output, "its word")
+    assert "this server uses TLS and the peer does not: set `cluster.tls`" in told
 
 
 def test_users_end_everywhere_and_any_member_replaces_a_lost_password(cluster_of, tmp_path):

@@ -124,7 +124,7 @@ def test_a_copy_of_a_member_does_not_take_its_place(tmp_path):
         member.start()
         cluster.wait_for_voters(3)
         with ServerProcess(tmp_path / "copy", "--no-http") as copy:
-            until(lambda: "is linked already" in copy.output)
+            until(lambda: "is already connected" in copy.output)
             with cluster.leader().connect() as conn:
                 r.table_create("t").run(conn)
                 for number in range(100):

@@ -1,4 +1,4 @@
-"""`kill -9` at random moments: what was acknowledged is there, what was not is there once or not at all."""
+"""`kill -9` at random times: acknowledged writes survive, and other writes are applied at most once."""
 
 import shutil
 import subprocess
@@ -16,16 +16,16 @@ BATCH = 20
 
 
 class Writer(threading.Thread):
-    """Writes with the official driver until the server is gone, and keeps the books.
+    """Writes through the official driver until the server dies, and records what was acknowledged.
 
-    Each writer has a table part of its own (ids begin with its name) and one counter. After a crash at most
-    one of its writes is in doubt: the one that it was waiting for.
+    Each writer has its own rows (IDs begin with its name) and one counter. After a crash, only the write that it was
+    waiting for is indeterminate.
     """
 
-    def __init__(self, number, life):
+    def __init__(self, number, run_number):
         super().__init__(name=f"writer {number}")
         self.number = number
-        self.life = life
+        self.run_number = run_number
         self.acknowledged = {}
         self.in_doubt = {}
         self.counted = 0
@@ -42,14 +42,16 @@ class Writer(threading.Thread):
                 for step in range(1_000_000):
                     self.step(conn, step)
         except (errors.ReqlDriverError, errors.ReqlAuthError, OSError, EOFError):
-            return  # the server is gone, as it should be
+            return  # the server was killed, as expected
         except errors.ReqlError as error:
             self.failure = error
 
     def step(self, conn, step):
         table = r.db("crash").table("rows")
         size = BATCH if step % 5 == 0 else 1
-        rows = {f"{self.life}-{self.number}-{step}-{n}": {"step": step, "n": n, "kind": n % 3} for n in range(size)}
+        rows = {
+            f"{self.run_number}-{self.number}-{step}-{n}": {"step": step, "n": n, "kind": n % 3} for n in range(size)
+        }
         self.in_doubt = rows
         answer = table.insert([{"id": key, **row} for key, row in rows.items()], durability="hard").run(conn)
         assert answer["inserted"] == size, answer
@@ -73,7 +75,7 @@ def prepare(conn):
 
 
 def check(conn, writers, known, counts):
-    """Holds the database against the books of this life's writers and of all lives before."""
+    """Checks the database against the records of the writers of this run and all earlier ones."""
     table = r.db("crash").table("rows")
     table.index_wait().run(conn)
     found = {row.pop("id"): row for row in table.run(conn)}
@@ -96,19 +98,19 @@ def check(conn, writers, known, counts):
 
 
 @pytest.mark.timeout(3600)
-def test_nothing_acknowledged_is_lost_by_kill_9(start, rng, rounds):
+def test_acknowledged_writes_survive_kill_9(start, rng, rounds):
     known, counts = {}, dict.fromkeys(range(WRITERS), 0)
     server = start()
     prepare(server.connect())
     flags = ("--config", str(small_flushes(server.data_dir.parent)))
     server.stop()
-    moment = threading.Event()
-    for life in range(rounds):
+    delay = threading.Event()
+    for run_number in range(rounds):
         server = start(*flags)
-        writers = [Writer(number, life) for number in range(WRITERS)]
+        writers = [Writer(number, run_number) for number in range(WRITERS)]
         for writer in writers:
             writer.write(server)
-        moment.wait(rng.uniform(0.0, 0.7))
+        delay.wait(rng.uniform(0.0, 0.7))
         server.kill()
         for writer in writers:
             writer.join(30)
@@ -116,14 +118,14 @@ def test_nothing_acknowledged_is_lost_by_kill_9(start, rng, rounds):
         server = start(*flags)
         check(server.connect(), writers, known, counts)
         if rng.random() < 0.5:
-            server.kill()  # again, while it may still be building on what it recovered
+            server.kill()  # again, possibly during recovery
         else:
             assert server.stop() == 0, server.output
     assert len(known) > rounds
 
 
 @pytest.mark.timeout(3600)
-def test_nothing_acknowledged_is_lost_when_the_power_goes(start, rng, rounds, tmp_path):
+def test_acknowledged_writes_survive_power_loss(start, rng, rounds, tmp_path):
     known, counts = {}, dict.fromkeys(range(WRITERS), 0)
     image, log = tmp_path / "image", tmp_path / "data" / "log"
     command = (sys.executable, "-m", "integration.power_cut", str(image))
@@ -131,13 +133,13 @@ def test_nothing_acknowledged_is_lost_when_the_power_goes(start, rng, rounds, tm
     server = start(*flags, command=command)
     prepare(server.connect())
     server.stop()
-    moment = threading.Event()
-    for life in range(max(1, rounds // 2)):
+    delay = threading.Event()
+    for run_number in range(max(1, rounds // 2)):
         server = start(*flags, command=command)
-        writers = [Writer(number, life) for number in range(WRITERS)]
+        writers = [Writer(number, run_number) for number in range(WRITERS)]
         for writer in writers:
             writer.write(server)
-        moment.wait(rng.uniform(0.1, 0.7))
+        delay.wait(rng.uniform(0.1, 0.7))
         server.kill()
         for writer in writers:
             writer.join(30)
@@ -150,35 +152,37 @@ def test_nothing_acknowledged_is_lost_when_the_power_goes(start, rng, rounds, tm
     assert len(known) > rounds
 
 
-def small_flushes(folder):
-    """Settings under which flushes and new segments fall into the crashes."""
-    path = folder / "busy.yaml"
+def small_flushes(directory):
+    """Settings that make crashes coincide with flushes and segment switches."""
+    path = directory / "busy.yaml"
     path.write_text("storage: {flush_interval_ms: 150}\nlog: {segment_bytes: 1_048_576, retain_bytes: 0}\n")
     return path
 
 
-def test_soft_writes_may_be_lost_but_never_in_part(start, rng):
+def test_soft_writes_are_lost_whole_or_not_at_all(start, rng):
     server = start()
     conn = server.connect()
     r.table_create("t").run(conn)
-    moment = threading.Event()
-    for life in range(3):
+    delay = threading.Event()
+    for run_number in range(3):
         for n in range(50):
-            rows = [{"id": f"{life}-{n}-{i}", "v": n} for i in range(10)]
+            rows = [{"id": f"{run_number}-{n}-{i}", "v": n} for i in range(10)]
             r.table("t").insert(rows, durability="soft").run(conn)
-            assert r.table("t").get(f"{life}-{n}-9").run(conn) is not None, "a soft write has to be visible at once"
-        moment.wait(rng.uniform(0, 0.05))
+            assert r.table("t").get(f"{run_number}-{n}-9").run(conn) is not None, (
+                "a soft write has to be visible at once"
+            )
+        delay.wait(rng.uniform(0, 0.05))
         server.kill()
         server = start()
         conn = server.connect()
-        found = set(r.table("t").filter(r.row["id"].match(f"^{life}-"))["id"].run(conn))
-        whole = [n for n in range(50) if f"{life}-{n}-0" in found]
+        found = set(r.table("t").filter(r.row["id"].match(f"^{run_number}-"))["id"].run(conn))
+        whole = [n for n in range(50) if f"{run_number}-{n}-0" in found]
         assert whole == list(range(len(whole))), "an earlier write was lost and a later one kept"
-        assert found == {f"{life}-{n}-{i}" for n in whole for i in range(10)}
+        assert found == {f"{run_number}-{n}-{i}" for n in whole for i in range(10)}
 
 
 @pytest.mark.timeout(3600)
-def test_a_log_cut_anywhere_in_its_last_records_gives_a_prefix(start, rng, rounds, tmp_path):
+def test_truncated_log_recovers_a_prefix(start, rng, rounds, tmp_path):
     server = start()
     conn = server.connect()
     r.table_create("t").run(conn)
@@ -191,17 +195,17 @@ def test_a_log_cut_anywhere_in_its_last_records_gives_a_prefix(start, rng, round
     ends = ends_of_entries(server.data_dir)[-6:]
     cuts = range(ends[2], ends[5] + 1) if rounds >= 200 else sorted(rng.sample(range(ends[2], ends[5] + 1), 8))
     for cut in cuts:
-        folder = tmp_path / f"cut-{cut}"
-        shutil.copytree(server.data_dir, folder)
-        zero_behind(folder, cut)
-        (folder / "log" / "synced").unlink()  # the power went before what is cut was on disk
-        with start(data_dir=folder) as survivor:
+        directory = tmp_path / f"cut-{cut}"
+        shutil.copytree(server.data_dir, directory)
+        zero_behind(directory, cut)
+        (directory / "log" / "synced").unlink()  # power was lost before the truncated part reached the disk
+        with start(data_dir=directory) as survivor:
             ids = sorted(r.table("t")["id"].run(survivor.connect()))
             assert ids == list(range(sum(end <= cut for end in ends)))
-        shutil.rmtree(folder)
+        shutil.rmtree(directory)
 
 
-def test_a_log_whose_acknowledged_end_the_disk_gives_back_as_zeros_is_refused(start, tmp_path):
+def test_log_with_zeroed_acknowledged_tail_is_rejected(start, tmp_path):
     server = start()
     conn = server.connect()
     r.table_create("t").run(conn)
@@ -222,7 +226,7 @@ def last_segment(data_dir):
 
 
 def ends_of_entries(data_dir):
-    """The offsets behind the log entries in the open segment."""
+    """The end offsets of the entries in the open segment."""
     path = last_segment(data_dir)
     found = record.decode(path.read_bytes(), int(path.name.split("-")[0], 16))
     return [
@@ -233,7 +237,7 @@ def ends_of_entries(data_dir):
 
 
 def zero_behind(data_dir, cut):
-    """What a power cut leaves of a zero-filled segment: the bytes before `cut`, then zeros."""
+    """Simulates a power loss in a zero-filled segment: keeps the bytes before `cut` and zeroes the rest."""
     path = last_segment(data_dir)
     size = path.stat().st_size
     with path.open("r+b") as file:

@@ -1,4 +1,4 @@
-"""A disk that takes no more, or fails: writes end with a clear error, and what was acknowledged stays."""
+"""A full or failing disk: writes fail with a clear error, and acknowledged writes survive."""
 
 import resource
 import sys
@@ -14,7 +14,7 @@ from rewinddb.app.server_process import StartupFailed
 
 
 def insert_until_refused(conn, first, size):
-    """Inserts rows one by one; how many were acknowledged, and the error of the first that was not."""
+    """Inserts rows one by one. Returns the number acknowledged and the first error."""
     for n in range(first, first + 20_000):
         try:
             assert r.table("t").insert({"id": n, "text": "x" * size}).run(conn)["inserted"] == 1
@@ -29,12 +29,12 @@ def check_rows(server, acknowledged):
     assert len(found) <= acknowledged + 1
 
 
-def test_a_disk_that_refuses_writes_stops_the_server_and_keeps_what_was_acknowledged(start):
+def test_write_error_stops_server_and_keeps_acknowledged_writes(start):
     server = start()
     conn = server.connect()
     r.table_create("t").run(conn)
     r.table("t").insert([{"id": n} for n in range(50)]).run(conn)
-    # From now on no file of this process takes a byte beyond its first 4096.
+    # From now on, the process cannot write beyond offset 4096 of any file.
     resource.prlimit(server.pid, resource.RLIMIT_FSIZE, (4096, resource.RLIM_INFINITY))
     acknowledged, error = insert_until_refused(conn, 50, 1)
     assert isinstance(error, errors.ReqlOpIndeterminateError)
@@ -54,7 +54,7 @@ def small_disk(tmp_path):
 
 @pytest.fixture
 def on_small_disk(start, small_disk, tmp_path):
-    """Starts a server whose data folder is there, with a small cache and small files of the log."""
+    """Starts a server on that disk, with a small cache and small segments."""
     config = tmp_path / "small.yaml"
     config.write_text("log: {segment_bytes: 1_048_576}\n")
     flags = ("--config", str(config), "--cache-bytes", "16777216")
@@ -62,7 +62,7 @@ def on_small_disk(start, small_disk, tmp_path):
 
 
 def written_again(conn, row):
-    """Tries to write until that is possible again."""
+    """Retries a write until it succeeds."""
     until = time.monotonic() + DEADLINE_S
     while True:
         try:
@@ -72,7 +72,7 @@ def written_again(conn, row):
             assert time.monotonic() < until, error
 
 
-def test_a_full_disk_refuses_writes_until_there_is_space_and_reads_go_on(on_small_disk, small_disk):
+def test_full_disk_rejects_writes_but_serves_reads(on_small_disk, small_disk):
     small_disk.fill(leave_bytes=20_000_000)
     server = on_small_disk()
     conn = server.connect()
@@ -95,7 +95,7 @@ def test_a_full_disk_refuses_writes_until_there_is_space_and_reads_go_on(on_smal
 def test_retained_history_never_causes_a_refused_write(start, tmp_path):
     disk = SmallDisk(tmp_path / "larger", 400)
     try:
-        server = start(data_dir=disk.folder / "data", command=disk.server)
+        server = start(data_dir=disk.directory / "data", command=disk.server)
         conn = server.connect()
         r.table_create("t").run(conn)
         r.table("t").insert([{"id": n, "text": token_hex(25_000)} for n in range(100)]).run(conn)
@@ -106,7 +106,7 @@ def test_retained_history_never_causes_a_refused_write(start, tmp_path):
         disk.close()
 
 
-def test_a_disk_that_others_fill_to_the_brim_ends_nothing(on_small_disk, small_disk):
+def test_server_survives_disk_filled_by_another_process(on_small_disk, small_disk):
     server = on_small_disk()
     conn = server.connect()
     r.table_create("t").run(conn)
@@ -119,13 +119,13 @@ def test_a_disk_that_others_fill_to_the_brim_ends_nothing(on_small_disk, small_d
 
 
 def insert_until_refused_by(fill, conn):
-    """As `insert_until_refused`, while somebody else takes the disk."""
+    """Like `insert_until_refused`, while another process fills the disk."""
     r.table("t").insert([{"id": n, "text": "x" * 5000} for n in range(100)]).run(conn)
     fill()
     return insert_until_refused(conn, 100, 300_000)[0]
 
 
-def test_a_server_starts_on_a_disk_that_its_log_has_filled(on_small_disk, small_disk):
+def test_server_starts_on_disk_filled_by_its_log(on_small_disk, small_disk):
     server = on_small_disk()
     conn = server.connect()
     r.table_create("t").run(conn)
@@ -141,7 +141,7 @@ def test_a_server_starts_on_a_disk_that_its_log_has_filled(on_small_disk, small_
     assert written_again(conn, {"id": 1})["inserted"] == 1
 
 
-def test_a_failed_sync_stops_the_server_and_is_never_tried_again(start, tmp_path):
+def test_failed_sync_stops_server_without_retry(start, tmp_path):
     trigger = tmp_path / "now"
     server = start(command=(sys.executable, "-m", "integration.failing_sync", str(trigger)))
     conn = server.connect()
@@ -155,7 +155,7 @@ def test_a_failed_sync_stops_the_server_and_is_never_tried_again(start, tmp_path
     check_rows(start(), 20)
 
 
-def test_a_folder_that_can_only_be_read_is_refused(start, small_disk):
+def test_read_only_data_directory_is_rejected(start, small_disk):
     where = {"data_dir": small_disk.folder / "data", "command": small_disk.server}
     assert start("--cache-bytes", "8388608", **where).stop() == 0
     small_disk.run("mount", "-o", "remount,ro", str(small_disk.folder))
@@ -163,14 +163,14 @@ def test_a_folder_that_can_only_be_read_is_refused(start, small_disk):
         start("--cache-bytes", "8388608", **where)
 
 
-def test_a_folder_that_cannot_be_made_is_refused(start, tmp_path):
+def test_uncreatable_data_directory_is_rejected(start, tmp_path):
     (tmp_path / "file").write_text("")
     with pytest.raises(StartupFailed, match="Cannot use the data directory"):
         start(data_dir=tmp_path / "file" / "data")
 
 
 @pytest.mark.parametrize("signals", [0, 1])
-def test_a_server_whose_volume_is_gone_ends_and_says_so(on_small_disk, small_disk, signals):
+def test_server_exits_when_its_volume_disappears(on_small_disk, small_disk, signals):
     server = on_small_disk()
     conn = server.connect()
     r.table_create("t").run(conn)

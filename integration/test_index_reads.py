@@ -1,4 +1,4 @@
-"""Reads by indexes while rows change, against a model: what was looked up is in memory, and must not be what it was."""
+"""Index reads during writes, checked against a model: cached lookups must never be stale."""
 
 import pytest
 from rethinkdb import r
@@ -10,55 +10,53 @@ TABLE = r.table("rows")
 
 
 class Model:
-    """The rows as they are to be, and dice for what comes next."""
+    """The expected rows, and the RNG for further operations."""
 
     def __init__(self, rng):
         self.rng = rng
         self.rows = {}
 
     def value(self):
-        """What rows are found by: few enough that many share one, of types whose keys have other lengths."""
-        dice = self.rng
-        return dice.choice(
-            [dice.randrange(20), "x" * dice.randrange(20), dice.random() < 0.5, "a\0b", [dice.randrange(3)]]
-        )
+        """A random index value, from a small set of types with different key lengths."""
+        rng = self.rng
+        return rng.choice([rng.randrange(20), "x" * rng.randrange(20), rng.random() < 0.5, "a\0b", [rng.randrange(3)]])
 
     def row(self):
-        dice = self.rng
-        groups = [self.value() for _ in range(dice.randrange(4))]
-        return {"id": dice.randrange(ROWS), "group": self.value(), "number": dice.randrange(3), "groups": groups}
+        rng = self.rng
+        groups = [self.value() for _ in range(rng.randrange(4))]
+        return {"id": rng.randrange(ROWS), "group": self.value(), "number": rng.randrange(3), "groups": groups}
 
     def found(self, index, value):
         """The ids of the rows that an index has under a value."""
-        wanted = repr(value)
+        expected = repr(value)
         keys_of = {
             "group": lambda row: [row["group"]],
             "both": lambda row: [[row["group"], row["number"]]],
             "groups": lambda row: row["groups"],
         }[index]
-        return sorted(row["id"] for row in self.rows.values() for key in keys_of(row) if repr(key) == wanted)
+        return sorted(row["id"] for row in self.rows.values() for key in keys_of(row) if repr(key) == expected)
 
     def change(self, conn):
-        dice, rows = self.rng, self.rows
-        kind = dice.random()
+        rng, rows = self.rng, self.rows
+        kind = rng.random()
         if kind < 0.5:
-            key, group = dice.randrange(ROWS), self.value()
+            key, group = rng.randrange(ROWS), self.value()
             TABLE.get(key).update({"group": group}).run(conn)
             if key in rows:
                 rows[key] = {**rows[key], "group": group}
         elif kind < 0.9:
-            new = {row["id"]: row for row in (self.row() for _ in range(dice.choice((1, 1, 30))))}
+            new = {row["id"]: row for row in (self.row() for _ in range(rng.choice((1, 1, 30))))}
             TABLE.insert(list(new.values()), conflict="replace", durability="soft").run(conn)
             rows.update(new)
         elif kind < 0.99:
-            key = dice.randrange(ROWS)
+            key = rng.randrange(ROWS)
             TABLE.get(key).delete().run(conn)
             rows.pop(key, None)
         else:
             group = self.value()
-            gone = self.found("group", group)
-            assert TABLE.get_all(group, index="group").delete().run(conn)["deleted"] == len(gone)
-            for key in gone:
+            deleted = self.found("group", group)
+            assert TABLE.get_all(group, index="group").delete().run(conn)["deleted"] == len(deleted)
+            for key in deleted:
                 del rows[key]
 
     def look_up(self, conn):
@@ -71,7 +69,7 @@ class Model:
 
 
 @pytest.mark.parametrize("cache_bytes", [8 * MIB, 4096 * MIB])
-def test_a_lookup_is_what_the_rows_are(start, rng, cache_bytes):
+def test_index_lookups_match_the_model(start, rng, cache_bytes):
     server = start("--cache-bytes", str(cache_bytes))
     model = Model(rng)
     with server.connect() as conn:

@@ -1,4 +1,4 @@
-"""Connections that use up the files a server may open: it goes on, refuses more, and says which limit to raise."""
+"""When connections exhaust the file descriptors, the server keeps running, refuses more and names the limit."""
 
 import os
 import resource
@@ -18,7 +18,7 @@ def port_of(server, kind):
 
 
 def flood(port, count, over):
-    """Holds as many idle connections as the server lets it, until the test is over."""
+    """Holds as many idle connections as the server accepts, until the test ends."""
     held = []
     while not over.wait(0.2):
         while len(held) < count:
@@ -36,7 +36,7 @@ def flood(port, count, over):
 
 @pytest.mark.parametrize("flags", [(), ("--readers", "1")], ids=["alone", "with a reader"])
 @pytest.mark.parametrize("limit", [128, 256])
-def test_connections_leave_a_server_the_files_that_it_needs(start, tmp_path, limit, flags):
+def test_connections_cannot_exhaust_file_descriptors(start, tmp_path, limit, flags):
     server = start(
         *("--cache-bytes", "30000000", *flags),
         limit=lambda: resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit)),

@@ -1,4 +1,4 @@
-"""A query that writes and then reads sees what it wrote, however durable that is to be."""
+"""A query sees its own writes, with either durability."""
 
 import pytest
 from rethinkdb import r

@@ -64,8 +64,8 @@ def merge_steps(effects: Iterable[Effect], known: Iterable[ClockStep] = ()) -> l
 def step_effects(known: Mapping[str, object], step: ClockStep) -> list[Effect]:
     """The effects that record `step` and prune the oldest of the existing documents `known`."""
     surplus = sorted(known)[: max(len(known) + 1 - MAX_STEPS, 0)]
-    told: Effect = (int(Kind.PUT_SYSTEM), CLOCK_STEPS, f"{step.last_index:016x}", asdict(step))
-    return [*((int(Kind.DELETE_SYSTEM), CLOCK_STEPS, key) for key in surplus), told]
+    put_step: Effect = (int(Kind.PUT_SYSTEM), CLOCK_STEPS, f"{step.last_index:016x}", asdict(step))
+    return [*((int(Kind.DELETE_SYSTEM), CLOCK_STEPS, key) for key in surplus), put_step]
 
 
 def skewed_ranges(steps: Sequence[ClockStep]) -> list[SkewedRange]:

@@ -6,7 +6,7 @@ pseudo-types are valid and normalized.
 Invariant: all driver input passes through `canonical`. Stored rows were canonical when written and are only parsed
 (`loads`).
 
-This module also re-exports names from `kinds`, `printing` and `pseudo_*`.
+This module also re-exports names from `datum_types`, `printing` and `pseudo_*`.
 """
 
 from __future__ import annotations
@@ -144,18 +144,18 @@ def canonical(value: Any) -> Datum:
                 value[key] = canonical(item)
         return checked_object(value, literal_ok=True) if PTYPE_KEY in value else value
     if kind is list:
-        for place, item in enumerate(value):
+        for position, item in enumerate(value):
             kind = type(item)
             if kind is str:
                 continue
             if kind is int:
                 if not -MAX_INT <= item <= MAX_INT:
-                    value[place] = number(item)
+                    value[position] = number(item)
             elif kind is float:
                 if item.is_integer() or item - item != 0:
-                    value[place] = number(item)
+                    value[position] = number(item)
             elif kind is dict or kind is list:
-                value[place] = canonical(item)
+                value[position] = canonical(item)
         return value
     return number(value) if kind is int or kind is float else value
 

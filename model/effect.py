@@ -132,14 +132,14 @@ def decode_stored(payload: bytes) -> Batch:
     try:
         version, time_ms, effects = _DECODER.decode(payload)
     except UNDECODABLE as error:
-        raise Corrupt(f"a log entry of {len(payload)} bytes does not hold a batch: {error}") from error
+        raise Corrupt(f"a log entry of {len(payload)} bytes is not a valid batch: {error}") from error
     if version == PACKED_FORMAT_VERSION:
         if len(effects) != 1 or len(effects[0]) != _STORED_ITEMS or effects[0][0] != PUT_ROWS:
             raise Corrupt(f"a log entry of {len(payload)} bytes in batch format {version} does not hold packed rows")
     elif version != FORMAT_VERSION:
         raise Corrupt(
             f"a log entry has batch format {version}; this version reads up to {PACKED_FORMAT_VERSION}",
-            "Start a newer RewindDB on this data folder.",
+            "Use a newer version of RewindDB with this data directory.",
         )
     for effect in effects:
         is_put = len(effect) > 3 and effect[0] == PUT_ROW  # the common case, checked inline
@@ -155,8 +155,8 @@ def _check_effect(effect: Effect, version: int) -> None:
     types = _ITEM_TYPES.get(kind)
     if types is None:
         raise Corrupt(f"a log entry has an effect of the unknown kind {kind}", "A newer RewindDB may have written it.")
-    is_in_place = kind != PUT_ROWS or version == PACKED_FORMAT_VERSION
-    if not is_in_place or len(effect) <= len(types) or not all(map(isinstance, effect[1:], types)):
+    is_allowed = kind != PUT_ROWS or version == PACKED_FORMAT_VERSION
+    if not is_allowed or len(effect) <= len(types) or not all(map(isinstance, effect[1:], types)):
         raise Corrupt(f"a log entry has a malformed effect {Kind(effect[0]).name}")
 
 
@@ -188,7 +188,7 @@ def has_row_effects(payload: bytes) -> bool:
     try:
         effects = memoryview(_HEADER_DECODER.decode(payload)[2])
     except UNDECODABLE as error:
-        raise Corrupt(f"a log entry of {len(payload)} bytes does not hold a batch: {error}") from error
+        raise Corrupt(f"a log entry of {len(payload)} bytes is not a valid batch: {error}") from error
     first = {0xDC: 3, 0xDD: 5}.get(effects[0], 1)  # skip the MessagePack array header
     return len(effects) > first + 1 and effects[first + 1] in (PUT_ROW, DELETE_ROW, PUT_ROWS)
 
@@ -198,4 +198,4 @@ def time_of(payload: bytes) -> int:
     try:
         return _HEADER_DECODER.decode(payload)[1]
     except UNDECODABLE as error:
-        raise Corrupt(f"a log entry of {len(payload)} bytes does not hold a batch: {error}") from error
+        raise Corrupt(f"a log entry of {len(payload)} bytes is not a valid batch: {error}") from error

@@ -133,12 +133,12 @@ def _distinct_items(*arrays: Any) -> list[set[bytes]] | None:
 
 def _changed_part(one: list[Any], other: list[Any]) -> tuple[int, int, int]:
     """(begin, end in `one`, end in `other`) of the part between the common prefix and suffix of two arrays."""
-    most = min(len(one), len(other))
+    limit = min(len(one), len(other))
     front = 0
-    while front < most and is_same(one[front], other[front]):
+    while front < limit and is_same(one[front], other[front]):
         front += 1
     behind = 0
-    while behind < most - front and is_same(one[-1 - behind], other[-1 - behind]):
+    while behind < limit - front and is_same(one[-1 - behind], other[-1 - behind]):
         behind += 1
     return front, len(one) - behind, len(other) - behind
 

@@ -319,7 +319,7 @@ def key_from_bytes(raw: bytes) -> Datum:
     try:
         datum, end = _decode(raw, 0)
         if end > len(raw):
-            raise ValueError("it is cut off")
+            raise ValueError("it is truncated")
         return datum
     except (IndexError, ValueError, OverflowError, RecursionError, ReqlError, struct.error) as error:
         raise Corrupt(f"{raw[:40]!r} is not the key of a row: {error}") from error

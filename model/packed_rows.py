@@ -48,7 +48,7 @@ def decompress_rows(packed: bytes) -> bytes:
             raise Corrupt(f"packed rows would unpack to {size} bytes; the limit is {MAX_UNPACKED_BYTES}")
         return zstandard.ZstdDecompressor().decompress(packed)
     except zstandard.ZstdError as error:
-        raise Corrupt(f"{len(packed)} bytes are no packed rows: {error}") from error
+        raise Corrupt(f"{len(packed)} bytes are not valid packed rows: {error}") from error
 
 
 def decode_rows(plain: bytes | memoryview) -> tuple[list[bytes], list[bytes]]:
@@ -56,7 +56,7 @@ def decode_rows(plain: bytes | memoryview) -> tuple[list[bytes], list[bytes]]:
     try:
         keys, rows = _DECODER.decode(plain)
     except UNDECODABLE as error:
-        raise Corrupt(f"{len(plain)} bytes are no unpacked rows: {error}") from error
+        raise Corrupt(f"{len(plain)} bytes are not a valid block of rows: {error}") from error
     if len(keys) != len(rows):
         raise Corrupt(f"packed rows hold {len(keys)} keys but {len(rows)} rows")
     return keys, rows

@@ -91,11 +91,11 @@ def _like_rapidjson(raw: bytes) -> bytes:
     """Rewrites the floats in orjson's output for an array or object with RethinkDB's digits."""
     if len(raw) > BYTES_PER_POINT * raw.count(b".") and _has_same_numbers(raw):
         return raw
-    pieces = raw.split(b'"')
+    parts = raw.split(b'"')
     if b'\\"' in raw:
-        pieces = _rejoin(pieces)
-    pieces[::2] = map(_GAP_CACHE.__getitem__, pieces[::2])  # the odd pieces are string contents
-    return b'"'.join(pieces)
+        parts = _rejoin(parts)
+    parts[::2] = map(_GAP_CACHE.__getitem__, parts[::2])  # the odd parts are string contents
+    return b'"'.join(parts)
 
 
 def _has_same_numbers(raw: bytes) -> bool:
@@ -121,28 +121,28 @@ def _is_same(number: bytes) -> bool:
 class _GapCache(dict[bytes, bytes]):
     """Caches the RethinkDB formatting of the JSON text between two strings."""
 
-    def __missing__(self, piece: bytes) -> bytes:
-        text = _NO_INTEGER.sub(_digits, piece) if b"." in piece or b"e" in piece else piece
-        if len(piece) <= MAX_CACHED_BYTES:
+    def __missing__(self, part: bytes) -> bytes:
+        text = _NO_INTEGER.sub(_digits, part) if b"." in part or b"e" in part else part
+        if len(part) <= MAX_CACHED_BYTES:
             if len(self) >= MAX_CACHED:
                 self.clear()
-            self[piece] = text
+            self[part] = text
         return text
 
 
 _GAP_CACHE: Final = _GapCache()
 
 
-def _rejoin(pieces: list[bytes]) -> list[bytes]:
-    """Rejoins the pieces that were split at escaped quotes."""
-    out = [pieces[0]]
-    is_open = False  # whether the last piece ends in an escaped quote
-    for piece in pieces[1:]:
+def _rejoin(parts: list[bytes]) -> list[bytes]:
+    """Rejoins the parts that were split at escaped quotes."""
+    out = [parts[0]]
+    is_open = False  # whether the last part ends in an escaped quote
+    for part in parts[1:]:
         if is_open:
-            out[-1] += b'"' + piece
+            out[-1] += b'"' + part
         else:
-            out.append(piece)
-        is_open = (len(piece) - len(piece.rstrip(b"\\"))) % 2 == 1
+            out.append(part)
+        is_open = (len(part) - len(part.rstrip(b"\\"))) % 2 == 1
     return out
 
 
@@ -157,15 +157,15 @@ def _write(datum: Datum, out: list[str]) -> None:
         out.append(string_text(datum))
     elif kind is list:
         out.append("[")
-        for place, item in enumerate(datum):
-            if place:
+        for position, item in enumerate(datum):
+            if position:
                 out.append(",")
             _write(item, out)
         out.append("]")
     elif kind is dict:
         out.append("{")
-        for place, key in enumerate(sorted(datum)):
-            out.append(f",{string_text(key)}:" if place else f"{string_text(key)}:")
+        for position, key in enumerate(sorted(datum)):
+            out.append(f",{string_text(key)}:" if position else f"{string_text(key)}:")
             _write(datum[key], out)
         out.append("}")
     else:
@@ -216,8 +216,8 @@ def _write_pretty(datum: Datum, out: list[str], depth: int) -> None:
     elif kind is list:
         indent = "\n" + "\t" * (depth + 1)
         out.append("[")
-        for place, item in enumerate(datum):
-            if place:
+        for position, item in enumerate(datum):
+            if position:
                 out.append(",")
             if not _is_binary(item):
                 out.append(indent)
@@ -229,9 +229,9 @@ def _write_pretty(datum: Datum, out: list[str], depth: int) -> None:
             return
         indent = "\n" + "\t" * (depth + 1)
         out.append("{")
-        for place, key in enumerate(sorted(datum)):
+        for position, key in enumerate(sorted(datum)):
             item = datum[key]
-            out.append(f"{',' if place else ''}{indent}{string_text(key)}:{'' if _is_binary(item) else chr(9)}")
+            out.append(f"{',' if position else ''}{indent}{string_text(key)}:{'' if _is_binary(item) else chr(9)}")
             _write_pretty(item, out, depth + 1)
         out.append(indent[:-1] + "}" if datum else "}")
     else:

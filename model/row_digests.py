@@ -1,4 +1,4 @@
-"""Compares two copies of a table by row digests. A row's "version" is its key and its digest.
+"""Compares two copies of a table by row digests.
 
 Any server can compute the digest, so only rows that differ are sent over the network.
 """
@@ -17,7 +17,7 @@ KeyDigest = tuple[bytes, bytes]
 """The key of a row, and its digest."""
 
 KeyDigests = Sequence[KeyDigest]
-"""Versions in key order."""
+"""In key order."""
 
 
 Digest = bytes | None
@@ -40,7 +40,7 @@ def row_digest(row: bytes) -> bytes:
     return uuid_of(json_text(loads(row))).encode()
 
 
-def parse_key_digest(told: Sequence[Any]) -> KeyDigest:
-    """Parses one row of the result of `version_queries.asked_versions`."""
-    key, digest = told
+def parse_key_digest(pair: Sequence[Any]) -> KeyDigest:
+    """Parses a [key, digest] pair from the result of a digest query."""
+    key, digest = pair
     return primary_key_bytes(d.canonical(key)), digest.encode()

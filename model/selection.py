@@ -109,7 +109,7 @@ class Renames:
         unknown = [TableName(old) for old in self.databases if old not in databases]
         unknown += [old for old in self.tables if old not in names]
         if unknown:
-            raise BadSetting(f"{unknown[0]} is given another name, but it is not among the tables to be restored.")
+            raise BadSetting(f"{unknown[0]} is renamed, but is not among the tables to be restored.")
 
     def check_distinct(self, names: Iterable[TableName]) -> None:
         """Raises BadSetting if two tables would get the same name."""

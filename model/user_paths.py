@@ -34,4 +34,4 @@ def expand_home(name: str) -> str:
     except RuntimeError as error:
         if name.partition("/")[0] != "~":
             return name
-        raise BadSetting(f"{name}: this account has no home folder.", "Write the whole name, from / on.") from error
+        raise BadSetting(f"{name}: this account has no home directory.", "Use an absolute path.") from error

@@ -100,12 +100,12 @@ class BulkLoad:
 
     def __init__(self, directory: Path, settings: RocksSettings = DEFAULT_SETTINGS, is_packed: bool = True) -> None:
         if directory.exists():
-            raise Corrupt(f"{directory} exists already", "Rows are only ever loaded into a new folder.")
+            raise Corrupt(f"{directory} already exists", "Rows can be loaded only into a new directory.")
         self._directory = directory
         self._loading = directory.with_name(directory.name + ".loading")
         shutil.rmtree(self._loading, ignore_errors=True)
-        self._files_folder = self._loading / "files"
-        self._files_folder.mkdir(parents=True)
+        self._files_directory = self._loading / "files"
+        self._files_directory.mkdir(parents=True)
         self._settings = settings
         self._options = file_options(settings, is_packed)
         self._files: list[Path] = []
@@ -131,7 +131,7 @@ class BulkLoad:
 
     def new_file(self) -> Path:
         """Allocates the path of the next SST file, which another process may write."""
-        path = self._files_folder / f"{self._numbers:06d}.sst"
+        path = self._files_directory / f"{self._numbers:06d}.sst"
         self._numbers += 1
         return path
 
@@ -146,10 +146,10 @@ class BulkLoad:
     def _check_order(self, table_id: int, first_key: bytes) -> None:
         is_same_table = self._last_key.startswith(table_prefix(table_id))
         if self.counts.get(table_id) and not is_same_table:
-            raise Corrupt(f"the rows of table {table_id} do not come in one go")
+            raise Corrupt(f"the rows of table {table_id} are not contiguous")
         if first_key <= self._last_key:
             if is_same_table:
-                raise Corrupt(f"the rows of table {table_id} do not come in key order")
+                raise Corrupt(f"the rows of table {table_id} are not in key order")
             self._end_file()  # keys must ascend within a file, but files may come in any order
 
     def _begin_file(self) -> Any:
@@ -190,5 +190,5 @@ class BulkLoad:
 
 def _convert_error(error: Exception, table_id: int) -> Exception:
     if "order" in str(error):
-        return Corrupt(f"the rows of table {table_id} do not come in key order")
+        return Corrupt(f"the rows of table {table_id} are not in key order")
     return convert_error(error)

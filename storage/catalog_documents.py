@@ -180,7 +180,7 @@ def is_obsolete(catalog: Catalog, effect: Effect) -> bool:
     try:
         kind = Kind(effect[0])
     except ValueError as error:
-        raise Corrupt(f"an effect has the unknown kind {effect[0]}", "Start a newer RewindDB on this data.") from error
+        raise Corrupt(f"an effect has the unknown kind {effect[0]}", "Use a newer version of RewindDB.") from error
     if kind == Kind.CREATE_DATABASE:
         return effect[1] in catalog.databases_by_uuid
     if kind in (Kind.DROP_DATABASE, Kind.RENAME_DATABASE):

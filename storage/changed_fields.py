@@ -31,10 +31,12 @@ def can_be_compared(fields: Fields) -> bool:
 def field_comparer(fields: Fields) -> FieldComparer:
     """Returns a function that compares `fields` in two rows. It takes 2 µs for rows of 1.4 KB."""
     names = sorted(fields)
-    places = [f"field{number}" for number in range(len(names))]
-    shape = msgspec.defstruct("shape", [(place, *_raw(name)) for place, name in zip(places, names, strict=True)])
+    attributes = [f"field{number}" for number in range(len(names))]
+    shape = msgspec.defstruct(
+        "shape", [(attribute, *_raw(name)) for attribute, name in zip(attributes, names, strict=True)]
+    )
     decode = msgspec.json.Decoder(shape).decode
-    named = dict(zip(places, names, strict=True))
+    named = dict(zip(attributes, names, strict=True))
 
     def fields_of_both(old: bytes, new: bytes) -> Collection[str]:
         try:
@@ -43,7 +45,7 @@ def field_comparer(fields: Fields) -> FieldComparer:
             return fields
         if before == now:
             return ()
-        return [name for place, name in named.items() if getattr(before, place) != getattr(now, place)]
+        return [name for attribute, name in named.items() if getattr(before, attribute) != getattr(now, attribute)]
 
     return fields_of_both
 

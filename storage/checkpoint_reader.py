@@ -83,11 +83,6 @@ class CheckpointReader:
                 return
             chunk = max(1, min(CHUNK_ROWS, (block_bytes - size) * len(found) // max(more, 1)))
 
-    def all_blocks(self) -> Iterator[RowBlock]:
-        """The blocks of all tables, by table id."""
-        for table_id in sorted(self.catalog.tables):
-            yield from self.blocks(table_id)
-
     def close(self) -> None:
         self._reader.close()
 

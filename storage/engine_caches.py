@@ -56,8 +56,8 @@ class EngineCaches:
         self.rows.shrink(settings.recent_bytes, self._buffer if settings.buffers_rows else None)
         return self._free_blocks(settings.block_cache_bytes)
 
-    def _free_blocks(self, wanted_bytes: int) -> Iterator[int]:
-        while self._block_bytes > wanted_bytes:
-            self._block_bytes = max(wanted_bytes, self._block_bytes - STEP_BYTES)
+    def _free_blocks(self, target_bytes: int) -> Iterator[int]:
+        while self._block_bytes > target_bytes:
+            self._block_bytes = max(target_bytes, self._block_bytes - STEP_BYTES)
             self.blocks.set_capacity(self._block_bytes)
-            yield self._block_bytes - wanted_bytes
+            yield self._block_bytes - target_bytes

@@ -6,11 +6,11 @@ the log from there reproduces the same state.
 
 An entry is staged in memory, on top of the engine and any unwritten changes, and written in parts of about 1000 rows. A
 part that ends inside an entry carries the previous entry's index. Replaying the entry over that part is idempotent,
-because counts and index entries are derived from the stored rows. `engine.block_checkpoints()` blocks checkpoints meanwhile.
+because counts and index entries are derived from the stored rows. Checkpoints are blocked meanwhile.
 
 If the engine stalls, `apply` raises Overloaded and keeps its staged work; call it again with the same entries,
-optionally followed by later ones. While writing packed rows, it raises Unfinished after each time slice of `time_slice_s`
-seconds, to be handled in the same way.
+optionally followed by later ones. While writing packed rows, it raises Unfinished every `time_slice_s` seconds, to
+be handled in the same way.
 """
 
 from __future__ import annotations
@@ -52,7 +52,6 @@ from rewinddb.storage.layout import (
     sindex_prefix,
     table_prefix,
 )
-from rewinddb.storage.listeners import AppliedChange, MachineListeners
 from rewinddb.storage.replaced_rows import ReplacedRowHistory
 from rewinddb.storage.rows import LiveStore
 from rewinddb.storage.sindex import IndexedTable, Sindex, SindexBuilder
@@ -62,10 +61,26 @@ PART_BYTES: Final = 4 << 20
 PREFETCH_EFFECTS: Final = 8  # from this many effects, an entry's old rows are prefetched
 
 
-__all__ = ["AppliedChange", "Machine", "MachineListeners"]
-
 _DecodedBatch = tuple[int, list[Effect]]
 """What a payload encodes: (time_ms, effects), as in a `Batch`"""
+
+
+class AppliedChange(NamedTuple):
+    """A change to one row of a watched table. None means that the row is absent."""
+
+    table_id: int
+    key: bytes
+    old: bytes | None
+    new: bytes | None
+
+
+class MachineListeners(NamedTuple):
+    """All callbacks run on the state machine's thread."""
+
+    on_changes: Callable[[int, int, list[AppliedChange]], None] | None = None  # (log_index, time_ms, changes)
+    on_catalog: Callable[[Effect], None] | None = None
+    before_catalog: Callable[[int, int, Effect], None] | None = None  # (log_index, time_ms, effect)
+    on_index_ready: Callable[[int], None] | None = None
 
 
 class _Part(NamedTuple):
@@ -191,7 +206,7 @@ class Machine:
             if log_index <= staged_index:
                 continue
             if log_index != staged_index + 1:
-                raise Corrupt(f"log entry {log_index} came to storage after entry {staged_index}")
+                raise Corrupt(f"log entry {log_index} cannot be applied after entry {staged_index}")
             if payload:
                 self._stage_entry(log_index, payload)
             self._staged_index = staged_index = log_index

@@ -90,7 +90,7 @@ def convert_error(error: Exception) -> RewindError:
     if "Read-only file system" in text or "quota" in text:
         return DiskFull(f"the storage engine cannot write: {text}", "Free disk space, then start the server again.")
     if "lock" in text.lower() and ("Resource temporarily unavailable" in text or "No locks available" in text):
-        return FolderInUse(f"the storage folder is open in another process: {text}")
+        return FolderInUse(f"the storage directory is in use by another process: {text}")
     return Corrupt(f"the storage engine failed: {text}", "Restore this server from its peers or from a backup.")
 
 
@@ -184,7 +184,7 @@ class RocksReader:
             db.close()
             raise Corrupt(
                 f"{directory} has storage format {version[0]}; this version reads {FORMAT_VERSION}",
-                "Start a newer RewindDB on this data folder.",
+                "Use a newer version of RewindDB with this data directory.",
             )
 
     def get(self, key: bytes) -> bytes | None:
@@ -275,7 +275,7 @@ class RocksReader:
 
 
 def _closed(key: bytes) -> bytes | None:
-    raise RuntimeError(f"the storage engine is closed; asked for {key!r}")
+    raise RuntimeError(f"the storage engine is closed; cannot read {key!r}")
 
 
 class RocksView:
@@ -464,7 +464,7 @@ class RocksEngine(RocksReader):
     def checkpoint(self, directory: Path) -> int:
         self.flush()  # releases the GIL; the checkpoint itself flushes the little that is written later
         if not self._lock.acquire(timeout=CHECKPOINT_WAIT_S):
-            raise Overloaded("an entry is being applied part by part")
+            raise Overloaded("a large entry is being applied")
         try:
             if int(self._db.property_value("rocksdb.num-files-at-level0") or 0) + 1 >= SLOWDOWN_FILES:
                 # or it would block holding the GIL
@@ -499,4 +499,4 @@ class RocksEngine(RocksReader):
                 try:
                     super().close()
                 except Exception as error:  # closing flushes the memtables, whose data is also in the log
-                    log.warning("the rows could not be written at the end: %s", convert_error(error))
+                    log.warning("the storage engine could not flush while closing: %s", convert_error(error))

@@ -120,7 +120,7 @@ class RowCache:
 
     def _read_missing(self, keys: Sequence[bytes], found: list[bytes | None]) -> None:
         """Fills in the values missing from `found`, and caches them."""
-        places: list[int] = []
+        positions: list[int] = []
         for at, value in enumerate(found):
             if value is None:
                 key = keys[at]
@@ -128,42 +128,42 @@ class RowCache:
                 if older is None:
                     older = self._young.get(key)  # the key may be in `keys` twice
                     if older is None:
-                        places.append(at)
+                        positions.append(at)
                         continue
                 else:
                     self._keep(key, older)
                 found[at] = older
-        for key, value in self._read_engine(keys, found, places):
+        for key, value in self._read_engine(keys, found, positions):
             if key not in self._young:
                 self._keep(key, value)
 
     def _read_missing_into_buffer(self, buffer: CacheBuffer, keys: Sequence[bytes], found: list[bytes | None]) -> None:
         """Fills in the values missing from `found`, and caches them in the buffer."""
         young, old, put = self._young, self._old, buffer.put
-        places: list[int] = []
+        positions: list[int] = []
         for at, value in enumerate(found):
             if value is None:
                 key = keys[at]
                 known = young.get(key) or old.get(key)
                 if known is None:
-                    places.append(at)
+                    positions.append(at)
                 else:
                     found[at] = known
                     put(key, known)
-        for key, value in self._read_engine(keys, found, places):
+        for key, value in self._read_engine(keys, found, positions):
             if key[0] != ENTRY:
                 put(key, value)
 
     def _read_engine(
-        self, keys: Sequence[bytes], found: list[bytes | None], places: Sequence[int]
+        self, keys: Sequence[bytes], found: list[bytes | None], positions: Sequence[int]
     ) -> list[tuple[bytes, bytes]]:
-        """Fills the positions `places` of `found` from the engine. Returns the (key, value) pairs that exist."""
-        places = [at for at in places if keys[at] not in self._absent]
-        if not places:
+        """Fills the positions `positions` of `found` from the engine. Returns the (key, value) pairs that exist."""
+        positions = [at for at in positions if keys[at] not in self._absent]
+        if not positions:
             return []
-        wanted = [keys[at] for at in places]
+        missing = [keys[at] for at in positions]
         present, absent = [], []
-        for at, key, value in zip(places, wanted, self._read_many(wanted), strict=True):
+        for at, key, value in zip(positions, missing, self._read_many(missing), strict=True):
             found[at] = value
             if value is None:
                 absent.append(key)

@@ -104,7 +104,9 @@ class Store(ABC):
         self, table_id: int, low: bytes | None = None, high: bytes | None = None, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
         """All (key, row) in key order."""
-        for key, row in self._scan(_PREFIXES[table_id], low, high, reverse):
+        prefix = _PREFIXES[table_id]
+        start, end = prefix + (low or b""), prefix_end(prefix) if high is None else prefix + high
+        for key, row in scan(self._reader, start, end, reverse):
             yield key[PREFIX_BYTES:], row
 
     def scan_index_chunk(
@@ -131,16 +133,6 @@ class Store(ABC):
         rows = self._reader.get_many([prefix + key for key in keys])
         return [row for row in rows if row is not None], len(keys), last
 
-    def scan_index(
-        self, index_id: int, low: bytes | None = None, high: bytes | None = None, reverse: bool = False
-    ) -> Iterator[tuple[bytes, bytes]]:
-        """All (index key with its suffix, primary key) in order."""
-        if self._has_long_keys(index_id):
-            yield from self._index_entries(index_id, low, high, reverse)
-            return
-        for key, primary_key in self._scan(_INDEX_PREFIXES[index_id], low, high, reverse):
-            yield key[PREFIX_BYTES:], primary_key
-
     def _has_long_keys(self, index_id: int) -> bool:
         sindex = self._sindexes.get(index_id)
         return sindex is not None and sindex.has_long_keys
@@ -148,7 +140,7 @@ class Store(ABC):
     def _index_entries(
         self, index_id: int, low: bytes | None, high: bytes | None, reverse: bool
     ) -> Iterator[tuple[bytes, bytes]]:
-        """As `scan_index`, for an index with long keys."""
+        """Yields (full index key with its suffix, primary key) in order, for an index with long keys."""
         return entries(partial(self._chunk, _INDEX_PREFIXES[index_id]), low, high, reverse)
 
     def _chunk(
@@ -160,16 +152,6 @@ class Store(ABC):
             limit,
             reverse,
             PREFIX_BYTES,
-        )
-
-    def _scan(
-        self, prefix: bytes, low: bytes | None, high: bytes | None, reverse: bool
-    ) -> Iterator[tuple[bytes, bytes]]:
-        return scan(
-            self._reader,
-            prefix if low is None else prefix + low,
-            prefix_end(prefix) if high is None else prefix + high,
-            reverse,
         )
 
     def count(self, table_id: int) -> int:
@@ -208,7 +190,7 @@ class StoreView(Store):
 
 
 class LiveStore(Store):
-    """The `Store` over the live engine. For `replaced`, see `storage.replaced`."""
+    """The `Store` over the live engine. For `replaced`, see `storage.replaced_rows`."""
 
     def __init__(
         self,

@@ -40,8 +40,8 @@ class Sindex:
     """The state of one secondary index on this replica."""
 
     __slots__ = (
-        "cursor", "fields", "function", "has_long_keys", "has_unlimited_keys", "index_id", "is_ready", "is_swept", "prefix",
-        "rows_done", "table_id",
+        "cursor", "fields", "function", "has_long_keys", "has_unlimited_keys", "index_id", "is_ready", "is_swept",
+        "prefix", "rows_done", "table_id",
     )  # fmt: skip
 
     def __init__(self, table_id: int, index_id: int, mark: bytes | None = None) -> None:
@@ -128,14 +128,14 @@ class IndexedTable:
         `old` and `new` are None for an absent row.
         """
         # rows beyond the cursor are left to the builder
-        asked = [sindex for sindex in sindexes if sindex.is_ready or primary_key <= sindex.cursor]
-        if not asked:
+        covering = [sindex for sindex in sindexes if sindex.is_ready or primary_key <= sindex.cursor]
+        if not covering:
             return
         if self._decode is None:
             self._decode = joint_decoder(self.sindexes)
         old_rows = self._decode((old,)) if old is not None else None
         new_rows = self._decode((new,)) if new is not None else None
-        for sindex in asked:
+        for sindex in covering:
             assert sindex.function is not None
             keys_of = sindex.function.keys_of
             old_keys = keys_of(old_rows)[0] if old_rows is not None else []

@@ -16,7 +16,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.storage.engine import Reader, StoredFile
 from rewinddb.storage.layout import PREFIX_BYTES, prefix_end, sindex_prefix, table_prefix
 
-FULL_READ_ROWS: Final = 4096  # a range with no more rows than this is read whole, up to WHOLE_BYTES
+FULL_READ_ROWS: Final = 4096  # a range with no more rows than this is read whole, up to FULL_READ_BYTES
 FULL_READ_BYTES: Final = 1 << 20
 PROBES: Final = 8  # samples taken from a larger range, spread over its keys
 PROBE_ROWS: Final = 32

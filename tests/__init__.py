@@ -1,1 +1,1 @@
-"""RewindDB's tests; a package of its own name, because others install a `tests` too."""
+"""RewindDB's tests. A regular package, so that a `tests` package of some dependency cannot shadow it."""

@@ -1,6 +1,6 @@
-"""What Python does for a call, step by step, so that costs can be counted without a clock.
+"""Records the lines or calls that Python executes, to measure cost without a clock.
 
-One rule: what measures the tests themselves goes on afterwards.
+Any tracer that was already installed, such as a coverage tool, is restored afterwards.
 """
 
 import sys
@@ -12,7 +12,7 @@ Note = Callable[[Any, str, Any], Any]
 
 
 def trace(work: Callable[[], object], note: Note) -> None:
-    """Notes each line, as `sys.settrace` says it."""
+    """Records each line through `sys.settrace`."""
     before = sys.gettrace()
     sys.settrace(note)
     try:
@@ -22,11 +22,11 @@ def trace(work: Callable[[], object], note: Note) -> None:
 
 
 def profile(work: Callable[[], object], note: Note) -> None:
-    """Notes each call, as `sys.setprofile` says it."""
+    """Records each call through `sys.setprofile`."""
     before = sys.gettrace()
     sys.setprofile(note)
     try:
         work()
     finally:
         sys.setprofile(None)
-        sys.settrace(before)  # which may have ended with a switch of greenlets meanwhile
+        sys.settrace(before)  # a greenlet switch may have ended it

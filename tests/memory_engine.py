@@ -42,7 +42,7 @@ class _MemoryReader:
 
 
 class MemoryEngine(_MemoryReader):
-    """`flush` makes a copy, to which `crash` goes back."""
+    """`flush` saves a copy, which `crash` restores."""
 
     def __init__(self) -> None:
         super().__init__(SortedDict(), 0)

@@ -10,7 +10,7 @@ from rewinddb.model.errors import Corrupt
 
 
 class MemoryStorage:
-    """Implements `raftlog.Storage`; what is set is there at once."""
+    """Implements `raftlog.Storage` with synchronous writes."""
 
     def __init__(self) -> None:
         self._hard_state = HardState()
@@ -19,11 +19,9 @@ class MemoryStorage:
         self._entries: list[Entry] = []
 
     def initial_state(self) -> tuple[HardState, ConfState]:
-        """See `raftlog.Storage`."""
         return self._hard_state, self._snapshot.conf
 
     def entries(self, low: int, high: int, max_bytes: int) -> list[Entry]:
-        """See `raftlog.Storage`."""
         if low <= self._start:
             raise Compacted(f"The log starts after index {low}.")
         if high > self.last_index() + 1:
@@ -32,7 +30,6 @@ class MemoryStorage:
         return limit_entries(self._entries[low - first : high - first], max_bytes)
 
     def term(self, index: int) -> int:
-        """See `raftlog.Storage`."""
         if index < self._start:
             raise Compacted(f"The log starts after index {index}.")
         if index == self._start:
@@ -42,23 +39,19 @@ class MemoryStorage:
         return self._entries[index - self._start - 1].raft_term
 
     def first_index(self) -> int:
-        """See `raftlog.Storage`."""
         return self._start + 1
 
     def last_index(self) -> int:
-        """See `raftlog.Storage`."""
         return self._start + len(self._entries)
 
     def snapshot(self) -> Snapshot:
-        """See `raftlog.Storage`."""
         return self._snapshot
 
     def set_hard_state(self, state: HardState) -> None:
-        """Keep term, vote and commit index."""
         self._hard_state = state
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Put entries behind the log, or over its end; what was compacted stays away."""
+        """Appends entries, replacing any overlap. Compacted entries are skipped."""
         if not entries or entries[-1].index <= self._start:
             return
         entries = entries[max(0, self._start + 1 - entries[0].index) :]
@@ -68,18 +61,18 @@ class MemoryStorage:
         self._entries[position:] = entries
 
     def apply_snapshot(self, snapshot: Snapshot) -> None:
-        """Start over from a snapshot."""
+        """Restarts the log after a snapshot."""
         self._snapshot = snapshot
         self._start, self._start_term = snapshot.index, snapshot.raft_term
         self._entries = []
 
     def create_snapshot(self, index: int, conf: ConfState, data: bytes = b"") -> Snapshot:
-        """Note that a snapshot covers everything up to `index`; the log stays."""
+        """Records a snapshot up to `index` without compacting."""
         self._snapshot = Snapshot(index, self.term(index), conf, data)
         return self._snapshot
 
     def compact(self, index: int) -> None:
-        """Forget entries up to `index`."""
+        """Discards entries up to `index`."""
         if index <= self._start:
             raise Compacted(f"The log starts after index {index} already.")
         term = self.term(index)

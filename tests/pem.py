@@ -1,4 +1,4 @@
-"""Certificates for tests, made on the spot."""
+"""Generates certificates for tests."""
 
 import datetime
 import ipaddress
@@ -34,12 +34,12 @@ def make(folder, name="server", rsa_bits=None, until=datetime.datetime(2120, 1, 
 
 
 def authority(folder, name="ca"):
-    """Writes a certificate that may sign others, and its key."""
+    """Writes a CA certificate and its key."""
     return make(folder, name)
 
 
 def signed(folder, ca_file, ca_key_file, name):
-    """Writes a certificate for 127.0.0.1 that an authority signed, and its key."""
+    """Writes a CA-signed certificate for 127.0.0.1, and its key."""
     ca = x509.load_pem_x509_certificate(ca_file.read_bytes())
     ca_key = serialization.load_pem_private_key(ca_key_file.read_bytes(), None)
     key = ec.generate_private_key(ec.SECP256R1())

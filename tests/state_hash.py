@@ -1,4 +1,4 @@
-"""Whether two servers hold the same."""
+"""Hashes for comparing the state of two servers."""
 
 from __future__ import annotations
 

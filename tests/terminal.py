@@ -1,4 +1,4 @@
-"""What is only shown on a terminal: bars that say how far something is."""
+"""A fake terminal, for testing progress bars."""
 
 import io
 import re
@@ -7,7 +7,7 @@ from contextlib import contextmanager, redirect_stderr
 
 
 class Terminal(io.StringIO):
-    """Standard error of somebody who looks."""
+    """A standard error stream that claims to be a terminal."""
 
     def isatty(self) -> bool:
         return True
@@ -20,6 +20,6 @@ class Terminal(io.StringIO):
 
 @contextmanager
 def terminal() -> Iterator[Terminal]:
-    """Standard error is a terminal meanwhile."""
+    """Makes standard error a terminal for the duration of the block."""
     with redirect_stderr(Terminal()) as shown:
         yield shown

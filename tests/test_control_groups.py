@@ -1,4 +1,4 @@
-"""How many processors a process may use."""
+"""The number of cores available to a process."""
 
 import os
 
@@ -8,7 +8,7 @@ from rewinddb.control_groups import core_count
 
 
 def with_group(root, line, files):
-    """What Linux shows a process of one control group."""
+    """Creates the /proc and /sys files of a process in one cgroup."""
     (root / "proc/self").mkdir(parents=True)
     (root / "proc/self/cgroup").write_text(line)
     for name, text in files.items():
@@ -30,12 +30,12 @@ def with_group(root, line, files):
         ("4:cpu,cpuacct:/a\n", {"cpu/a/cpu.cfs_quota_us": "-1\n", "cpu/a/cpu.cfs_period_us": "100000\n"}, 8),
     ],
 )
-def test_the_quota_of_a_container_or_a_service_counts(tmp_path, monkeypatch, line, files, cores):
+def test_cgroup_quota_limits_cores(tmp_path, monkeypatch, line, files, cores):
     monkeypatch.setattr(os, "sched_getaffinity", lambda process: set(range(8)), raising=False)
     with_group(tmp_path, line, files)
     assert core_count(tmp_path) == cores
 
 
-def test_without_groups_the_processors_count_that_a_process_is_bound_to(tmp_path, monkeypatch):
+def test_affinity_counts_without_cgroups(tmp_path, monkeypatch):
     monkeypatch.setattr(os, "sched_getaffinity", lambda process: {1, 3}, raising=False)
     assert core_count(tmp_path) == 2

@@ -1,4 +1,4 @@
-"""`import rewinddb`: the methods are there in whatever order the driver is imported, and a server imports no driver."""
+"""`import rewinddb` extends the driver in either import order, and the server does not import the driver."""
 
 import subprocess
 import sys
@@ -22,7 +22,7 @@ def run(code):
         "import rewinddb.driver_methods; from rethinkdb import r",
     ],
 )
-def test_the_methods_are_there(imports):
+def test_driver_is_extended(imports):
     assert run(f"{imports}\nprint(r.db('shop').table('orders').backup().__class__.__name__, callable(r.restore))") == (
         "FunCall True\n"
     )
@@ -39,6 +39,6 @@ SLOW = ("cronsim", "logging.config", "pycurl", "rethinkdb", "yaml", "zoneinfo")
         ("server.commands.backup", ("asyncio", "cryptography", "twisted", "yaml")),
     ],
 )
-def test_a_start_imports_nothing_slow_that_few_need(module, unwanted):
+def test_startup_avoids_slow_optional_imports(module, unwanted):
     code = f"import sys, rewinddb.cli.main, rewinddb.{module}"
     assert run(f"{code}\nprint([name for name in {unwanted} if name in sys.modules])") == "[]\n"

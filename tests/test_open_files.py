@@ -1,4 +1,4 @@
-"""A server may have more files open than a shell allows at first, and connections do not take the last ones."""
+"""The server raises its open file limit, and connections cannot take the last descriptors."""
 
 import resource
 import subprocess
@@ -17,8 +17,8 @@ print(*resource.getrlimit(resource.RLIMIT_NOFILE))
 """
 
 
-def allowed(most):
-    command = [sys.executable, "-c", CODE, str(most)]
+def allowed(max_files):
+    command = [sys.executable, "-c", CODE, str(max_files)]
     return subprocess.run(command, capture_output=True, text=True, check=False)
 
 
@@ -27,27 +27,27 @@ def test_the_limit_is_raised_as_far_as_the_system_allows():
     assert allowed(3000).stdout.split() == ["3000", "3000"]
 
 
-def test_a_limit_that_no_server_can_work_with_is_named():
-    told = allowed(MIN_LIMIT - 1).stderr
-    assert f"may have only {MIN_LIMIT - 1} open files, and needs {MIN_LIMIT}" in told
-    assert "LimitNOFILE" in told
+def test_too_low_limit_is_rejected():
+    output = allowed(MIN_LIMIT - 1).stderr
+    assert f"is {MIN_LIMIT - 1}" in output and f"at least {MIN_LIMIT}" in output
+    assert "LimitNOFILE" in output
 
 
-@pytest.mark.parametrize("most", [MIN_LIMIT, 256, 1024, 65_536])
-def test_some_files_are_kept_from_connections_and_the_last_of_them_for_members(most, caplog):
+@pytest.mark.parametrize("max_files", [MIN_LIMIT, 256, 1024, 65_536])
+def test_descriptors_are_reserved_for_server_and_members(max_files, caplog):
     now = [0.0]
-    places = DescriptorBudget(lambda: most, lambda: now[0])
-    refused = next(number for number in range(most) if places.refusal(number))
-    assert most // 4 < refused < most * 3 // 4
-    assert f"only {most} open files" in places.refusal(refused)
-    assert places.refusal(refused, is_member=True) is None
-    assert places.refusal(most - 1, is_member=True)
-    assert [f"may have {most} open files" in record.getMessage() for record in caplog.records] == [True]
+    budget = DescriptorBudget(lambda: max_files, lambda: now[0])
+    refused = next(number for number in range(max_files) if budget.refusal(number))
+    assert max_files // 4 < refused < max_files * 3 // 4
+    assert f"only {max_files} open files" in budget.refusal(refused)
+    assert budget.refusal(refused, is_member=True) is None
+    assert budget.refusal(max_files - 1, is_member=True)
+    assert [f"may have {max_files} open files" in record.getMessage() for record in caplog.records] == [True]
     now[0] += WARN_EVERY_S
-    places.refusal(refused)
+    budget.refusal(refused)
     assert len(caplog.records) == 2
 
 
-def test_the_next_file_is_asked_for_where_a_connection_has_none_yet():
+def test_next_descriptor_is_probed_before_accept():
     assert DescriptorBudget(lambda: 1 << 20).refusal() is None
     assert DescriptorBudget(lambda: 3).refusal() is not None

@@ -1,4 +1,4 @@
-"""Syncs on systems that have another way to the disk than `fsync`."""
+"""Portable syncs, clocks and atomic file writes."""
 
 import errno
 import os
@@ -12,15 +12,15 @@ from rewinddb import os_calls
 FULL_SYNC = 51  # F_FULLFSYNC of macOS
 
 
-def test_a_full_sync_takes_the_place_of_fsync_where_there_is_one(monkeypatch):
+def test_full_sync_replaces_fsync_where_available(monkeypatch):
     monkeypatch.setattr(os_calls.os, "fsync", lambda handle: pytest.fail("the drive's cache is not the disk"))
-    asked = []
-    os_calls.sync_file(7, FULL_SYNC, lambda *call: asked.append(call))
-    assert asked == [(7, FULL_SYNC)]
+    requested = []
+    os_calls.sync_file(7, FULL_SYNC, lambda *call: requested.append(call))
+    assert requested == [(7, FULL_SYNC)]
 
 
 @pytest.mark.parametrize(("number", "is_synced"), [(errno.ENOTSUP, True), (errno.EIO, False)])
-def test_only_a_file_system_without_full_syncs_gets_a_plain_one(monkeypatch, number, is_synced):
+def test_fsync_is_fallback_only_if_full_sync_is_unsupported(monkeypatch, number, is_synced):
     def control(handle, command):
         raise OSError(number, "no")
 
@@ -34,7 +34,7 @@ def test_only_a_file_system_without_full_syncs_gets_a_plain_one(monkeypatch, num
     assert synced == ([7] if is_synced else [])
 
 
-def test_a_system_without_fdatasync_and_a_clock_of_the_boot(monkeypatch):
+def test_fallbacks_without_fdatasync_and_boot_clock(monkeypatch):
     monkeypatch.delattr(os, "fdatasync")
     monkeypatch.delattr(time, "CLOCK_BOOTTIME")
     calls = runpy.run_path(os_calls.__file__)
@@ -42,7 +42,7 @@ def test_a_system_without_fdatasync_and_a_clock_of_the_boot(monkeypatch):
     assert time.monotonic() <= calls["boot_seconds"]() <= time.monotonic()
 
 
-def test_a_path_can_be_synced_that_is_not_open(tmp_path):
+def test_sync_path(tmp_path):
     os_calls.sync_path(tmp_path)
     with pytest.raises(FileNotFoundError):
         os_calls.sync_path(tmp_path / "absent")

@@ -1,6 +1,6 @@
-"""A whole server in the test's own process, for what reaches a server through the official driver.
+"""Runs a whole server in the test process, for tests that use the official driver.
 
-One rule: a driver waits, and so does a command. Such a test runs in a thread, while the reactor serves it.
+The driver and the commands block, so such a test runs in a thread while the reactor serves it:
 
     @in_thread
     def test_rows_go_in(server):
@@ -26,8 +26,6 @@ from rewinddb.server.host.data_directory import DataDirectory
 
 
 class WholeServer:
-    """A server that runs."""
-
     def __init__(self, assembly: Assembly) -> None:
         self.assembly = assembly
 
@@ -40,7 +38,7 @@ class WholeServer:
         return r.connect(host="127.0.0.1", port=self.port, **options)
 
     def ask(self, *queries: Any, **options: Any) -> Any:
-        """The answer to the last of some queries; a sequence comes as a list."""
+        """Runs queries and returns the last result, with a sequence as a list."""
         with self.connect() as connection:
             for query in queries:
                 answer = query.run(connection, **options)
@@ -52,7 +50,7 @@ def in_thread(test: Callable[..., None]) -> Any:
 
     @wraps(test)
     async def run(*arguments: Any, **fixtures: Any) -> None:
-        from twisted.internet.threads import deferToThread  # only here: pytest-twisted is to install the reactor
+        from twisted.internet.threads import deferToThread  # imported late, so that pytest-twisted installs the reactor
 
         await deferToThread(test, *arguments, **fixtures)
 

@@ -51,7 +51,7 @@ class Loop(Protocol):
 
 
 class AioSyncer:
-    """`AsyncSyncer` on Linux AIO, with completion signalled by an eventfd. Created and used on the event loop thread."""
+    """`AsyncSyncer` on Linux AIO, with completion signalled by an eventfd. Used on the event loop thread."""
 
     def __init__(self, context: Any, operation: Any, loop: Loop) -> None:
         self._context = context
@@ -70,7 +70,7 @@ class AioSyncer:
             if self._context.submit(operation) == 1:
                 return True
         except Exception as error:  # the library raises a different class for each errno
-            _log.info("the kernel does not take a sync (%s): the log's thread makes it", error)
+            _log.info("an asynchronous sync was rejected (%s); the writer thread syncs instead", error)
         self._ended = None
         return False
 
@@ -142,7 +142,7 @@ def _error_of(result: object) -> OSError:
 
 
 def _unexpected(answer: object) -> OSError:
-    return OSError(errno.EIO, f"a sync ended with an unexpected answer: {answer!r}")
+    return OSError(errno.EIO, f"a sync returned an unexpected result: {answer!r}")
 
 
 class SyncTimer:

@@ -69,11 +69,11 @@ class DiskFullRetry:
                     raise
                 if not self.is_waiting:
                     self.is_waiting = True
-                    _log.error("the log in %s waits for free space on its disk", self._directory)
+                    _log.error("the log in %s is waiting for free disk space", self._directory)
                 self._free_space()
                 self._ended.wait(RETRY_S)
             else:
                 if self.is_waiting:
                     self.is_waiting = False
-                    _log.warning("the log in %s has free space again, and goes on", self._directory)
+                    _log.warning("the log in %s has free space again and has resumed writing", self._directory)
                 return result

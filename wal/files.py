@@ -94,7 +94,7 @@ def write_all(files: Files, handle: int, data: bytes, offset: int) -> None:
     while done < len(data):
         written = files.pwrite(handle, data[done:] if done else data, offset + done)
         if written <= 0:
-            raise OSError(errno.EIO, "a write took no bytes and gave no reason")
+            raise OSError(errno.EIO, "a write returned zero bytes")
         done += written
 
 

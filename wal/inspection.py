@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NotRequired, TypedDict
 
 from rewinddb.model.effect import Effect, Kind, decode
 from rewinddb.model.errors import Corrupt, RewindError
@@ -26,6 +26,48 @@ _ATTEMPTS: Final = 4
 _CHUNK_BYTES: Final = 1 << 20
 _ROW_KINDS: Final = (Kind.PUT_ROW, Kind.DELETE_ROW)
 _OF_TABLE: Final = frozenset(range(Kind.CREATE_TABLE, Kind.PUT_SYSTEM)) | set(_ROW_KINDS)
+
+
+class EffectRow(TypedDict):
+    """One line of `log show`."""
+
+    index: int
+    raft_term: int
+    time: str | None  # ISO 8601; None for Raft's own entries
+    kind: str
+    table: str | int | None  # "database.table" if the log contains the name, else the table ID
+    key: Any
+    bytes: int  # the row's size
+    detail: dict[str, Any] | None  # for effects other than row writes
+
+
+class Finding(TypedDict):
+    """A problem or a torn tail, with its position as far as it is known."""
+
+    file: NotRequired[str]
+    offset: NotRequired[int]
+    what: str
+
+
+class SegmentSummary(TypedDict):
+    file: str
+    records: int
+    bytes: int
+    first_index: int | None
+    last_index: int | None
+
+
+class VerifyReport(TypedDict):
+    """The result of `log verify`. The log is intact if there are no problems."""
+
+    folder: str
+    segments: list[SegmentSummary]
+    first_index: int | None
+    last_index: int | None
+    records: int
+    bytes: int
+    torn_tail: Finding | None  # not a problem, because the server truncates it at startup
+    problems: list[Finding]
 
 
 def scan(directory: Path, files: Files | None = None) -> OpenedLog:
@@ -56,13 +98,8 @@ def _decode(files: Files, segment: Segment) -> DecodedSegment:
         files.close(handle)
 
 
-def describe(directory: Path, from_index: int | None = None, limit: int | None = None) -> Iterator[dict[str, Any]]:
-    """Yields one dict per effect of the valid entries, starting at `from_index`, up to `limit` dicts.
-
-    Keys: index, raft_term, time (ISO 8601; None for Raft's own entries), kind (lower case), table ("database.table" if
-    the log contains the name, else the table ID; None if not applicable), key, bytes (row size), detail (a dict, for
-    effects other than row writes). Raises Corrupt.
-    """
+def describe(directory: Path, from_index: int | None = None, limit: int | None = None) -> Iterator[EffectRow]:
+    """Yields up to `limit` effects of the valid entries, starting at `from_index`. Raises Corrupt."""
     opened = scan(directory)
     reader = EntryReader(opened.log_state.map, {segment.number: segment.path for segment in opened.segments})
     names = _Names()
@@ -103,9 +140,17 @@ class _Names:
         return f"{self._databases.get(database, database)}.{name}"
 
 
-def _lines(record: Record, names: _Names) -> Iterator[dict[str, Any]]:
-    line: dict[str, Any] = {"index": record.log_index, "raft_term": record.raft_term, "time": None}
-    line |= {"kind": "leader", "table": None, "key": None, "bytes": len(record.payload), "detail": None}
+def _lines(record: Record, names: _Names) -> Iterator[EffectRow]:
+    line = EffectRow(
+        index=record.log_index,
+        raft_term=record.raft_term,
+        time=None,
+        kind="leader",
+        table=None,
+        key=None,
+        bytes=len(record.payload),
+        detail=None,
+    )
     if record.kind != RecordKind.ENTRY:
         yield line | {"kind": "membership"}
     elif not record.payload:
@@ -115,19 +160,19 @@ def _lines(record: Record, names: _Names) -> Iterator[dict[str, Any]]:
         line["time"] = datetime.fromtimestamp(batch.time_ms / 1000, UTC).isoformat(timespec="milliseconds")
         for effect in batch.effects:
             names.add_effect(effect)
-            yield line | _of_effect(effect, names)
+            yield _effect_row(line, effect, names)
 
 
-def _of_effect(effect: Effect, names: _Names) -> dict[str, Any]:
+def _effect_row(entry: EffectRow, effect: Effect, names: _Names) -> EffectRow:
     kind = Kind(effect[0])
     table = names.table(effect[1]) if kind in _OF_TABLE else None
-    told: dict[str, Any] = {"kind": kind.name.lower(), "table": table, "bytes": 0}
+    row = entry | {"kind": kind.name.lower(), "table": table, "bytes": 0}
     if kind in _ROW_KINDS:
-        return told | {"key": _printable(effect[2]), "bytes": len(effect[3]) if kind == Kind.PUT_ROW else 0}
+        return row | {"key": _printable(effect[2]), "bytes": len(effect[3]) if kind == Kind.PUT_ROW else 0}
     if kind in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM):
         # Never show the document: it may contain vault keys and password verifiers.
-        return told | {"key": effect[2], "detail": {"collection": effect[1]}}
-    return told | {"detail": {"fields": list(effect[1:])}}
+        return row | {"key": effect[2], "detail": {"collection": effect[1]}}
+    return row | {"detail": {"fields": list(effect[1:])}}
 
 
 def _printable(key: bytes) -> Any:
@@ -138,16 +183,19 @@ def _printable(key: bytes) -> Any:
     return datum if datum is None or isinstance(datum, str | int | float | bool | list | dict) else str(datum)
 
 
-def verify(directory: Path) -> dict[str, Any]:
-    """Checks the whole log. Returns {"folder", "segments", "first_index", "last_index", "records", "bytes",
-    "problems"}.
-
-    Each segment and each problem is a dict. The log is intact if there are no problems. A torn tail is reported in
-    "torn_tail" and is not a problem, because the server truncates it at startup.
-    """
+def verify(directory: Path) -> VerifyReport:
+    """Checks every record of the log."""
     files = OsFiles()
-    report: dict[str, Any] = {"folder": str(directory), "segments": [], "first_index": None, "last_index": None}
-    report |= {"records": 0, "bytes": 0, "torn_tail": None, "problems": []}
+    report = VerifyReport(
+        folder=str(directory),
+        segments=[],
+        first_index=None,
+        last_index=None,
+        records=0,
+        bytes=0,
+        torn_tail=None,
+        problems=[],
+    )
     try:
         opened = scan(directory)
         segments = opened.segments
@@ -163,7 +211,7 @@ def verify(directory: Path) -> dict[str, Any]:
     return report
 
 
-def _verify_segment(files: Files, segment: Segment, report: dict[str, Any]) -> None:
+def _verify_segment(files: Files, segment: Segment, report: VerifyReport) -> None:
     """Adds one segment to the report, independently of the other segments."""
     try:
         decoded = _decode(files, segment)
@@ -171,13 +219,19 @@ def _verify_segment(files: Files, segment: Segment, report: dict[str, Any]) -> N
         report["problems"].append({"file": segment.path.name, "what": str(error)})
         return
     entries = [record.log_index for record in decoded.records if record.kind >= RecordKind.ENTRY]
-    told = {"file": segment.path.name, "records": len(decoded.records), "bytes": decoded.valid_end}
-    told |= {"first_index": min(entries, default=None), "last_index": max(entries, default=None)}
-    report["segments"].append(told)
+    report["segments"].append(
+        SegmentSummary(
+            file=segment.path.name,
+            records=len(decoded.records),
+            bytes=decoded.valid_end,
+            first_index=min(entries, default=None),
+            last_index=max(entries, default=None),
+        )
+    )
     report["records"] += len(decoded.records)
     report["bytes"] += decoded.valid_end
-    place = {"file": segment.path.name, "offset": decoded.valid_end, "what": decoded.stop_reason.value}
+    finding: Finding = {"file": segment.path.name, "offset": decoded.valid_end, "what": decoded.stop_reason.value}
     if decoded.stop_reason is StopReason.DAMAGED:
-        report["problems"].append(place)
+        report["problems"].append(finding)
     elif decoded.stop_reason is StopReason.TORN:
-        report["torn_tail"] = place
+        report["torn_tail"] = finding

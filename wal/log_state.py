@@ -147,7 +147,7 @@ class LogState:
             self._add_conf_state(record)
         elif kind == Kind.TRUNCATE:
             if index > self.last_index:
-                raise Corrupt(f"entries after {index} were made void, but the log ends at {self.last_index}")
+                raise Corrupt(f"entries after {index} were truncated, but the log ends at {self.last_index}")
             self._continue_after(index, raft_term)
         elif kind == Kind.RESTART:
             self._restart_after(index, raft_term)

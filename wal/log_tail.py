@@ -122,7 +122,7 @@ class LogTail:
             except FileNotFoundError:
                 continue
         else:
-            raise EntriesGone(f"{path.name} was released while it was looked for.")
+            raise EntriesGone(f"{path.name} was released before it could be opened.")
         self._number = number
         self._offset = 0
 

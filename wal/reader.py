@@ -43,8 +43,8 @@ from rewinddb.wal.synced_end import SyncedEnd, read_synced_end
 _log = logging.getLogger("rewinddb.wal")
 
 DAMAGE_HINT: Final = (
-    "Nothing was changed. Check the disk; then let this member be rebuilt from the others"
-    " (remove it, empty its data folder, add it again), or restore from a backup."
+    "Nothing was changed. Check the disk; then rebuild this member from the others"
+    " (remove it, empty its data directory, add it again), or restore from a backup."
 )
 _ANCHOR_BATCH: Final = 64
 _READ_BYTES: Final = 64 << 10
@@ -77,13 +77,13 @@ def list_segments(files: Files, directory: Path, synced: SyncedEnd | None = None
     for before, after in pairwise(segments):
         if after.number != before.number + 1:
             raise Corrupt(
-                f"The log is damaged: folder {directory} has no segment {before.number + 1:08x},"
+                f"The log is damaged: directory {directory} has no segment {before.number + 1:08x},"
                 f" between {before.path.name} and {after.path.name}.",
                 DAMAGE_HINT,
             )
     if synced is not None and (not segments or segments[-1].number < synced.segment):
         raise Corrupt(
-            f"The log is damaged: folder {directory} has no segment {synced.segment:08x},"
+            f"The log is damaged: directory {directory} has no segment {synced.segment:08x},"
             f" of which {synced.offset} bytes were on disk.",
             _end_hint(directory),
         )
@@ -92,7 +92,7 @@ def list_segments(files: Files, directory: Path, synced: SyncedEnd | None = None
 
 def _end_hint(directory: Path) -> str:
     name = directory / SYNCED_NAME
-    return f"{DAMAGE_HINT} A server without others and without a backup starts with the rest once {name} is gone."
+    return f"{DAMAGE_HINT} With no other member and no backup, delete {name} to start with the remaining entries."
 
 
 def open_log(directory: Path, files: Files | None = None) -> OpenedLog:
@@ -120,13 +120,13 @@ def _open_log(directory: Path, files: Files) -> OpenedLog:
         handle = files.open(segment.path, writable=is_last)
         try:
             decoded = (_read_last if is_last else decode_file)(files, handle, segment.number)
-            is_begun = add_segment(opened, segment, decoded, is_last)
-            data = b"" if is_begun else read_all(files, handle)
-            if is_begun and is_last:
+            has_header = add_segment(opened, segment, decoded, is_last)
+            data = b"" if has_header else read_all(files, handle)
+            if has_header and is_last:
                 _repair_tail(files, handle, opened, segment, decoded)
         finally:
             files.close(handle)
-        if is_begun:
+        if has_header:
             stop_reason = decoded.stop_reason
         elif stop_reason is StopReason.TORN:
             raise corruption_error(
@@ -159,9 +159,11 @@ def _read_records(files: Files, handle: int, number: int, begin: int) -> tuple[l
     offsets: list[int] = []
     end, size, file_bytes = begin, _SCAN_BYTES, files.size(handle)
     while end < file_bytes:
-        found, places, used, needed = decode_prefix(files.pread(handle, size, end), number, keep_payloads=False)
+        found, relative_offsets, used, needed = decode_prefix(
+            files.pread(handle, size, end), number, keep_payloads=False
+        )
         records += found
-        offsets += [end + place for place in places]
+        offsets += [end + relative for relative in relative_offsets]
         end += used
         if used:
             size = _SCAN_BYTES
@@ -266,7 +268,7 @@ def _repair_tail(files: Files, handle: int, opened: OpenedLog, segment: Segment,
         opened.broken.append(_copy_tail(files, handle, segment))
         write_zeros(files, handle, segment.end, files.size(handle), _ZERO_BYTES)
         _log.warning(
-            "cut a torn tail from the log: file %s, offset %d; the bytes are kept in %s",
+            "truncated a torn tail of the log: file %s, offset %d; the bytes are kept in %s",
             segment.path.name,
             segment.end,
             opened.broken[-1].name,

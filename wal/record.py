@@ -25,7 +25,6 @@ Each group is followed by at least a header's length of zeros, so old contents a
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
 from enum import Enum, IntEnum
 from typing import Final, NamedTuple
 
@@ -67,10 +66,10 @@ class Record(NamedTuple):
 class StopReason(Enum):
     """Why `decode` stopped."""
 
-    END = "the bytes end with a whole record"
+    END = "the data ends with a complete record"
     ZERO_FILL = "zeros follow: the log ends here"
-    TORN = "a write was cut short: nothing behind it proves that it was ever synced"
-    DAMAGED = "bytes that were synced have changed: records of later writes follow them"
+    TORN = "a write is incomplete, and no later record shows that it was synced"
+    DAMAGED = "synced bytes are corrupted: records of later writes follow them"
 
 
 class DecodedSegment(NamedTuple):
@@ -89,11 +88,6 @@ def encode(record: Record, segment: int, group: int) -> bytes:
     checked = _CHECKED.pack(len(payload), kind, group, segment, raft_term, log_index) + payload
     crc: int = google_crc32c.value(checked)
     return MAGIC + crc.to_bytes(4, "little") + checked
-
-
-def encode_all(records: Sequence[Record], segment: int, group: int) -> bytes:
-    """Encodes the records of one group."""
-    return b"".join([encode(record, segment, group) for record in records])
 
 
 def decode(data: bytes, segment: int, keep_payloads: bool = True) -> DecodedSegment:

@@ -49,7 +49,7 @@ def decode_header(record: Record, where: str) -> SegmentHeader:
         if record.kind == Kind.SEGMENT and version == FORMAT_VERSION:
             return SegmentHeader(*fields)
     except (ValueError, TypeError, msgpack.UnpackException) as error:
-        raise Corrupt(f"{where} begins with a record that is no segment head: {error}.") from error
+        raise Corrupt(f"{where} does not begin with a valid segment header: {error}.") from error
     raise Corrupt(
         f"{where} begins with kind {record.kind}, format {version}; this version reads format {FORMAT_VERSION}.",
         "Start the version of RewindDB that wrote it.",

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 from rewinddb.wal import inspection
 
@@ -27,7 +26,7 @@ def show(directory: Path, as_json: bool, from_index: int | None = None, limit: i
         yield _line(effect)
 
 
-def _line(effect: dict[str, Any]) -> str:
+def _line(effect: inspection.EffectRow) -> str:
     what = [str(effect["table"])] if effect["table"] is not None else []
     if effect["detail"]:
         what.append(json.dumps(effect["detail"], ensure_ascii=False))
@@ -54,12 +53,12 @@ def verify(directory: Path, as_json: bool) -> tuple[bool, str]:
     )
     if report["torn_tail"]:
         lines.append(
-            f"The last write was cut short ({_format_location(report['torn_tail'])}); a server cuts it when it starts."
+            f"The last write is incomplete ({_format_location(report['torn_tail'])}) and is truncated at startup."
         )
     lines += [f"DAMAGED: {_format_location(problem)}: {problem['what']}" for problem in report["problems"]]
-    lines.append("The log is whole." if is_whole else "The log is not whole.")
+    lines.append("The log is intact." if is_whole else "The log is damaged.")
     return is_whole, "\n".join(lines)
 
 
-def _format_location(place: dict[str, Any]) -> str:
-    return f"{place['file']}, offset {place['offset']}" if "offset" in place else str(place.get("file", "the log"))
+def _format_location(finding: inspection.Finding) -> str:
+    return f"{finding['file']}, offset {finding['offset']}" if "offset" in finding else finding.get("file", "the log")

@@ -47,13 +47,13 @@ def read_synced_end(files: Files, directory: Path) -> SyncedEnd | None:
         inode, modified_ns = files.inode(handle), files.modified_ns(handle)
     finally:
         files.close(handle)
-    place = data[_CRC_BYTES:]
-    if len(place) == _POSITION.size and data == _with_checksum(place):
-        segment, offset, own_inode = _POSITION.unpack(place)
+    position = data[_CRC_BYTES:]
+    if len(position) == _POSITION.size and data == _with_checksum(position):
+        segment, offset, own_inode = _POSITION.unpack(position)
         is_own = inode == own_inode or _segment_modified_ns(files, directory, segment) > modified_ns
         return SyncedEnd(segment, offset) if is_own else None
     if any(data):
-        _log.warning("%s is damaged, so nothing tells whether the log's end is lost", directory / NAME)
+        _log.warning("%s is damaged, so a lost tail of the log cannot be detected", directory / NAME)
     return None
 
 
@@ -108,9 +108,9 @@ class SyncedEndFile:
     def _log_failure(self, error: OSError) -> None:
         if not self._has_failed:
             self._has_failed = True
-            _log.warning("%s cannot be written, so a lost end of the log might not be noticed: %s", self._path, error)
+            _log.warning("%s cannot be written, so a lost tail of the log might not be detected: %s", self._path, error)
 
 
-def _with_checksum(place: bytes) -> bytes:
-    crc: int = google_crc32c.value(place)
-    return crc.to_bytes(_CRC_BYTES, "little") + place
+def _with_checksum(position: bytes) -> bytes:
+    crc: int = google_crc32c.value(position)
+    return crc.to_bytes(_CRC_BYTES, "little") + position

@@ -2,15 +2,15 @@
 
 Invariant: a failed write or sync is fatal, because the on-disk state is then unknown. Nothing is retried or
 acknowledged afterwards, and the process must stop and recover. The only exception is a write that finds no free space,
-since none of it was synced or acknowledged (`wal.space`).
+since none of it was synced or acknowledged (`wal.disk_full`).
 
 Records are written in call order, one group at a time. Each group is zero-padded to a page boundary, so that stale
 records in a recycled file are never read and no page has to be read from disk. A growing file is zero-filled one step
 ahead, within the same sync, because syncing a growing file costs more.
 
 The caller and the writer thread never write concurrently. A short group that fits in the open file is written by the
-caller and synced asynchronously (`wal.syncs`), which avoids waking a thread. The thread does all other work, and all
-writes where asynchronous syncs are unavailable.
+caller and synced asynchronously (`wal.async_sync`), which avoids waking a thread. The thread does all other work, and
+all writes where asynchronous syncs are unavailable.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ import os
 import threading
 import time
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from functools import partial
 from queue import SimpleQueue
 from typing import Final
 
 from rewinddb.model.errors import RewindError, SyncFailed
 from rewinddb.wal.async_sync import AsyncSyncer, SyncTimer
-from rewinddb.wal.commands import Close, Done, QueueItem, Release, Roll, WrittenGroup
 from rewinddb.wal.disk_full import DiskFullRetry
 from rewinddb.wal.files import Files, OsFiles, fatal_error, write_all, write_zeros
 from rewinddb.wal.log_state import EntryMap
@@ -49,6 +49,43 @@ DEFAULT_SPARES: Final = 2
 
 _TRUNCATE: Final = int(Kind.TRUNCATE)
 _TRUNCATING: Final = (_TRUNCATE, int(Kind.RESTART))  # plain ints, like the kinds of records
+
+
+Done = Callable[[], None]
+
+
+# The items in the writer's queue, which it executes in order.
+
+
+class Roll:
+    """Begin a new segment."""
+
+
+class Release:
+    """Entries before `index` are no longer needed."""
+
+    def __init__(self, index: int) -> None:
+        self.index = index
+
+
+class Close:
+    """Write everything queued earlier, then stop the thread."""
+
+
+@dataclass(slots=True)
+class WrittenGroup:
+    """Records that have been written and still have to be synced."""
+
+    end: int
+    positions: list[tuple[int, int]]
+    """Index and offset of each entry in it."""
+    size: int
+    """Payload bytes."""
+    callbacks: list[Done]
+
+
+QueueItem = tuple[Sequence[Record], Done | None] | Roll | Release | Close | WrittenGroup
+"""Records to append with their callback, or a command."""
 
 
 class LogWriter:
@@ -333,31 +370,31 @@ class LogWriter:
         """Writes and syncs `records`, starting a new group at each segment boundary and each truncation."""
         if self._handle < 0:
             self._open_last()
-        begun, offset = 0, self._segments[-1].end
+        start, offset = 0, self._segments[-1].end
         for at, record in enumerate(records):
             size = HEADER_BYTES + len(record[3])
-            has_place = offset + size + HEADER_BYTES <= self._segment_bytes or offset <= self._header_end
-            if not has_place or record[0] in _TRUNCATING:
-                self._write_synced(records[begun:at])
-                begun = at
-                if not has_place:
+            fits = offset + size + HEADER_BYTES <= self._segment_bytes or offset <= self._header_end
+            if not fits or record[0] in _TRUNCATING:
+                self._write_synced(records[start:at])
+                start = at
+                if not fits:
                     self._begin_segment()
                 if record[0] in _TRUNCATING:
                     self.entry_map.truncate_after(record[2] if record[0] == _TRUNCATE else -1)
                 offset = self._segments[-1].end
             offset += size
-        self._write_synced(records[begun:])
+        self._write_synced(records[start:])
 
     def _write_synced(self, records: Sequence[Record]) -> None:
         """Writes and syncs one group, after which its entries are readable."""
         if not records:
             return
-        begun = self._segments[-1].end
+        start = self._segments[-1].end
         end, positions = self.space.retry(lambda: self._write(records))
         until = page_end(end)
         if until > self._size:
             # More large groups are likely to follow a large one, and each chunk has to reacquire the GIL.
-            chunk_bytes = ZERO_FILL_BYTES if end - begun < ZERO_FILL_BYTES else GROW_BYTES
+            chunk_bytes = ZERO_FILL_BYTES if end - start < ZERO_FILL_BYTES else GROW_BYTES
             self.space.retry(lambda: self._grow(until, chunk_bytes))
         self.sync_times.time_blocking(self._files.datasync, self._handle)
         self._mark_synced(end, positions)
@@ -413,7 +450,7 @@ class LogWriter:
             try:
                 self._on_failure(failed)
             except Exception:
-                _log.critical("nobody could be told that the log has failed", exc_info=True)
+                _log.critical("the failure callback of the log raised an exception", exc_info=True)
 
     def _grow(self, until: int, chunk_bytes: int) -> None:
         """Zero-fills the file one step ahead of `until`, the end of what has been written."""

@@ -277,7 +277,7 @@ def _function_bytes(function: FunctionBlob) -> bytes:
 def _json_bytes(tree: list[Any]) -> bytes:
     try:
         return orjson.dumps(tree)
-    except orjson.JSONEncodeError:  # orjson stops at 254 levels; a tree of TERM_DEPTH_MAX terms has twice as many
+    except orjson.JSONEncodeError:  # orjson stops at 254 levels; a tree of MAX_TERM_DEPTH terms has twice as many
         return json.dumps(tree, ensure_ascii=False, separators=(",", ":")).encode("utf-8")
 
 

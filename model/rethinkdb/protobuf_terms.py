@@ -123,4 +123,4 @@ def _text(data: memoryview) -> str:
     try:
         return str(data, "utf-8")
     except UnicodeDecodeError as error:
-        raise UnfitArchive("A text in the function is not UTF-8.") from error
+        raise UnfitArchive("A string in the function is not UTF-8.") from error

@@ -83,16 +83,16 @@ def parse(text: str, maybe_yield: Callable[[], object] = _no_yield) -> Datum:
 def _parse_long_array(text: str, maybe_yield: Callable[[], object]) -> Datum:
     """Parses a long array in chunks, yielding between them."""
     out: list[Datum] = []
-    piece: list[str] = []
+    chunk: list[str] = []
     size = 0
     for item in _items_of(text):
-        piece.append(bytes(item).decode())
-        size += len(piece[-1])
+        chunk.append(bytes(item).decode())
+        size += len(chunk[-1])
         if size >= CHUNK_CHARACTERS:
-            out += _parse_at_once(f"[{','.join(piece)}]")
-            piece, size = [], 0
+            out += _parse_at_once(f"[{','.join(chunk)}]")
+            chunk, size = [], 0
             maybe_yield()
-    return out + _parse_at_once(f"[{','.join(piece)}]")
+    return out + _parse_at_once(f"[{','.join(chunk)}]")
 
 
 def _parse_at_once(text: str) -> Datum:

@@ -152,7 +152,7 @@ class SerialReader:
         else:
             result = {self.text(): self.datum(depth + 1) for _ in range(count)}
         if end is not None and self.offset != end:
-            raise UnfitArchive("A value is not as long as it says.")
+            raise UnfitArchive("A value's length does not match its header.")
         return result
 
 

@@ -55,14 +55,16 @@ def _table_name(table: Any) -> Any:
 
 def _backup_database(self: Any, name: str | None = None, wait: bool = True, **fields: Any) -> Any:
     """Backs up a database and returns its row in `backups`. `fields`: vault, vaults, hold, max_bytes_per_s."""
-    asked = _without_none({"name": name, "wait": wait, **fields})
-    return _database_name(self).do(lambda database: _insert("backups", r.expr(asked).merge({"databases": [database]})))
+    request = _without_none({"name": name, "wait": wait, **fields})
+    return _database_name(self).do(
+        lambda database: _insert("backups", r.expr(request).merge({"databases": [database]}))
+    )
 
 
 def _backup_table(self: Any, name: str | None = None, wait: bool = True, **fields: Any) -> Any:
     """Backs up a table. Takes the same arguments as for a database."""
-    asked = _without_none({"name": name, "wait": wait, **fields})
-    return _table_name(self).do(lambda table: _insert("backups", r.expr(asked).merge({"tables": [table]})))
+    request = _without_none({"name": name, "wait": wait, **fields})
+    return _table_name(self).do(lambda table: _insert("backups", r.expr(request).merge({"tables": [table]})))
 
 
 def _backup_all(name: str | None = None, wait: bool = True, **fields: Any) -> Any:
@@ -128,10 +130,10 @@ def _restore_database(self: Any, to: Any = None, wait: bool = True, **fields: An
         to: The recovery target: "latest", "index:N", a time or "image:NAME". Defaults to the newest backup.
         fields: Other fields of the `restores` table, such as vault, as_ and key.
     """
-    asked = _without_none({"to": to, "wait": wait, **fields})
+    request = _without_none({"to": to, "wait": wait, **fields})
 
     def restore(database: Any) -> Any:
-        row = r.expr(asked).merge({"databases": [database]})
+        row = r.expr(request).merge({"databases": [database]})
         return _insert("restores", row if to is not None else row.merge(_newest(_backups_with_database(database))))
 
     return _database_name(self).do(restore)
@@ -139,10 +141,10 @@ def _restore_database(self: Any, to: Any = None, wait: bool = True, **fields: An
 
 def _restore_table(self: Any, to: Any = None, wait: bool = True, **fields: Any) -> Any:
     """Restores an existing table, like a database. To restore a dropped table, go through its database."""
-    asked = _without_none({"to": to, "wait": wait, **fields})
+    request = _without_none({"to": to, "wait": wait, **fields})
 
     def restore(table: Any) -> Any:
-        row = r.expr(asked).merge({"tables": [table]})
+        row = r.expr(request).merge({"tables": [table]})
         return _insert("restores", row if to is not None else row.merge(_newest(_backups_of_table(self))))
 
     return _table_name(self).do(restore)

@@ -29,31 +29,31 @@ WARN_EVERY_S: Final = 60.0
 
 
 def raise_open_file_limit() -> None:
-    """Raises the soft limit towards WANTED. Raises RewindError if the hard limit is too low.
+    """Raises the soft limit towards TARGET_LIMIT. Raises RewindError if the hard limit is too low.
 
     Shells and many service managers start programs with a soft limit of 1,024.
     """
-    now, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = TARGET_LIMIT if most == resource.RLIM_INFINITY else min(TARGET_LIMIT, most)
-    if wanted < MIN_LIMIT:
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    target = TARGET_LIMIT if hard == resource.RLIM_INFINITY else min(TARGET_LIMIT, hard)
+    if target < MIN_LIMIT:
         raise RewindError(
-            f"This process may have only {wanted} open files, and needs {MIN_LIMIT} at least.",
+            f"The open file limit of this process is {target}, but at least {MIN_LIMIT} is required.",
             "Raise the limit: `ulimit -n` in a shell, `LimitNOFILE` of a service, `--ulimit nofile` of a container.",
         )
-    if now != resource.RLIM_INFINITY and now < wanted:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, most))
+    if soft != resource.RLIM_INFINITY and soft < target:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (target, hard))
 
 
 def limit() -> int:
     """The current soft limit on open files."""
-    most = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-    return TARGET_LIMIT if most == resource.RLIM_INFINITY else most
+    total = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+    return TARGET_LIMIT if total == resource.RLIM_INFINITY else total
 
 
 def max_engine_files(is_main: bool) -> int:
     """How many files a storage engine may keep open, or -1 for all. `is_main` marks the server's main engine."""
-    most = limit()
-    return -1 if most >= KEEP_OPEN_LIMIT else most // (ENGINE_SHARE if is_main else RESERVED_SHARE)
+    total = limit()
+    return -1 if total >= KEEP_OPEN_LIMIT else total // (ENGINE_SHARE if is_main else RESERVED_SHARE)
 
 
 def _next_descriptor() -> int:
@@ -77,8 +77,8 @@ class DescriptorBudget:
 
     def free(self) -> int:
         """The approximate number of further connections that can be accepted."""
-        most = self._max_files()
-        return most - most // ENGINE_SHARE - RESERVED - most // RESERVED_SHARE - _next_descriptor()
+        total = self._max_files()
+        return total - total // ENGINE_SHARE - RESERVED - total // RESERVED_SHARE - _next_descriptor()
 
     def refusal(self, number: int | None = None, is_member: bool = False) -> str | None:
         """The reason for refusing a new connection, or None.
@@ -87,10 +87,10 @@ class DescriptorBudget:
             number: The connection's descriptor, or None if it has none yet.
             is_member: The connection may be from another cluster member, which can use part of the reserve.
         """
-        most = self._max_files()
-        others = RESERVED + most // RESERVED_SHARE
-        kept = most // ENGINE_SHARE + (others // 2 if is_member else others)
-        if (_next_descriptor() if number is None else number) < most - kept:
+        total = self._max_files()
+        others = RESERVED + total // RESERVED_SHARE
+        kept = total // ENGINE_SHARE + (others // 2 if is_member else others)
+        if (_next_descriptor() if number is None else number) < total - kept:
             return None
         now_s = self._seconds()
         if self._warned_s is None or now_s - self._warned_s >= WARN_EVERY_S:
@@ -98,10 +98,10 @@ class DescriptorBudget:
             log.warning(
                 "new connections are refused: this process may have %d open files, and keeps %d for its own "
                 "work. Raise the limit (`ulimit -n`, `LimitNOFILE` of a service), or close idle connections",
-                most,
+                total,
                 kept,
             )
-        return f"Too many connections: the server may have only {most} open files."
+        return f"Too many connections: the server may have only {total} open files."
 
 
 DESCRIPTORS: Final = DescriptorBudget()

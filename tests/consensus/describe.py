@@ -1,4 +1,4 @@
-"""The text forms of messages, entries and states that transcripts are written in."""
+"""Formats messages, entries and states as they appear in transcripts."""
 
 from __future__ import annotations
 
@@ -87,7 +87,7 @@ def entry_text(entry: Entry) -> str:
 
 
 def entries_text(entries: Iterable[Entry]) -> str:
-    """One entry a line."""
+    """One entry per line."""
     return "".join(entry_text(entry) + "\n" for entry in entries)
 
 
@@ -96,7 +96,6 @@ def _list(ids: Iterable[int]) -> str:
 
 
 def conf_state_text(state: ConfState) -> str:
-    """Who votes and listens."""
     return (
         f"Voters:{_list(state.voters)} VotersOutgoing:{_list(state.voters_outgoing)}"
         f" Learners:{_list(state.learners)} LearnersNext:{_list(state.learners_next)}"
@@ -105,18 +104,16 @@ def conf_state_text(state: ConfState) -> str:
 
 
 def snapshot_text(snapshot: Snapshot) -> str:
-    """Where a snapshot ends and who was a member."""
     return f"Index:{snapshot.index} Term:{snapshot.raft_term} ConfState:{conf_state_text(snapshot.conf)}"
 
 
 def hard_state_text(state: HardState) -> str:
-    """Term, vote if there is one, commit index."""
+    """Term, vote (if any) and commit index."""
     vote = f" Vote:{state.vote}" if state.vote else ""
     return f"Term:{state.raft_term}{vote} Commit:{state.commit}"
 
 
 def soft_state_text(state: SoftState) -> str:
-    """Leader and role."""
     return f"Lead:{state.leader_id} State:{ROLE_NAMES[state.role]}"
 
 
@@ -129,7 +126,7 @@ def _member(member: int, kind: Kind | None = None) -> str:
 def head_text(
     route: str, name: str, message: Message, vote: int = 0, responses: Iterable[str] = (), indent: str = ""
 ) -> str:
-    """The form that all messages share, also those to the local disk."""
+    """The part common to all messages, including those to local storage."""
     text = f"{indent}{route} {name} Term:{message.raft_term} Log:{message.log_term}/{message.index}"
     if message.reject:
         text += f" Rejected (Hint: {message.hint})"
@@ -149,13 +146,12 @@ def head_text(
 
 
 def message_text(message: Message, indent: str = "") -> str:
-    """One message."""
     route = f"{_member(message.sender, message.kind)}->{_member(message.to)}"
     return head_text(route, KIND_NAMES[message.kind], message, indent=indent)
 
 
 def ready_text(ready: Ready, messages: Iterable[str]) -> str:
-    """All that a `Ready` asks for; `messages` are the ones it sends, as text."""
+    """Formats a `Ready`. `messages` are its outgoing messages, already formatted."""
     text = ""
     if ready.soft_state:
         text += soft_state_text(ready.soft_state) + "\n"
@@ -174,7 +170,7 @@ def ready_text(ready: Ready, messages: Iterable[str]) -> str:
 
 
 def progress_text(progress: Mapping[int, Progress]) -> str:
-    """What a leader knows of its members, one a line."""
+    """The leader's progress for each member, one per line."""
     text = ""
     for member, each in sorted(progress.items()):
         text += f"{member}: {each.flow.value} match={each.match} next={each.next}"

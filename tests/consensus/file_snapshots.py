@@ -1,8 +1,6 @@
-"""Snapshots as files of one folder: what is sent to other members, and what comes from them.
+"""A snapshot store that keeps each snapshot as a file in one private directory.
 
-The rule: a file under its own name is whole. What is still arriving has another name, and gets its own
-only once its size and hash are those that the leader's snapshot names. The folder is the server's own,
-and nobody else writes there.
+A file gets its final name only after its size and hash match those in the snapshot's metadata.
 """
 
 from __future__ import annotations
@@ -27,7 +25,7 @@ _READ_BYTES: Final = 1 << 20
 
 
 class Content(msgspec.Struct, frozen=True, array_like=True):
-    """What a `Snapshot.data` says of its file."""
+    """The file metadata in `Snapshot.data`."""
 
     name: str
     size: Natural
@@ -38,11 +36,11 @@ _encoder: Final = msgspec.msgpack.Encoder()
 _decoder: Final = msgspec.msgpack.Decoder(Content)
 
 InThread = Callable[[Callable[[], None], Callable[[Exception | None], None]], None]
-"""Runs the first call away from the reactor's thread, then the second on it with what went wrong, or None."""
+"""Runs the first call off the reactor thread, then the second on it with the error or None."""
 
 
 def at_once(work: Callable[[], None], done: Callable[[Exception | None], None]) -> None:
-    """Work on this very thread, for tests and small files."""
+    """Runs the work synchronously."""
     try:
         work()
     except Exception as error:
@@ -52,7 +50,7 @@ def at_once(work: Callable[[], None], done: Callable[[Exception | None], None]) 
 
 
 def content_of(snapshot: Snapshot) -> Content:
-    """What a snapshot says of its file. Raises `RewindError` for what cannot be one of ours."""
+    """Decodes a snapshot's file metadata. Raises `RewindError` if it is malformed."""
     try:
         content = _decoder.decode(snapshot.data)
     except msgspec.MsgspecError as error:
@@ -63,7 +61,7 @@ def content_of(snapshot: Snapshot) -> Content:
 
 
 def describe(path: Path) -> bytes:
-    """The `Snapshot.data` for a file that is whole. Reads all of it: call it in a thread."""
+    """The `Snapshot.data` for a complete file. Reads the whole file."""
     size, digest = _measure(path)
     return _encoder.encode(Content(path.name, size, digest))
 
@@ -78,24 +76,20 @@ def _measure(path: Path) -> tuple[int, bytes]:
 
 
 class FileSource:
-    """The bytes of one file."""
-
     def __init__(self, path: Path) -> None:
         self._file = path.open("rb")
         self.size = path.stat().st_size
 
     def read(self, offset: int, size: int) -> bytes:
-        """See `shipping.Source`."""
         self._file.seek(offset)
         return self._file.read(size)
 
     def close(self) -> None:
-        """See `shipping.Source`."""
         self._file.close()
 
 
 class FileSink:
-    """A file that arrives."""
+    """A file being received."""
 
     def __init__(self, path: Path, content: Content, in_thread: InThread) -> None:
         self._path = path
@@ -109,12 +103,10 @@ class FileSink:
             self.offset = 0
 
     def write(self, data: bytes) -> None:
-        """See `shipping.Sink`."""
         self._file.write(data)
         self.offset += len(data)
 
     def finish(self, done: Callable[[Exception | None], None]) -> None:
-        """See `shipping.Sink`."""
         self._file.flush()
         os.fsync(self._file.fileno())
         self._file.close()
@@ -125,55 +117,49 @@ class FileSink:
             self._arriving.unlink()
             raise Corrupt("The snapshot that arrived is not the one that was sent.", "It will be sent again.")
         self._arriving.rename(self._path)
-        folder = os.open(self._path.parent, os.O_RDONLY)
+        directory = os.open(self._path.parent, os.O_RDONLY)
         try:
-            os.fsync(folder)
+            os.fsync(directory)
         finally:
-            os.close(folder)
+            os.close(directory)
 
     def close(self) -> None:
-        """See `shipping.Sink`."""
         self._file.close()
 
 
 class WholeSink:
-    """A file that is there already."""
+    """The sink for a file that is already complete."""
 
     def __init__(self, size: int) -> None:
         self.offset = size
 
     def write(self, data: bytes) -> None:
-        """Nothing is missing."""
         raise Corrupt("A snapshot that is whole gets more bytes.")
 
     def finish(self, done: Callable[[Exception | None], None]) -> None:
-        """See `shipping.Sink`."""
         done(None)
 
     def close(self) -> None:
-        """See `shipping.Sink`."""
+        """Does nothing."""
 
 
 class FileSnapshots:
-    """Implements `snapshot_transfer.SnapshotStore` over a folder, which must exist."""
+    """Implements `snapshot_transfer.SnapshotStore` on an existing directory."""
 
-    def __init__(self, folder: Path, in_thread: InThread = at_once) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path, in_thread: InThread = at_once) -> None:
+        self._folder = directory
         self._in_thread = in_thread
 
     def path_of(self, snapshot: Snapshot) -> Path:
-        """Where a snapshot's file is, or will be."""
         return self._folder / content_of(snapshot).name
 
     def open(self, snapshot: Snapshot) -> FileSource:
-        """See `snapshot_transfer.SnapshotStore`."""
         try:
             return FileSource(self.path_of(snapshot))
         except FileNotFoundError as error:
             raise SnapshotUnavailable(f"The snapshot up to index {snapshot.index} is gone.") from error
 
     def create_sink(self, snapshot: Snapshot, size: int) -> FileSink | WholeSink:
-        """See `snapshot_transfer.SnapshotStore`."""
         content, path = content_of(snapshot), self.path_of(snapshot)
         if content.size != size:
             raise RewindError(f"A snapshot of {content.size} bytes is offered with {size}.")

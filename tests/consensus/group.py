@@ -1,4 +1,4 @@
-"""A Raft group driven by hand: every message, disk write and tick happens when a transcript says so."""
+"""A Raft group driven by a transcript, which triggers every message, disk write and tick."""
 
 from __future__ import annotations
 
@@ -52,24 +52,23 @@ BASE = RaftConfig(
     hold_votes_at_start=False,
     rng=lambda sides: sides - 1,
 )
-"""Every option off, and never an election that nobody asked for."""
+"""All options off, and no spontaneous elections."""
 
 
 class HistoryStorage(MemoryStorage):
-    """A log whose snapshot is always the newest state of its member."""
+    """A log whose snapshot is always the member's newest state."""
 
     def __init__(self, history: list[Snapshot]) -> None:
         super().__init__()
         self.history = history
 
     def snapshot(self) -> Snapshot:
-        """The newest state."""
         return self.history[-1]
 
 
 @dataclass(slots=True)
 class Work:
-    """A write that waits for the member's disk, or entries that wait for its state machine."""
+    """A pending write to the member's disk, or entries pending for its state machine."""
 
     text: str
     responses: list[Message]
@@ -80,7 +79,7 @@ class Work:
 
 @dataclass(slots=True)
 class Member:
-    """One member with its log, its states after every applied entry, and its waiting work."""
+    """A member with its log, its state after each applied entry, and its pending work."""
 
     core: RaftCore
     storage: HistoryStorage
@@ -90,7 +89,6 @@ class Member:
     apply_work: list[Work] = field(default_factory=list)
 
     def append(self, hard_state: HardState | None, entries: list[Entry], snapshot: Snapshot | None) -> None:
-        """Write to the log."""
         if hard_state is not None:
             self.storage.set_hard_state(hard_state)
         if snapshot is not None:
@@ -99,7 +97,7 @@ class Member:
             self.storage.append(entries)
 
     def apply(self, entries: list[Entry]) -> None:
-        """Apply to a state that is all data put together."""
+        """The state is the concatenation of all entry data."""
         for entry in entries:
             last = self.history[-1]
             conf, data = last.conf, entry.data
@@ -113,7 +111,7 @@ LEVELS = ["DEBUG", "INFO", "WARN", "ERROR", "FATAL", "NONE"]
 
 
 class Group:
-    """The members, the messages under way, and what the current directive prints."""
+    """The members, the messages in flight, and the output of the current directive."""
 
     def __init__(self) -> None:
         self.members: list[Member] = []
@@ -122,7 +120,7 @@ class Group:
         self.level = 0
 
     def run(self, directive: Directive) -> str:
-        """Do what a directive says; what it prints."""
+        """Runs a directive and returns its output."""
         self.output = ""
         command: Callable[[Directive], None] = getattr(self, "do_" + directive.command.replace("-", "_"), self._unknown)
         problem = ""
@@ -138,7 +136,7 @@ class Group:
         raise ValueError(f"unknown command {directive.command}")
 
     def print(self, text: str, indent: bool = False) -> None:
-        """Add to the output, unless everything is silenced."""
+        """Appends to the output, unless it is silenced."""
         if self.level == LEVELS.index("NONE"):
             return
         if indent:
@@ -154,7 +152,7 @@ class Group:
     # -- setting up
 
     def do_add_nodes(self, directive: Directive) -> None:
-        """Add members, if told so with a state they all start from."""
+        """Adds members, optionally with a common initial state."""
         number = {
             "inflight": "max_inflight_messages",
             "max-committed-size-per-ready": "max_committed_bytes",
@@ -187,7 +185,7 @@ class Group:
             self.members.append(Member(RaftCore(config, storage), storage, config, history))
 
     def do_log_level(self, directive: Directive) -> None:
-        """How much is printed; NONE silences everything."""
+        """Sets the verbosity. NONE silences all output."""
         self._set_level(directive.words[0])
 
     def _set_level(self, name: str) -> None:
@@ -196,20 +194,17 @@ class Group:
         self.level = LEVELS.index(name.upper())
 
     def do__breakpoint(self, _directive: Directive) -> None:
-        """A place to stop a debugger at."""
+        """A hook for debugger breakpoints."""
 
-    # -- what a member does
+    # -- member actions
 
     def do_campaign(self, directive: Directive) -> None:
-        """Start an election."""
         self._one(directive).core.campaign()
 
     def do_propose(self, directive: Directive) -> None:
-        """Propose an entry."""
         self._one(directive).core.propose(directive.words[1].encode())
 
     def do_propose_conf_change(self, directive: Directive) -> None:
-        """Propose a change of the membership."""
         changes = changes_of(directive.input)
         transition = {
             "auto": Transition.AUTO,
@@ -224,25 +219,23 @@ class Group:
         self._one(directive).core.propose_conf_change(ConfChange(changes, transition), kind)
 
     def do_transfer_leadership(self, directive: Directive) -> None:
-        """Ask for another leader."""
         member = self.members[int(directive.option("from")) - 1]
         member.core.transfer_leadership(int(directive.option("to")))
 
     def do_forget_leader(self, directive: Directive) -> None:
-        """Stop believing in the leader."""
         self._one(directive).core.forget_leader()
 
     def do_report_unreachable(self, directive: Directive) -> None:
-        """Tell the first member that the second cannot be reached."""
+        """Reports to the first member that the second is unreachable."""
         first, second = self._many(directive)
         first.core.report_unreachable(second.config.member_id)
 
     def do_tick_election(self, directive: Directive) -> None:
-        """An election timeout passes."""
+        """Advances by one election timeout."""
         self._tick(self._one(directive), BASE.election_ticks)
 
     def do_tick_heartbeat(self, directive: Directive) -> None:
-        """A heartbeat interval passes."""
+        """Advances by one heartbeat interval."""
         self._tick(self._one(directive), BASE.heartbeat_ticks)
 
     def _tick(self, member: Member, ticks: int) -> None:
@@ -250,16 +243,15 @@ class Group:
             member.core.tick()
 
     def do_set_randomized_election_timeout(self, directive: Directive) -> None:
-        """Set the drawn timeout, until the next change of role."""
+        """Sets the randomized election timeout, until the next role change."""
         self._one(directive).core.election_timeout = int(directive.option("timeout"))
 
     def do_compact(self, directive: Directive) -> None:
-        """Forget the start of a log."""
         self._one(directive).storage.compact(int(directive.words[1]))
         self.do_raft_log(directive)
 
     def do_send_snapshot(self, directive: Directive) -> None:
-        """Send a snapshot that Raft did not ask for."""
+        """Sends a snapshot that Raft did not request."""
         source, target = self._many(directive)
         message = Message(
             Kind.SNAPSHOT,
@@ -271,7 +263,7 @@ class Group:
         self.messages.append(message)
         self.print(message_text(message))
 
-    # -- what is printed
+    # -- output
 
     def do_raft_log(self, directive: Directive) -> None:
         """The log on disk."""
@@ -283,7 +275,7 @@ class Group:
             self.print(entries_text(storage.entries(first, last + 1, UNLIMITED)))
 
     def do_raft_state(self, _directive: Directive) -> None:
-        """Every member's role, as it sees it itself."""
+        """Each member's own view of its role."""
         for member in self.members:
             status = member.core.status()
             is_voter = status.member_id in status.membership.all_voters
@@ -293,13 +285,13 @@ class Group:
             )
 
     def do_status(self, directive: Directive) -> None:
-        """What a leader knows of its members."""
+        """The leader's progress map."""
         self.print(progress_text(self._one(directive).core.status().progress))
 
     # -- delivering
 
     def do_deliver_msgs(self, directive: Directive) -> None:
-        """Deliver or drop what is under way to some members."""
+        """Delivers or drops the messages in flight to the given members."""
         kind = KINDS[directive.option("type")] if directive.options.get("type") else None
         count = sum(self._deliver(int(word), kind) for word in directive.words)
         count += sum(self._deliver(int(word), kind, drop=True) for word in directive.options.get("drop", []))
@@ -307,12 +299,12 @@ class Group:
             self.print("no messages\n")
 
     def _deliver(self, to: int, kind: Kind | None = None, drop: bool = False, indent: bool = False) -> int:
-        def wanted(message: Message) -> bool:
+        def expected(message: Message) -> bool:
             is_local = message.sender in (message.to, STORAGE)
             return message.to == to and not (drop and is_local) and kind in (None, message.kind)
 
-        taken = [message for message in self.messages if wanted(message)]
-        self.messages = [message for message in self.messages if not wanted(message)]
+        taken = [message for message in self.messages if expected(message)]
+        self.messages = [message for message in self.messages if not expected(message)]
         for message in taken:
             self.print(("dropped: " if drop else "") + message_text(message) + "\n", indent)
             if not drop and not self.members[to - 1].core.step(message):
@@ -322,15 +314,15 @@ class Group:
     # -- handling a Ready
 
     def do_process_ready(self, directive: Directive) -> None:
-        """Handle a `Ready`: at once, or by handing work to disk and state machine."""
+        """Handles a `Ready`, synchronously or by queueing work for the disk and the state machine."""
         self._each(directive, "handling Ready", self._process_ready)
 
     def do_process_append_thread(self, directive: Directive) -> None:
-        """Do one waiting write."""
+        """Performs one pending write."""
         self._each(directive, "processing append thread", self._process_append)
 
     def do_process_apply_thread(self, directive: Directive) -> None:
-        """Apply one waiting batch."""
+        """Applies one pending batch."""
         self._each(directive, "processing apply thread", self._process_apply)
 
     def _each(self, directive: Directive, title: str, action: Callable[[Member, bool], None]) -> None:
@@ -349,7 +341,8 @@ class Group:
             member.append(ready.hard_state, ready.entries, ready.snapshot)
             member.apply(ready.committed_entries)
             self.messages += sent
-            member.core.advance(ready)
+            member.core.synced(ready)
+            member.core.applied(ready)
             return
         texts = [message_text(message) for message in ready.messages]
         for work, queue in self._work(member, ready, replies):
@@ -359,7 +352,7 @@ class Group:
         self.messages += ready.messages
 
     def _work(self, member: Member, ready: Ready, replies: list[Message]) -> list[tuple[Work, list[Work]]]:
-        """What a `Ready` hands to disk and state machine, in that order."""
+        """The work in a `Ready` for the disk and for the state machine, in that order."""
         own, found = member.config.member_id, []
         if ready.needs_write:
             state = ready.hard_state or HardState()
@@ -399,7 +392,7 @@ class Group:
         self.messages += work.responses
 
     def do_stabilize(self, directive: Directive) -> None:
-        """Let some members, or all, do everything there is to do."""
+        """Runs the given members, or all, until they are idle."""
         level = self.level
         if directive.options.get("log-level"):
             self._set_level(directive.option("log-level"))
@@ -409,7 +402,7 @@ class Group:
         self.level = level
 
     def _round(self, members: list[Member]) -> bool:
-        """One round of work; False if there was none."""
+        """One round of work. Returns False if there was none."""
         busy = False
         for member in members:
             if member.core.has_ready():

@@ -1,6 +1,6 @@
-"""A reactor whose turns a test takes itself, and members of a group over disks and links in memory.
+"""A reactor that the test advances by hand, and Raft members with in-memory disks and links.
 
-One rule: time passes only when a test says so; what other threads post is waited for, never slept for.
+Time passes only when the test advances it. Calls from other threads are awaited without sleeping.
 """
 
 import heapq
@@ -35,7 +35,7 @@ class ManualReactor:
     """Implements `consensus.ports.Reactor`, and `soon` and `in_thread` of the node."""
 
     def __init__(self):
-        self.now = 1e6  # as of a machine that has been up for long
+        self.now = 1e6  # a machine with a long uptime
         self._order = count()
         self._later = []
         self._soon = deque()
@@ -63,8 +63,8 @@ class ManualReactor:
         except Exception as error:
             return fail(error)
 
-    def turn(self):
-        """One turn: what was due before it; whether there was anything."""
+    def iterate(self):
+        """Runs one iteration. Returns whether anything was due."""
         self.taken += 1
         due = list(self._soon)
         self._soon.clear()
@@ -75,19 +75,19 @@ class ManualReactor:
         return bool(due)
 
     def until(self, condition):
-        """Takes turns until `condition()`; time stands still."""
+        """Iterates until `condition()` holds, without advancing time."""
         while not condition():
-            if not self.turn():
+            if not self.iterate():
                 self._wait()
 
     def settle(self):
-        """Takes turns until nothing is due and no member waits for its disk."""
-        while self.turn() or any(member.waits_for_disk for member in self.members):
+        """Iterates until nothing is due and no member waits for its disk."""
+        while self.iterate() or any(member.waits_for_disk for member in self.members):
             if not self._soon and self._posted.empty() and any(member.waits_for_disk for member in self.members):
                 self._wait()
 
     def end(self):
-        """Stops all members; each closes its log, also where it had failed."""
+        """Stops all members and closes their logs, even after a failure."""
         ended = [member.node.stop(drain_s=0.0) for member in self.members]
         self.settle()
         assert all(each.called for each in ended)
@@ -99,7 +99,7 @@ class ManualReactor:
             raise AssertionError("nothing happens any more") from None
 
     def advance(self, seconds):
-        """Lets time pass, with the turns that it takes."""
+        """Advances time and runs everything that becomes due."""
         self.settle()
         end = self.now + seconds
         while self._later and self._later[0][0] <= end:
@@ -112,7 +112,7 @@ class ManualReactor:
 
 
 class Machine:
-    """A state machine that remembers what it was given; `durable`: what a crash leaves."""
+    """A state machine that records its payloads. `durable` is the state that survives a crash."""
 
     def __init__(self, durable=(0, ())):
         self.applied_index, self.payloads = durable[0], list(durable[1])
@@ -140,17 +140,17 @@ class Machine:
 
 
 class Links:
-    """Carries messages between the nodes of `members`; `cut`: pairs that hear nothing of each other."""
+    """Delivers messages between `members`, except for those in `cut`."""
 
-    def __init__(self, turns):
-        self.turns = turns
+    def __init__(self, reactor):
+        self.reactor = reactor
         self.members = {}
         self.cut = set()
 
     def send(self, messages):
         for message in messages:
             if not {message.to, message.sender} & self.cut:
-                self.turns.soon(lambda message=message: self._deliver(message))
+                self.reactor.soon(lambda message=message: self._deliver(message))
 
     def _deliver(self, message):
         member = self.members.get(message.to)
@@ -159,15 +159,15 @@ class Links:
 
 
 class Member:
-    """A node with its disk and state machine; `crash` and `begin` give it another life."""
+    """A node with its disk and state machine. `crash` followed by `begin` restarts it."""
 
-    def __init__(self, turns, member_id=1, voters=(1,), links=None, disk=None, starts=True, **options):
-        self.turns, self.id, self.links, self.options = turns, member_id, links, options
+    def __init__(self, reactor, member_id=1, voters=(1,), links=None, disk=None, starts=True, **options):
+        self.reactor, self.id, self.links, self.options = reactor, member_id, links, options
         self.disk = disk or LossyDisk()
         self.starts = starts
         self.machine = Machine()
         self.fatal, self.leadership = [], []
-        turns.members.append(self)
+        reactor.members.append(self)
         if links is not None:
             links.members[member_id] = self
         self.begin(voters)
@@ -186,9 +186,9 @@ class Member:
             self.store,
             self.machine,
             self.links,
-            reactor=self.turns,
-            soon=self.turns.soon,
-            in_thread=self.turns.in_thread,
+            reactor=self.reactor,
+            soon=self.reactor.soon,
+            in_thread=self.reactor.in_thread,
             **self.options,
         )
         self.node.on_fatal = self.fatal.append
@@ -197,7 +197,7 @@ class Member:
             self.node.start()
 
     def crash(self, rng):
-        """The power goes: the node ends where it is, its disk and machine keep what was synced."""
+        """Simulates a power loss: only synced and flushed data survives."""
         self.node.on_fatal = None
         self.node.fail(AssertionError("the power is gone"))
         self.store._writer.close()

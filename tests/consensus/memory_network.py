@@ -1,4 +1,4 @@
-"""A reactor in memory: its clock is moved by hand, its connections are pipes that can be slow, cut, or bent."""
+"""An in-memory reactor with a manual clock, whose connections can be slowed, cut or corrupted."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ Refused: Any = ConnectionRefusedError
 
 
 class Pipe:
-    """One end of a connection: a transport for the protocol on this side."""
+    """The transport for one end of a connection."""
 
     def __init__(self, wires: MemoryNetwork) -> None:
         self._wires = wires
@@ -25,7 +25,7 @@ class Pipe:
         self.is_open = True
         self.buffer = b""
         self.bend: Callable[[bytes], bytes] = lambda data: data
-        """What happens to bytes on their way to the other side."""
+        """Transforms bytes in flight."""
 
     def write(self, data: bytes) -> None:
         if self.is_open:
@@ -54,7 +54,7 @@ class Pipe:
         return SimpleNamespace(host="192.0.2.1")
 
     def loseConnection(self) -> None:
-        """Close once all is written."""
+        """Closes after all data is written."""
         if self.is_open and self.buffer and not self._wires.is_stuck:
             self._wires.callLater(0, self.loseConnection)
         else:
@@ -72,11 +72,11 @@ class Pipe:
 
 
 class MemoryNetwork(Clock):
-    """What the links need of a reactor. `let_pass` lets everything happen that is due."""
+    """The reactor subset used by links. `let_pass` runs everything that is due."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.rightNow = 1e6  # as of a machine that has been up for long
+        self.rightNow = 1e6  # a machine with a long uptime
         self.ports: dict[int, Any] = {}
         self.pipes: list[tuple[Pipe, Pipe]] = []
         self.part_bytes = 1 << 16
@@ -106,14 +106,13 @@ class MemoryNetwork(Clock):
             pipe.protocol.makeConnection(pipe)
 
     def let_pass(self, seconds: float = 0.0, step: float = 0.05) -> None:
-        """Let time pass."""
-        self._turn()
+        self._iterate()
         while seconds > 0:
             self.advance(min(step, seconds))
             seconds -= step
-            self._turn()
+            self._iterate()
 
-    def _turn(self) -> None:
+    def _iterate(self) -> None:
         for _ in range(10_000):
             calls: list[Any] = list(self.getDelayedCalls())
             if not any(call.getTime() <= self.seconds() for call in calls):

@@ -1,4 +1,4 @@
-"""One member whose peers are played by the test: messages in, messages out, the disk always instant."""
+"""A single Raft member whose peers are simulated by the test, with a disk that syncs instantly."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ PLAIN = RaftConfig(
     pre_vote=False,
     hold_votes_at_start=False,
 )
-"""Raft as in the paper, without the later protections."""
+"""Raft as in the paper, without the later extensions."""
 
 
 class SingleMember:
@@ -54,12 +54,12 @@ class SingleMember:
         self.core = RaftCore(self.config, self.storage)
 
     def restart(self) -> None:
-        """Crash and start again from what is on disk; the state machine lost everything."""
+        """Crashes and restarts from disk, with an empty state machine."""
         self.applied = []
         self.core = RaftCore(self.config, self.storage)
 
     def settle(self) -> None:
-        """Do all there is to do."""
+        """Processes all pending work."""
         core, storage = self.core, self.storage
         while core.has_ready():
             ready = core.ready()
@@ -78,24 +78,24 @@ class SingleMember:
             core.applied(ready)
 
     def take(self) -> list[Message]:
-        """What was sent since the last call."""
+        """The messages sent since the last call."""
         self.settle()
         sent, self.sent = self.sent, []
         return sent
 
-    def tell(self, kind: Kind, sender: int, raft_term: int, **fields: object) -> list[Message]:
-        """A message comes in; what the member sends for it."""
+    def deliver(self, kind: Kind, sender: int, raft_term: int, **fields: object) -> list[Message]:
+        """Delivers a message and returns the messages sent in response."""
         self.core.step(Message(kind, self.core.id, sender, raft_term, **fields))  # type: ignore[arg-type]
         return self.take()
 
     def tick(self, ticks: int = 1) -> list[Message]:
-        """Time passes; what the member sends."""
+        """Advances time and returns the messages sent."""
         for _ in range(ticks):
             self.core.tick()
         return self.take()
 
     def lead(self, raft_term: int = 1) -> list[Message]:
-        """Win the election of a term, with every vote; what is sent to the others once it leads."""
+        """Wins an election with all votes, and returns the messages sent as the new leader."""
         while self.core.raft_term < raft_term:
             self.core.campaign()
             self.settle()
@@ -105,7 +105,7 @@ class SingleMember:
         return self.take()
 
     def acknowledge(self, members: Iterable[int] | None = None) -> list[Message]:
-        """Some members, or all, have all entries; what is sent for that."""
+        """The given members, or all, acknowledge every entry. Returns the messages sent in response."""
         for member in self.core.others if members is None else members:
             reply = Message(
                 Kind.APPEND_REPLY, self.core.id, member, self.core.raft_term, index=self.core.log.last_index

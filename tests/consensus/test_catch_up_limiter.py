@@ -1,4 +1,4 @@
-"""The pace of catching up: bursts and pauses, larger bursts where the log grows."""
+"""The catch-up rate limiter: bursts and pauses, with larger bursts while the log grows."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ MESSAGE = 1 << 20
 
 
 def catch_up(behind: int, growth_per_s: float, until_s: float, entry_bytes: int = 256 << 10) -> tuple[float, int]:
-    """Brings a member up that has nothing of a log of so many entries; (seconds, entries still missing)."""
+    """Catches up an empty member. Returns (seconds, entries still missing)."""
     pace, now, index = CatchUpLimiter(), 100.0, 0
     while now < 100.0 + until_s:
         commit = behind + int(growth_per_s * (now - 100.0))
@@ -37,15 +37,15 @@ def test_a_gigabyte_takes_less_than_a_minute_and_a_half() -> None:
 
 
 @given(st.floats(0, 3000), st.sampled_from([1 << 10, 64 << 10, 256 << 10, 1 << 20, 4 << 20]))
-def test_a_member_comes_up_whatever_is_written_meanwhile(growth_mb_s: float, entry_bytes: int) -> None:
-    """As far as the link carries more than what is written: with 2 GB/s, up to half of it."""
+def test_member_catches_up_at_any_write_rate(growth_mb_s: float, entry_bytes: int) -> None:
+    """This holds up to half of the link's bandwidth of 2 GB/s."""
     growth_mb_s = min(growth_mb_s, 900.0)
     _, missing = catch_up((256 << 20) // entry_bytes, growth_mb_s * (1 << 20) / entry_bytes, 60.0, entry_bytes)
     assert not missing
 
 
 def sends(pace: CatchUpLimiter, now: float, size: int = MESSAGE) -> int:
-    """How many messages go at this moment."""
+    """The number of messages that may be sent now."""
     count = 0
     while not pace.wait_s(now):
         pace.sent(size, now)
@@ -60,13 +60,13 @@ def test_a_burst_and_then_a_pause() -> None:
     assert sends(pace, 10.0 + PERIOD_S) == BURST_BYTES // MESSAGE
 
 
-def test_what_is_larger_than_a_burst_goes_whole() -> None:
+def test_message_larger_than_burst_is_sent_whole() -> None:
     pace = CatchUpLimiter()
     assert sends(pace, 10.0, 3 * BURST_BYTES) == 1
     assert pace.wait_s(10.0) == pytest.approx(PERIOD_S)
 
 
-def test_bursts_become_larger_while_the_log_grows_as_fast_and_smaller_after_that() -> None:
+def test_burst_size_follows_log_growth() -> None:
     pace, now, index, commit = CatchUpLimiter(), 10.0, 0, 1000
 
     def seconds(count: int, came: int, grew: int) -> None:
@@ -86,7 +86,7 @@ def test_bursts_become_larger_while_the_log_grows_as_fast_and_smaller_after_that
     assert pace.multiplier == 1
 
 
-def test_a_pause_of_catching_up_says_nothing_of_its_speed() -> None:
+def test_idle_period_does_not_change_burst_size() -> None:
     pace = CatchUpLimiter()
     pace.adjust(10, 1000, 10.0)
     pace.adjust(11, 9000, 70.0)
@@ -95,7 +95,7 @@ def test_a_pause_of_catching_up_says_nothing_of_its_speed() -> None:
     assert pace.multiplier == 1
 
 
-def test_small_messages_share_a_burst_and_what_is_left_of_it_is_not_kept() -> None:
+def test_unused_burst_budget_is_not_carried_over() -> None:
     pace = CatchUpLimiter()
     pace.sent(BURST_BYTES - 1, 0.0)
     assert sends(pace, 0.1) == 1
@@ -117,9 +117,7 @@ def test_small_messages_share_a_burst_and_what_is_left_of_it_is_not_kept() -> No
         (2 * ADJUST_INTERVAL_S + 2 * PERIOD_S, 1, 10, 4),
     ],
 )
-def test_a_member_is_to_come_on_two_to_four_times_as_fast_as_the_log(
-    after_s: float, came: int, grew: int, times: int
-) -> None:
+def test_target_rate_is_two_to_four_times_log_growth(after_s: float, came: int, grew: int, times: int) -> None:
     pace = CatchUpLimiter()
     pace.multiplier = 4
     pace.adjust(100, 5000, 10.0)

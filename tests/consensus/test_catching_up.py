@@ -1,4 +1,4 @@
-"""How a leader finds out where a member's log agrees with its own, and what it sends where its log begins later."""
+"""How a leader finds the point where a member's log matches its own, and when it sends a snapshot instead."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.consensus.single_member import SingleMember, of
 
 
 def messages_until_equal(leader: SingleMember, follower: SingleMember) -> int:
-    """How many messages with entries, or the question where the logs agree, a leader sends until they do."""
+    """The number of append messages that the leader sends until the logs match."""
     count, waiting = 0, leader.take()
     while waiting:
         message = waiting.pop(0)
@@ -28,7 +28,7 @@ def messages_until_equal(leader: SingleMember, follower: SingleMember) -> int:
 @pytest.mark.parametrize(
     ("own", "others"),
     [
-        ([1] * 5, [1] * 5 + [2] * 300),  # the member led, and nobody heard of it
+        ([1] * 5, [1] * 5 + [2] * 300),  # the member was a leader that replicated nothing
         ([1] * 5 + [4] * 300, [1] * 5 + [2] * 300),
         ([1] * 300, [1] * 5),
         ([1] * 5 + [2, 4] * 1 + [4] * 300, [1] * 5 + [3] * 300),
@@ -36,7 +36,7 @@ def messages_until_equal(leader: SingleMember, follower: SingleMember) -> int:
         ([5] * 300, []),
     ],
 )
-def test_a_long_end_that_differs_takes_a_few_messages(own: list[int], others: list[int]) -> None:
+def test_long_divergent_suffix_needs_few_probes(own: list[int], others: list[int]) -> None:
     leader, follower = SingleMember(terms=own), SingleMember(terms=others, member_id=2)
     while leader.core.raft_term < 6:
         leader.core.campaign()
@@ -47,7 +47,7 @@ def test_a_long_end_that_differs_takes_a_few_messages(own: list[int], others: li
 
 
 def talk(leader: SingleMember, follower: SingleMember, waiting: list[Message]) -> None:
-    """Passes on what the two say to each other, until they have nothing more to say."""
+    """Exchanges messages between the two until both are idle."""
     while waiting:
         message = waiting.pop(0)
         for one, other in ((leader, follower), (follower, leader)):
@@ -58,8 +58,8 @@ def talk(leader: SingleMember, follower: SingleMember, waiting: list[Message]) -
 
 @pytest.mark.parametrize("window", [1, 3, 100])
 @pytest.mark.parametrize("is_known", [True, False])
-def test_what_was_lost_on_the_way_is_sent_again(window: int, is_known: bool) -> None:
-    """The answers to heartbeats make a leader try again, though its window of messages is full."""
+def test_lost_entries_are_resent(window: int, is_known: bool) -> None:
+    """Heartbeat replies make the leader retry although its window is full."""
     leader, follower = SingleMember(max_inflight_messages=window, max_message_bytes=40), SingleMember(member_id=2)
     first = leader.lead()
     talk(leader, follower, first if is_known else [])
@@ -72,14 +72,14 @@ def test_what_was_lost_on_the_way_is_sent_again(window: int, is_known: bool) -> 
     assert follower.core.log.committed == 6
 
 
-def test_who_answers_late_learns_at_once_what_is_committed() -> None:
+def test_late_reply_is_answered_with_commit_index() -> None:
     leader = SingleMember()
     leader.lead()
     leader.acknowledge([2])
     assert [message.commit for message in of(leader.acknowledge([3]), Kind.APPEND)] == [1]
 
 
-def test_where_no_snapshot_is_ready_a_member_waits_for_one() -> None:
+def test_member_waits_until_snapshot_is_ready() -> None:
     leader = SingleMember(terms=[1] * 9)
     leader.lead(2)
     leader.acknowledge([2])
@@ -93,7 +93,7 @@ def test_where_no_snapshot_is_ready_a_member_waits_for_one() -> None:
         return ready[0]
 
     leader.storage.snapshot = newest  # type: ignore[method-assign]
-    assert not leader.tell(Kind.APPEND_REPLY, 3, 2, index=3)
+    assert not leader.deliver(Kind.APPEND_REPLY, 3, 2, index=3)
     ready.append(snapshot)
-    (sent,) = of(leader.tell(Kind.HEARTBEAT_REPLY, 3, 2), Kind.SNAPSHOT)
+    (sent,) = of(leader.deliver(Kind.HEARTBEAT_REPLY, 3, 2), Kind.SNAPSHOT)
     assert sent.snapshot == snapshot

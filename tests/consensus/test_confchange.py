@@ -1,4 +1,4 @@
-"""Laws of membership changes: whatever was asked for, what comes out holds together and shares a majority."""
+"""Properties of membership changes: the result is consistent, and consecutive quorums overlap."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def change(tracker: Tracker, step: tuple[str, list[MemberChange], bool]) -> Chan
 
 
 def quorums(membership: Membership) -> list[frozenset[int]]:
-    """Every smallest set of members that decides."""
+    """All minimal quorums."""
 
     def majorities(voters: frozenset[int]) -> list[frozenset[int]]:
         return (
@@ -50,7 +50,7 @@ def quorums(membership: Membership) -> list[frozenset[int]]:
 
 @settings(max_examples=examples(300))
 @given(st.lists(STEP, max_size=8))
-def test_memberships_that_follow_each_other_share_a_majority(steps: list[tuple[str, list[MemberChange], bool]]) -> None:
+def test_consecutive_memberships_have_overlapping_quorums(steps: list[tuple[str, list[MemberChange], bool]]) -> None:
     tracker = Tracker(10)
     tracker = tracker.switched(*simple(tracker, 1, [MemberChange(ChangeKind.ADD_VOTER, 1)]))
     for step in steps:
@@ -82,8 +82,8 @@ def test_a_configuration_survives_a_snapshot(steps: list[tuple[str, list[MemberC
 
 @settings(max_examples=examples(200))
 @given(st.lists(CHANGE, max_size=5))
-def test_a_joint_change_comes_to_what_its_changes_say(changes: list[MemberChange]) -> None:
-    """Entered and left, it ends with the same voters as the changes made one by one in a plain set."""
+def test_joint_change_equals_sequential_changes(changes: list[MemberChange]) -> None:
+    """After entering and leaving, the voters equal those from applying the changes one by one to a set."""
     tracker = Tracker(10)
     for member in (1, 2, 3):
         tracker = tracker.switched(*simple(tracker, 1, [MemberChange(ChangeKind.ADD_VOTER, member)]))
@@ -102,7 +102,7 @@ def test_a_joint_change_comes_to_what_its_changes_say(changes: list[MemberChange
         assert (set(membership.voters), set(membership.learners)) == (voters, learners)
 
 
-def test_a_change_touches_neither_the_tracker_nor_its_progress() -> None:
+def test_change_does_not_mutate_the_tracker() -> None:
     tracker = Tracker(10)
     tracker = tracker.switched(*simple(tracker, 1, [MemberChange(ChangeKind.ADD_VOTER, 1)]))
     membership, progress = tracker.membership, dict(tracker.progress)
@@ -126,7 +126,7 @@ def change_of(text: str, transition: Transition = Transition.AUTO) -> ConfChange
 
 
 @pytest.mark.parametrize(
-    ("state", "asked", "after"),
+    ("state", "requested", "after"),
     [
         (GROUP, change_of("v4"), "voters=(1 2 4) learners=(3)"),
         (GROUP, change_of("v3"), "voters=(1 2 3)"),
@@ -145,11 +145,11 @@ def change_of(text: str, transition: Transition = Transition.AUTO) -> ConfChange
         (JOINT, change_of(""), "voters=(1 4) learners=(2 3)"),
     ],
 )
-def test_what_a_change_comes_to(state: ConfState, asked: ConfChange, after: str) -> None:
+def test_result_of_a_change(state: ConfState, requested: ConfChange, after: str) -> None:
     tracker = tracker_of(state)
     for known in tracker.progress.values():
         known.match, known.next = 7, 8
-    membership, progress = apply_change(tracker, 10, asked)
+    membership, progress = apply_change(tracker, 10, requested)
     assert str(membership) == after
     assert {member: (each.is_learner, each.match, each.next) for member, each in progress.items()} == {
         member: (member in membership.learners, *((7, 8) if member in tracker.progress else (0, 10)))
@@ -158,7 +158,7 @@ def test_what_a_change_comes_to(state: ConfState, asked: ConfChange, after: str)
 
 
 @pytest.mark.parametrize(
-    ("state", "asked", "reason"),
+    ("state", "requested", "reason"),
     [
         (GROUP, change_of(""), "non-joint"),
         (GROUP, change_of("r1 l2"), "removed all voters"),
@@ -167,9 +167,9 @@ def test_what_a_change_comes_to(state: ConfState, asked: ConfChange, after: str)
         (ConfState(), change_of("v1 v2"), "zero-voter"),
     ],
 )
-def test_a_change_that_does_not_fit_is_refused(state: ConfState, asked: ConfChange, reason: str) -> None:
+def test_invalid_change_is_rejected(state: ConfState, requested: ConfChange, reason: str) -> None:
     with pytest.raises(BadConfChange, match=reason):
-        apply_change(tracker_of(state), 10, asked)
+        apply_change(tracker_of(state), 10, requested)
 
 
 @pytest.mark.parametrize(
@@ -180,12 +180,10 @@ def test_a_change_that_does_not_fit_is_refused(state: ConfState, asked: ConfChan
         ({"outgoing": {2}, "learners_next": {2}}, 2, "already marked"),
         ({"learners": {1}}, 1, "among the voters"),
         ({"learners": {2}}, 0, "not marked"),
-        ({"auto_leave": True}, 0, "only a joint config"),
+        ({"auto_leave": True}, 0, "AutoLeave"),
     ],
 )
-def test_a_membership_that_contradicts_itself_is_not_changed(
-    fields: dict[str, object], marked: int, reason: str
-) -> None:
+def test_inconsistent_membership_is_rejected(fields: dict[str, object], marked: int, reason: str) -> None:
     tracker = Tracker(10, membership=Membership(**{"voters": frozenset({1}), **fields}))  # type: ignore[arg-type]
     tracker.progress = {each: Progress(1, tracker.new_inflights(), is_learner=each == marked) for each in (1, 2)}
     with pytest.raises(BadConfChange, match=reason):

@@ -1,7 +1,6 @@
-"""Figure 2 of the Raft paper ("In Search of an Understandable Consensus Algorithm"), a test a rule.
+"""Figure 2 of the Raft paper ("In Search of an Understandable Consensus Algorithm"), with one test per rule.
 
-Where our core answers more than the figure asks (a hint with a refusal, for example), only the rule is
-tested here.
+Additions of this implementation, such as the hint in a rejection, are tested elsewhere.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ class TestState:
         assert ready.must_sync
         assert [reply.to for reply in ready.messages_after_sync] == [2]
 
-    def test_a_newer_term_is_written_though_nobody_waits_for_it(self) -> None:
+    def test_newer_term_is_persisted_without_a_reply(self) -> None:
         member = SingleMember()
         member.core.step(Message(Kind.HEARTBEAT, 1, 2, 5))
         ready = member.core.ready()
@@ -44,28 +43,28 @@ class TestState:
 
     def test_current_term_voted_for_and_log_survive_a_restart(self) -> None:
         member = SingleMember()
-        member.tell(Kind.VOTE, 2, 3)
-        member.tell(Kind.APPEND, 2, 3, entries=entries(1, 3))
+        member.deliver(Kind.VOTE, 2, 3)
+        member.deliver(Kind.APPEND, 2, 3, entries=entries(1, 3))
         member.restart()
         assert (member.core.raft_term, member.core.vote, member.core.log.last_term) == (3, 2, 3)
-        refused = member.tell(Kind.VOTE, 3, 3, index=9, log_term=9)
+        refused = member.deliver(Kind.VOTE, 3, 3, index=9, log_term=9)
         assert refused[0].reject
 
     def test_current_term_starts_at_0_and_only_grows(self) -> None:
         member = SingleMember()
         assert member.core.raft_term == 0
-        member.tell(Kind.HEARTBEAT, 2, 4)
-        member.tell(Kind.HEARTBEAT, 3, 2)
+        member.deliver(Kind.HEARTBEAT, 2, 4)
+        member.deliver(Kind.HEARTBEAT, 3, 2)
         assert member.core.raft_term == 4
 
     def test_commit_index_starts_at_0_and_only_grows(self) -> None:
         member = SingleMember(terms=[1, 1, 1])
         assert member.core.log.committed == 0
-        member.tell(Kind.HEARTBEAT, 2, 1, commit=3)
-        member.tell(Kind.HEARTBEAT, 2, 1, commit=1)
+        member.deliver(Kind.HEARTBEAT, 2, 1, commit=3)
+        member.deliver(Kind.HEARTBEAT, 2, 1, commit=1)
         assert member.core.log.committed == 3
 
-    def test_next_index_starts_behind_the_leaders_log_and_match_index_at_0(self) -> None:
+    def test_initial_next_and_match_index(self) -> None:
         member = SingleMember(terms=[1, 1])
         member.lead(2)
         progress = member.core.tracker.progress[2]
@@ -76,7 +75,7 @@ class TestState:
         member.lead(1)
         member.acknowledge()
         assert member.core.tracker.progress[2].match == 1
-        member.tell(Kind.HEARTBEAT, 2, 2)
+        member.deliver(Kind.HEARTBEAT, 2, 2)
         member.lead(3)
         assert member.core.tracker.progress[2].match == 0
 
@@ -85,62 +84,62 @@ class TestAppendEntries:
     @pytest.mark.parametrize("check_quorum", [False, True])
     def test_1_reply_false_if_term_is_below_current_term(self, check_quorum: bool) -> None:
         member = SingleMember(hard_state=HardState(5), check_quorum=check_quorum)
-        replies = member.tell(Kind.APPEND, 2, 4, entries=entries(1, 4))
+        replies = member.deliver(Kind.APPEND, 2, 4, entries=entries(1, 4))
         assert member.log_terms() == []
         assert all(reply.raft_term == 5 for reply in replies)
-        assert bool(replies) == check_quorum  # without these protections silence says no
+        assert bool(replies) == check_quorum  # without these extensions, the message is ignored
 
     def test_2_reply_false_if_log_has_no_entry_at_prev_log_index_with_prev_log_term(self) -> None:
         member = SingleMember(terms=[1, 1])
         for index, log_term in ((3, 1), (2, 2)):
-            replies = member.tell(Kind.APPEND, 2, 3, index=index, log_term=log_term, entries=entries(index + 1, 3))
+            replies = member.deliver(Kind.APPEND, 2, 3, index=index, log_term=log_term, entries=entries(index + 1, 3))
             assert replies[0].reject
         assert member.log_terms() == [1, 1]
 
     def test_3_a_conflicting_entry_and_all_that_follow_it_are_deleted(self) -> None:
         member = SingleMember(terms=[1, 1, 2, 2])
-        member.tell(Kind.APPEND, 2, 3, index=2, log_term=1, entries=entries(3, 3))
+        member.deliver(Kind.APPEND, 2, 3, index=2, log_term=1, entries=entries(3, 3))
         assert member.log_terms() == [1, 1, 3]
 
     def test_4_new_entries_not_already_in_the_log_are_appended(self) -> None:
         member = SingleMember(terms=[1, 1])
-        reply = member.tell(Kind.APPEND, 2, 2, index=1, log_term=1, entries=entries(2, 1, 2, 2))[0]
+        reply = member.deliver(Kind.APPEND, 2, 2, index=1, log_term=1, entries=entries(2, 1, 2, 2))[0]
         assert member.log_terms() == [1, 1, 2, 2]
         assert (reply.reject, reply.index) == (False, 4)
 
-    def test_4_entries_already_in_the_log_do_not_cut_it(self) -> None:
+    def test_4_duplicate_entries_do_not_truncate_log(self) -> None:
         member = SingleMember(terms=[1, 1, 1])
-        member.tell(Kind.APPEND, 2, 1, index=0, log_term=0, entries=entries(1, 1))
+        member.deliver(Kind.APPEND, 2, 1, index=0, log_term=0, entries=entries(1, 1))
         assert member.log_terms() == [1, 1, 1]
 
     def test_5_commit_index_follows_leader_commit_up_to_the_last_new_entry(self) -> None:
         member = SingleMember(terms=[1, 1, 1])
-        member.tell(Kind.APPEND, 2, 1, index=1, log_term=1, entries=entries(2, 1), commit=9)
+        member.deliver(Kind.APPEND, 2, 1, index=1, log_term=1, entries=entries(2, 1), commit=9)
         assert member.core.log.committed == 2
-        member.tell(Kind.APPEND, 2, 1, index=2, log_term=1, entries=entries(3, 1, 1), commit=3)
+        member.deliver(Kind.APPEND, 2, 1, index=2, log_term=1, entries=entries(3, 1, 1), commit=3)
         assert member.core.log.committed == 3
 
 
 class TestRequestVote:
     def test_1_reply_false_if_term_is_below_current_term(self) -> None:
         member = SingleMember(hard_state=HardState(5))
-        replies = member.tell(Kind.VOTE, 2, 4, index=9, log_term=9)
+        replies = member.deliver(Kind.VOTE, 2, 4, index=9, log_term=9)
         assert all(reply.reject for reply in replies)
         assert member.core.vote == 0
 
     def test_2_grant_if_voted_for_nobody_and_the_log_is_up_to_date(self) -> None:
-        reply = SingleMember().tell(Kind.VOTE, 2, 1)[0]
+        reply = SingleMember().deliver(Kind.VOTE, 2, 1)[0]
         assert (reply.kind, reply.reject, reply.raft_term) == (Kind.VOTE_REPLY, False, 1)
 
     def test_2_grant_again_to_the_same_candidate(self) -> None:
         member = SingleMember()
-        assert [member.tell(Kind.VOTE, 2, 1)[0].reject for _ in range(2)] == [False, False]
+        assert [member.deliver(Kind.VOTE, 2, 1)[0].reject for _ in range(2)] == [False, False]
 
     def test_2_one_vote_a_term(self) -> None:
         member = SingleMember()
-        assert not member.tell(Kind.VOTE, 2, 1)[0].reject
-        assert member.tell(Kind.VOTE, 3, 1)[0].reject
-        assert not member.tell(Kind.VOTE, 3, 2)[0].reject
+        assert not member.deliver(Kind.VOTE, 2, 1)[0].reject
+        assert member.deliver(Kind.VOTE, 3, 1)[0].reject
+        assert not member.deliver(Kind.VOTE, 3, 2)[0].reject
 
     @pytest.mark.parametrize(
         ("index", "log_term", "granted"),
@@ -150,53 +149,53 @@ class TestRequestVote:
         self, index: int, log_term: int, granted: bool
     ) -> None:
         member = SingleMember(terms=[1, 2, 2])
-        assert member.tell(Kind.VOTE, 2, 4, index=index, log_term=log_term)[0].reject is not granted
+        assert member.deliver(Kind.VOTE, 2, 4, index=index, log_term=log_term)[0].reject is not granted
 
 
 class TestAllServers:
     def test_committed_entries_are_applied_in_order(self) -> None:
         member = SingleMember(terms=[1, 1, 1])
-        member.tell(Kind.HEARTBEAT, 2, 1, commit=2)
-        member.tell(Kind.HEARTBEAT, 2, 1, commit=3)
+        member.deliver(Kind.HEARTBEAT, 2, 1, commit=2)
+        member.deliver(Kind.HEARTBEAT, 2, 1, commit=3)
         assert [entry.index for entry in member.applied] == [1, 2, 3]
 
     @pytest.mark.parametrize("role", [Role.FOLLOWER, Role.CANDIDATE, Role.LEADER])
-    def test_a_higher_term_makes_a_follower_of_everyone(self, role: Role) -> None:
+    def test_higher_term_makes_every_role_a_follower(self, role: Role) -> None:
         member = SingleMember()
         if role is Role.CANDIDATE:
             member.core.campaign()
         elif role is Role.LEADER:
             member.lead()
         assert member.core.role is role
-        member.tell(Kind.APPEND, 2, 9)
+        member.deliver(Kind.APPEND, 2, 9)
         assert (member.core.role, member.core.raft_term, member.core.leader_id) == (Role.FOLLOWER, 9, 2)
 
     def test_a_higher_term_in_a_reply_counts_too(self) -> None:
         member = SingleMember()
         member.lead()
-        member.tell(Kind.APPEND_REPLY, 2, 9)
+        member.deliver(Kind.APPEND_REPLY, 2, 9)
         assert (member.core.role, member.core.raft_term) == (Role.FOLLOWER, 9)
 
 
 class TestCommitIndexOfHeartbeats:
-    def test_it_is_no_more_than_the_member_is_known_to_have(self) -> None:
-        """The end of its log may differ."""
+    def test_heartbeat_commit_is_capped_at_match_index(self) -> None:
+        """The end of the member's log may diverge."""
         member = SingleMember(terms=[1, 1])
         member.lead(2)
         member.acknowledge([2])
         assert {m.to: m.commit for m in of(member.tick(), Kind.HEARTBEAT)} == {2: 3, 3: 0}
         member.core.propose(b"x")
         member.settle()
-        member.tell(Kind.APPEND_REPLY, 3, 2, index=4)
+        member.deliver(Kind.APPEND_REPLY, 3, 2, index=4)
         assert {m.to: m.commit for m in of(member.tick(), Kind.HEARTBEAT)} == {2: 3, 3: 4}
 
 
 class TestFollowers:
     def test_answer_leaders_and_candidates(self) -> None:
         member = SingleMember()
-        assert of(member.tell(Kind.VOTE, 2, 1), Kind.VOTE_REPLY)
-        assert of(member.tell(Kind.APPEND, 2, 1), Kind.APPEND_REPLY)
-        assert of(member.tell(Kind.HEARTBEAT, 2, 1), Kind.HEARTBEAT_REPLY)
+        assert of(member.deliver(Kind.VOTE, 2, 1), Kind.VOTE_REPLY)
+        assert of(member.deliver(Kind.APPEND, 2, 1), Kind.APPEND_REPLY)
+        assert of(member.deliver(Kind.HEARTBEAT, 2, 1), Kind.HEARTBEAT_REPLY)
 
     def test_become_candidate_when_the_election_timeout_passes_in_silence(self) -> None:
         member = SingleMember()
@@ -210,29 +209,29 @@ class TestFollowers:
     @pytest.mark.parametrize("kind", [Kind.APPEND, Kind.HEARTBEAT, Kind.VOTE])
     def test_a_leader_or_a_granted_vote_restarts_the_timeout(self, kind: Kind) -> None:
         member = SingleMember()
-        member.tell(kind, 2, 1)
+        member.deliver(kind, 2, 1)
         member.tick(member.core.election_timeout - 1)
-        member.tell(kind, 2, 1)
+        member.deliver(kind, 2, 1)
         member.tick(member.core.election_timeout - 1)
         assert member.core.role is Role.FOLLOWER
 
     def test_a_refused_vote_does_not_restart_the_timeout(self) -> None:
         member = SingleMember(terms=[1], hard_state=HardState(1))
         member.tick(member.core.election_timeout - 1)
-        assert member.tell(Kind.VOTE, 2, 1, index=0, log_term=0)[0].reject
+        assert member.deliver(Kind.VOTE, 2, 1, index=0, log_term=0)[0].reject
         member.tick()
         assert member.core.role is Role.CANDIDATE
 
-    def test_election_timeouts_are_drawn_anew_from_a_range(self) -> None:
+    def test_election_timeouts_are_randomized(self) -> None:
         member, drawn = SingleMember(), set()
         for term in range(1, 200):
-            member.tell(Kind.HEARTBEAT, 2, term)
+            member.deliver(Kind.HEARTBEAT, 2, term)
             drawn.add(member.core.election_timeout)
         assert drawn == set(range(10, 20))
 
 
 class TestCandidates:
-    def test_increment_the_term_vote_for_oneself_reset_the_timer_ask_all_others(self) -> None:
+    def test_candidate_increments_term_and_requests_votes(self) -> None:
         member = SingleMember(voters=(1, 2, 3, 4, 5), terms=[1], hard_state=HardState(1))
         sent = member.tick(member.core.election_timeout)
         assert (member.core.raft_term, member.core.vote, member.core.election_elapsed) == (2, 1, 0)
@@ -252,7 +251,7 @@ class TestCandidates:
         member = SingleMember(voters=range(1, size + 1))
         member.core.campaign()
         for sender in range(2, 2 + grants):
-            member.tell(Kind.VOTE_REPLY, sender, 1)
+            member.deliver(Kind.VOTE_REPLY, sender, 1)
         member.settle()
         assert (member.core.role is Role.LEADER) is leads
 
@@ -260,13 +259,13 @@ class TestCandidates:
         member = SingleMember(voters=(1, 2, 3, 4, 5))
         member.core.campaign()
         for _ in range(3):
-            member.tell(Kind.VOTE_REPLY, 2, 1)
+            member.deliver(Kind.VOTE_REPLY, 2, 1)
         assert member.core.role is Role.CANDIDATE
 
     def test_become_follower_when_a_new_leader_appends(self) -> None:
         member = SingleMember()
         member.core.campaign()
-        member.tell(Kind.APPEND, 3, 1)
+        member.deliver(Kind.APPEND, 3, 1)
         assert (member.core.role, member.core.leader_id) == (Role.FOLLOWER, 3)
 
     def test_start_another_election_when_the_timeout_passes(self) -> None:
@@ -287,7 +286,7 @@ class TestLeaders:
         member.lead()
         assert [message.to for message in of(member.tick(), Kind.HEARTBEAT)] == [2, 3]
 
-    def test_a_command_is_appended_to_the_own_log_and_applied_once_committed(self) -> None:
+    def test_command_is_appended_and_applied_once_committed(self) -> None:
         member = SingleMember()
         member.lead()
         member.acknowledge()
@@ -301,26 +300,26 @@ class TestLeaders:
     def test_entries_from_next_index_on_are_sent(self) -> None:
         member = SingleMember(terms=[1, 1, 1])
         member.lead(2)
-        member.tell(Kind.APPEND_REPLY, 2, 2, reject=True, index=3, hint=1, log_term=1)
-        sent = member.tell(Kind.APPEND_REPLY, 2, 2, index=1)
+        member.deliver(Kind.APPEND_REPLY, 2, 2, reject=True, index=3, hint=1, log_term=1)
+        sent = member.deliver(Kind.APPEND_REPLY, 2, 2, index=1)
         assert [entry.index for entry in of(sent, Kind.APPEND)[0].entries] == [2, 3, 4]
 
     def test_success_updates_next_and_match_index(self) -> None:
         member = SingleMember(terms=[1, 1])
         member.lead(2)
-        member.tell(Kind.APPEND_REPLY, 2, 2, index=3)
+        member.deliver(Kind.APPEND_REPLY, 2, 2, index=3)
         progress = member.core.tracker.progress[2]
         assert (progress.match, progress.next) == (3, 4)
 
     def test_inconsistency_decrements_next_index_and_retries(self) -> None:
         member = SingleMember(terms=[1, 1, 1])
         member.lead(2)
-        sent = member.tell(Kind.APPEND_REPLY, 2, 2, reject=True, index=3, hint=2, log_term=1)
+        sent = member.deliver(Kind.APPEND_REPLY, 2, 2, reject=True, index=3, hint=2, log_term=1)
         retry = of(sent, Kind.APPEND)[0]
         assert (retry.to, retry.index, retry.log_term) == (2, 2, 1)
         assert [entry.index for entry in retry.entries] == [3, 4]
 
-    def test_an_index_of_the_own_term_is_committed_by_a_majority(self) -> None:
+    def test_current_term_entry_is_committed_by_majority(self) -> None:
         member = SingleMember(voters=(1, 2, 3, 4, 5))
         member.lead()
         member.acknowledge([2])
@@ -340,11 +339,11 @@ class TestLeaders:
         assert member.core.log.committed == 2
 
     def test_an_index_of_an_older_term_is_not_committed_by_counting(self) -> None:
-        """Figure 8 of the paper: an entry that a majority has may still be replaced."""
+        """Figure 8 of the paper: an entry on a majority may still be replaced."""
         member = SingleMember(terms=[1, 2])
         member.lead(3)
         for sender in (2, 3):
-            member.tell(Kind.APPEND_REPLY, sender, 3, index=2)
+            member.deliver(Kind.APPEND_REPLY, sender, 3, index=2)
         assert member.core.log.committed == 0
         member.acknowledge([2])
         assert member.core.log.committed == 3
@@ -352,5 +351,5 @@ class TestLeaders:
     def test_a_leader_never_changes_its_own_log(self) -> None:
         member = SingleMember(terms=[1, 1])
         member.lead(2)
-        member.tell(Kind.APPEND, 2, 2, index=0, log_term=0, entries=entries(1, 2))
+        member.deliver(Kind.APPEND, 2, 2, index=0, log_term=0, entries=entries(1, 2))
         assert member.log_terms() == [1, 1, 2]

@@ -1,4 +1,4 @@
-"""The published cases of a Raft library, where they are at hand."""
+"""Runs the published test vectors of a Raft library, if they are available."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from tests.consensus.group import Group
 from tests.consensus.transcript import parse
 
 FOLDERS = [
-    folder
-    for folder in [Path(os.environ.get("REWINDDB_RAFT_VECTORS", "../shared/raft-vectors"))]
-    if (folder / "interaction").is_dir()
+    directory
+    for directory in [Path(os.environ.get("REWINDDB_RAFT_VECTORS", "../shared/raft-vectors"))]
+    if (directory / "interaction").is_dir()
 ]
 
 
-@pytest.mark.parametrize("folder", FOLDERS, ids=str)
-def test_published_cases(folder: Path) -> None:
-    failed = [outcome.difference() for outcome in vectors.run_folder(folder) if not outcome.passed]
+@pytest.mark.parametrize("directory", FOLDERS, ids=str)
+def test_published_cases(directory: Path) -> None:
+    failed = [outcome.difference() for outcome in vectors.run_directory(directory) if not outcome.passed]
     assert not failed, "\n\n".join(failed)
 
 
@@ -35,7 +35,7 @@ def test_a_difference_is_found_and_counted(tmp_path: Path, capsys: pytest.Captur
     assert "votes.txt:5: vote" in output
 
 
-def test_free_text_does_not_count(tmp_path: Path) -> None:
+def test_log_lines_are_not_compared(tmp_path: Path) -> None:
     (tmp_path / "confchange").mkdir()
     (tmp_path / "confchange" / "one.txt").write_text(
         "simple\nv1\n----\nINFO 1 switched to configuration voters=(1)\nvoters=(1)\n1: StateProbe match=0 next=1\n"
@@ -43,7 +43,7 @@ def test_free_text_does_not_count(tmp_path: Path) -> None:
     assert vectors.main([str(tmp_path)]) == 0
 
 
-def test_a_folder_without_cases_fails(tmp_path: Path) -> None:
+def test_directory_without_cases_fails(tmp_path: Path) -> None:
     assert vectors.main([str(tmp_path)]) == 1
     assert vectors.main([]) == 2
 
@@ -101,7 +101,7 @@ compact 1 3
 """
 
 
-SEVERAL_UNDER_WAY = """
+SEVERAL_IN_FLIGHT = """
 add-nodes 1 voters=(1) index=2 async-storage-writes=true
 ----
 ok
@@ -129,7 +129,7 @@ raft-log 1
 """
 
 
-@pytest.mark.parametrize("transcript", [OWN, SEVERAL_UNDER_WAY])
+@pytest.mark.parametrize("transcript", [OWN, SEVERAL_IN_FLIGHT])
 def test_a_transcript_of_our_own(transcript: str) -> None:
     run = Group().run
     for directive in parse(transcript):

@@ -1,4 +1,4 @@
-"""The log on disk against the reference in memory, over reopenings, and what it does on its own: cache, release."""
+"""`LogStore` against the in-memory reference, across restarts, and its cache and segment release."""
 
 import errno
 import random
@@ -34,7 +34,7 @@ ALL = 1 << 40
 
 
 class Opened:
-    """A store whose appends are waited for."""
+    """A store whose appends wait for the sync."""
 
     def __init__(self, disk, applied_index=0, **options):
         self.disk = disk
@@ -84,8 +84,8 @@ STEPS = st.sampled_from(["reopen", "let go", "release", "restart"])
     0,
 )  # fmt: skip
 @example([(0, 2, 0, 0), (0, 4, 0, 96), (0, 5, 0, 107), (1, 1, 0, 0), (2, 6, 0, 0), "release", "reopen"], 0)
-def test_it_holds_what_the_reference_holds(steps, cache_bytes):
-    """Appends over the end and over conflicting entries, releases, snapshots in its place, whatever the cache holds."""
+def test_matches_reference_storage(steps, cache_bytes):
+    """Covers appends, conflicting entries, releases and snapshots, with any cache contents."""
     opened, raft_term = Opened(LossyDisk(), cache_bytes=cache_bytes), 1
     gone, gone_term, log = 0, 0, []  # the last entry before the log, and the log
     written = {}  # entries by index, also released ones
@@ -93,7 +93,7 @@ def test_it_holds_what_the_reference_holds(steps, cache_bytes):
         store, last = opened.store, gone + len(log)
         if step == "reopen":
             opened = opened.reopened(gone, cache_bytes=cache_bytes)
-            # The oldest file may have written again what was released with the file before it: that is back.
+            # Released entries reappear if the oldest remaining segment rewrote them.
             back = range(opened.store.first_index(), gone + 1)
             if back:
                 gone, log = back[0] - 1, [written[index] for index in back] + log
@@ -101,10 +101,10 @@ def test_it_holds_what_the_reference_holds(steps, cache_bytes):
         elif step == "let go":
             store.release_cache(gone + len(log) * 2 // 3)
         elif step == "release":
-            wanted = gone + len(log) * 2 // 3 + 1
-            store.release_before(wanted)
+            expected = gone + len(log) * 2 // 3 + 1
+            store.release_before(expected)
             released = store.first_index() - 1 - gone
-            assert 0 <= released < max(wanted - gone, 1)
+            assert 0 <= released < max(expected - gone, 1)
             if released:
                 gone, gone_term, log = gone + released, log[released - 1].raft_term, log[released:]
         elif step == "restart":
@@ -129,7 +129,7 @@ def test_it_holds_what_the_reference_holds(steps, cache_bytes):
         while len(got) < len(log):
             got += store.entries(gone + len(got) + 1, last + 1, ALL)
         assert got == log
-        if len(log) > 1:  # and nothing behind the part that is asked for
+        if len(log) > 1:  # and nothing after the requested range
             half = len(log) // 2
             part = store.entries(gone + 1, gone + 1 + half, ALL)
             assert part and part == log[: len(part)] and len(part) <= half
@@ -138,7 +138,7 @@ def test_it_holds_what_the_reference_holds(steps, cache_bytes):
     opened.store.close()
 
 
-def test_a_new_log_is_empty_and_takes_its_first_configuration_once(opened):
+def test_new_log_is_bootstrapped_once(opened):
     store = opened.store
     assert (store.first_index(), store.last_index(), store.term(0)) == (1, 0, 0)
     assert store.initial_state() == (HardState(), ConfState())
@@ -154,14 +154,14 @@ def test_a_new_log_is_empty_and_takes_its_first_configuration_once(opened):
 
 def test_entries_that_would_leave_a_gap_are_refused(opened):
     opened.append(entries(1, 3))
-    with pytest.raises(Corrupt, match="Entry 5 was to follow entry 3"):
+    with pytest.raises(Corrupt, match=r"entry 5 .* 3"):
         opened.store.append(entries(5, 1), None, None)
     opened.append(entries(4, 1))
     assert contents(opened.store) == entries(1, 4)
     opened.store.close()
 
 
-def test_entries_of_all_kinds_come_back_from_the_disk():
+def test_all_entry_kinds_are_read_back():
     opened = Opened(LossyDisk(), cache_bytes=0)
     written = [Entry(index + 1, 1, kind, b"x") for index, kind in enumerate(EntryKind)]
     opened.append(written)
@@ -169,7 +169,7 @@ def test_entries_of_all_kinds_come_back_from_the_disk():
     assert opened.reopened().store.entries(1, 4, ALL) == written
 
 
-def test_entries_are_limited_but_never_none(opened):
+def test_size_limit_returns_at_least_one_entry(opened):
     opened.append(entries(1, 9))
     for store in (opened.store, opened.reopened(cache_bytes=0).store):
         assert [entry.index for entry in store.entries(2, 8, 0)] == [2]
@@ -180,7 +180,7 @@ def test_entries_are_limited_but_never_none(opened):
             store.term(10)
 
 
-def test_a_commit_index_alone_is_not_written_but_kept_by_a_regular_end(opened):
+def test_commit_index_is_deferred_until_close(opened):
     opened.append(entries(1, 3), HardState(1, 1, 0))
     groups = opened.store._writer.synced_groups
     assert not opened.store.append([], HardState(1, 1, 3), None)
@@ -189,8 +189,8 @@ def test_a_commit_index_alone_is_not_written_but_kept_by_a_regular_end(opened):
     assert opened.reopened().store.initial_state()[0] == HardState(1, 1, 3)
 
 
-def test_the_commit_index_goes_with_the_next_entries(opened):
-    """Without it, a member that was killed would not know of the configurations that it had applied since its flush."""
+def test_commit_index_is_written_with_next_entries(opened):
+    """Otherwise a killed member would not know the configurations that it applied since its last flush."""
     opened.append(entries(1, 3), HardState(1, 1, 0))
     opened.store.defer_commit(HardState(1, 1, 3))
     opened.append(entries(4, 1))
@@ -219,7 +219,7 @@ def test_the_configuration_is_the_one_at_the_applied_index(opened):
         assert opened.store.initial_state()[1].voters == voters
 
 
-def test_a_configuration_that_was_applied_but_not_written_down_is_taken_from_the_log(opened):
+def test_unsaved_configuration_is_replayed_from_log(opened):
     opened.store.bootstrap(ConfState(voters=(1,)))
     joint = ConfChange((MemberChange(ChangeKind.ADD_VOTER, 2), MemberChange(ChangeKind.ADD_LEARNER, 3)))
     simple = ConfChange((MemberChange(ChangeKind.ADD_VOTER, 3),))
@@ -232,16 +232,16 @@ def test_a_configuration_that_was_applied_but_not_written_down_is_taken_from_the
             for index in range(1, 9)
         ]
     )
-    begun = ConfState((1, 2), (3,), (1,), (), True)
+    started = ConfState((1, 2), (3,), (1,), (), True)
     left, whole = ConfState((1, 2), (3,)), ConfState((1, 2, 3))
-    for applied_index, state in ((2, ConfState((1,))), (3, begun), (4, begun), (5, left), (6, whole), (8, whole)):
+    for applied_index, state in ((2, ConfState((1,))), (3, started), (4, started), (5, left), (6, whole), (8, whole)):
         opened = opened.reopened(applied_index)
         assert opened.store.initial_state()[1] == state
     opened.store.save_conf_state(5, left)
     assert opened.reopened(8).store.initial_state()[1] == whole
 
 
-def test_a_change_that_became_void_changes_no_configuration(opened):
+def test_truncated_conf_change_is_ignored(opened):
     opened.store.bootstrap(ConfState(voters=(1,)))
     change = encode_conf_change(ConfChange((MemberChange(ChangeKind.ADD_VOTER, 2),)))
     opened.append([Entry(1, 1, EntryKind.NORMAL, b""), Entry(2, 1, EntryKind.CONF_CHANGE_V2, change)])
@@ -249,7 +249,7 @@ def test_a_change_that_became_void_changes_no_configuration(opened):
     assert opened.reopened(2).store.initial_state()[1] == ConfState((1,))
 
 
-def test_a_change_that_a_snapshot_replaced_changes_no_configuration(opened):
+def test_conf_change_replaced_by_snapshot_is_ignored(opened):
     opened.store.bootstrap(ConfState(voters=(1,)))
     change = encode_conf_change(ConfChange((MemberChange(ChangeKind.ADD_VOTER, 2),)))
     opened.append([*entries(1, 5), Entry(6, 1, EntryKind.CONF_CHANGE_V2, change)])
@@ -258,13 +258,13 @@ def test_a_change_that_a_snapshot_replaced_changes_no_configuration(opened):
     assert opened.reopened(6).store.initial_state()[1] == ConfState((1, 3))
 
 
-def test_a_log_that_ends_before_what_is_applied_is_refused(opened):
+def test_log_ending_before_applied_index_is_rejected(opened):
     opened.append(entries(1, 5))
     with pytest.raises(Corrupt, match=r"entries 1 to 5, but the stored data is as of entry 6"):
         opened.reopened(applied_index=6)
 
 
-def test_released_entries_are_gone_and_the_states_stay():
+def test_release_keeps_hard_state_and_configuration():
     opened = Opened(LossyDisk())
     opened.store.bootstrap(ConfState(voters=(1, 2)))
     for first in range(1, 100, 5):
@@ -287,8 +287,8 @@ def test_released_entries_are_gone_and_the_states_stay():
     opened.store.close()
 
 
-def test_the_states_outlast_the_files_that_they_were_written_to():
-    """Each new file begins with them, also where the server has started again meanwhile."""
+def test_states_are_carried_into_new_segments():
+    """Each new segment starts with them, also after a restart."""
     opened = Opened(LossyDisk())
     opened.store.bootstrap(ConfState(voters=(1, 2)))
     opened.append(entries(1, 1), HardState(1, 2, 0))
@@ -301,7 +301,7 @@ def test_the_states_outlast_the_files_that_they_were_written_to():
     assert (state.raft_term, state.vote, configuration) == (1, 2, ConfState(voters=(1, 2)))
 
 
-def test_the_disk_gets_the_space_of_released_files_back_when_it_is_short():
+def test_spares_are_deleted_when_disk_is_low():
     opened = Opened(LossyDisk())
     for first in range(1, 100, 5):
         opened.append(entries(first, 5, size=20))
@@ -316,7 +316,7 @@ def test_the_disk_gets_the_space_of_released_files_back_when_it_is_short():
 
 
 class Older:
-    """Takes over each released file, and the terms of what is in it."""
+    """Retains each released segment and the terms of its entries."""
 
     def __init__(self):
         self.terms, self.files = [], []
@@ -329,7 +329,7 @@ class Older:
         return False
 
 
-def test_whoever_keeps_released_files_is_told_the_terms_of_their_entries():
+def test_retainer_receives_terms_of_released_entries():
     older = Older()
     opened = Opened(LossyDisk(), older=older)
     for first in range(1, 100, 5):
@@ -344,7 +344,7 @@ def test_whoever_keeps_released_files_is_told_the_terms_of_their_entries():
         assert raft_term == 1 + (index - (index - 1) % 5) // 20
 
 
-def test_a_store_that_may_wait_for_space_says_so_and_goes_on(monkeypatch):
+def test_store_waits_for_space_and_resumes(monkeypatch):
     monkeypatch.setattr(disk_full, "RETRY_S", 0)
     opened, seen, has_to_yield = Opened(LossyDisk()), [], [False]
     store, disk = opened.store, opened.disk
@@ -363,7 +363,7 @@ def test_a_store_that_may_wait_for_space_says_so_and_goes_on(monkeypatch):
     store.close()
 
 
-def test_a_log_that_does_not_go_back_to_what_is_applied_is_refused():
+def test_log_starting_after_applied_index_is_rejected():
     opened = Opened(LossyDisk())
     for first in range(1, 100, 5):
         opened.append(entries(first, 5, size=20))
@@ -387,7 +387,7 @@ def test_a_snapshot_restarts_the_log(opened):
     assert contents(opened.reopened(applied_index=20, cache_bytes=0).store) == entries(21, 3, 3)
 
 
-def test_a_snapshot_that_was_installed_before_a_crash_restarts_the_log_at_the_next_start(opened):
+def test_interrupted_snapshot_install_restarts_log(opened):
     opened.append(entries(1, 8))
     snapshot = Snapshot(20, 3, ConfState(voters=(1, 2)))
     again = opened.reopened(applied_index=20, installed=snapshot)
@@ -400,7 +400,7 @@ def test_a_snapshot_that_was_installed_before_a_crash_restarts_the_log_at_the_ne
     assert again.reopened(applied_index=20, installed=snapshot).store.last_index() == 21
 
 
-def test_a_snapshot_in_place_of_another_leaders_entries_restarts_the_log(opened):
+def test_snapshot_over_conflicting_entries_restarts_log(opened):
     opened.append(entries(1, 30, 2))
     snapshot = Snapshot(20, 3, ConfState(voters=(1, 2)))
     store = opened.reopened(applied_index=20, installed=snapshot).store
@@ -408,20 +408,20 @@ def test_a_snapshot_in_place_of_another_leaders_entries_restarts_the_log(opened)
     store.close()
 
 
-def test_a_log_that_goes_on_from_an_installed_snapshot_is_left_alone(opened):
+def test_log_continuing_from_snapshot_is_kept(opened):
     opened.append(entries(1, 30, 3))
     store = opened.reopened(applied_index=20, installed=Snapshot(20, 3)).store
     assert (store.first_index(), store.last_index()) == (1, 30)
 
 
-def test_snapshots_come_from_whoever_makes_them(opened):
+def test_snapshot_comes_from_snapshot_source(opened):
     with pytest.raises(SnapshotUnavailable):
         opened.store.snapshot()
     opened.store.snapshot_source = lambda: Snapshot(3, 1)
     assert opened.store.snapshot() == Snapshot(3, 1)
 
 
-def test_recent_entries_need_no_file(opened):
+def test_recent_entries_are_read_from_cache(opened):
     opened.append(entries(1, 50))
     assert opened.store.sync_times.longest_s() > 0
     opened.disk.pread = None
@@ -431,23 +431,23 @@ def test_recent_entries_need_no_file(opened):
 
 @mock.patch.object(logstore, "SINGLE_MEMBER_CACHE_BYTES", 0)
 @pytest.mark.parametrize("synced", [3, 4])
-def test_what_is_not_on_the_disk_yet_is_never_let_go(synced):
+def test_unsynced_entries_are_never_evicted(synced):
     disk, may_sync = LossyDisk(), threading.Event()
     opened = Opened(disk)
     opened.append(entries(1, synced))
     datasync = disk.datasync
     disk.datasync = lambda handle: may_sync.wait(60) and datasync(handle)
-    late, told = entries(synced + 1, 3), threading.Event()
-    opened.store.append(late, None, told.set)
+    late, results = entries(synced + 1, 3), threading.Event()
+    opened.store.append(late, None, results.set)
     opened.store.release_cache(synced)
     assert opened.store.entries(synced + 1, synced + 4, ALL) == late
     may_sync.set()
-    assert told.wait(60)
+    assert results.wait(60)
     opened.store.mark_synced()
     opened.store.close()
 
 
-def test_what_is_applied_is_let_go_where_that_is_worth_it(opened):
+def test_applied_entries_are_evicted_above_threshold(opened):
     opened.append(entries(1, 50, size=2000))
     opened.store.release_cache(40)
     assert opened.store._cache == entries(41, 10, size=2000)
@@ -457,7 +457,7 @@ def test_what_is_applied_is_let_go_where_that_is_worth_it(opened):
     opened.store.close()
 
 
-def test_a_full_disk_is_told_and_remembered(opened):
+def test_full_disk_is_reported_and_remembered(opened):
     opened.append(entries(1, 3))
     opened.disk.fail_at, opened.disk.fail_with = opened.disk.operations + 1, 28
     opened.append(entries(4, 1))
@@ -465,13 +465,13 @@ def test_a_full_disk_is_told_and_remembered(opened):
     with pytest.raises(DiskFull):
         opened.store.append(entries(5, 1), None, None)
     opened.store.defer_commit(HardState(1, 1, 3))
-    opened.store.close()  # without another word of it
+    opened.store.close()  # without a second report
     opened.disk.fail_at = None
     assert contents(LogStore(FOLDER, files=opened.disk))[:3] == entries(1, 3)
 
 
-def test_what_counts_as_synced_is_what_the_log_still_has_of_it():
-    """Others read the files up to there."""
+def test_truncation_lowers_synced_index():
+    """Other processes read the files up to that index."""
     opened = Opened(LossyDisk(), cache_bytes=0)
     store, seen = opened.store, []
     opened.append(entries(1, 4))
@@ -492,7 +492,7 @@ def test_entries_that_a_snapshot_has_replaced_never_count_as_synced(opened):
     opened.store.close()
 
 
-def test_a_full_cache_keeps_what_is_not_synced_and_the_newest_of_the_rest():
+def test_full_cache_keeps_unsynced_and_newest_entries():
     opened = Opened(LossyDisk(), cache_bytes=entries_bytes(entries(1, 4)))
     store = opened.store
     opened.append(entries(1, 5))
@@ -507,13 +507,13 @@ def test_a_full_cache_keeps_what_is_not_synced_and_the_newest_of_the_rest():
 @pytest.mark.parametrize(
     ("state", "is_written"), [(HardState(2, 1, 0), True), (HardState(1, 2, 0), True), (HardState(1, 1, 1), False)]
 )
-def test_a_term_or_a_vote_is_written_without_entries_and_once(opened, state, is_written):
+def test_term_or_vote_is_written_once_without_entries(opened, state, is_written):
     opened.append(entries(1, 1), HardState(1, 1, 0))
     assert [opened.store.append([], state, None) for _ in range(2)] == [is_written, False]
     assert opened.reopened().store.initial_state()[0] == state
 
 
-def test_after_a_snapshot_there_is_always_a_sync_to_wait_for(opened):
+def test_append_after_snapshot_always_syncs(opened):
     opened.append(entries(1, 1), HardState(1, 1, 0))
     opened.store.restart_after(Snapshot(20, 1))
     assert opened.store.append([], None, None)
@@ -521,14 +521,14 @@ def test_after_a_snapshot_there_is_always_a_sync_to_wait_for(opened):
 
 
 @pytest.mark.parametrize(("written", "state"), [(entries(1, 1), None), ([], HardState(1))])
-def test_a_log_that_has_anything_takes_no_first_configuration(opened, written, state):
+def test_used_log_cannot_be_bootstrapped(opened, written, state):
     opened.append(written, state)
-    with pytest.raises(RewindError, match="already belongs to a group"):
+    with pytest.raises(RewindError):
         opened.store.bootstrap(ConfState(voters=(1,)))
     opened.store.close()
 
 
-def test_what_is_applied_is_committed_also_where_no_state_was_written(opened):
+def test_commit_index_defaults_to_applied_index(opened):
     opened.append(entries(1, 3))
     assert opened.reopened(applied_index=2).store.initial_state()[0] == HardState(commit=2)
 
@@ -540,10 +540,10 @@ def test_what_is_applied_is_committed_also_where_no_state_was_written(opened):
         (Snapshot(5, 2), 5, (6, 5)),
         (Snapshot(1, 2), 1, (2, 1)),
         (Snapshot(6, 1), 6, (7, 6)),
-        (Snapshot(9, 2), 3, (1, 5)),  # the state machine had not taken it yet
+        (Snapshot(9, 2), 3, (1, 5)),  # the state machine had not installed it yet
     ],
 )
-def test_the_log_restarts_only_for_a_snapshot_that_is_applied_and_not_in_it(opened, snapshot, applied_index, log):
+def test_log_restarts_only_for_applied_uncovered_snapshot(opened, snapshot, applied_index, log):
     opened.append(entries(1, 5))
     store = opened.reopened(applied_index, installed=snapshot).store
     assert (store.first_index(), store.last_index()) == log

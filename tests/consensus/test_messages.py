@@ -1,4 +1,4 @@
-"""Messages and changes as bytes: what goes in comes out, and noise comes out as an error."""
+"""Encoding of messages and configuration changes: round trips, and errors for invalid bytes."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def test_leaving_a_joint_configuration_takes_no_bytes() -> None:
 
 
 @given(st.binary(max_size=60))
-def test_noise_is_an_error_or_a_message(noise: bytes) -> None:
+def test_random_bytes_decode_or_raise_bad_message(noise: bytes) -> None:
     for kind, decode, encode in (
         (Message, decode_message, encode_message),
         (ConfChange, decode_conf_change, encode_conf_change),
@@ -111,14 +111,14 @@ def test_fields_out_of_range_are_refused(fields: object) -> None:
         decode_message(msgspec.msgpack.encode(fields))
 
 
-def test_fields_that_a_newer_version_adds_are_passed_over() -> None:
+def test_unknown_trailing_fields_are_ignored() -> None:
     message = Message(Kind.HEARTBEAT, 1, 2, 3)
     fields = msgspec.msgpack.decode(encode_message(message))
     assert decode_message(msgspec.msgpack.encode([*fields, "new"])) == message
 
 
 @given(ENTRIES, st.integers(0, 200))
-def test_a_limit_leaves_the_longest_start_that_fits_but_one_at_least(entries: list[Entry], limit: int) -> None:
+def test_limit_entries_keeps_longest_prefix(entries: list[Entry], limit: int) -> None:
     kept = limit_entries(entries, limit)
     assert kept == entries[: len(kept)]
     assert len(kept) >= min(1, len(entries))

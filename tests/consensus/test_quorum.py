@@ -1,4 +1,4 @@
-"""Quorums against the definition, spelled out slowly."""
+"""Quorum arithmetic against brute-force definitions."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ VOTES = st.dictionaries(MEMBERS, st.booleans())
 
 
 def naive_committed(voters: frozenset[int], acked: dict[int, int]) -> int:
-    """The highest index that some majority has whole, looking at every majority."""
+    """The highest index that some majority has, found by enumerating all majorities."""
     if not voters:
         return INFINITE
     majorities = combinations(sorted(voters), len(voters) // 2 + 1)
@@ -32,7 +32,7 @@ def naive_committed(voters: frozenset[int], acked: dict[int, int]) -> int:
 
 
 def naive_vote(voters: frozenset[int], votes: dict[int, bool]) -> Vote:
-    """Won if every way to fill in the missing votes wins, lost if none does."""
+    """Won if every completion of the missing votes wins, lost if none does."""
     missing = [voter for voter in voters if voter not in votes]
 
     def wins(extra: int) -> bool:
@@ -78,8 +78,6 @@ def test_more_than_half_reach_the_majority_index(indexes: list[int]) -> None:
 
 
 @given(VOTERS, ACKED)
-def test_a_configuration_joined_with_itself_or_with_none_is_itself(
-    voters: frozenset[int], acked: dict[int, int]
-) -> None:
+def test_joint_with_itself_or_empty_equals_simple(voters: frozenset[int], acked: dict[int, int]) -> None:
     assert joint_committed_index(voters, voters, acked) == committed_index(voters, acked)
     assert joint_committed_index(voters, frozenset(), acked) == committed_index(voters, acked)

@@ -1,4 +1,4 @@
-"""The log of storage and memory against one plain list, under random appends, syncs, snapshots and reads."""
+"""`RaftLog` against a plain list, under random appends, syncs, snapshots and reads."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.memory_storage import MemoryStorage
 
 
 class LogModel(RuleBasedStateMachine):
-    """`entries` is the whole log; writes reach storage in the order in which they were handed out."""
+    """`entries` is the model. Writes reach storage in the order in which they were handed out."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -35,7 +35,7 @@ class LogModel(RuleBasedStateMachine):
 
     @rule(count=st.integers(1, 4), back=st.integers(0, 3), newer=st.booleans())
     def append(self, count: int, back: int, newer: bool) -> None:
-        """Entries behind the log, or over its uncommitted end in a newer term."""
+        """Appends entries, or replaces the uncommitted suffix in a newer term."""
         first = max(self.last + 1 - back, self.log.committed + 1)
         if newer or first <= self.last:
             self.term += 1
@@ -54,7 +54,7 @@ class LogModel(RuleBasedStateMachine):
 
     @rule()
     def hand_out(self) -> None:
-        """What a `Ready` gives to be written."""
+        """Hands out the unstable entries, as a `Ready` does."""
         entries, snapshot = self.log.next_unstable(), self.log.next_snapshot()
         known = (self.log.last_index, self.log.last_term)
         self.log.accept_unstable()
@@ -64,7 +64,7 @@ class LogModel(RuleBasedStateMachine):
     @precondition(lambda self: self.writes)
     @rule()
     def sync(self) -> None:
-        """The oldest write is on disk; if the term is still the same, memory may forget what it held."""
+        """Completes the oldest write. If the term is unchanged, its entries become stable."""
         entries, snapshot, term, known = self.writes.pop(0)
         if snapshot is not None:
             self.storage.apply_snapshot(snapshot)
@@ -92,10 +92,10 @@ class LogModel(RuleBasedStateMachine):
             assert log.term(index) == self.term_at(index)
         with pytest.raises(Unavailable):
             log.term(self.last + 1)
-        wanted = self.entries[first - self.start - 1 :]
-        assert log.read_from(first, 1 << 30) == wanted
+        expected = self.entries[first - self.start - 1 :]
+        assert log.read_from(first, 1 << 30) == expected
         for size in (0, 30, 45):
-            assert log.read_from(first, size) == limit_entries(wanted, size)
+            assert log.read_from(first, size) == limit_entries(expected, size)
         if first > 1:
             with pytest.raises(Compacted):
                 log.slice(first - 1, first, 10)
@@ -117,11 +117,11 @@ def log_of(*terms: int) -> RaftLog:
     ("index", "term", "found"),
     [(6, 2, (3, 2)), (6, 5, (6, 5)), (5, 4, (5, 3)), (2, 0, (0, 0)), (9, 9, (9, 0))],
 )
-def test_where_logs_may_agree(index: int, term: int, found: tuple[int, int]) -> None:
+def test_conflict_by_term(index: int, term: int, found: tuple[int, int]) -> None:
     assert log_of(1, 2, 2, 3, 3, 5).conflict_by_term(index, term) == found
 
 
-def test_a_part_that_is_on_disk_and_one_that_is_not_are_read_as_one() -> None:
+def test_slice_spans_stable_and_unstable_entries() -> None:
     log = log_of(1, 1)
     log.append([Entry(3, 1, data=b"x" * 9), Entry(4, 1), Entry(5, 1)])
     whole = log.storage.entries(1, 3, 1 << 20) + log.entries
@@ -133,7 +133,7 @@ def test_a_part_that_is_on_disk_and_one_that_is_not_are_read_as_one() -> None:
         log.slice(4, 7, 1 << 20)
 
 
-def test_before_a_snapshot_that_is_on_its_way_nothing_is_known() -> None:
+def test_entries_before_pending_snapshot_are_compacted() -> None:
     log = log_of(1, 1, 1)
     log.restore(Snapshot(20, 4))
     assert [log.term_or_zero(index) for index in (3, 19, 20, 21)] == [0, 0, 4, 0]
@@ -141,7 +141,7 @@ def test_before_a_snapshot_that_is_on_its_way_nothing_is_known() -> None:
         log.term(3)
 
 
-def test_what_is_not_synced_here_is_not_applied_though_others_have_it() -> None:
+def test_unsynced_entries_are_not_applied() -> None:
     log = log_of(1, 1)
     log.append([Entry(3, 1), Entry(4, 1)])
     log.commit_to(4)
@@ -161,13 +161,13 @@ def test_committed_entries_are_not_replaced() -> None:
         log.append([Entry(2, 2)])
 
 
-def test_what_is_applied_stays_within_what_is_committed() -> None:
+def test_applied_index_cannot_exceed_commit_index() -> None:
     log = log_of(1, 1)
     with pytest.raises(Corrupt):
         log.applied_to(1, 0)
 
 
-def test_only_so_many_bytes_are_applied_at_a_time() -> None:
+def test_applying_is_limited_by_bytes() -> None:
     storage = MemoryStorage()
     storage.append([Entry(index, 1, data=b"x" * 10) for index in range(1, 6)])
     log = RaftLog(storage, max_applying_bytes=50)
@@ -184,7 +184,7 @@ def test_only_so_many_bytes_are_applied_at_a_time() -> None:
     assert batches == [2, 2, 1]
 
 
-def test_what_is_handed_out_and_not_applied_yet_counts_too() -> None:
+def test_unapplied_handed_out_entries_count_towards_limit() -> None:
     storage = MemoryStorage()
     storage.append([Entry(index, 1, data=b"x" * 10) for index in range(1, 11)])
     log, handed_out = RaftLog(storage, max_applying_bytes=50), list[int]()
@@ -201,7 +201,7 @@ def test_what_is_handed_out_and_not_applied_yet_counts_too() -> None:
 @pytest.mark.parametrize(
     ("index", "raft_term", "synced"), [(1, 1, 2), (2, 1, 2), (2, 3, 2), (3, 2, 3), (4, 3, 4), (4, 2, 2), (5, 3, 2)]
 )
-def test_only_the_sync_of_an_entry_that_the_log_has_lets_it_be_applied(index: int, raft_term: int, synced: int) -> None:
+def test_stale_sync_does_not_make_entry_appliable(index: int, raft_term: int, synced: int) -> None:
     log = log_of(1, 1)
     fresh = [Entry(3, 2), Entry(4, 3)]
     log.append(fresh)
@@ -211,8 +211,8 @@ def test_only_the_sync_of_an_entry_that_the_log_has_lets_it_be_applied(index: in
 
 
 @pytest.mark.parametrize("first", range(1, 8))
-def test_what_replaces_entries_is_written_wherever_those_were(first: int) -> None:
-    """Entries 1 and 2 are on disk, 3 and 4 on their way there, 5 and 6 only in memory."""
+def test_replacement_entries_are_always_written(first: int) -> None:
+    """Entries 1 and 2 are synced, 3 and 4 are being written, 5 and 6 are only in memory."""
     log = log_of(1, 1)
     old = [Entry(index, 1) for index in range(1, 7)]
     log.append(old[2:4])
@@ -224,13 +224,13 @@ def test_what_replaces_entries_is_written_wherever_those_were(first: int) -> Non
     assert log.next_unstable() == old[4 : first - 1] + new
 
 
-def test_a_leaders_own_entry_ends_the_log() -> None:
+def test_append_next_extends_log() -> None:
     log = log_of(1, 1)
     assert log.append_next(3, b"x") == 3
     assert (log.term(3), log.next_unstable()) == (3, [Entry(3, 3, data=b"x")])
 
 
-def test_a_snapshot_takes_the_place_of_all_that_is_on_its_way_to_the_disk() -> None:
+def test_snapshot_replaces_unstable_entries() -> None:
     log = log_of(1, 1)
     for index in (10, 20):
         log.append([Entry(log.last_index + 1, 2)])
@@ -246,7 +246,7 @@ def test_a_snapshot_takes_the_place_of_all_that_is_on_its_way_to_the_disk() -> N
         assert (log.first_index(), log.snapshot) == (21, None)
 
 
-def test_of_released_entries_only_the_term_of_the_last_is_known() -> None:
+def test_only_last_compacted_term_is_known() -> None:
     storage = MemoryStorage()
     storage.append([Entry(index, index + 1) for index in range(1, 6)])
     storage.compact(3)
@@ -257,14 +257,14 @@ def test_of_released_entries_only_the_term_of_the_last_is_known() -> None:
     assert log.conflict_by_term(5, 1) == (2, 0)
 
 
-def test_a_storage_that_gives_fewer_entries_than_it_might_leaves_no_gap() -> None:
+def test_short_storage_read_leaves_no_gap() -> None:
     log = log_of(1, 1)
     log.append([Entry(3, 1)])
     log.storage.entries = lambda low, high, max_bytes: [Entry(low, 1)]  # type: ignore[method-assign]
     assert log.slice(1, 4, 1 << 20) == [Entry(1, 1)]
 
 
-def test_what_is_applied_never_goes_back_and_is_not_handed_out_again() -> None:
+def test_applied_index_is_monotonic() -> None:
     log = log_of(1, 1, 1)
     log.commit_to(3)
     for _ in range(2):

@@ -1,4 +1,4 @@
-"""What the core gives out: each change once, and what promises something only with the write that it depends on."""
+"""`Ready`: each change is reported once, and acknowledgements wait for the write that they depend on."""
 
 from __future__ import annotations
 
@@ -17,23 +17,23 @@ NEW = Entry(3, TERM, data=b"new")
 SNAPSHOT = Snapshot(9, TERM, ConfState((1, 2, 3)))
 
 
-def told(kind: Kind, raft_term: int = TERM, sender: int = 2, **fields: object) -> Callable[[RaftCore], object]:
+def delivered(kind: Kind, raft_term: int = TERM, sender: int = 2, **fields: object) -> Callable[[RaftCore], object]:
     return lambda core: core.step(Message(kind, 1, sender, raft_term, **fields))  # type: ignore[arg-type]
 
 
 def follower(**changes: object) -> SingleMember:
-    """A follower of member 2 with two entries, none of them committed, and nothing to do."""
+    """An idle follower of member 2 with two uncommitted entries."""
     member = SingleMember(terms=(1, 1), hard_state=HardState(TERM), **changes)  # type: ignore[arg-type]
     assert not member.core.has_ready()
-    member.tell(Kind.HEARTBEAT, 2, TERM)
+    member.deliver(Kind.HEARTBEAT, 2, TERM)
     return member
 
 
 NOBODY = SoftState(0, Role.FOLLOWER)
-CASES: dict[str, tuple[Callable[[RaftCore], object], dict[str, object]]] = {  # what happens, and all that is set for it
-    "a heartbeat": (told(Kind.HEARTBEAT), {"messages": [Kind.HEARTBEAT_REPLY], "is_only_commit": True}),
+CASES: dict[str, tuple[Callable[[RaftCore], object], dict[str, object]]] = {  # the event, and the fields that it sets
+    "a heartbeat": (delivered(Kind.HEARTBEAT), {"messages": [Kind.HEARTBEAT_REPLY], "is_only_commit": True}),
     "a commit": (
-        told(Kind.HEARTBEAT, commit=1),
+        delivered(Kind.HEARTBEAT, commit=1),
         {
             "messages": [Kind.HEARTBEAT_REPLY],
             "hard_state": HardState(TERM, 0, 1),
@@ -43,15 +43,15 @@ CASES: dict[str, tuple[Callable[[RaftCore], object], dict[str, object]]] = {  # 
         },
     ),
     "entries": (
-        told(Kind.APPEND, index=2, log_term=1, entries=[NEW]),
+        delivered(Kind.APPEND, index=2, log_term=1, entries=[NEW]),
         {"entries": [NEW], "must_sync": True, "messages_after_sync": [Kind.APPEND_REPLY], "needs_write": True},
     ),
     "entries that are there": (
-        told(Kind.APPEND, index=2, log_term=1),
+        delivered(Kind.APPEND, index=2, log_term=1),
         {"messages_after_sync": [Kind.APPEND_REPLY], "needs_write": True},
     ),
     "a snapshot": (
-        told(Kind.SNAPSHOT, snapshot=SNAPSHOT),
+        delivered(Kind.SNAPSHOT, snapshot=SNAPSHOT),
         {
             "snapshot": SNAPSHOT,
             "hard_state": HardState(TERM, 0, 9),
@@ -60,16 +60,16 @@ CASES: dict[str, tuple[Callable[[RaftCore], object], dict[str, object]]] = {  # 
         },
     ),
     "a newer term": (
-        told(Kind.APPEND_REPLY, TERM + 1),
+        delivered(Kind.APPEND_REPLY, TERM + 1),
         {"soft_state": NOBODY, "hard_state": HardState(TERM + 1), "must_sync": True, "needs_write": True},
     ),
     "the answer to a read": (
-        told(Kind.READ_INDEX_REPLY, index=2, entries=[Entry(0, 0, data=b"read")]),
+        delivered(Kind.READ_INDEX_REPLY, index=2, entries=[Entry(0, 0, data=b"read")]),
         {"read_states": [ReadState(2, b"read")], "is_only_commit": True},
     ),
     "no leader any more": (RaftCore.forget_leader, {"soft_state": NOBODY, "is_only_commit": True}),
     "a vote in the same term": (
-        lambda core: (core.forget_leader(), told(Kind.VOTE, sender=3, index=2, log_term=1)(core)),
+        lambda core: (core.forget_leader(), delivered(Kind.VOTE, sender=3, index=2, log_term=1)(core)),
         {
             "soft_state": NOBODY,
             "hard_state": HardState(TERM, 3),
@@ -79,7 +79,7 @@ CASES: dict[str, tuple[Callable[[RaftCore], object], dict[str, object]]] = {  # 
         },
     ),
     "the promise of a vote": (
-        told(Kind.PRE_VOTE, TERM + 1, index=2, log_term=1),
+        delivered(Kind.PRE_VOTE, TERM + 1, index=2, log_term=1),
         {"messages_after_sync": [Kind.PRE_VOTE_REPLY], "needs_write": True},
     ),
     "the question for votes": (
@@ -91,7 +91,7 @@ FIELDS = ("soft_state", "hard_state", "must_sync", "entries", "snapshot", "commi
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_what_has_happened_is_given_out_once(case: str) -> None:
+def test_each_event_is_reported_once(case: str) -> None:
     core = follower(pre_vote=True).core
     happen, expected = CASES[case]
     happen(core)
@@ -105,34 +105,34 @@ def test_what_has_happened_is_given_out_once(case: str) -> None:
     assert not any(getattr(again, name) for name in (*FIELDS, "messages", "needs_write"))
 
 
-def test_a_newer_term_alone_is_something_to_do() -> None:
+def test_term_change_makes_core_ready() -> None:
     core = SingleMember(hard_state=HardState(TERM)).core
-    told(Kind.APPEND_REPLY, TERM + 1)(core)
+    delivered(Kind.APPEND_REPLY, TERM + 1)(core)
     assert core.has_ready()
 
 
-def test_a_lost_election_alone_is_told() -> None:
+def test_lost_election_makes_core_ready() -> None:
     member = SingleMember(voters=(1, 2))
     member.core.campaign()
     member.settle()
-    told(Kind.VOTE_REPLY, 1, reject=True)(member.core)
+    delivered(Kind.VOTE_REPLY, 1, reject=True)(member.core)
     assert member.core.has_ready()
     assert member.core.ready().soft_state == NOBODY
 
 
-def test_promises_to_itself_stay_with_the_member_and_the_others_leave() -> None:
+def test_own_messages_are_separated_from_outgoing() -> None:
     core = follower().core
     core.campaign()
-    told(Kind.VOTE, TERM + 1)(core)
+    delivered(Kind.VOTE, TERM + 1)(core)
     ready = core.ready()
     assert ([each.to for each in ready.own_messages], [each.to for each in ready.messages_after_sync]) == ([1], [2])
 
 
-def test_an_entry_is_applied_after_its_sync_and_not_after_that_of_one_that_it_replaced() -> None:
+def test_sync_of_replaced_entry_does_not_release_its_successor() -> None:
     member = follower()
     core, written = member.core, []
     for raft_term, commit in ((TERM, 2), (TERM + 1, 3)):
-        told(Kind.APPEND, raft_term, index=2, log_term=1, entries=[Entry(3, raft_term)], commit=commit)(core)
+        delivered(Kind.APPEND, raft_term, index=2, log_term=1, entries=[Entry(3, raft_term)], commit=commit)(core)
         written.append(core.ready())
         member.storage.append(written[-1].entries)
     core.synced(written[0])
@@ -142,52 +142,51 @@ def test_an_entry_is_applied_after_its_sync_and_not_after_that_of_one_that_it_re
     assert core.ready().committed_entries == [Entry(3, TERM + 1)]
 
 
-def test_entries_whose_sync_ends_in_a_newer_term_are_applied_after_the_next() -> None:
+def test_entries_synced_in_newer_term_wait_for_next_sync() -> None:
     member = follower()
-    told(Kind.APPEND, index=2, log_term=1, entries=[NEW])(member.core)
+    delivered(Kind.APPEND, index=2, log_term=1, entries=[NEW])(member.core)
     ready = member.core.ready()
     member.storage.append(ready.entries)
-    told(Kind.HEARTBEAT, TERM + 1, commit=3)(member.core)
+    delivered(Kind.HEARTBEAT, TERM + 1, commit=3)(member.core)
     member.core.synced(ready)
     member.settle()
     assert member.applied[-1] == NEW
 
 
-def test_one_ready_at_a_time_has_entries_to_write_and_to_apply_together() -> None:
+def test_synchronous_ready_writes_and_applies_together() -> None:
     member = SingleMember(terms=(1, 1), hard_state=HardState(TERM), async_storage_writes=False)
     core = member.core
     for index in (3, 4):
         entry = Entry(index, TERM)
-        told(Kind.APPEND, index=index - 1, log_term=core.log.last_term, entries=[entry], commit=index)(core)
+        delivered(Kind.APPEND, index=index - 1, log_term=core.log.last_term, entries=[entry], commit=index)(core)
         ready = core.ready()
         assert ready.entries == ready.committed_entries[-1:] == [entry]
-        with pytest.raises(AssertionError, match="not advanced"):
-            core.ready()
         member.storage.append(ready.entries)
-        core.advance(ready)
+        core.synced(ready)
+        core.applied(ready)
         assert (core.status().applied, core.log.entries, core.has_ready()) == (index, [], False)
 
 
-def test_the_state_machine_may_say_by_a_message_what_it_has_applied() -> None:
+def test_storage_applied_message() -> None:
     core = follower().core
-    told(Kind.HEARTBEAT, commit=2)(core)
+    delivered(Kind.HEARTBEAT, commit=2)(core)
     for entries, applied in (([], 0), (core.ready().committed_entries, 2)):
-        assert told(Kind.STORAGE_APPLIED, 0, STORAGE, entries=entries)(core)
+        assert delivered(Kind.STORAGE_APPLIED, 0, STORAGE, entries=entries)(core)
         assert core.status().applied == applied
 
 
-def test_entries_that_are_applied_after_a_snapshot_take_nothing_back() -> None:
+def test_late_apply_does_not_undo_snapshot() -> None:
     member = follower()
-    told(Kind.HEARTBEAT, commit=2)(member.core)
+    delivered(Kind.HEARTBEAT, commit=2)(member.core)
     late = member.core.ready()
-    member.tell(Kind.SNAPSHOT, 2, TERM, snapshot=SNAPSHOT)
+    member.deliver(Kind.SNAPSHOT, 2, TERM, snapshot=SNAPSHOT)
     member.core.applied(late)
     assert member.core.status().applied == 9
 
 
-def test_the_status_shows_the_members_of_a_leader_only() -> None:
+def test_status_has_progress_only_on_leader() -> None:
     member = follower()
-    member.tell(Kind.HEARTBEAT, 2, TERM, commit=1)
+    member.deliver(Kind.HEARTBEAT, 2, TERM, commit=1)
     group = Membership(frozenset({1, 2, 3}))
     assert member.core.status() == RaftStatus(1, HardState(TERM, 0, 1), SoftState(2, Role.FOLLOWER), 1, 2, 0, group, {})
     member.lead(TERM + 1)

@@ -1,6 +1,6 @@
-"""What each message of another member does to the term, the role, the vote and the known leader, in each role.
+"""The effect of each peer message on term, role, vote and leader, in each role.
 
-One rule: whatever comes, the term never goes back, and a vote is changed only with the term.
+The term never decreases, and the vote changes only with the term.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ OF_THIS_TERM: dict[Kind, tuple[State | None, ...]] = {  # from member 3, in the 
     Kind.HEARTBEAT_REPLY: (SAME, SAME, SAME, SAME),
     Kind.TIMEOUT_NOW: (WON, SAME, SAME, SAME),
 }
-OF_THE_NEXT_TERM: dict[Kind, State | None] = {  # whatever the role
+OF_THE_NEXT_TERM: dict[Kind, State | None] = {  # in any role
     Kind.APPEND: following(3, raft_term=TERM + 1),
     Kind.HEARTBEAT: following(3, raft_term=TERM + 1),
     Kind.SNAPSHOT: following(3, raft_term=TERM + 1),
@@ -53,7 +53,7 @@ OF_THE_NEXT_TERM: dict[Kind, State | None] = {  # whatever the role
 
 
 def member_as(role: Role) -> SingleMember:
-    """Member 1 of three in that role and term; it has entries, and knows no other leader."""
+    """Member 1 of three in the given role and term, with some entries and no other known leader."""
     member = SingleMember(terms=(1, 2, 3), pre_vote=role is Role.PRE_CANDIDATE, hard_state=HardState(TERM))
     if role is Role.PRE_CANDIDATE:
         member.core.campaign()
@@ -62,7 +62,7 @@ def member_as(role: Role) -> SingleMember:
         member.core.campaign()
         if role is Role.LEADER:
             member.settle()
-            member.tell(Kind.VOTE_REPLY, 2, TERM)
+            member.deliver(Kind.VOTE_REPLY, 2, TERM)
     member.take()
     assert (member.core.role, member.core.raft_term) == (role, TERM)
     return member
@@ -73,8 +73,8 @@ def state_of(member: SingleMember) -> State:
     return core.role, core.raft_term, core.leader_id, core.vote
 
 
-def tell(member: SingleMember, kind: Kind, raft_term: int) -> list[Message]:
-    """A message of that kind which is right in all else."""
+def deliver(member: SingleMember, kind: Kind, raft_term: int) -> list[Message]:
+    """An otherwise valid message of that kind."""
     fields: dict[Kind, dict[str, Any]] = {
         Kind.APPEND: {"index": 3, "log_term": 3, "entries": [Entry(4, raft_term, data=b"new")], "commit": 4},
         Kind.SNAPSHOT: {"snapshot": Snapshot(9, raft_term, ConfState((1, 2, 3)))},
@@ -82,7 +82,7 @@ def tell(member: SingleMember, kind: Kind, raft_term: int) -> list[Message]:
         Kind.PRE_VOTE: {"index": 9, "log_term": raft_term},
         Kind.APPEND_REPLY: {"index": 3},
     }
-    return member.tell(kind, 3, raft_term, **fields.get(kind, {}))
+    return member.deliver(kind, 3, raft_term, **fields.get(kind, {}))
 
 
 @pytest.mark.parametrize("kind", OF_THIS_TERM, ids=lambda kind: kind.name)
@@ -90,7 +90,7 @@ def test_a_message_of_this_term(kind: Kind) -> None:
     for role, expected in zip(ROLES, OF_THIS_TERM[kind], strict=True):
         member = member_as(role)
         before = state_of(member)
-        sent = tell(member, kind, TERM)
+        sent = deliver(member, kind, TERM)
         assert state_of(member) == (expected or before), role.name
         assert {message.raft_term for message in sent} <= {member.core.raft_term}, role.name
 
@@ -100,48 +100,48 @@ def test_a_message_of_the_next_term(role: Role) -> None:
     for kind, expected in OF_THE_NEXT_TERM.items():
         member = member_as(role)
         before = state_of(member)
-        tell(member, kind, TERM + 1)
+        deliver(member, kind, TERM + 1)
         assert state_of(member) == (expected or before), kind.name
 
 
 @pytest.mark.parametrize("role", ROLES, ids=lambda role: role.name)
-def test_a_message_of_an_older_term_changes_nothing_and_gets_no_vote(role: Role) -> None:
+def test_stale_message_changes_nothing(role: Role) -> None:
     for kind in OF_THIS_TERM:
         member = member_as(role)
         before, log = state_of(member), member.log_terms()
-        sent = tell(member, kind, TERM - 1)
+        sent = deliver(member, kind, TERM - 1)
         assert (state_of(member), member.log_terms(), member.core.log.committed) == (before, log, 0), kind.name
         assert all(message.reject or message.kind is Kind.APPEND_REPLY for message in sent), kind.name
 
 
 @pytest.mark.parametrize("role", ROLES, ids=lambda role: role.name)
-def test_who_asks_for_votes_of_an_older_term_is_told_the_newer_one(role: Role) -> None:
-    """Without an answer it might ask for ever."""
-    (sent,) = tell(member_as(role), Kind.PRE_VOTE, TERM - 1)
+def test_stale_pre_vote_is_answered_with_newer_term(role: Role) -> None:
+    """Without a reply, the sender might retry forever."""
+    (sent,) = deliver(member_as(role), Kind.PRE_VOTE, TERM - 1)
     assert (sent.kind, sent.to, sent.raft_term, sent.reject) == (Kind.PRE_VOTE_REPLY, 3, TERM, REFUSED)
 
 
 @pytest.mark.parametrize(("kind", "reply"), [(Kind.VOTE, Kind.VOTE_REPLY), (Kind.PRE_VOTE, Kind.PRE_VOTE_REPLY)])
-def test_one_vote_in_a_term_and_none_for_a_log_that_lacks_something(kind: Kind, reply: Kind) -> None:
+def test_one_vote_per_term_and_none_for_outdated_log(kind: Kind, reply: Kind) -> None:
     answers = []
     for role in ROLES:
-        (sent,) = tell(member_as(role), kind, TERM)
+        (sent,) = deliver(member_as(role), kind, TERM)
         assert sent.kind is reply
         answers.append(sent.reject)
     assert answers == [GRANTED, GRANTED, REFUSED, REFUSED]
     for index, log_term in ((2, 3), (9, 2)):
         member = member_as(Role.FOLLOWER)
-        (sent,) = member.tell(kind, 3, TERM + 1, index=index, log_term=log_term)
+        (sent,) = member.deliver(kind, 3, TERM + 1, index=index, log_term=log_term)
         assert (sent.reject, member.core.vote) == (REFUSED, 0)
 
 
 @pytest.mark.parametrize("kind", [Kind.HUP, Kind.TIMEOUT_NOW])
-def test_who_leads_or_only_learns_asks_for_no_votes(kind: Kind) -> None:
+def test_leader_and_learner_do_not_campaign(kind: Kind) -> None:
     learner = SingleMember(voters=(2, 3), learners=(1,), hard_state=HardState(TERM))
     for member in (member_as(Role.LEADER), learner):
         before = state_of(member)
         if kind is Kind.HUP:
             member.core.campaign()
         else:
-            member.tell(kind, 3, TERM)
+            member.deliver(kind, 3, TERM)
         assert (state_of(member), of(member.take(), Kind.VOTE)) == (before, [])

@@ -1,4 +1,4 @@
-"""What a leader knows of its members: the window of messages under way, and when it sends what."""
+"""The leader's progress tracking: the in-flight window and flow control."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from rewinddb.consensus.tracker import Flow, Inflights, Membership, Progress, Tr
 
 
 @given(st.integers(1, 5), st.integers(0, 60), st.lists(st.integers(-3, 30), max_size=40))
-def test_the_window_counts_what_was_sent_and_not_freed(most: int, most_bytes: int, steps: list[int]) -> None:
-    """Positive: a message of that size is sent; else: everything up to some sent index is freed."""
-    window, sent, index = Inflights(most, most_bytes), list[tuple[int, int]](), 0
+def test_window_counts_unacknowledged_messages(most: int, max_bytes: int, steps: list[int]) -> None:
+    """A positive number sends a message of that size. Any other frees messages up to some sent index."""
+    window, sent, index = Inflights(most, max_bytes), list[tuple[int, int]](), 0
     for step in steps:
         if step > 0 and not window.is_full:
             index += 1
@@ -26,7 +26,7 @@ def test_the_window_counts_what_was_sent_and_not_freed(most: int, most_bytes: in
             sent = [each for each in sent if each[0] > index + step]
         assert len(window) == len(sent)
         assert window.bytes == sum(size for _, size in sent)
-        assert window.is_full == (len(sent) >= most or (most_bytes > 0 and window.bytes >= most_bytes))
+        assert window.is_full == (len(sent) >= most or (max_bytes > 0 and window.bytes >= max_bytes))
 
 
 def test_a_full_window_takes_no_more() -> None:
@@ -42,8 +42,8 @@ def progress(match: int = 3, following: int = 5, flow: Flow = Flow.PROBE) -> Pro
     return found
 
 
-def test_a_copy_is_the_same_in_all() -> None:
-    """A change of the membership copies what is known of each member."""
+def test_copy_preserves_all_fields() -> None:
+    """A membership change copies each member's progress."""
     known = progress()
     for number, name in enumerate(sorted(set(Progress.__slots__) - {"inflights"}), 1):
         setattr(known, name, number)
@@ -53,7 +53,7 @@ def test_a_copy_is_the_same_in_all() -> None:
     }
 
 
-def test_a_probe_goes_alone() -> None:
+def test_one_probe_at_a_time() -> None:
     probing = progress()
     assert not probing.is_paused
     probing.sent_entries(2, 10)
@@ -61,7 +61,7 @@ def test_a_probe_goes_alone() -> None:
     assert probing.next == 5
 
 
-def test_streamed_entries_are_taken_for_sent_until_the_window_is_full() -> None:
+def test_replication_is_pipelined_until_window_is_full() -> None:
     streaming = progress(flow=Flow.REPLICATE)
     streaming.sent_entries(2, 10)
     assert (streaming.next, streaming.is_paused) == (7, False)
@@ -69,7 +69,7 @@ def test_streamed_entries_are_taken_for_sent_until_the_window_is_full() -> None:
     assert (streaming.next, streaming.is_paused) == (8, True)
 
 
-def test_a_snapshot_pauses_until_it_is_through() -> None:
+def test_snapshot_pauses_replication() -> None:
     waiting = progress()
     waiting.become_snapshot(9)
     assert waiting.is_paused
@@ -78,7 +78,7 @@ def test_a_snapshot_pauses_until_it_is_through() -> None:
 
 
 @pytest.mark.parametrize(("index", "news", "match", "following"), [(2, False, 3, 5), (4, True, 4, 5), (7, True, 7, 8)])
-def test_an_acknowledgement_moves_match_and_never_back(index: int, news: bool, match: int, following: int) -> None:
+def test_match_index_is_monotonic(index: int, news: bool, match: int, following: int) -> None:
     acked = progress()
     assert acked.try_update(index) is news
     assert (acked.match, acked.next) == (match, following)
@@ -94,19 +94,17 @@ def test_an_acknowledgement_moves_match_and_never_back(index: int, news: bool, m
         (Flow.REPLICATE, 3, 3, False, 5),
     ],
 )
-def test_a_refusal_moves_next_but_not_below_match(
-    flow: Flow, rejected: int, hint: int, news: bool, following: int
-) -> None:
+def test_rejection_keeps_next_above_match(flow: Flow, rejected: int, hint: int, news: bool, following: int) -> None:
     refused = progress(flow=flow)
     assert refused.try_decrease(rejected, hint) is news
     assert refused.next == following
 
 
-def test_the_commit_index_is_told_once() -> None:
-    told = progress(match=4, following=8, flow=Flow.REPLICATE)
-    assert told.can_bump_commit(5)
-    told.sent_commit = 7
-    assert not told.can_bump_commit(9)
+def test_commit_index_is_sent_once() -> None:
+    results = progress(match=4, following=8, flow=Flow.REPLICATE)
+    assert results.can_bump_commit(5)
+    results.sent_commit = 7
+    assert not results.can_bump_commit(9)
 
 
 def group(voters: set[int], outgoing: set[int] = frozenset()) -> Tracker:  # type: ignore[assignment]
@@ -136,7 +134,7 @@ def test_a_second_vote_of_a_member_does_not_count() -> None:
     assert tracker.record_vote(2, False) is Vote.LOST
 
 
-def test_a_quorum_is_active_when_both_halves_were_heard() -> None:
+def test_active_quorum_needs_both_halves() -> None:
     for halves in (({1, 2, 3}, {3, 4, 5}), ({3, 4, 5}, {1, 2, 3})):
         tracker = group(*halves)
         for member in (1, 2, 4):
@@ -162,10 +160,10 @@ def test_a_quorum_is_active_when_both_halves_were_heard() -> None:
         (Flow.PROBE, lambda each: each.try_decrease(7, 5), (Flow.PROBE, 9, True, 8)),
     ],
 )
-def test_what_is_sent_next_and_which_commit_index_may_have_arrived(
+def test_next_and_sent_commit_after_transitions(
     flow: Flow, step: Callable[[Progress], object], after: tuple[Flow, int, bool, int]
 ) -> None:
-    """The member has 3, was sent up to 8 and told that all of it is committed, and gets nothing for now."""
+    """The member has entry 3, was sent entries and commit index up to 8, and is paused."""
     member = progress(match=3, following=9, flow=flow)
     member.flow_paused, member.sent_commit, member.pending_snapshot = True, 8, 6
     member.inflights.add(8, 10)
@@ -177,7 +175,7 @@ def test_what_is_sent_next_and_which_commit_index_may_have_arrived(
 @pytest.mark.parametrize(
     ("sent_commit", "index", "is_news"), [(5, 5, False), (5, 6, True), (6, 9, True), (7, 9, False)]
 )
-def test_a_commit_index_is_news_for_entries_that_were_sent(sent_commit: int, index: int, is_news: bool) -> None:
+def test_can_bump_commit(sent_commit: int, index: int, is_news: bool) -> None:
     member = progress(following=8)
     member.sent_commit = sent_commit
     assert member.can_bump_commit(index) is is_news

@@ -20,7 +20,7 @@ RULE = "----"
 
 @dataclass(slots=True)
 class Directive:
-    """One command with what it has to print."""
+    """One command and its expected output."""
 
     line: int
     command: str
@@ -37,7 +37,7 @@ class Directive:
         return values[0] if values else default
 
     def flag(self, name: str) -> bool:
-        """Whether an option says true."""
+        """Whether an option is true."""
         return self.option(name, "false").lower() in ("true", "t", "1")
 
 
@@ -95,7 +95,7 @@ def _command(line: int, text: str) -> Directive:
 
 
 def _words(text: str) -> Iterator[str]:
-    """Words at spaces, except those inside parentheses."""
+    """Splits at spaces outside parentheses."""
     word, depth = "", 0
     for character in text + " ":
         depth += (character == "(") - (character == ")")

@@ -29,25 +29,24 @@ FREE_TEXT = re.compile(r"\s*(DEBUG|INFO|WARN|ERROR|FATAL)( |$)")
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """How one directive went."""
+    """The result of one directive."""
 
     file: Path
     directive: Directive
     output: str
 
     @property
-    def wanted(self) -> list[str]:
-        """The lines that count of what was expected."""
+    def expected(self) -> list[str]:
+        """The expected lines that are compared."""
         return _lines(self.directive.expected)
 
     @property
     def passed(self) -> bool:
-        """Whether the lines that count are the same."""
-        return _lines(self.output) == self.wanted
+        return _lines(self.output) == self.expected
 
     def difference(self) -> str:
-        """What differs, for people."""
-        lines = difflib.unified_diff(self.wanted, _lines(self.output), "expected", "given", lineterm="")
+        """A readable diff."""
+        lines = difflib.unified_diff(self.expected, _lines(self.output), "expected", "given", lineterm="")
         return f"{self.file}:{self.directive.line}: {self.directive.command}\n" + "\n".join(lines)
 
 
@@ -56,20 +55,20 @@ def _lines(text: str) -> list[str]:
     return [] if kept == ["ok"] else kept
 
 
-def run_folder(folder: Path) -> Iterator[Outcome]:
-    """Every case of a folder."""
+def run_directory(directory: Path) -> Iterator[Outcome]:
+    """Runs every case in a directory."""
     makers: dict[str, Callable[[], Runner]] = {
         "quorum": lambda: quorum_case,
         "confchange": conf_change_cases,
         "interaction": lambda: Group().run,
     }
     for name, make in makers.items():
-        for file in sorted((folder / name).glob("*.txt")):
+        for file in sorted((directory / name).glob("*.txt")):
             yield from run_file(file, make())
 
 
 def run_file(file: Path, runner: Runner) -> Iterator[Outcome]:
-    """Every directive of a file; a crash of ours fails the directive."""
+    """Runs every directive in a file. An exception fails the directive."""
     for directive in parse(file.read_text()):
         try:
             output = runner(directive)
@@ -112,7 +111,7 @@ def quorum_case(directive: Directive) -> str:
 
 
 def _bars(members: list[int], acked: Mapping[int, int]) -> str:
-    """Each member's index as a bar: the longer, the more members are behind it."""
+    """Draws each member's index as a bar, whose length is the number of members behind it."""
     if not members:
         return "<empty majority quorum>"
     width = len(members)
@@ -130,7 +129,7 @@ def _bars(members: list[int], acked: Mapping[int, int]) -> str:
 
 
 def conf_change_cases() -> Runner:
-    """`simple`, `enter-joint [autoleave=true]`, `leave-joint`, each on what the ones before left."""
+    """Runs `simple`, `enter-joint [autoleave=true]` and `leave-joint`, each on the previous result."""
     tracker, last_index = Tracker(10), -1
 
     def run(directive: Directive) -> str:
@@ -157,11 +156,11 @@ def conf_change_cases() -> Runner:
 
 
 def main(arguments: list[str]) -> int:
-    """Run a folder; the exit status says whether all cases passed."""
+    """Runs a directory. The exit status is 0 if all cases passed."""
     if len(arguments) != 1 or not Path(arguments[0]).is_dir():
         sys.stderr.write("usage: python -m tests.consensus.vectors FOLDER\n")
         return 2
-    outcomes = list(run_folder(Path(arguments[0])))
+    outcomes = list(run_directory(Path(arguments[0])))
     failed = [outcome for outcome in outcomes if not outcome.passed]
     for outcome in failed:
         sys.stdout.write(outcome.difference() + "\n\n")

@@ -105,7 +105,7 @@ def test_damaged_index_is_ignored_without_indexes(restore):
         (["-i", "logs", "-i", "shop.order"], {}, 1, "does not have shop.order."),
         (["-i", "logs", "-i", "ship"], {}, 1, "does not have ship."),
         (["-i", "ship"], {}, 1, "does not have ship."),
-        (["--as", "ship=other"], {}, 2, "ship is given another name"),
+        (["--as", "ship=other"], {}, 2, "ship is renamed"),
         (["--as", "shop.orders=shop.empty"], {}, 2, "would both become shop.empty"),
         (["--as", "shop.orders=test.there"], {}, 1, "Table 'test.there' already exists, run with --force"),
         (["--as", "shop.orders=test.there", "--force"], {}, 1, "different primary key: name (expected: id)"),
@@ -123,7 +123,7 @@ def test_early_errors_leave_the_server_unchanged(restore, form, way, flags, chan
 
 @pytest.mark.parametrize(
     ("flags", "code", "why"),
-    [(["-i", "logs", "-i", "ship"], 1, "does not have ship."), (["--as", "ship=a"], 2, "ship is given another name")],
+    [(["-i", "logs", "-i", "ship"], 1, "does not have ship."), (["--as", "ship=a"], 2, "ship is renamed")],
 )
 def test_late_error_in_a_pipe_leaves_nothing(restore, flags, code, why):
     server = FakeServer()

@@ -858,7 +858,7 @@ def test_colliding_or_misspelled_renames_are_rejected(server, tmp_path):
     whole = (tmp_path / "shop.tar").read_bytes()
     for renames, why in (
         ("shop.orders=shop.empty", "would both become shop.empty"),
-        ("ship=other", "ship is given another name"),
+        ("ship=other", "ship is renamed"),
     ):
         for archive, standard_input in ((tmp_path / "shop.tar", None), ("-", whole)):
             said = command(server, dump.restore, archive, "--as", renames, code=2, standard_input=standard_input)

@@ -204,7 +204,7 @@ def wal_segment(directory):
 
     head = SegmentHeader(b"log", 1, 0).encode()
     records = [record.Record(record.Kind.SEGMENT, 1, 0, head), record.Record(record.Kind.ENTRY, 1, 1, b"payload")]
-    first = record.encode_all(records, 1, 0)
+    first = b"".join(record.encode(one, 1, 0) for one in records)
     seeds = [first + record.encode(records[1], 1, len(first)) + bytes(40), head]
     parsers = [
         lambda data: record.decode(data, 1),

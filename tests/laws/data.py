@@ -1,4 +1,4 @@
-"""Random data for the laws: every kind of datum, in canonical form."""
+"""Hypothesis strategies for every kind of datum, in canonical form."""
 
 from __future__ import annotations
 

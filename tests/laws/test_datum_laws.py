@@ -1,4 +1,4 @@
-"""Laws of data: canonical form, text and merging."""
+"""Properties of datums: canonical form, JSON encoding and merging."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ from tests.laws.data import data, numbers
 
 
 @given(data)
-def test_what_is_canonical_stays_as_it_is(datum):
+def test_canonical_is_idempotent(datum):
     before = copy.deepcopy(datum)
     assert repr(canonical(copy.deepcopy(datum))) == repr(before)
 
 
 @given(data)
-def test_a_stored_row_reads_back_the_same_and_is_written_the_same(datum):
+def test_stored_row_round_trips(datum):
     row = dumps(datum)
     again = loads(row)
     assert repr(canonical(copy.deepcopy(again))) == repr(again)
@@ -51,7 +51,7 @@ def test_every_text_form_is_json_of_the_same_datum(datum):
 
 
 @given(st.one_of(st.integers(-(2**70), 2**70), st.floats(allow_nan=False, allow_infinity=False)))
-def test_numbers_are_ints_just_when_a_double_is_whole_and_exact(value):
+def test_exact_whole_numbers_are_ints(value):
     result = number(value)
     assert result == float(value)
     whole = float(value).is_integer() and abs(value) <= 2**53 and str(float(value)) != "-0.0"
@@ -59,12 +59,12 @@ def test_numbers_are_ints_just_when_a_double_is_whole_and_exact(value):
 
 
 @given(numbers)
-def test_a_number_s_text_has_the_same_value(value):
+def test_number_text_round_trips(value):
     assert float(json_text(value)) == value
 
 
 @given(st.floats(min_value=5e-324, allow_nan=False, allow_infinity=False))
-def test_the_digits_of_a_number_are_17_at_most_and_read_back(value):
+def test_numbers_have_at_most_17_digits(value):
     digits, place = digits_of(value)
     assert len(digits) <= 17
     assert digits[0] != "0"
@@ -72,9 +72,9 @@ def test_the_digits_of_a_number_are_17_at_most_and_read_back(value):
 
 
 @given(data, data)
-def test_merging_leaves_its_arguments_alone(left, right):
+def test_merge_does_not_mutate_arguments(left, right):
     before = copy.deepcopy((left, right))
-    with suppress(ReqlError):  # what would be no time or no geometry is refused
+    with suppress(ReqlError):  # an invalid time or geometry is rejected
         merge(left, right)
     assert (left, right) == before
 

@@ -1,4 +1,4 @@
-"""A process killed in the middle of applying: the log brings the engine to the state it would have had."""
+"""After a process is killed while applying, replaying the log restores the same state."""
 
 from __future__ import annotations
 
@@ -16,13 +16,14 @@ from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from tests.memory_engine import MemoryEngine
 from tests.state_hash import state_hash
+from tests.storage.scans import index_entries
 from tests.storage.storage_log import SMALL, delete, index_function, new_index, new_table, put
 
 ENTRIES = 6_000
 
 
 def history(seed: int) -> list[tuple[int, bytes]]:
-    """A log as any process would make it again from the same seed."""
+    """A deterministic log for the seed."""
     rng = Random(seed)
     first: list[Effect] = [(Kind.CREATE_DATABASE, "db-1", "test"), new_table(1), new_table(2), new_index(1, 3, "n")]
     log = [(1, encode(first, 1))]
@@ -40,9 +41,9 @@ def history(seed: int) -> list[tuple[int, bytes]]:
     return log
 
 
-def child(folder: str, seed: str) -> None:
-    """Applies the whole history with flushes and construction in between, and says how far it is."""
-    machine = Machine(RocksEngine(Path(folder), SMALL), index_function)
+def child(directory: str, seed: str) -> None:
+    """Applies the whole history, with flushes and index builds in between, and reports progress."""
+    machine = Machine(RocksEngine(Path(directory), SMALL), index_function)
     log = history(int(seed))
     for start in range(0, ENTRIES, 20):
         machine.apply(log[start : start + 20])
@@ -84,6 +85,6 @@ def test_kill_and_replay(tmp_path: Path, seed: int) -> None:
         while one.build_step(1.0):
             pass
     assert state_hash(machine.store) == state_hash(whole.store)
-    assert list(machine.store.scan_index(3)) == list(whole.store.scan_index(3))
+    assert list(index_entries(machine.store, 3)) == list(index_entries(whole.store, 3))
     assert [machine.store.count(table) for table in (1, 2)] == [len(list(whole.store.scan(table))) for table in (1, 2)]
     engine.close()

@@ -1,4 +1,4 @@
-"""Laws of the order: all its forms agree, and keys of bytes sort as the data do."""
+"""Properties of the ReQL order: all its forms agree, and encoded keys sort like their values."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def test_the_order_is_transitive(first, second, third):
 
 
 @given(st.one_of(st.lists(data, max_size=6), st.lists(numbers, max_size=6), st.lists(strings, max_size=6)))
-def test_sorting_by_many_keys_at_once_is_sorting_by_each(values):
+def test_sort_keys_matches_sort_key(values):
     marked = sorted(range(len(values)), key=lambda at: sort_keys(values)[at])
     assert marked == sorted(range(len(values)), key=lambda at: sort_key(values[at]))
 
@@ -59,7 +59,7 @@ def test_a_key_decodes_to_an_equal_datum(datum):
 
 
 @given(keys, st.binary(max_size=6), st.binary(max_size=3))
-def test_a_key_ends_where_it_ends_whatever_follows(datum, after, before):
+def test_key_end_is_independent_of_suffix(datum, after, before):
     raw = index_key_bytes(datum)
     assert key_end(before + raw + after, len(before)) == len(before) + len(raw)
     assert compare(key_from_bytes(raw + after), datum) == 0
@@ -80,5 +80,5 @@ def test_a_key_range_holds_what_lies_between(low, high, datum, low_open, high_op
 
 
 @given(st.binary(min_size=1, max_size=6).filter(lambda raw: raw.strip(b"\xff")), st.binary(max_size=6))
-def test_nothing_lies_between_a_prefix_and_its_end(prefix, other):
+def test_after_prefix_is_tight(prefix, other):
     assert (prefix <= other < after_prefix(prefix)) == other.startswith(prefix)

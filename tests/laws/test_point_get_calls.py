@@ -1,4 +1,4 @@
-"""How many Python functions a point get goes through, from a connection's bytes to the answer's, in a whole server."""
+"""Counts the Python calls of a point get in a whole server, from request bytes to response bytes."""
 
 import struct
 
@@ -19,17 +19,17 @@ MAX_FILES = 14
 
 
 class Wire:
-    """A transport that keeps what is written."""
+    """A transport that records what is written."""
 
     def __init__(self):
         self.written = []
-        self.told = None  # who waits for an answer
+        self.results = None  # waiting for a response
 
     def write(self, data):
         self.written.append(data)
-        if self.told is not None:
-            told, self.told = self.told, None
-            told.callback(None)
+        if self.results is not None:
+            results, self.results = self.results, None
+            results.callback(None)
 
     def close(self):
         pass
@@ -46,7 +46,7 @@ def frame(query):
 
 
 class Driver:
-    """A logged in connection without a socket."""
+    """An authenticated connection without a socket."""
 
     def __init__(self, assembly, user="admin"):
         self.wire = Wire()
@@ -60,13 +60,13 @@ class Driver:
         return orjson.loads(data[12:])["r"]
 
     async def run(self, query):
-        self.wire.told = answered = defer.Deferred()
+        self.wire.results = answered = defer.Deferred()
         self.connection.data_received(frame(query))
         await answered
         return self.answer()
 
     def calls_of(self, query):
-        """(the answer, the Python functions that were called until it was written)."""
+        """Returns the response and the Python functions called until it was written."""
         data, calls = frame(query), []
 
         def note(called, event, _):
@@ -91,19 +91,19 @@ async def test_a_point_get_takes_few_calls_in_few_files(server):
     await admin.run(r.grant("app", {"read": True, "write": True}))
     app = Driver(server, "app")
     try:
-        await look_at_point_gets(admin)
-        await look_at_point_gets(app)
+        await check_point_gets(admin)
+        await check_point_gets(app)
     finally:
         for driver in (admin, app):
             driver.connection.connection_lost(None)
 
 
-async def look_at_point_gets(driver):
+async def check_point_gets(driver):
     table = r.table("t")
     await driver.run(table.insert([{"id": key, "n": 1} for key in range(4)], conflict="replace"))
     for key in range(3):
         assert await driver.run(table.get(key)) == [{"id": key, "n": 1}]
-    assert await driver.run(table.get(3)["n"]) == [1]  # the row is in memory; the get itself is new, so it is parsed
+    assert await driver.run(table.get(3)["n"]) == [1]  # the row is cached, but the query is new and must be parsed
     for key in (2, 3):
         answer, calls = driver.calls_of(table.get(key))
         assert answer == [{"id": key, "n": 1}]

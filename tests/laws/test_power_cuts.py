@@ -1,7 +1,7 @@
-"""A power cut at any moment leaves a new folder whole or not at all, and whole once whoever makes it is done.
+"""After a power loss, a new directory is complete or absent, and complete once its creator has returned.
 
-What a cut leaves of the names in a folder are those that it had when it was last synced. One rule: whoever fills a
-folder and then gives it its name is tried here. RocksDB syncs its folders itself, unseen.
+A directory keeps the entries that it had at its last sync. All code that fills a directory and then renames it belongs
+here. RocksDB syncs its own directories, which this test cannot observe.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ from rewinddb.storage.bulk_load import BulkLoad
 from tests.backup.random_history import History
 
 Names = dict[int, dict[str, int]]
-"""By a folder's inode: what is in it, with the inodes."""
+"""Directory entries with their inodes, by the directory's inode."""
 
 
 class PowerCuts:
-    """Watches syncs of folders below `top`. `moments`: what a cut right after each of them leaves."""
+    """Observes directory syncs below `top`, and records what a power loss after each would leave."""
 
     def __init__(self, top: Path, patches: pytest.MonkeyPatch) -> None:
         self.top = top
@@ -49,7 +49,7 @@ class PowerCuts:
         patches.setattr(os_calls, "sync_file", watched)
 
     def left(self) -> set[str]:
-        """The names below `top` that a power cut leaves now."""
+        """The names below `top` that would survive a power loss now."""
         return self._below(self.top.stat().st_ino, "")
 
     def _below(self, inode: int, path: str) -> set[str]:
@@ -89,12 +89,12 @@ def restore(top: Path, work: Path) -> None:
     )
 
 
-def is_of_rocksdb(folder: Path, top: Path) -> bool:
-    return folder.parent != top and (folder / "CURRENT").exists()
+def is_of_rocksdb(directory: Path, top: Path) -> bool:
+    return directory.parent != top and (directory / "CURRENT").exists()
 
 
 @pytest.mark.parametrize("make", [bulk_load, snapshot_of_another_server, restore])
-def test_a_new_folder_is_whole_or_not_there(
+def test_new_directory_is_complete_or_absent(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, make: Callable[[Path, Path], None]
 ) -> None:
     top, work = tmp_path / "top", tmp_path / "work"

@@ -1,4 +1,4 @@
-"""Laws of times and binaries."""
+"""Properties of the TIME and BINARY pseudo-types."""
 
 from __future__ import annotations
 
@@ -14,38 +14,38 @@ from rewinddb.model.pseudo_binary import binary_bytes, encode_base64, make_binar
 offsets = st.integers(-12 * 60, 14 * 60).map(
     lambda minutes: f"{'-' if minutes < 0 else '+'}{abs(minutes) // 60:02}:{abs(minutes) % 60:02}"
 )
-moments = st.datetimes(datetime(1500, 1, 1), datetime(9998, 12, 31)).map(
-    lambda moment: moment.replace(microsecond=moment.microsecond // 1000 * 1000)
+instants = st.datetimes(datetime(1500, 1, 1), datetime(9998, 12, 31)).map(
+    lambda instant: instant.replace(microsecond=instant.microsecond // 1000 * 1000)
 )
 
 
-def time_of(moment, zone):
-    seconds = moment.second + moment.microsecond / 1e6
-    return pseudo_time.from_parts(moment.year, moment.month, moment.day, moment.hour, moment.minute, seconds, zone)
+def time_of(instant, zone):
+    seconds = instant.second + instant.microsecond / 1e6
+    return pseudo_time.from_parts(instant.year, instant.month, instant.day, instant.hour, instant.minute, seconds, zone)
 
 
-@given(moments, offsets)
-def test_a_time_knows_the_parts_it_was_made_of(moment, zone):
-    time = time_of(moment, zone)
+@given(instants, offsets)
+def test_time_parts_round_trip(instant, zone):
+    time = time_of(instant, zone)
     for part in ("year", "month", "day"):
-        assert pseudo_time.portion_of(part)(time) == getattr(moment, part)
-    assert pseudo_time.portion_of("hours")(time) == moment.hour
-    assert pseudo_time.portion_of("minutes")(time) == moment.minute
-    assert pseudo_time.portion_of("day_of_week")(time) == moment.isoweekday()
-    assert pseudo_time.portion_of("day_of_year")(time) == moment.timetuple().tm_yday
+        assert pseudo_time.portion_of(part)(time) == getattr(instant, part)
+    assert pseudo_time.portion_of("hours")(time) == instant.hour
+    assert pseudo_time.portion_of("minutes")(time) == instant.minute
+    assert pseudo_time.portion_of("day_of_week")(time) == instant.isoweekday()
+    assert pseudo_time.portion_of("day_of_year")(time) == instant.timetuple().tm_yday
 
 
-@given(moments, offsets)
-def test_a_time_s_epoch_is_that_of_the_standard_library(moment, zone):
-    time = time_of(moment, zone)
+@given(instants, offsets)
+def test_epoch_matches_standard_library(instant, zone):
+    time = time_of(instant, zone)
     minutes = int(zone[1:3]) * 60 + int(zone[4:])
-    utc = moment - timedelta(minutes=-minutes if zone[0] == "-" else minutes)
+    utc = instant - timedelta(minutes=-minutes if zone[0] == "-" else minutes)
     assert round(time["epoch_time"] * 1000) == (utc - datetime(1970, 1, 1)) // timedelta(milliseconds=1)
 
 
-@given(moments, offsets)
-def test_iso8601_text_reads_back_as_the_same_time(moment, zone):
-    time = time_of(moment, zone)
+@given(instants, offsets)
+def test_iso8601_text_reads_back_as_the_same_time(instant, zone):
+    time = time_of(instant, zone)
     if zone != "-00:00":
         assert pseudo_time.from_iso8601(pseudo_time.to_iso8601(time)) == time
         assert datetime.fromisoformat(pseudo_time.to_iso8601(time)).astimezone(UTC) is not None
@@ -56,22 +56,22 @@ def test_iso8601_text_reads_back_as_the_same_time(moment, zone):
     st.one_of(st.just(""), st.from_regex(r"\A\.[0-9]{1,6}\Z")),
     offsets,
 )
-def test_the_form_that_drivers_write_is_read_as_any_other(moment, fraction, zone):
-    """It goes a short way; a zone without a colon is read letter by letter."""
-    text = moment.replace(microsecond=0).isoformat() + fraction
+def test_iso8601_fast_path_matches_general_parser(instant, fraction, zone):
+    """A zone without a colon forces the general parser."""
+    text = instant.replace(microsecond=0).isoformat() + fraction
     if zone != "-00:00":
         assert pseudo_time.from_iso8601(text + zone) == pseudo_time.from_iso8601(text + zone.replace(":", ""))
 
 
-@given(moments, offsets)
-def test_a_day_and_the_time_of_day_make_the_time(moment, zone):
-    time = time_of(moment, zone)
+@given(instants, offsets)
+def test_a_day_and_the_time_of_day_make_the_time(instant, zone):
+    time = time_of(instant, zone)
     again = pseudo_time.add_seconds(pseudo_time.start_of_day(time), pseudo_time.time_of_day(time))
     assert abs(pseudo_time.difference(again, time)) <= 0.001
 
 
 @given(st.floats(-1e11, 1e11), offsets)
-def test_a_valid_time_is_in_its_one_form(epoch, zone):
+def test_valid_time_is_normalized(epoch, zone):
     time = pseudo_time.make_time(epoch, zone)
     assert pseudo_time.validated(dict(time)) == time
     raw = {"$reql_type$": "TIME", "epoch_time": epoch, "timezone": zone}
@@ -80,7 +80,7 @@ def test_a_valid_time_is_in_its_one_form(epoch, zone):
 
 
 @given(st.binary(max_size=400))
-def test_base64_gives_the_bytes_back_with_or_without_padding_and_line_breaks(raw):
+def test_base64_padding_and_line_breaks_are_optional(raw):
     datum, text = make_binary(raw), encode_base64(raw)
     assert binary_bytes(datum) == raw
     assert all(len(line) <= 76 for line in text.split("\r\n"))
@@ -89,7 +89,7 @@ def test_base64_gives_the_bytes_back_with_or_without_padding_and_line_breaks(raw
         assert checked_object({"$reql_type$": "BINARY", "data": written}) == datum
 
 
-def test_bits_of_base64_that_belong_to_no_byte_make_no_other_binary():
+def test_unused_base64_bits_are_ignored():
     assert [checked_object({"$reql_type$": "BINARY", "data": text})["data"] for text in ("QR", "QQ==", "QUJ")] == [
         "QQ==",
         "QQ==",

@@ -1,4 +1,4 @@
-"""Laws of applying: any engine, any chunking, any crash and replay come to the same state."""
+"""Properties of the state machine: any engine, batching, crash and replay give the same state."""
 
 from __future__ import annotations
 
@@ -30,6 +30,7 @@ from rewinddb.storage.sindex import entry_keys
 from tests.example_counts import examples
 from tests.memory_engine import MemoryEngine
 from tests.state_hash import state_hash
+from tests.storage.scans import index_entries
 from tests.storage.storage_log import (
     NEW_DATABASE,
     SMALL,
@@ -91,7 +92,7 @@ def feed(machine: Machine, entries: Entries, cuts: list[int]) -> None:
 
 
 def check(machine: Machine) -> None:
-    """Counts are exact, and every finished index is what its rows say."""
+    """Checks that counts are exact and that every ready index matches its rows."""
     store = machine.store
     for table in store.catalog.tables.values():
         rows = list(store.scan(table.table_id))
@@ -102,7 +103,7 @@ def check(machine: Machine) -> None:
                 expected = sorted(
                     (e[5:], key) for key, row in rows for e in entry_keys(b"i0000", keys_of_text(function, row), key)
                 )
-                assert list(store.scan_index(index.index_id)) == expected
+                assert list(index_entries(store, index.index_id)) == expected
     assert store.catalog.databases == Machine(machine.engine).catalog.databases
 
 
@@ -111,17 +112,17 @@ def state(machine: Machine) -> tuple[str, Any, int]:
 
 
 def on_rocks(work: Callable[[Engine], Any]) -> Any:
-    folder = Path(tempfile.mkdtemp(prefix="machine-laws-"))
-    engine = RocksEngine(folder / "db", SMALL)
+    directory = Path(tempfile.mkdtemp(prefix="machine-laws-"))
+    engine = RocksEngine(directory / "db", SMALL)
     try:
         return work(engine)
     finally:
         engine.close()
-        shutil.rmtree(folder)
+        shutil.rmtree(directory)
 
 
 @given(HISTORIES)
-def test_packed_rows_are_as_many_single_rows(entries: Entries) -> None:
+def test_packed_rows_equal_single_rows(entries: Entries) -> None:
     packed, single = Machine(MemoryEngine(), index_function), Machine(MemoryEngine(), index_function)
     feed(packed, entries, [])
     feed(single, [(at, encode(decode(payload).effects, 5) if payload else b"") for at, payload in entries], [])
@@ -186,14 +187,14 @@ PROPOSED = st.lists(st.tuples(ROWS_OR_PACKED, st.sampled_from(["came", "was repl
 
 
 @given(PROPOSED, CUTS, st.integers(0, 5))
-def test_what_was_proposed_and_what_is_decoded_give_the_same_state(
+def test_cached_and_decoded_payloads_give_same_state(
     proposed: list[tuple[list[Effect], str]], cuts: list[int], ahead: int
 ) -> None:
     machine, model = Machine(MemoryEngine(), index_function), Machine(MemoryEngine(), index_function)
-    told: list[tuple[Machine, Any]] = []
+    results: list[tuple[Machine, Any]] = []
     for one in (machine, model):
-        one.watched.add(1)  # packed rows of others are put without a look at each
-        one.on_changes = lambda *what, one=one: told.append((one, what))
+        one.watched.add(1)  # packed rows of other tables take the bulk path
+        one.on_changes = lambda *what, one=one: results.append((one, what))
     first = (1, encode([NEW_DATABASE, new_table(1), new_table(2), new_index(1, 7, "n")], 1))
     entries = [first]
     for index, (effects, fate) in enumerate(proposed, 2):
@@ -201,7 +202,7 @@ def test_what_was_proposed_and_what_is_decoded_give_the_same_state(
         assert decode_stored(payload) == Batch(index, effects)
         made = [with_rows(effect, *packed_contents(effect)) if effect[0] == PUT_ROWS else effect for effect in effects]
         machine.note_proposed(index, payload, Batch(index, made))
-        if fate == "was replaced":  # by another leader's entry, which this server may have proposed, too
+        if fate == "was replaced":  # replaced by another leader's entry, which this server may also have proposed
             payload = encode([put(1, b"other", id="other", n=index)], 77)
             if index % 2:
                 machine.note_proposed(index, payload, decode(payload))
@@ -211,10 +212,10 @@ def test_what_was_proposed_and_what_is_decoded_give_the_same_state(
     feed(machine, entries, cuts)
     feed(model, [(index, bytes(bytearray(payload))) for index, payload in entries], cuts)
     assert state(machine) == state(model)
-    assert [what for one, what in told if one is machine] == [what for one, what in told if one is model]
+    assert [what for one, what in results if one is machine] == [what for one, what in results if one is model]
 
 
-def test_an_entry_that_another_leader_put_there_is_decoded() -> None:
+def test_entry_of_another_leader_is_decoded() -> None:
     machine = Machine(MemoryEngine(), index_function)
     machine.apply([(1, encode([NEW_DATABASE, new_table(1)], 1))])
     mine, theirs = [put(1, b"a", id="mine")], [put(1, b"a", id="theirs")]
@@ -225,7 +226,7 @@ def test_an_entry_that_another_leader_put_there_is_decoded() -> None:
 
 
 class Ticks:
-    """A clock that lets a slice of construction do a few rows."""
+    """A clock that lets an index build process a few rows per step."""
 
     now = 0.0
 
@@ -235,7 +236,7 @@ class Ticks:
 
 
 @given(HISTORIES, st.lists(st.integers(0, 6), min_size=1, max_size=40))
-def test_indexes_are_right_whenever_construction_works(entries: Entries, budgets: list[int]) -> None:
+def test_indexes_are_correct_for_any_build_schedule(entries: Entries, budgets: list[int]) -> None:
     machine = Machine(MemoryEngine(), index_function, Ticks())
     for number, entry in enumerate(entries):
         machine.apply([entry])
@@ -250,7 +251,7 @@ def test_indexes_are_right_whenever_construction_works(entries: Entries, budgets
 
 
 @given(HISTORIES, st.integers(0, 41))
-def test_a_view_does_not_move(entries: Entries, taken: int) -> None:
+def test_view_is_immutable(entries: Entries, taken: int) -> None:
     machine = Machine(MemoryEngine(), index_function)
     machine.apply(entries[:taken])
     view = machine.store.view()

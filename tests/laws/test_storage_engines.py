@@ -1,4 +1,4 @@
-"""The disk engine does what the reference model does, under any mix of operations."""
+"""The RocksDB engine matches the reference model under any mix of operations."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ ENTRIES = st.text("ab", max_size=4).map(lambda tail: b"i0001" + tail.encode())  
 KEYS = st.one_of(ROWS, ENTRIES)
 RANGES = st.one_of(
     st.tuples(ROWS, ROWS), st.tuples(OF_A_TABLE, OF_A_TABLE), st.tuples(ENTRIES, ENTRIES)
-)  # what lies between the two is the engine's
+)  # keys between the two are engine metadata
 VALUES = st.one_of(st.none(), st.binary(max_size=40))
 LOWEST, HIGHEST = b"r", b"s"
 
@@ -36,8 +36,8 @@ def everything(reader: Reader) -> list[tuple[bytes, bytes]]:
     return [*scan(reader, b"i", b"j"), *scan(reader, LOWEST, HIGHEST)]
 
 
-class RowsInRing(RocksSettings):
-    """A tiny cache set up as a large one: rows that do not fit into `row_cache` are in `cache_buffer`."""
+class BufferedRowsSettings(RocksSettings):
+    """A tiny cache configured like a large one, so that rows overflow into `cache_buffer`."""
 
     recent_bytes = 20_000
     buffers_rows = True
@@ -50,10 +50,10 @@ class Engines(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.folder = Path(tempfile.mkdtemp(prefix="engine-laws-"))
+        self.directory = Path(tempfile.mkdtemp(prefix="engine-laws-"))
         self.settings = self.settings_class(cache_bytes=1 << 20, memtable_bytes=64 << 10)
         self.model = MemoryEngine()
-        self.disk = RocksEngine(self.folder / "db", self.settings)
+        self.disk = RocksEngine(self.directory / "db", self.settings)
         self.views: list[tuple[View, View]] = []
         self.copies = 0
 
@@ -82,7 +82,7 @@ class Engines(RuleBasedStateMachine):
 
     @rule()
     def get_what_is_there(self) -> None:
-        """Most of it twice: what was read before comes from memory, until there is too much of it."""
+        """Reads most keys twice, so that the second read hits the cache."""
         keys, values = self.model.scan_chunk(LOWEST, HIGHEST, 1000)
         for _ in range(2):
             assert [self.disk.get(key) for key in keys] == values
@@ -108,7 +108,7 @@ class Engines(RuleBasedStateMachine):
     def reopen(self) -> None:
         self.close_views()
         self.disk.close()
-        self.disk = RocksEngine(self.folder / "db", self.settings)
+        self.disk = RocksEngine(self.directory / "db", self.settings)
 
     @rule(cache_bytes=st.sampled_from([1 << 18, 1 << 20, 4 << 20]))
     def have_other_caches(self, cache_bytes: int) -> None:
@@ -132,7 +132,7 @@ class Engines(RuleBasedStateMachine):
     @precondition(lambda self: self.copies < 3)
     def checkpoint(self) -> None:
         self.copies += 1
-        copy = self.folder / f"copy{self.copies}"
+        copy = self.directory / f"copy{self.copies}"
         assert self.disk.checkpoint(copy) == self.model.applied_index
         reader = RocksReader(copy, self.settings)
         assert everything(reader) == everything(self.model)
@@ -161,7 +161,7 @@ class Engines(RuleBasedStateMachine):
 
     @invariant()
     def lookups_agree(self) -> None:
-        """Those of the step before may be in memory. Ranges that begin as a lookup does, or end so, are none."""
+        """Lookups of the previous step may be cached. Also scans ranges that share one bound with a lookup."""
         lookups = [(under, after_prefix(under)) for under in (b"i0001", b"i0001a", b"i0001b", b"i0001aa")]
         others = [(b"i0001a", b"i0001c"), (b"i0001a", b"i0001ab"), (b"i0001aa", b"i0001bb"), (b"i0001b", b"i0001bab")]
         for low, high in lookups + others:
@@ -169,7 +169,7 @@ class Engines(RuleBasedStateMachine):
 
     @invariant()
     def tables_and_indexes_agree(self) -> None:
-        """What the step before has passed over may be remembered."""
+        """The previous step may have recorded tombstone ranges."""
         for prefix in (b"i0001", b"r0001"):
             for reverse in (False, True):
                 expected = self.model.scan_chunk(prefix, after_prefix(prefix), 50, reverse)
@@ -178,15 +178,15 @@ class Engines(RuleBasedStateMachine):
     def teardown(self) -> None:
         self.close_views()
         self.disk.close()
-        shutil.rmtree(self.folder)
+        shutil.rmtree(self.directory)
 
 
-class EnginesWithRowsInRing(Engines):
-    settings_class = RowsInRing
+class EnginesWithBufferedRows(Engines):
+    settings_class = BufferedRowsSettings
 
 
 class EnginesThatRememberGaps(Engines):
-    """Every step of a scan is slow here, so that all that is passed over is remembered."""
+    """Every scan step counts as slow, so all empty ranges are recorded."""
 
     def __init__(self) -> None:
         self._slowness = pytest.MonkeyPatch()
@@ -203,7 +203,7 @@ class EnginesThatRememberGaps(Engines):
 
 TestEngines = Engines.TestCase
 TestEngines.settings = settings(max_examples=examples(25), stateful_step_count=25)
-TestEnginesWithRowsInRing = EnginesWithRowsInRing.TestCase
-TestEnginesWithRowsInRing.settings = TestEngines.settings
+TestEnginesWithBufferedRows = EnginesWithBufferedRows.TestCase
+TestEnginesWithBufferedRows.settings = TestEngines.settings
 TestEnginesThatRememberGaps = EnginesThatRememberGaps.TestCase
 TestEnginesThatRememberGaps.settings = TestEngines.settings

@@ -1,4 +1,4 @@
-"""Hostile bytes on the driver port: nothing raises, every answer is well formed, nothing grows without bound."""
+"""Malformed bytes on the driver port: no exception escapes, responses are well formed, and memory is bounded."""
 
 import json
 import random
@@ -195,7 +195,7 @@ def test_mutated_handshakes(seed):
 
 @settings(max_examples=examples(200))
 @given(st.binary(max_size=200), st.lists(st.binary(max_size=3000), max_size=4))
-def test_a_handshake_takes_any_bytes_and_keeps_few(start, more):
+def test_handshake_buffers_little_for_any_input(start, more):
     login = UserDirectory({"admin": passwordless_admin()}.get, b"secret", lambda: 0.0)
     talk = Handshake(login, lambda size: b"n" * size, "10.0.0.1")
     ended = False

@@ -1,4 +1,4 @@
-"""Grisu2 as Loitsch's paper tells it, digit by digit: what `model.grisu` has to give."""
+"""The reference implementation of Grisu2, digit by digit as in Loitsch's paper."""
 
 from __future__ import annotations
 

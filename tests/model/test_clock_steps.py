@@ -1,4 +1,4 @@
-"""What the log tells of its own time."""
+"""Deriving corrected timestamps from recorded clock steps."""
 
 from __future__ import annotations
 
@@ -20,28 +20,28 @@ HOUR = 3_600_000
 DAY = 24 * HOUR
 
 
-def test_a_clock_that_was_ahead_and_set_right_was_ahead_all_the_time():
+def test_backward_step_marks_whole_period_as_ahead():
     wrong = skewed_ranges([ClockStep(1, 40, 50, -HOUR)])
     assert [corrected_ms(wrong, index, 5 * HOUR) for index in (1, 50, 51)] == [4 * HOUR, 4 * HOUR, 5 * HOUR]
 
 
-def test_a_machine_that_stood_still_was_behind_only_after_that():
+def test_forward_step_marks_only_time_after_pause():
     wrong = skewed_ranges([ClockStep(1, 40, 50, HOUR)])
     assert [corrected_ms(wrong, index, HOUR) for index in (39, 40, 50, 51)] == [HOUR, 2 * HOUR, 2 * HOUR, HOUR]
 
 
-def test_a_wrong_leap_that_was_believed_and_taken_back():
+def test_jump_followed_by_its_reversal():
     for by_ms in (HOUR, -HOUR):
         steps = [ClockStep(1, 40, 50, by_ms), ClockStep(51, 60, 70, -by_ms + 900)]
         assert skewed_ranges(steps) == [SkewedRange(51, 70, by_ms - 900), SkewedRange(1, 50, -900)]
 
 
-def test_several_wrong_clocks_until_the_first_one_was_right_after_all():
+def test_several_steps_returning_to_first_setting():
     steps = [ClockStep(1, 40, 50, -HOUR), ClockStep(51, 60, 70, DAY), ClockStep(71, 80, 90, HOUR - DAY)]
     assert skewed_ranges(steps) == [SkewedRange(71, 90, DAY - HOUR), SkewedRange(51, 70, -HOUR), SkewedRange(1, 50, 0)]
 
 
-def test_a_clock_that_was_ahead_and_set_right_in_two_steps():
+def test_correction_in_two_steps():
     steps = [ClockStep(1, 40, 50, -DAY), ClockStep(51, 60, 70, -HOUR)]
     assert skewed_ranges(steps) == [SkewedRange(51, 70, HOUR), SkewedRange(1, 50, DAY + HOUR)]
     apart = [ClockStep(1, 40, 50, -DAY), ClockStep(55, 60, 70, -HOUR)]
@@ -50,7 +50,7 @@ def test_a_clock_that_was_ahead_and_set_right_in_two_steps():
     )
 
 
-def test_the_catalog_tells_the_steps_again():
+def test_steps_round_trip_through_catalog():
     steps = [ClockStep(1, 40, 50, -HOUR), ClockStep(51, 60, 70, 5)]
     catalog, effects = Catalog(), []
     for step in steps:
@@ -61,11 +61,11 @@ def test_the_catalog_tells_the_steps_again():
 
 def test_only_the_newest_steps_are_kept():
     known = {f"{index:016x}": {} for index in range(MAX_STEPS)}
-    [gone, told] = step_effects(known, ClockStep(900, 900, 900, HOUR))
-    assert gone == (Kind.DELETE_SYSTEM, CLOCK_STEPS, f"{0:016x}") and told[2] == f"{900:016x}"
+    [gone, results] = step_effects(known, ClockStep(900, 900, 900, HOUR))
+    assert gone == (Kind.DELETE_SYSTEM, CLOCK_STEPS, f"{0:016x}") and results[2] == f"{900:016x}"
 
 
-def test_documents_that_are_no_steps_are_left_out():
+def test_invalid_step_documents_are_skipped():
     right = {"first_index": 1, "doubted_index": 2, "last_index": 3, "by_ms": 4}
     assert len(parse_steps([right])) == 1
     assert (

@@ -1,4 +1,4 @@
-"""Data as it comes in and goes out."""
+"""Parsing, canonicalizing, encoding and merging datums."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ LITERAL = "$reql_type$"
     ("given", "expected"),
     [("1.0", "1"), ("-0.0", "-0.0"), ("9007199254740993", "9007199254740992"), ("1e3", "1000"), ("1.5", "1.5")],
 )
-def test_numbers_come_in_as_doubles(given, expected):
+def test_numbers_are_parsed_as_doubles(given, expected):
     assert repr(parse_json(given)) == expected
 
 
@@ -40,7 +40,7 @@ def test_numbers_must_be_finite(value, text):
         (-1e300, "Number not an integer (<-2^53): -1.0000000000000000525e+300"),
     ],
 )
-def test_whole_numbers_are_asked_for(value, message):
+def test_to_int(value, message):
     with pytest.raises(ReqlQueryLogicError) as caught:
         to_int(value)
     assert caught.value.message == message
@@ -62,7 +62,7 @@ def test_whole_numbers_are_asked_for(value, message):
         (MAXVAL, "MAXVAL"),
     ],
 )
-def test_types_have_rethinkdb_s_names(datum, name):
+def test_type_names_match_rethinkdb(datum, name):
     assert type_name(datum) == name
 
 
@@ -71,7 +71,7 @@ def test_only_binaries_have_a_raw_type_of_their_own():
     assert raw_type_name({LITERAL: "BINARY"}) == "PTYPE<BINARY>"
 
 
-def test_a_wrong_null_is_an_absence_and_a_wrong_value_is_not():
+def test_null_type_error_is_non_existence():
     with pytest.raises(ReqlNonExistenceError, match=r"^Expected type STRING but found NULL\.$"):
         expect(None, "STRING")
     with pytest.raises(ReqlQueryLogicError, match=r"^Expected type STRING but found NUMBER\.$"):
@@ -98,13 +98,13 @@ def test_a_wrong_null_is_an_absence_and_a_wrong_value_is_not():
         ({LITERAL: "GEOMETRY", "coordinates": 1}, "Expected type ARRAY but found NUMBER."),
     ],
 )
-def test_invalid_pseudo_types_are_refused_in_rethinkdb_s_words(datum, message):
+def test_invalid_pseudo_types_raise_rethinkdb_errors(datum, message):
     with pytest.raises(ReqlQueryLogicError) as caught:
         canonical(datum)
     assert caught.value.message == message
 
 
-def test_pseudo_types_come_into_their_one_form_at_any_depth():
+def test_nested_pseudo_types_are_normalized():
     datum = canonical(
         {"a": [{LITERAL: "BINARY", "data": " YQ\n"}, {LITERAL: "TIME", "epoch_time": 1.23456, "timezone": "Z"}]}
     )
@@ -123,7 +123,7 @@ def test_rows_are_json_with_sorted_keys():
     assert dumps({"b": 1, "a": -0.0, "é": "é"}) == '{"a":-0.0,"b":1,"é":"é"}'.encode()
 
 
-def test_rows_may_be_deeper_than_the_fast_printer_goes():
+def test_rows_may_exceed_orjson_depth():
     deep: list[object] = []
     for _ in range(400):
         deep = [deep]

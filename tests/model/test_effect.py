@@ -1,4 +1,4 @@
-"""Payloads of log entries: packed rows are many rows to whoever asks, and what is no batch is refused."""
+"""Log entry payloads: packed rows decode as single rows, and invalid payloads are rejected."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def packed(content: object) -> bytes:
     return zstandard.ZstdCompressor().compress(msgspec.msgpack.encode(content))
 
 
-def test_packed_rows_are_rows_to_whoever_asks() -> None:
+def test_packed_rows_decode_as_single_rows() -> None:
     rows = pack_rows(KEYS, ROWS)
     payload = encode([(PUT_ROWS, 7, rows)], 5)
     assert decode(payload) == Batch(5, [(PUT_ROW, 7, b"a", ROWS[0]), (PUT_ROW, 7, b"b", ROWS[1])])
@@ -38,7 +38,7 @@ def test_packed_rows_are_rows_to_whoever_asks() -> None:
 
 
 def test_only_entries_of_packed_rows_have_the_new_format() -> None:
-    """A reader that does not know them refuses those alone, and says so."""
+    """An older reader then rejects only those entries, with a clear error."""
     assert msgspec.msgpack.decode(encode([(PUT_ROWS, 7, b"")], 5))[0] == 2
     assert msgspec.msgpack.decode(encode([(PUT_ROW, 7, b"a", b"{}")], 5))[0] == 1
     assert msgspec.msgpack.decode(encode([], 5))[0] == 1
@@ -71,17 +71,17 @@ def test_the_new_format_holds_packed_rows_alone(effects: object) -> None:
         zstandard.ZstdCompressor().compress(b"\x91" * 100_000),
     ],
 )
-def test_what_is_no_packed_rows_is_refused(rows: bytes) -> None:
+def test_invalid_packed_rows_are_rejected(rows: bytes) -> None:
     with pytest.raises(Corrupt):
         unpack_rows(rows)
 
 
-def test_what_would_fill_the_memory_is_not_unpacked() -> None:
+def test_oversized_packed_rows_are_not_decompressed() -> None:
     bomb = zstandard.ZstdCompressor().compress(bytes(MAX_UNPACKED_BYTES + 1))
     assert len(bomb) < 100_000
     with pytest.raises(Corrupt, match="the limit"):
         unpack_rows(bomb)
 
 
-def test_no_rows_are_packed_rows_too() -> None:
+def test_empty_packed_rows() -> None:
     assert unpack_rows(pack_rows([], [])) == ([], [])

@@ -1,4 +1,4 @@
-"""What a person would not see is written out, on terminals and in logs."""
+"""Escaping invisible characters for terminals and logs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is kept takes the memory that is counted for it, and no room that an encoder reserved."""
+"""Retained values use only the memory that is accounted for, without an encoder's spare capacity."""
 
 import tracemalloc
 from collections.abc import Callable
@@ -9,13 +9,13 @@ from rewinddb.model.effect import PUT_ROW, encode
 from rewinddb.model.exact_bytes import compact_copy
 from rewinddb.reql.row_writer import stored_text
 
-HEAD_BYTES = 64  # of a bytes object, with what the allocator rounds up
+HEAD_BYTES = 64  # of a bytes object, including allocator rounding
 SIZES = [1, 50, 300, 500, 700, 3000, 10_000]
 
 
 def kept_bytes(make: Callable[[], bytes]) -> tuple[bytes, int]:
-    """What `make` gives, and how much memory there is more than before it was called."""
-    make()  # what Python keeps of a first call does not count
+    """Returns the result of `make` and the memory that it retained."""
+    make()  # exclude one-time allocations
     tracemalloc.start()
     try:
         before = tracemalloc.get_traced_memory()[0]
@@ -26,27 +26,27 @@ def kept_bytes(make: Callable[[], bytes]) -> tuple[bytes, int]:
 
 
 @pytest.mark.parametrize("size", SIZES)
-def test_a_stored_row_takes_its_own_length(size: int) -> None:
+def test_stored_row_has_no_spare_capacity(size: int) -> None:
     row = {"id": 1, "text": "x" * size}
     text, kept = kept_bytes(lambda: stored_text(row))
     assert kept <= len(text) + HEAD_BYTES
 
 
 @pytest.mark.parametrize("size", SIZES)
-def test_a_payload_takes_its_own_length(size: int) -> None:
+def test_payload_has_no_spare_capacity(size: int) -> None:
     effects = [(PUT_ROW, 1, b"key", b"x" * size)]
-    encode(effects, 0)  # the room for payloads is there once
+    encode(effects, 0)  # the encoding buffer is allocated once
     payload, kept = kept_bytes(lambda: encode(effects, 0))
     assert kept <= len(payload) + HEAD_BYTES
 
 
-def test_the_room_of_a_very_long_payload_is_not_kept() -> None:
+def test_large_encoding_buffer_is_not_pooled() -> None:
     effects = [(PUT_ROW, 1, b"key", b"x" * (4 << 20))]
     payload, kept = kept_bytes(lambda: encode(effects, 0))
     assert kept <= len(payload) + 1024
 
 
-def test_the_copy_is_the_same_bytes_elsewhere() -> None:
+def test_copy_is_equal_but_distinct() -> None:
     data = bytes(range(256))
     assert compact_copy(data) == data
     assert compact_copy(data) is not data

@@ -1,4 +1,4 @@
-"""Ranges of keys are cut where keys that are spread evenly would have to be."""
+"""Splitting key ranges, assuming uniformly distributed keys."""
 
 from itertools import pairwise
 
@@ -19,7 +19,7 @@ KEYS = st.one_of(
 
 
 @given(one=KEYS, other=KEYS, count=st.integers(1, 40), after=st.sampled_from([b"", b"\0"]))
-def test_marks_are_in_order_and_within_the_range(one, other, count, after):
+def test_split_points_are_ordered_and_in_range(one, other, count, after):
     low, high = sorted((one, other))
     marks = split_points(low + after, high, count)
     assert len(marks) < count
@@ -31,7 +31,7 @@ def sizes(keys, count):
     return [sum(low <= key < high for key in keys) for low, high in pairwise(marks)]
 
 
-def test_pieces_have_about_equal_sizes():
+def test_subranges_have_similar_sizes():
     numbers = [primary_key_bytes(number) for number in range(1000)]
     assert sizes(numbers, 4) == [250, 250, 250, 250]
     words = [primary_key_bytes(f"user{number:04}") for number in range(1000)]
@@ -40,7 +40,7 @@ def test_pieces_have_about_equal_sizes():
     assert max(sizes(uuids, 4)) <= 450
 
 
-def test_keys_of_different_length_are_cut_in_the_middle():
+def test_keys_of_different_length_split_in_the_middle():
     assert split_points(b"Sa", b"Sab", 2) == [b"Sa5"]
     [half] = split_points(b"S0999", b"S2", 2)
     assert b"S14" < half < b"S16"

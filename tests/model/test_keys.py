@@ -1,4 +1,4 @@
-"""What may be a key, and RethinkDB's words for what may not."""
+"""Valid keys, and RethinkDB's errors for invalid ones."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ POINT = {"$reql_type$": "GEOMETRY", "type": "Point", "coordinates": [0, 0]}
 @pytest.mark.parametrize(
     "key", ["k" * 127, "é" * 63, 0, -1.5, True, ["a" * 60, "b" * 60], [1] * 5, make_time(5), make_binary(b"k" * 120)]
 )
-def test_primary_keys_that_rethinkdb_takes(key):
+def test_valid_primary_keys(key):
     assert key_from_bytes(primary_key_bytes(key)) == key
 
 
@@ -40,20 +40,20 @@ def test_primary_keys_that_rethinkdb_takes(key):
         ([POINT], "Cannot use a geometry value as a key value in a primary or non-geospatial secondary index."),
     ],
 )
-def test_primary_keys_that_it_refuses(key, message):
+def test_invalid_primary_keys(key, message):
     with pytest.raises(ReqlError) as caught:
         primary_key_bytes(key)
     assert caught.value.message.startswith(message)
 
 
-def test_null_is_the_absence_of_a_key():
+def test_null_key_raises_non_existence():
     for make in (primary_key_bytes, index_key_bytes):
         for key in (None, [None]):
             with pytest.raises(ReqlNonExistenceError):
                 make(key)
 
 
-def test_the_same_moment_and_the_two_zeros_are_one_key():
+def test_equal_times_and_zeros_share_a_key():
     assert primary_key_bytes(make_time(1, "+05:00")) == primary_key_bytes(make_time(1))
     assert primary_key_bytes(-0.0) == primary_key_bytes(0)
     assert primary_key_bytes(1) != primary_key_bytes(True)
@@ -64,11 +64,11 @@ def test_index_keys_may_be_long_and_hold_nulls():
 
 
 @pytest.mark.parametrize("value", [None, {"a": 1}, [None], POINT, MINVAL, [MAXVAL]])
-def test_a_row_without_a_fit_value_is_not_in_the_index(value):
+def test_unindexable_value_has_no_index_key(value):
     assert index_keys(value, multi=False) == []
 
 
-def test_a_multi_index_has_a_key_for_each_fit_item():
+def test_multi_index_skips_unindexable_items():
     assert index_keys([1, None, "a", 1], multi=True) == [index_key_bytes(item) for item in (1, "a", 1)]
     assert index_keys("a", multi=True) == [index_key_bytes("a")]
     assert index_keys([1, "a"], multi=False) == [index_key_bytes([1, "a"])]

@@ -1,4 +1,4 @@
-"""Marks in the log: what was written is read again, from any entry on, and costs few bytes."""
+"""Origin marks: they round trip, can be read from any entry, and are compact."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ CLIENTS = [("anna", "10.0.0.1"), ("bob", "10.0.0.1"), ("anna", "::1")]
 TEXTS = ["r.table(…).insert(…)", "r.table(…).delete()", "", 'with "quotes" and ünicode']
 
 Written = list[tuple[int, list[Any], list[QueryEffects]]]
-"""(log index, effects as they are read again, what is to be read of them)"""
+"""(log index, decoded effects, expected result)"""
 
 
 class Log:
@@ -70,7 +70,7 @@ class Log:
 
 
 def plain(parts: list[QueryEffects]) -> list[QueryEffects]:
-    """Without the marks, of which a decoder makes lists."""
+    """Strips the marks, which decode as lists."""
     return [part._replace(effects=[effect[: 5 - effect[0]] for effect in part.effects]) for part in parts]
 
 
@@ -82,7 +82,7 @@ ENTRIES = st.lists(
 
 
 @given(st.lists(st.tuples(st.sampled_from(CLIENTS), st.sampled_from(TEXTS)), min_size=6, max_size=6), ENTRIES)
-def test_each_effect_is_read_as_its_querys(origins: list[Any], entries: list[Any]) -> None:
+def test_each_effect_is_attributed_to_its_query(origins: list[Any], entries: list[Any]) -> None:
     log = Log()
     queries = [WritingQuery(*client, text) for client, text in origins]
     chapters = [1]
@@ -95,7 +95,7 @@ def test_each_effect_is_read_as_its_querys(origins: list[Any], entries: list[Any
         assert log.read(first) == log.expected(first)
 
 
-def test_a_reader_that_begins_amid_a_chapter_takes_nobody_for_another() -> None:
+def test_reader_starting_mid_window_never_misattributes() -> None:
     log = Log()
     first, second = (WritingQuery(*client, TEXTS[0]) for client in CLIENTS[:2])
     log.write((first, [PUT], 1))
@@ -108,10 +108,10 @@ def test_a_reader_that_begins_amid_a_chapter_takes_nobody_for_another() -> None:
     (after_gap,) = reader.read(*log.entries[3][:2])
     assert after_gap.origin == Origin(
         *CLIENTS[0], ""
-    )  # it is described there; the text was in the entry that is missing
+    )  # the client is defined there; the text was defined in the skipped entry
 
 
-def test_a_chapter_ends_after_so_many_entries_or_bytes() -> None:
+def test_window_ends_by_entries_or_bytes() -> None:
     marks, query = OriginMarks(), WritingQuery("anna", "::1", "text")
     described = marks.mark(query, 0)
     assert marks.mark(query, 0) == (1, 1) != described
@@ -125,7 +125,7 @@ def test_a_chapter_ends_after_so_many_entries_or_bytes() -> None:
 
 
 def test_a_single_write_takes_few_bytes() -> None:
-    """After a thousand others of that chapter, each from its own host with a text of its own."""
+    """Measured after a thousand other writes in the window, each with its own host and text."""
     log = Log()
     for number in range(1000):
         log.write((WritingQuery("app", f"10.0.{number // 250}.{number % 250}", f"text {number}"), [PUT], 1))
@@ -161,13 +161,13 @@ def test_changes_of_the_catalog_have_an_origin() -> None:
         ("48210.3..48210", QueryId(48210, 3, 48210)),
     ],
 )
-def test_names_are_read_as_they_are_written(text: str, name: QueryId) -> None:
+def test_query_ids_round_trip(text: str, name: QueryId) -> None:
     assert QueryId.parse(f" {text} ") == name
     assert str(name) == text
 
 
 @pytest.mark.parametrize("text", ["", "x", "-3", "4.", "4..", "4..3", "4.5.6", "4...5", "1" * 19, "٤"])
-def test_what_names_no_query_is_refused(text: str) -> None:
+def test_invalid_query_id_is_rejected(text: str) -> None:
     with pytest.raises(BadSetting):
         QueryId.parse(text)
 

@@ -1,4 +1,4 @@
-"""Data as text, against what RethinkDB 2.4.4 printed."""
+"""Formatting datums, against the output of RethinkDB 2.4.4."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def test_messages_hold_data_over_several_lines():
     )
 
 
-def test_binaries_stand_compact_in_messages():
+def test_binaries_are_compact_in_messages():
     binary = {"$reql_type$": "BINARY", "data": "YQ=="}
     compact = '{"$reql_type$":"BINARY","data":"YQ=="}'
     assert print_datum(binary) == compact
@@ -84,7 +84,7 @@ def test_deep_data_are_left_out_of_messages():
     assert len(print_datum([[[0] * 1000] * 100])) > 400_000
 
 
-def test_long_data_is_cut():
+def test_long_data_is_truncated():
     assert trunc_print("x" * 298) == '"' + "x" * 298 + '"'
     assert trunc_print("x" * 299) == '"' + "x" * 296 + "..."
     assert trunc_print("é" * 200).endswith("é...")
@@ -101,7 +101,7 @@ def test_bytes_in_messages():
 
 
 def by_itself(datum):
-    """The text of a datum put together from its parts, each of which is written alone."""
+    """Builds a datum's text by formatting each part separately."""
     if type(datum) is dict:
         return "{" + ",".join(f"{json_text(key)}:{by_itself(datum[key])}" for key in sorted(datum)) + "}"
     if type(datum) is list:
@@ -119,5 +119,5 @@ def by_itself(datum):
         lambda inner: st.lists(inner) | st.dictionaries(st.text("a.1,:e-5\x02"), inner),
     )
 )
-def test_numbers_and_texts_are_written_alike_wherever_they_stand(datum):
+def test_formatting_is_independent_of_nesting(datum):
     assert json_text(datum) == by_itself(datum)

@@ -1,4 +1,4 @@
-"""Times, against what RethinkDB 2.4.4 answered."""
+"""Times, against the results of RethinkDB 2.4.4."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def test_iso8601(text, epoch, zone):
         ("2020-W10-3", "Z", "Due to limitations in the boost time library we use for parsing, we cannot support ISO"),
     ],
 )
-def test_text_that_is_not_read(text, default, message):
+def test_invalid_iso8601_text(text, default, message):
     with pytest.raises(ReqlError) as caught:
         times.from_iso8601(text, default)
     assert caught.value.message.startswith(message)
@@ -66,7 +66,7 @@ def test_text_that_is_not_read(text, default, message):
         ("+05:00x", "Garbage characters `x` at end of timezone string `+05:00x`."),
     ],
 )
-def test_zones_that_are_not_read(zone, message):
+def test_invalid_zones(zone, message):
     with pytest.raises(ReqlError) as caught:
         times.from_parts(2020, 1, 1, 0, 0, 0, zone)
     assert caught.value.message == message
@@ -87,7 +87,7 @@ def test_parts_make_a_time(parts, epoch):
     assert times.from_parts(*parts, "Z")["epoch_time"] == epoch
 
 
-def test_the_calendar_ends_where_boost_s_does():
+def test_calendar_range_matches_boost():
     with pytest.raises(ReqlError, match=r"^Error in time logic: Year is out of valid range: 1400\.\.9999\.$"):
         times.from_parts(10000, 1, 1, 0, 0, 0, "Z")
     for epoch in (253402300800, -17987443201, 1e300):

@@ -1,4 +1,4 @@
-"""What a mistyped name is taken for."""
+"""Suggestions for mistyped names."""
 
 import pytest
 
@@ -21,7 +21,7 @@ TABLES = ["shop.orders", "shop.people", "shop.People2", "logs.orders"]
         ("x" * 100_000, None),
     ],
 )
-def test_the_nearest_name_is_told_and_nothing_far_fetched(given, near):
+def test_only_close_names_are_suggested(given, near):
     assert did_you_mean(given, TABLES) == (f"Did you mean `{near}`?" if near else "")
 
 

@@ -1,4 +1,4 @@
-"""Bytes that others made are refused with an error of ours, whatever msgspec raises for them."""
+"""Invalid external bytes raise a RewindDB error, whichever exception msgspec raises."""
 
 import msgspec
 import pytest
@@ -15,7 +15,7 @@ from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.server.cluster.join_protocol import JoinRefused, ReceivedJoinRequest
 from rewinddb.server.cluster.snapshot_files import decode_snapshot_header
 
-TEXT = b"\xa1\x80"  # a string of one byte that is no UTF-8
+TEXT = b"\xa1\x80"  # a one-byte string that is not UTF-8
 DEEP = b"\x91" * 100_000
 STRANGE = [TEXT, b"\x99" + TEXT * 9, b"\x99\x00" + TEXT * 8, b"\x93\x01\x01" + TEXT, DEEP, b"\x93\x01\x01" + DEEP, b""]
 
@@ -31,16 +31,16 @@ STRANGE = [TEXT, b"\x99" + TEXT * 9, b"\x99\x00" + TEXT * 8, b"\x93\x01\x01" + T
         (decode_transfer_message, LinkBroken),
         (decode_batch, Corrupt),
         (lambda data: time_of(data + b"\xc1"), Corrupt),
-        (lambda data: ReceivedJoinRequest(b"", data, bytes(32)), JoinRefused),
+        (lambda data: ReceivedJoinRequest(data, bytes(32)), JoinRefused),
         (lambda data: decode_snapshot_header(Snapshot(index=1, raft_term=1, data=data)), Corrupt),
     ],
 )
-def test_strange_bytes_are_refused_by_name(read, error, data):
+def test_invalid_bytes_raise_documented_error(read, error, data):
     with pytest.raises(error):
         read(data)
 
 
-def test_what_msgspec_raises_is_all_there():
+def test_undecodable_covers_msgspec_errors():
     for decode_json in (False, True):
         decoder = (msgspec.json if decode_json else msgspec.msgpack).Decoder()
         for data in (b'"\x80"', b"[" * 100_000, b"{") if decode_json else (TEXT, DEEP, b"\xc1"):

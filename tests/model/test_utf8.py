@@ -1,4 +1,4 @@
-"""Bytes that are no text."""
+"""Decoding invalid UTF-8."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ from rewinddb.model.utf8 import decode_utf8
         (b"\xf4\x90\x80\x80", "Non-Unicode character encoded (beyond U+10FFFF) at position 3."),
     ],
 )
-def test_faults(raw, reason):
+def test_invalid_sequences(raw, reason):
     with pytest.raises(ReqlQueryLogicError) as caught:
         decode_utf8(raw)
     assert caught.value.message.endswith(f"(truncated) is not a UTF-8 string; {reason}")
 
 
 @given(st.text())
-def test_text_comes_back(text):
+def test_text_round_trips(text):
     assert decode_utf8(text.encode()) == text
 
 

@@ -1,7 +1,7 @@
-"""Would the tests notice a mistake?
+"""Mutation testing.
 
-`python -m tests.mutants wal` puts random mistakes into copies of the code, one at a time, and runs the tests that reach
-the changed lines. It prints each mistake that they let pass, for you to judge: many change nothing that matters.
+`python -m tests.mutants wal` applies random mutations to copies of the code, one at a time, and runs the tests that
+cover the changed lines. It prints each surviving mutant. Many of them are harmless.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from random import Random
 from tempfile import TemporaryDirectory
 
 from tests.mutants.copies import Copy
-from tests.mutants.mistakes import Mistake, draw, mistakes_in, statements
+from tests.mutants.mistakes import Mutant, draw, mutants_in, statements
 from tests.mutants.reach import Reach, measure
 from tests.mutants.trials import Trials, trials
 
@@ -27,7 +27,7 @@ KEPT = TOP / ".mutants"
 RIGHTS = ("proxy/auth.py", "proxy/handshake.py", "reql/permissions.py", "reql/terms/grant.py")
 GROUPS = {"rights": (*RIGHTS, "server/system_tables")}
 CRITICAL = ("wal", "consensus", "storage", "backup", "backup/service", "rights")
-"""Where a mistake loses data, or shows them to the wrong user."""
+"""Code in which a bug loses data or exposes it to the wrong user."""
 
 
 def main(arguments: list[str]) -> int:
@@ -38,7 +38,7 @@ def main(arguments: list[str]) -> int:
     test_files = sorted({file for place in tests for file in _files(place, "test_*.py")})
     with TemporaryDirectory(prefix="mutants-") as folder, ExitStack() as stack:
         copies = [Copy(TOP, Path(folder) / str(number)) for number in range(options.jobs)]
-        drawn = {place: list(_mistakes(copies[0].root, place, options.count, options.seed)) for place in places}
+        drawn = {place: list(_mutants(copies[0].root, place, options.count, options.seed)) for place in places}
         reach = measure(copies[0], paths, test_files, KEPT, options.jobs)
         chosen = {each: _chosen(reach, each, options.seconds) for mistakes in drawn.values() for each in mistakes}
         needed = sorted({test.partition("::")[0] for tests in chosen.values() for test in tests})
@@ -47,10 +47,10 @@ def main(arguments: list[str]) -> int:
         for started in pool.map(lambda copy: stack.enter_context(trials(copy, reach, needed or test_files)), copies):
             idle.put(started)
 
-        def noticing(mistake: Mistake) -> str | None:
+        def noticing(mutant: Mutant) -> str | None:
             own = idle.get()
             try:
-                return own.noticing(mistake, chosen[mistake])
+                return own.noticing(mutant, chosen[mutant])
             finally:
                 idle.put(own)
 
@@ -58,13 +58,13 @@ def main(arguments: list[str]) -> int:
         results = {place: pool.map(noticing, mistakes) for place, mistakes in drawn.items()}
         stack.callback(pool.shutdown, wait=False, cancel_futures=True)
         for place, mistakes in drawn.items():
-            for mistake, test in zip(mistakes, results[place], strict=True):
+            for mutant, test in zip(mistakes, results[place], strict=True):
                 if test is None:
                     passed[place] += 1
-                    able = len(reach.tests_of(mistake.path, mistake.first))
-                    _show(mistake, f"passes {len(chosen[mistake])} of {able} tests" if able else "no test runs it")
+                    able = len(reach.tests_of(mutant.path, mutant.first))
+                    _show(mutant, f"passes {len(chosen[mutant])} of {able} tests" if able else "no test runs it")
                 elif options.all:
-                    _show(mistake, f"is noticed by {test}")
+                    _show(mutant, f"is noticed by {test}")
     sys.stdout.write("\n")
     for place, mistakes in drawn.items():
         count = len(mistakes)
@@ -99,31 +99,31 @@ def _files(place: str, pattern: str) -> Iterator[str]:
 
 
 def _tests_of(place: str) -> str:
-    """The tests of a folder lie in `tests/` under the same name."""
+    """The tests of a directory are in `tests/` under the same name."""
     path = Path("tests") / place
     while not (TOP / path).is_dir():
         path = path.parent
     return str(path)
 
 
-def _mistakes(root: Path, place: str, count: int, seed: int) -> Iterator[Mistake]:
+def _mutants(root: Path, place: str, count: int, seed: int) -> Iterator[Mutant]:
     path, has_line, line = place.partition(":")
     if not has_line:
         return draw(root, _files(place, "*.py"), count, seed)
     for statement in statements(root, path):
         if line.isdecimal() and statement.first <= int(line) <= statement.last:
-            return mistakes_in(root, statement, Random(seed))
+            return mutants_in(root, statement, Random(seed))
     raise SystemExit(f"{place} is no line of a statement in a function.")
 
 
-def _chosen(reach: Reach, mistake: Mistake, seconds: float) -> Sequence[str]:
-    """As many of the tests that reach a mistake as fit into the time, at least one."""
-    able = reach.tests_of(mistake.path, mistake.first)
+def _chosen(reach: Reach, mutant: Mutant, seconds: float) -> Sequence[str]:
+    """As many covering tests as fit in the time budget, but at least one."""
+    able = reach.tests_of(mutant.path, mutant.first)
     return able[: max(1, sum(spent <= seconds for spent in accumulate(map(reach.seconds.__getitem__, able))))]
 
 
-def _show(mistake: Mistake, outcome: str) -> None:
-    sys.stdout.write(f"\n{mistake.path}:{mistake.first} {outcome}\n{mistake.text}\n")
+def _show(mutant: Mutant, outcome: str) -> None:
+    sys.stdout.write(f"\n{mutant.path}:{mutant.first} {outcome}\n{mutant.text}\n")
     sys.stdout.flush()
 
 

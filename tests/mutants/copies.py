@@ -1,4 +1,4 @@
-"""Copies of the work tree in which mistakes are made. One rule: the work tree itself is only read."""
+"""Copies of the work tree to mutate. The work tree itself is never modified."""
 
 from __future__ import annotations
 
@@ -11,12 +11,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from tests.mutants.mistakes import Mistake
+from tests.mutants.mistakes import Mutant
 
 
 class Copy:
-    """One copy, and the tests that run in it."""
-
     def __init__(self, top: Path, folder: Path) -> None:
         self.folder = folder
         self.root = folder / "tree"
@@ -24,21 +22,19 @@ class Copy:
         self._changes = 0
         listed = subprocess.run(["git", "ls-files", "-zco", "--exclude-standard"], cwd=top, stdout=-1, check=True)
         for name in filter(None, listed.stdout.decode().split("\0")):
-            if (top / name).is_symlink() or (top / name).exists():  # not one that is deleted, but not yet for git
+            if (top / name).is_symlink() or (top / name).exists():  # skip files that are deleted but still tracked
                 (self.root / name).parent.mkdir(parents=True, exist_ok=True)
                 shutil.copy2(top / name, self.root / name, follow_symlinks=False)
         self.scratch.mkdir()
 
     @contextmanager
-    def changed(self, mistake: Mistake) -> Iterator[None]:
-        """The code with a mistake."""
-        path = self.root / mistake.path
+    def changed(self, mutant: Mutant) -> Iterator[None]:
+        """Applies a mutation for the duration of the block."""
+        path = self.root / mutant.path
         before, status = path.read_bytes(), path.stat()
         self._changes += 1
-        path.write_text(mistake.code, "utf-8")
-        os.utime(
-            path, (self._changes, self._changes)
-        )  # by its time Python knows whether compiled code is that of a file
+        path.write_text(mutant.code, "utf-8")
+        os.utime(path, (self._changes, self._changes))  # Python validates cached bytecode by modification time
         try:
             yield
         finally:
@@ -49,11 +45,11 @@ class Copy:
     def pytest(
         self, arguments: Sequence[str], variables: Mapping[str, str], inherited: Sequence[int] = ()
     ) -> Iterator[subprocess.Popen[bytes]]:
-        """pytest, running in the copy. inherited: file descriptors that it gets."""
+        """Runs pytest in the copy. `inherited` are file descriptors to pass on."""
         environment = {
             **os.environ,
             "PYTHONPATH": f"{self.root / 'src'}{os.pathsep}{self.root}",
-            "PYTHONDONTWRITEBYTECODE": "",  # or each process that a test starts would compile everything
+            "PYTHONDONTWRITEBYTECODE": "",  # otherwise each process that a test starts would compile everything
             "HYPOTHESIS_PROFILE": "mutants",
             "TMPDIR": str(self.scratch),
             **variables,
@@ -73,9 +69,9 @@ class Copy:
             yield process
         finally:
             with suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)  # with what the tests started and left
+                os.killpg(process.pid, signal.SIGKILL)  # including processes that the tests left behind
             process.wait()
 
     def output(self) -> str:
-        """The end of what pytest has printed."""
+        """The tail of pytest's output."""
         return (self.folder / "output").read_text("utf-8", errors="replace")[-5000:]

@@ -1,8 +1,7 @@
-"""A pytest that collects the tests once, and then runs chosen ones on request, each time in a fork of itself.
+"""A pytest plugin that collects once, then runs the requested tests in a fork for each request.
 
-To start and to collect takes seconds, a test most often milliseconds. One rule: only forks run tests or get mistakes.
-
-`-p tests.mutants.forking` loads it; an environment variable names the connection on which requests come.
+Startup and collection take seconds, and most tests take milliseconds. Only forks run tests or load mutants. Load it
+with `-p tests.mutants.forking`; an environment variable names the connection for requests.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ import pytest
 
 CONNECTION = "MUTANTS_CONNECTION"
 MEMORY_BYTES = 6 << 30
-"""Of addresses. A mistake may ask for more and more."""
+"""Address space limit, since a mutant may allocate without bound."""
 _exit = os._exit  # which a test may replace
 
 
@@ -39,7 +38,7 @@ def pytest_runtestloop(session: Any) -> bool:
             by_name.setdefault(function.__code__.co_filename, []).append(function)
     for name, loaded in by_name.items():
         functions.setdefault(Path(name).resolve(), []).extend(loaded)
-    gc.freeze()  # or each fork would copy all memory at its first collection
+    gc.freeze()  # otherwise each fork would copy all memory in its first collection
     requests = Connection(int(os.environ.pop(CONNECTION)))
     while True:
         changed, limits = requests.recv()
@@ -51,7 +50,7 @@ def pytest_runtestloop(session: Any) -> bool:
         with reading:
             passed = _count(reading, limits)
         with suppress(ProcessLookupError):
-            os.killpg(fork, signal.SIGKILL)  # with what the tests started and left
+            os.killpg(fork, signal.SIGKILL)  # including processes that the tests left behind
         os.kill(fork, signal.SIGKILL)
         os.waitpid(fork, 0)
         requests.send(passed)
@@ -60,11 +59,11 @@ def pytest_runtestloop(session: Any) -> bool:
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_makereport(call: Any) -> None:
     if call.excinfo is not None:
-        _exit(1)  # to describe the failure would take longer than the test
+        _exit(1)  # formatting the failure would take longer than the test
 
 
 def _count(fork: Connection, limits: Mapping[str, float]) -> int:
-    """How many tests pass, each within its seconds."""
+    """The number of tests that pass, each within its time limit."""
     passed = 0
     with suppress(EOFError):
         for seconds in limits.values():
@@ -82,13 +81,13 @@ def _run(
     functions: Mapping[Path, Sequence[FunctionType]],
     parent: Connection,
 ) -> NoReturn:
-    """changed: the file that has a mistake, and the line."""
+    """`changed` is the mutated file and line."""
     try:
         os.setpgid(0, 0)
         resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES, MEMORY_BYTES))
         if changed is not None:
             load_again(functions.get(changed[0].resolve(), ()), *changed)
-        # The session is not ended after the last test: all forks share what its reactor listens with.
+        # The session is not torn down after the last test, because all forks share the reactor's descriptors.
         for item, following in zip(items, [*items[1:], session], strict=False):
             item.config.hook.pytest_runtest_protocol(item=item, nextitem=following)
             parent.send_bytes(b"passed")
@@ -97,7 +96,7 @@ def _run(
 
 
 def load_again(functions: Sequence[FunctionType], path: Path, line: int) -> None:
-    """Gives the functions of a module that is loaded the code that its file has, where that has changed in a line."""
+    """Reloads, in place, the functions of an imported module that contain the changed line."""
     codes = {
         (code.co_qualname, code.co_firstlineno): code
         for code in _codes(compile(path.read_text("utf-8"), path, "exec", dont_inherit=True))
@@ -106,7 +105,7 @@ def load_again(functions: Sequence[FunctionType], path: Path, line: int) -> None
     for function in functions:
         old = function.__code__
         new = codes.get((old.co_qualname, old.co_firstlineno))
-        # A function cannot get other variables of its surroundings: then it keeps its code, and the mistake passes.
+        # A function's closure cannot change. In that case it keeps its code, and the mutant survives.
         if new is not None and new.co_freevars in ((), old.co_freevars):
             function.__code__ = new.replace(co_filename=old.co_filename, co_freevars=old.co_freevars)
 

@@ -1,7 +1,6 @@
-"""Small mistakes, drawn at random from the lines of functions.
+"""Generates small random mutations of function bodies, reproducibly for a given seed.
 
-Cosmic Ray makes them. It has none that leave something out, so those are defined here in its way. One rule: the same
-seed and the same code give the same mistakes.
+The operators come from Cosmic Ray. It has none that omit code, so those are defined here.
 """
 
 from __future__ import annotations
@@ -24,12 +23,12 @@ _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 
 
 def _replaced(node: Any, code: str) -> Any:
-    """What stands in the place of a node, with the space before it."""
+    """A replacement for a node, with the node's leading whitespace."""
     return get_ast(node.get_first_leaf().prefix + code)
 
 
 class DropStatement(Operator):
-    """Leaves out a call, a `raise`, a `return` without a value, or what is stored in an object."""
+    """Omits a call, a `raise`, a bare `return`, or an assignment to an attribute or item."""
 
     def mutation_positions(self, node: Any) -> Iterator[Span]:
         if node.type == "simple_stmt" and self._can_go(node.children[0]):
@@ -41,7 +40,7 @@ class DropStatement(Operator):
 
     @staticmethod
     def _can_go(statement: Any) -> bool:
-        if statement.type == "expr_stmt":  # without a name of its own, the rest would fail at once
+        if statement.type == "expr_stmt":  # omitting a local variable's assignment would fail trivially
             target, sign = statement.children[:2]
             return target.type == "atom_expr" or (sign.type == "operator" and sign.value != "=")
         is_call = statement.type == "atom_expr" and statement.children[-1].get_code().startswith("(")
@@ -102,7 +101,7 @@ class SwapArguments(Operator):
 
 
 class SwapMinMax(Operator):
-    """Takes the smallest in place of the largest, or the other way round."""
+    """Swaps `min` and `max`."""
 
     def mutation_positions(self, node: Any) -> Iterator[Span]:
         if node.type == "name" and node.value in _OTHER_END and node.parent.type == "atom_expr":
@@ -117,7 +116,7 @@ class SwapMinMax(Operator):
 
 
 OWN = (DropStatement, DropCondition, SwapArguments, SwapMinMax)
-"""What is left out or exchanged: people forget a step more often than they write another sign."""
+"""Omissions and swaps, which are more common bugs than wrong operators."""
 
 _COMPARISONS = ("Eq_NotEq", "NotEq_Eq", "Lt_LtE", "LtE_Lt", "Gt_GtE", "GtE_Gt", "Is_IsNot", "IsNot_Is")
 _SIGNS = ("Add_Sub", "Sub_Add", "Mul_Add", "FloorDiv_Mul", "BitAnd_BitOr")
@@ -133,15 +132,15 @@ OPERATORS: tuple[Operator, ...] = (
 
 
 @dataclass(frozen=True, slots=True)
-class Mistake:
-    """One change of one file."""
+class Mutant:
+    """One mutation of one file."""
 
     path: str
-    """From the top of the project."""
+    """Relative to the project root."""
     first: int
     """The first line of the statement that it changes."""
     code: str
-    """The whole file with the mistake."""
+    """The whole mutated file."""
     text: str
     """The lines that differ, as `diff` shows them."""
 
@@ -158,7 +157,7 @@ class Statement:
 
 
 def statements(root: Path, path: str) -> list[Statement]:
-    """Those of a file, without texts that explain."""
+    """The statements of a file, without docstrings."""
     found: dict[int, Statement] = {}
     for function in ast.walk(ast.parse((root / path).read_text("utf-8"))):  # outer ones come first
         if not isinstance(function, _FUNCTIONS):
@@ -173,19 +172,19 @@ def statements(root: Path, path: str) -> list[Statement]:
     return [found[line] for line in sorted(found)]
 
 
-def draw(root: Path, paths: Iterable[str], count: int, seed: int) -> Iterator[Mistake]:
-    """So many mistakes, each in another statement; fewer if there are not as many statements."""
+def draw(root: Path, paths: Iterable[str], count: int, seed: int) -> Iterator[Mutant]:
+    """Draws mutations, each in a different statement, so there may be fewer than requested."""
     random = Random(seed)
     places = [statement for path in paths for statement in statements(root, path)]
     random.shuffle(places)
-    return islice((mistake for place in places for mistake in islice(mistakes_in(root, place, random), 1)), count)
+    return islice((mutant for place in places for mutant in islice(mutants_in(root, place, random), 1)), count)
 
 
-def mistakes_in(root: Path, statement: Statement, random: Random) -> Iterator[Mistake]:
-    """All that a statement can have. Each operator is as likely as another to give the first one."""
+def mutants_in(root: Path, statement: Statement, random: Random) -> Iterator[Mutant]:
+    """All mutations of a statement. Each operator is equally likely to come first."""
     source = (root / statement.path).read_text("utf-8")
     lines, function = source.split("\n"), statement.function
-    # Only the function is parsed, which is much quicker. A line before it makes up for its indentation.
+    # For speed, only the function is parsed. A preceding line accounts for its indentation.
     head = "if head:\n" if lines[function.start - 1].startswith(" ") else "\n"
     part = head + "\n".join(lines[function.start - 1 : function.stop - 1]) + "\n"
     nodes = list(ast_nodes(get_ast(part)))
@@ -196,11 +195,11 @@ def mistakes_in(root: Path, statement: Statement, random: Random) -> Iterator[Mi
             changed = mutate_code(part, operator, at)
             if changed is not None and changed.startswith(head) and _is_another_program(part, changed):
                 code = "\n".join([*lines[: function.start - 1], changed[len(head) : -1], *lines[function.stop - 1 :]])
-                yield Mistake(statement.path, statement.first, code, _difference(part, changed))
+                yield Mutant(statement.path, statement.first, code, _difference(part, changed))
 
 
 def _is_another_program(source: str, code: str) -> bool:
-    """Not one whose types only are written in another way, and none that cannot be read."""
+    """False for a mutant that differs only in annotations or does not parse."""
     try:
         return _without_types(source) != _without_types(code)
     except SyntaxError:

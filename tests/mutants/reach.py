@@ -1,7 +1,7 @@
-"""Which tests run which lines of the files that get mistakes.
+"""Per-test line coverage of the files to mutate.
 
-All tests have to run for that, so the answer is kept. One rule: a file of tests is measured again when it, or a file
-that it ran, has changed.
+Measuring runs all tests, so the result is cached. A test file is measured again when it, or a file that it ran,
+changes.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ from tests.mutants.recording import FOLDER
 
 @dataclass(slots=True)
 class Reach:
-    """For each test how long it takes, and the lines that it runs."""
+    """The duration and covered lines of each test."""
 
     seconds: dict[str, float] = field(default_factory=dict)
     tests: dict[str, dict[int, list[str]]] = field(default_factory=dict)
     """By file and line."""
 
     def tests_of(self, path: str, line: int) -> list[str]:
-        """The tests that run the statement of a line. Those come first that are likely to notice a mistake soon."""
+        """The tests that cover a line's statement, with those most likely to fail quickly first."""
         found = sorted(self.tests[path].get(line, ()))
         spent: Counter[str] = Counter()
         cost = {}
@@ -42,7 +42,7 @@ class Reach:
 
 
 def measure(copy: Copy, paths: Sequence[str], test_files: Iterable[str], kept: Path, jobs: int) -> Reach:
-    """The reach of these files of tests. What the folder `kept` has of them is taken; it gets the rest."""
+    """The coverage of these test files, using and updating the cache in the directory `kept`."""
     files = {name: kept / f"{name.replace('/', '.')}.json" for name in test_files}
     digests = {name: sha256((copy.root / name).read_bytes()).hexdigest() for name in [*paths, *files]}
     known = {name: json.loads(file.read_text("utf-8")) for name, file in files.items() if file.exists()}
@@ -68,7 +68,7 @@ def measure(copy: Copy, paths: Sequence[str], test_files: Iterable[str], kept: P
 
 
 def _holds(known: dict[str, Any], name: str, paths: Sequence[str], digests: dict[str, str]) -> bool:
-    """Whether what was measured of a file of tests is still true for these files."""
+    """Whether the cached coverage of a test file is still valid."""
     ran = {path for _, files in known["tests"].values() for path in files}.intersection(paths)
     return known["digests"].keys() >= set(paths) and all(
         known["digests"][path] == digests[path] for path in {name, *ran}

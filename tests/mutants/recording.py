@@ -1,10 +1,10 @@
-"""Records how long each test takes, and which statements it runs.
+"""A pytest plugin that records each test's duration and the statements that it runs.
 
-As a module is imported, each statement of its functions gets one before it that notes its line. Coverage.py cannot do
-this here: under its trace function, tests with greenlets hang for good on Python 3.11.
+On import, each statement in a function is preceded by one that records its line. Coverage.py cannot be used: under its
+trace function, tests with greenlets hang on Python 3.11.
 
-`-p tests.mutants.recording` loads it. An environment variable names a folder. Its file `paths` lists the files to
-watch, and each process writes a line for each of its tests into a file of its own there.
+Load it with `-p tests.mutants.recording`. An environment variable names a directory whose file `paths` lists the files
+to watch. Each process writes one line per test to its own file there.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _reports: list[Any] = []
 
 
 class _Finder:
-    """Gives watched files to the loader that makes them take notes."""
+    """Routes watched files to the instrumenting loader."""
 
     def __init__(self, paths: list[str]) -> None:
         self._paths = {Path(path).resolve(): path for path in paths}
@@ -79,7 +79,7 @@ def pytest_runtest_logreport(report: Any) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item: Any) -> Iterator[None]:
-    """A test that fails without a mistake has no time: it could notice none."""
+    """A test that fails without a mutation gets no duration, since it cannot detect one."""
     _reports.clear()
     for lines in _lines.values():
         lines.clear()

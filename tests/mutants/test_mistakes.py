@@ -1,4 +1,4 @@
-"""Mistakes are what they say, the same for the same seed, and gone from the copy after each try."""
+"""Mutations are well formed, reproducible, and reverted after each trial."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from cosmic_ray.mutating import mutate_code
 from cosmic_ray.operators.operator import Operator
 
 from tests.mutants.copies import Copy
-from tests.mutants.mistakes import OWN, draw, mistakes_in, statements
+from tests.mutants.mistakes import OWN, draw, mutants_in, statements
 
 SOURCE = '''"""A module."""
 LIMIT = 5
@@ -26,45 +26,45 @@ def checked(number: int | None) -> int:
 
 
 @pytest.mark.parametrize("operator", OWN)
-def test_each_kind_of_mistake(operator: type[Operator]) -> None:
+def test_each_kind_of_mutation(operator: type[Operator]) -> None:
     for example in operator.examples():
         made = mutate_code(example.pre_mutation_code, operator(), example.occurrence)
         assert made == example.post_mutation_code
 
 
-def test_mistakes_are_in_what_functions_do(tmp_path: Path) -> None:
+def test_only_function_bodies_are_mutated(tmp_path: Path) -> None:
     (tmp_path / "a.py").write_text(SOURCE, "utf-8")
     for seed in range(30):
         mistakes = list(draw(tmp_path, ["a.py"], 10, seed))
-        assert sorted(mistake.first for mistake in mistakes) == [7, 8, 9]
+        assert sorted(mutant.first for mutant in mistakes) == [7, 8, 9]
         assert mistakes == list(draw(tmp_path, ["a.py"], 10, seed))
-        for mistake in mistakes:
+        for mutant in mistakes:
             changed = [
                 at
-                for at, pair in enumerate(zip(SOURCE.splitlines(), mistake.code.splitlines(), strict=True), 1)
+                for at, pair in enumerate(zip(SOURCE.splitlines(), mutant.code.splitlines(), strict=True), 1)
                 if pair[0] != pair[1]
             ]
-            assert changed == [mistake.first]
+            assert changed == [mutant.first]
     assert len({next(draw(tmp_path, ["a.py"], 1, seed)).code for seed in range(30)}) > 5
 
 
-def test_all_mistakes_of_a_statement_in_a_method(tmp_path: Path) -> None:
+def test_all_mutations_of_a_statement_in_a_method(tmp_path: Path) -> None:
     before, after = "class A:\n    async def f(self, a):\n        def g():\n            ", "\n\n        return g\n"
     (tmp_path / "a.py").write_text(f"{before}del a[0]{after}", "utf-8")
     statement, _ = statements(tmp_path, "a.py")
-    made = {mistake.code for mistake in mistakes_in(tmp_path, statement, Random(1))}
+    made = {mutant.code for mutant in mutants_in(tmp_path, statement, Random(1))}
     assert made == {f"{before}{line}{after}" for line in ("pass", "del a[ 1]", "del a[ -1]")}
 
 
-def test_a_mistake_is_made_in_a_copy_and_taken_back(tmp_path: Path) -> None:
+def test_mutation_is_applied_to_copy_and_reverted(tmp_path: Path) -> None:
     top = tmp_path / "top"
     top.mkdir()
     (top / "a.py").write_text(SOURCE, "utf-8")
     (top / "link").symlink_to("a.py")
     subprocess.run(["git", "init", "-q"], cwd=top, check=True)
     copy = Copy(top, tmp_path / "copy")
-    (mistake,) = draw(top, ["a.py"], 1, 1)
-    with copy.changed(mistake):
-        assert (copy.root / "link").read_text("utf-8") == mistake.code
+    (mutant,) = draw(top, ["a.py"], 1, 1)
+    with copy.changed(mutant):
+        assert (copy.root / "link").read_text("utf-8") == mutant.code
         assert (top / "a.py").read_text("utf-8") == SOURCE
     assert (copy.root / "link").read_text("utf-8") == SOURCE

@@ -1,4 +1,4 @@
-"""A mistake is noticed by a test that fails or hangs because of it, and by no other."""
+"""A mutant is killed only by a test that fails or hangs because of it."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from tests.mutants import trials as module
 from tests.mutants.copies import Copy
 from tests.mutants.forking import load_again
-from tests.mutants.mistakes import Mistake
+from tests.mutants.mistakes import Mutant
 from tests.mutants.reach import Reach, measure
 from tests.mutants.trials import Trials, trials
 
@@ -52,8 +52,8 @@ NAMES = ("nothing", "three", "in_a_process", "broken", "fails_once", "afterwards
 NOTHING, THREE, IN_A_PROCESS, BROKEN, FAILS_ONCE, AFTERWARDS = (f"test_counter.py::test_{name}" for name in NAMES)
 
 
-def step(line: str) -> Mistake:
-    return Mistake("counter.py", 6, SOURCE.replace("number += 1", line), "")
+def step(line: str) -> Mutant:
+    return Mutant("counter.py", 6, SOURCE.replace("number += 1", line), "")
 
 
 def copy_in(folder: Path) -> Copy:
@@ -75,17 +75,17 @@ def tried(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Trials]:
 
 
 @pytest.mark.parametrize("test", [THREE, IN_A_PROCESS, AFTERWARDS])
-def test_the_first_test_that_fails_is_named_and_the_mistake_is_gone_afterwards(tried: Trials, test: str) -> None:
+def test_first_failing_test_is_named_and_mutation_reverted(tried: Trials, test: str) -> None:
     assert tried.noticing(step("number += 2"), [NOTHING, test, THREE]) == test
     assert tried.noticing(step("number = number + 1"), [NOTHING, test]) is None
 
 
-def test_a_test_that_fails_without_the_mistake_or_by_chance_notices_nothing(tried: Trials) -> None:
+def test_broken_or_flaky_test_kills_nothing(tried: Trials) -> None:
     assert tried.noticing(step("number += 2"), [BROKEN, FAILS_ONCE, NOTHING]) is None
     assert tried.noticing(step("number += 2"), [BROKEN, THREE]) == THREE
 
 
-def test_a_method_gets_a_mistake_that_leaves_out_its_call_of_super(tmp_path: Path) -> None:
+def test_super_call_can_be_omitted(tmp_path: Path) -> None:
     source, names = "class Words(list):\n    def __init__(self):\n        super().__init__('a')\n", {}
     exec(source, names)
     assert names["Words"]() == ["a"]
@@ -95,17 +95,17 @@ def test_a_method_gets_a_mistake_that_leaves_out_its_call_of_super(tmp_path: Pat
 
 
 @pytest.mark.slow
-def test_a_test_that_hangs_notices_the_mistake(tried: Trials, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hanging_test_kills_mutant(tried: Trials, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "LEAST_S", 1)
     assert tried.noticing(step("pass"), [NOTHING, THREE]) == THREE
 
 
 @pytest.mark.slow
-def test_the_reach_is_measured_again_only_after_a_change(tmp_path: Path) -> None:
+def test_coverage_is_remeasured_only_after_change(tmp_path: Path) -> None:
     copy, kept = copy_in(tmp_path), tmp_path / "kept"
     (copy.root / "test_counter.py").write_text(TESTS[: TESTS.index("def test_in_a_process")], "utf-8")
     reach = measure(copy, ["counter.py"], ["test_counter.py"], kept, 1)
     assert (set(reach.tests_of("counter.py", 4)), reach.tests_of("counter.py", 6)) == ({NOTHING, THREE}, [THREE])
-    assert measure(copy, ["counter.py"], ["test_counter.py"], kept, 1) == reach  # with the very same seconds
+    assert measure(copy, ["counter.py"], ["test_counter.py"], kept, 1) == reach  # with identical durations
     (copy.root / "counter.py").write_text(f"\n{SOURCE}", "utf-8")
     assert measure(copy, ["counter.py"], ["test_counter.py"], kept, 1).tests_of("counter.py", 7) == [THREE]

@@ -1,7 +1,6 @@
-"""Whether tests notice a mistake.
+"""Runs tests against mutants.
 
-One rule: a test notices a mistake only if it fails with it twice, and passes without it. So a test that fails by
-chance, or because the machine is busy, notices nothing.
+A test kills a mutant only if it fails twice with it and passes without it, which excludes flaky failures.
 """
 
 from __future__ import annotations
@@ -13,44 +12,44 @@ from multiprocessing.connection import Connection, Pipe
 
 from tests.mutants.copies import Copy
 from tests.mutants.forking import CONNECTION
-from tests.mutants.mistakes import Mistake
+from tests.mutants.mistakes import Mutant
 from tests.mutants.reach import Reach
 
-LEAST_S, SLOWER = 3, 5
-"""A test hangs if it takes so many seconds, and so many times as long as it was measured."""
+MIN_S, SLOWER = 3, 5
+"""A test counts as hung after this many seconds and this multiple of its measured duration."""
 
 
 class Trials:
-    """Runs tests in one copy, with one mistake at a time."""
+    """Runs tests in one copy, with one mutation at a time."""
 
     def __init__(self, copy: Copy, reach: Reach, pytest: Connection) -> None:
         self._copy = copy
         self._reach = reach
         self._pytest = pytest
         self._is_sound: dict[str, bool] = {}
-        self._passing([], None)  # no file gets a mistake while pytest still imports
+        self._passing([], None)  # no file may be mutated while pytest is still importing
 
-    def noticing(self, mistake: Mistake, tests: Sequence[str]) -> str | None:
-        """The first of these tests that notices the mistake."""
-        while tests and (passed := self._passing(tests, mistake)) < len(tests):
+    def noticing(self, mutant: Mutant, tests: Sequence[str]) -> str | None:
+        """The first of these tests that kills the mutant."""
+        while tests and (passed := self._passing(tests, mutant)) < len(tests):
             test, tests = tests[passed], tests[passed + 1 :]
             if test not in self._is_sound:
                 self._is_sound[test] = self._passing([test], None) == 1
-            if self._is_sound[test] and self._passing([test], mistake) == 0:
+            if self._is_sound[test] and self._passing([test], mutant) == 0:
                 return test
         return None
 
-    def _passing(self, tests: Sequence[str], mistake: Mistake | None) -> int:
+    def _passing(self, tests: Sequence[str], mutant: Mutant | None) -> int:
         """How many tests pass before one fails."""
-        limits = {test: LEAST_S + SLOWER * self._reach.seconds[test] for test in tests}
-        with self._copy.changed(mistake) if mistake else nullcontext():
+        limits = {test: MIN_S + SLOWER * self._reach.seconds[test] for test in tests}
+        with self._copy.changed(mutant) if mutant else nullcontext():
             try:
-                self._pytest.send((mistake and (self._copy.root / mistake.path, mistake.first), limits))
+                self._pytest.send((mutant and (self._copy.root / mutant.path, mutant.first), limits))
                 passed: int = self._pytest.recv()
             except (EOFError, OSError) as error:
                 raise SystemExit(f"The tests cannot be run:\n{self._copy.output()}") from error
         for left in self._copy.scratch.glob("pytest-of-*"):
-            shutil.rmtree(left, ignore_errors=True)  # what stays goes with the copy
+            shutil.rmtree(left, ignore_errors=True)  # any leftovers are deleted with the copy
         return passed
 
 

@@ -16,6 +16,7 @@ from rewinddb.storage.long_keys import MAX_KEY_BYTES, READ_ENTRIES
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.sindex import UNLIMITED_KEYS
 from tests.reql.conftest import SmallWorld
+from tests.storage.scans import index_entries
 
 T = r.table("t")
 LONG = "x" * (2 * MAX_KEY_BYTES)
@@ -80,9 +81,9 @@ def test_engine_stores_short_keys_and_reloads_them(filled: SmallWorld) -> None:
     assert len(keys) == 6 * len(ROWS) and max(map(len, keys)) < MAX_KEY_BYTES + 100
     again = Machine(engine, index_function)
     index_id = next(index.index_id for index in again.catalog.tables[1].indexes.values() if index.name == "text")
-    entries = list(again.store.scan_index(index_id))
-    assert entries == list(filled.machine.store.scan_index(index_id)) and len(entries) == len(ROWS)
-    assert list(again.store.scan_index(index_id, reverse=True)) == entries[::-1]
+    entries = list(index_entries(again.store, index_id))
+    assert entries == list(index_entries(filled.machine.store, index_id)) and len(entries) == len(ROWS)
+    assert list(index_entries(again.store, index_id, reverse=True)) == entries[::-1]
 
 
 def test_entries_follow_row_changes(run: Any, table: Any, world: SmallWorld) -> None:
@@ -92,8 +93,8 @@ def test_entries_follow_row_changes(run: Any, table: Any, world: SmallWorld) -> 
     [index] = world.machine.catalog.tables[1].indexes.values()
     for row, end in ((1, "1"), (2, "2"), (1, "0")):
         run(T.get(row).update({"text": LONG + end}))
-        stored = list(world.machine.store.scan_index(index.index_id))
-        assert list(Machine(world.machine.engine, index_function).store.scan_index(index.index_id)) == stored
+        stored = list(index_entries(world.machine.store, index.index_id))
+        assert list(index_entries(Machine(world.machine.engine, index_function).store, index.index_id)) == stored
     assert [key for _, key in stored] == [primary_key_bytes(at) for at in range(3)]
     assert run(T.order_by(index="text")["id"]) == [0, 1, 2]
     run(T.get(1).delete())

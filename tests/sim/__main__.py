@@ -13,12 +13,12 @@ from typing import NamedTuple
 
 from tests.sim.simulation import Outcome, run_seed
 
-TOLD_EVERY = 500
-"""After how many histories a long run says how far it is."""
+REPORT_EVERY = 500
+"""The number of histories between progress reports."""
 
 
 class _Result(NamedTuple):
-    """What a run of many histories keeps of each one."""
+    """The summary of one history."""
 
     seed: int
     violation: str
@@ -28,7 +28,7 @@ class _Result(NamedTuple):
 
 
 def main(arguments: list[str]) -> int:
-    """Run histories; the exit status says whether all went well."""
+    """Runs histories. The exit status is 0 if all passed."""
     parser = argparse.ArgumentParser(prog="python -m tests.sim", description="Simulated histories of a cluster.")
     parser.add_argument("--seed", type=int, help="replay one history")
     parser.add_argument("--seeds", type=int, default=20, help="how many histories (20)")
@@ -53,7 +53,7 @@ def _run_many(seeds: range, jobs: int) -> int:
         if result.violation:
             failed += 1
             sys.stdout.write(f"seed {result.seed}: {result.violation}\n  replay: {result.command}\n")
-        if done % TOLD_EVERY == 0 and done < len(seeds):
+        if done % REPORT_EVERY == 0 and done < len(seeds):
             sys.stdout.write(f"{done} of {len(seeds)} histories, {failed} failed\n")
         sys.stdout.flush()
     sys.stdout.write(

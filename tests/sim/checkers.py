@@ -1,8 +1,8 @@
-"""What must hold after every event, whatever fails.
+"""Safety invariants, checked after every event.
 
-One leader a term; one vote a member and term; logs that agree wherever they have an entry of the same term; what is
-committed stays, on a quorum of disks from the moment it is committed, and in the log of every leader;
-what is promised to others is on the disk; one state for each applied index.
+There is one leader per term and one vote per member and term. Logs match up to any entry that they share. A committed
+entry is on a quorum of disks and in the log of every later leader. Votes and acknowledgements are on disk before they
+are sent. All servers have the same state at each applied index.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from tests.sim.world import World
 
 
 class Checkers:
-    """Looks at the servers after every event; what it finds ends the run."""
+    """Checks the servers after every event. A violation ends the run."""
 
     def __init__(self, world: World, servers: dict[int, SimServer]) -> None:
         self._world = world
@@ -38,16 +38,16 @@ class Checkers:
         return len(self._committed)
 
     def after_event(self, owner: object) -> None:
-        """Look at the server whose event it was if that changed; at all that changed if it was nobody's."""
+        """Checks the server that handled the event, or all changed servers if the event had no owner."""
         for server in (owner,) if isinstance(owner, SimServer) else self._servers.values():
             if server.is_running:
                 core = server.node.core
                 seen = (core.raft_term, core.role, core.log.committed, server.node.applied_index, core.log.last_index)
                 if seen != server.seen:
-                    self._look_at(server, core)
+                    self._check_server(server, core)
                     server.seen = seen
 
-    def _look_at(self, server: SimServer, core: RaftCore) -> None:
+    def _check_server(self, server: SimServer, core: RaftCore) -> None:
         if core.role is Role.LEADER:
             self._check_leader(server, core)
         self._check_committed(server, core)
@@ -68,7 +68,7 @@ class Checkers:
         self._world.log(f"server {server.id} leads term {core.raft_term}")
         log = core.log
         for index in range(log.first_index(), len(self._committed) + 1):
-            # A candidate may learn late that it had won, when newer leaders have long committed more.
+            # A candidate may learn late that it won, after newer leaders have committed more.
             if self._committed_in[index] < core.raft_term and log.term_or_zero(index) != self._committed[index]:
                 self._fail(
                     f"leader {server.id} of term {core.raft_term} has term {log.term_or_zero(index)} at the committed"
@@ -100,12 +100,12 @@ class Checkers:
         server.checked_commit = log.committed
 
     def membership_changes(self, server: SimServer) -> None:
-        """A server applies a configuration change: what it committed before was committed by the old members."""
+        """Called when a server applies a configuration change. Its earlier commits used the old membership."""
         self._check_committed(server, server.node.core)
         server.membership = server.node.core.tracker.membership
 
     def _check_quorum_has(self, server: SimServer, core: RaftCore, index: int, term: int) -> None:
-        """The one who commits first is a leader: its quorum must have the entry on disk."""
+        """The first to commit an entry is a leader, and its quorum must have the entry on disk."""
         missing = ""
         for membership in (core.tracker.membership, server.membership):
             missing = ""
@@ -131,7 +131,7 @@ class Checkers:
             self._fail(f"servers {owner} and {server.id} differ in their state as of index {applied}")
 
     def _check_written(self, entries: Iterable[Entry], core: RaftCore) -> None:
-        """The same index and term is the same entry, behind the same entry, on every server."""
+        """Log matching: equal index and term imply the same entry and the same predecessor."""
         written = self._written
         previous: int | None = None
         for entry in entries:
@@ -143,10 +143,10 @@ class Checkers:
                 self._fail(f"two entries have index {entry.index} and term {entry.raft_term}")
             previous = entry.raft_term
 
-    # -- what is promised
+    # -- durability of votes and acknowledgements
 
     def sends(self, server: SimServer, message: Message) -> None:
-        """A server sends a message: its promises must be on the disk."""
+        """Checks that the state behind an outgoing message is on disk."""
         kind = message.kind
         if message.reject:
             return

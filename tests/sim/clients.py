@@ -1,4 +1,4 @@
-"""Clients that read and write registers, each one operation at a time, and note what they see."""
+"""Simulated clients that read and write registers, one operation at a time, and record the history."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ SET_UP: list[Effect] = [
     (Kind.CREATE_DATABASE, "db-uuid", "test"),
     (Kind.CREATE_TABLE, TABLE, "table-uuid", "db-uuid", "registers", "id", {}),
 ]
-PATIENCE_S = 0.8
+TIMEOUT_S = 0.8
 
 
 class Request:
-    """One operation on its way through a server; what the fibers of the server work on."""
+    """One operation running in a server's fiber."""
 
     def __init__(self, server: SimServer, operation: Operation, key: bytes, mode: str) -> None:
         self.server = server
@@ -35,9 +35,9 @@ class Request:
         self.fiber: object = None
 
     def perform(self) -> Value | bool | DeferredResponse:
-        """The query, as a driver's would run: synchronous code in a fiber of the server.
+        """Runs the operation like a driver's query: synchronously, in a fiber.
 
-        What is one write leaves its waiting to a promise, as such queries do; what looks first waits in its fiber.
+        A blind write returns a promise, as such queries do. One that reads first waits in its fiber.
         """
         act = self.operation.act
         if act is Act.READ:
@@ -61,7 +61,7 @@ class Request:
         if self.mode == "follower":
             server.fibers.wait_for(server.node.read_index)
         elif self.mode == "single" and server.plan.follower_reads and not _has_all(server.node):
-            # Where followers serve reads too, they may show what this leader has not applied yet.
+            # If followers serve reads too, they may return entries that this leader has not applied yet.
             server.replica.prepare_get("majority", TABLE, self.key)
         else:
             server.replica.prepare_get(self.mode, TABLE, self.key)
@@ -69,7 +69,7 @@ class Request:
 
 
 def _has_all(node: Node) -> bool:
-    """Whether all is applied there that anybody may have read."""
+    """Whether the node has applied everything that any member may have returned."""
     return node.can_read(node.core.log.committed)
 
 
@@ -78,7 +78,7 @@ def _value(row: bytes | None) -> Value:
 
 
 class Client:
-    """One client: sends an operation to the server that it takes for the leader, waits, goes on."""
+    """A client that sends each operation to the presumed leader and waits for the result."""
 
     def __init__(self, simulation: Simulation, name: str) -> None:
         self._simulation = simulation
@@ -88,7 +88,7 @@ class Client:
         self._loyalty = self._world.rng.choice([0.3, 0.6, 0.95])
 
     def work(self) -> None:
-        """Do one operation, then the next, until the busy time is over."""
+        """Runs operations one after another until the workload ends."""
         simulation, world = self._simulation, self._world
         if not simulation.is_busy:
             return
@@ -105,8 +105,8 @@ class Client:
     def _work_later(self) -> None:
         self._world.after(self._world.rng.expovariate(25.0), self.work)
 
-    def look_around(self, key: int) -> None:
-        """Ask every server right after a write: what is acknowledged must be seen, whoever answers."""
+    def read_everywhere(self, key: int) -> None:
+        """Reads from every server directly after a write: any that answers must return the acknowledged value."""
         for server in self._simulation.running():
             self.send(Operation(Act.READ, 0.0, client=f"{self.name}, looking around"), key, lambda: None, server=server)
 
@@ -125,7 +125,7 @@ class Client:
         mode: str | None = None,
         server: SimServer | None = None,
     ) -> None:
-        """Send an operation to some server; `then` is called once it is answered or given up."""
+        """Sends an operation to a server. `then` is called when it completes or times out."""
         simulation, world = self._simulation, self._world
         server = server or self._choose_server()
         if server is None:
@@ -137,10 +137,9 @@ class Client:
         call = _Call(simulation, self, operation, key, then)
         request = Request(server, operation, b"r%d" % key, mode)
         world.after(world.rng.uniform(0.0002, 0.004), call.reach, request)
-        world.after(PATIENCE_S, call.give_up)
+        world.after(TIMEOUT_S, call.give_up)
 
     def learn(self, server: SimServer, has_failed: bool) -> None:
-        """Remember who leads."""
         if has_failed:
             self._believed_leader = (server.node.leader_id or 0) if server.is_running else 0
         else:
@@ -148,7 +147,7 @@ class Client:
 
 
 class _Call:
-    """What becomes of one operation."""
+    """An operation in progress."""
 
     def __init__(
         self, simulation: Simulation, client: Client, operation: Operation, key: int, then: Callable[[], None]
@@ -161,7 +160,7 @@ class _Call:
         self._arrived = False
 
     def reach(self, request: Request) -> None:
-        """The operation reaches its server, if that still runs; a paused one looks at it later."""
+        """Delivers the operation if the server is running. A paused server handles it later."""
         if request.server.is_running:
             request.server.clock.arrive("clients", self._arrive, request)
         else:
@@ -192,9 +191,9 @@ class _Call:
         world = self._simulation.world
         if error is not None and not isinstance(error, ReqlOpFailedError | ReqlOpIndeterminateError):
             world.fail(f"an operation ends with {error!r}", error if isinstance(error, Exception) else None)
-        world.after(world.rng.uniform(0.0002, 0.004), self._hear, server, result, error)
+        world.after(world.rng.uniform(0.0002, 0.004), self._on_result, server, result, error)
 
-    def _hear(self, server: SimServer, result: Value | bool, error: BaseException | None) -> None:
+    def _on_result(self, server: SimServer, result: Value | bool, error: BaseException | None) -> None:
         if self._then is None:
             return
         self._client.learn(server, error is not None)
@@ -204,13 +203,13 @@ class _Call:
             operation.returned = self._simulation.world.now
             self._simulation.note_value(self._key, operation)
             if operation.act is not Act.READ and result and self._simulation.world.chance(0.3):
-                self._client.look_around(self._key)
+                self._client.read_everywhere(self._key)
         elif isinstance(error, ReqlOpFailedError):
             self._forget(operation)
         self._end()
 
     def _forget(self, operation: Operation) -> None:
-        """It did not happen: take it out of the history, near whose end it is."""
+        """Removes an operation that definitely failed from the history."""
         history = self._simulation.history(self._key)
         at = len(history) - 1
         while history[at] is not operation:
@@ -218,7 +217,7 @@ class _Call:
         del history[at]
 
     def give_up(self) -> None:
-        """No answer for too long: the outcome stays unknown."""
+        """Times out, leaving the outcome unknown."""
         if self._then is not None:
             self._client.learn(self._simulation.any_server(), True)
             self._operation.returned = inf

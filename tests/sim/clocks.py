@@ -1,7 +1,7 @@
-"""Days of a cluster whose clocks leap, drift and stop, and the log's time that its members keep all the while.
+"""Simulates days of log time in a cluster whose clocks jump, drift and stop.
 
-Each member has the real `LogTime`. The log is a list of times and what it tells of them; there is no network that
-fails, since `tests.sim.simulation` is about that.
+Each member runs the real `LogTime`. The log is a list of timestamps and clock steps. Network faults are left to
+`tests.sim.simulation`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ DAY_S = 86_400
 
 
 class Memory:
-    """A file in the memory, as far as `LogTime` uses one."""
+    """An in-memory file, with the methods that `LogTime` uses."""
 
     def __init__(self) -> None:
         self.content: bytes | None = None
@@ -36,12 +36,11 @@ class Memory:
         return self.content
 
     def write_bytes(self, content: bytes) -> None:
-        """Keep it."""
         self.content = content
 
 
 class Log:
-    """The log, as `LogTime` reads it. All members have all of it."""
+    """The log as `LogTime` reads it, shared by all members."""
 
     def __init__(self) -> None:
         self.payloads: list[bytes] = []
@@ -55,26 +54,26 @@ class Log:
         return len(self.payloads)
 
     def entries(self, low: int, high: int, max_bytes: int) -> list[Entry]:
-        """From `low` to before `high`."""
+        """The entries in [low, high)."""
         found = enumerate(self.payloads[low - 1 : high - 1], low)
         return [Entry(index, 1, EntryKind.NORMAL, payload) for index, payload in found]
 
 
 class Member:
-    """A machine with its clocks, and a server on it. It is also what `LogTime` asks: node and statuses."""
+    """A machine with its clocks and a server. Also stands in for the node and the member statuses."""
 
     def __init__(self, cluster: Cluster, number: int) -> None:
         self.cluster, self.number = cluster, number
         self.uptime, self.boots = 7 * SECOND, 0
-        self.rate = 1.0  # how fast its uptime runs
+        self.rate = 1.0  # the rate of its uptime
         self.is_paused = False
-        self.apart_s = 0.0  # how wrong its system clock is
+        self.apart_s = 0.0  # the error of its system clock
         self.file = Memory()
         self.values: Callable[[], Any] = lambda: None
         self.start()
 
     def start(self) -> None:
-        """The server starts with what is on the disk."""
+        """Starts the server from its disk."""
         file: Any = self.file
         self.time = LogTime(
             file,
@@ -87,7 +86,7 @@ class Member:
         self.time.connect(self, self.cluster.catalog.documents, self.cluster.propose, self)
 
     def boot(self) -> None:
-        """The machine starts anew, and the server with it."""
+        """Reboots the machine and restarts the server."""
         self.uptime, self.boots = SECOND, self.boots + 1
         self.start()
 
@@ -96,7 +95,7 @@ class Member:
         return int((self.cluster.true_s + self.apart_s) * SECOND)
 
     def pass_second(self) -> None:
-        """A paused virtual machine's uptime stands still, and so does its system clock."""
+        """Pauses the virtual machine, which stops its uptime and its system clock."""
         if self.is_paused:
             self.apart_s -= 1
         else:
@@ -108,27 +107,27 @@ class Member:
     leader_id = property(lambda self: self.cluster.leader.number)
     last_index = property(lambda self: self.cluster.log.last_index())
 
-    # what members tell each other
+    # the status that members exchange
 
     def publish(self, subject: str, values: Callable[[], Any]) -> None:
         """There is one subject."""
         self.values = values
 
     def all_of(self, subject: str) -> Mapping[int, tuple[float, Any]]:
-        """What all others that run tell now."""
+        """The current status of all other running members."""
         others = [member for member in self.cluster.members if member is not self and not member.is_paused]
         return {member.number: (0.0, member.values()) for member in others}
 
 
 class Cluster:
-    """Members with one log. true_s: what the right time is."""
+    """Members that share one log. `true_s` is the true time."""
 
     def __init__(self, members: int = 1, apart_s: float = 0.0) -> None:
         self.true_s = BEGAN_MS / 1000
         self.catalog = Catalog()
         self.log = Log()
         self.times: list[tuple[float, int]] = []
-        """Of each entry: the right time and the one that it was written with, in ms."""
+        """For each entry: the true time and its timestamp, in ms."""
         self.members: list[Member] = []
         for number in range(1, members + 1):
             member = Member(self, number)
@@ -138,7 +137,7 @@ class Cluster:
         self.leader = self.members[0]
 
     def propose(self, effects: list[Effect]) -> Deferred[None]:
-        """Write an entry, which is applied at once."""
+        """Writes an entry, which is applied immediately."""
         time_ms = self.leader.time.now_ms()
         self.log.payloads.append(encode(effects, time_ms))
         self.times.append((self.true_s * 1000, time_ms))
@@ -147,12 +146,12 @@ class Cluster:
         return succeed(None)
 
     def lead(self, member: Member) -> None:
-        """Another member leads."""
+        """Elects another leader."""
         self.leader = member
         member.time.leadership_changed()
 
     def run(self, seconds: int) -> None:
-        """Let time pass; something is written each second."""
+        """Advances time, with one write per second."""
         for _ in range(seconds):
             self.true_s += 1
             for member in self.members:
@@ -167,37 +166,39 @@ class Cluster:
 
     @property
     def wrong_s(self) -> float:
-        """How wrong the log's time is."""
+        """The error of the log clock."""
         return self.leader.time.now_ms() / 1000 - self.true_s
 
     def right_times(self) -> list[int]:
-        """The time of each entry, with what the log tells of its clocks."""
+        """Each entry's timestamp, corrected by the recorded clock steps."""
         wrong = skewed_ranges(parse_steps(self.catalog.documents(CLOCK_STEPS).values()))
         return [corrected_ms(wrong, index, time_ms) for index, (_, time_ms) in enumerate(self.times, 1)]
 
     def wrong_entries(self) -> list[float]:
-        """How wrong these are, in seconds."""
+        """The errors of the corrected timestamps, in seconds."""
         return [(right - true_ms) / 1000 for right, (true_ms, _) in zip(self.right_times(), self.times, strict=True)]
 
     def goes_back(self) -> list[int]:
-        """The entries that are older than the one before, by these."""
+        """The entries whose corrected timestamp is before that of their predecessor."""
         times = self.right_times()
         return [at + 1 for at in range(1, len(times)) if times[at] < times[at - 1] - TOLERANCE // MS]
 
 
 def happen(cluster: Cluster, rng: Random) -> None:
-    """Something befalls a clock, or all of them."""
+    """Injects a random fault into one clock or all."""
     members = cluster.members if rng.random() < 0.3 else [rng.choice(cluster.members)]
-    leap_s = rng.choice([2.0, -2.0, 600.0, -600.0, DAY_S, -DAY_S, 30.0 * DAY_S, -3e8, rng.uniform(-1e5, 1e5)])
+    jump_s = rng.choice([2.0, -2.0, 600.0, -600.0, DAY_S, -DAY_S, 30.0 * DAY_S, -3e8, rng.uniform(-1e5, 1e5)])
     kind = rng.choice(["leap", "leap", "right", "right", "drift", "boot", "restart", "pause", "lead"])
     for member in members:
         if kind == "leap":
-            member.apart_s = leap_s
+            member.apart_s = jump_s
         elif kind == "right":
             member.apart_s = 0.0
         elif kind == "drift":
             member.rate = rng.uniform(0.9999, 1.0001)
-        elif kind == "boot" and abs(cluster.wrong_s) < 1:  # else another clock at a boot looks like a long stop
+        elif (
+            kind == "boot" and abs(cluster.wrong_s) < 1
+        ):  # otherwise a different clock after a boot looks like long downtime
             member.boot()
         elif kind == "restart":
             member.start()

@@ -1,11 +1,11 @@
-"""A disk that can lose what was not synced, tear a write, fail, fill up, and rot.
+"""A simulated disk that can lose unsynced data, tear writes, fail, fill up and flip bits.
 
-What is written shows at once to whoever reads, as through the system's page cache. A sync makes a file's
-bytes (or a folder's names) durable. A power cut keeps any subset of the unsynced sectors, and the
-unsynced changes of names up to some point. A process that is killed loses nothing: its pages stay.
+Writes are visible immediately, as through the page cache. A sync makes a file's bytes or a directory's entries durable.
+A power loss keeps any subset of the unsynced sectors and a prefix of the unsynced directory operations. Killing a
+process loses nothing.
 
-A sync that fails leaves sectors that were not written and count as if they were, as Linux does: they are read from
-memory until they leave it, a later sync passes over them, and a power cut takes them.
+As on Linux, a failed sync marks unwritten sectors as clean: they stay readable until evicted, later syncs skip them,
+and a power loss discards them.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ SECTOR = 512
 
 
 class PowerCut(BaseException):
-    """The machine lost its power in the middle of a call."""
+    """Power was lost during a call."""
 
 
 class _File:
@@ -28,17 +28,17 @@ class _File:
         self.bytes = bytearray()
         self.durable = bytearray()
         self.dirty: set[int] = set()
-        self.lost: set[int] = set()  # not on the disk, though they count as written
+        self.lost: set[int] = set()  # marked clean, but not on disk
 
     def write_back(self, sector: int) -> None:
-        """A sector reaches the disk."""
+        """Writes a sector to the disk."""
         start, end = sector * SECTOR, (sector + 1) * SECTOR
         if len(self.durable) < start:
             self.durable += bytes(start - len(self.durable))
         self.durable[start:end] = self.bytes[start:end]
 
     def forget(self, sector: int) -> None:
-        """A clean sector leaves the memory: from now on it reads as the disk has it."""
+        """Evicts a clean sector, so that later reads return the disk's contents."""
         start, end = sector * SECTOR, min((sector + 1) * SECTOR, len(self.bytes))
         self.bytes[start:end] = self.durable[start:end].ljust(end - start, b"\0")
 
@@ -47,14 +47,14 @@ class Disk:
     """One machine's disk; implements `wal.files.Files`."""
 
     def __init__(self, rng: Random) -> None:
-        self._dice = rng
+        self._rng = rng
         self._names: dict[Path, _File] = {}
         self._durable_names: dict[Path, _File] = {}
         self._name_changes: list[dict[Path, _File]] = []
         self._handles: dict[int, _File] = {}
         self._next_handle = 3
         self.cut_after: int | None = None
-        """The power fails after so many more writes and syncs."""
+        """Power fails after this many more writes and syncs."""
         self.fails_sync = False
         self.is_full = False
         self.syncs = 0
@@ -62,14 +62,12 @@ class Disk:
     # -- wal.files.Files
 
     def names(self, directory: Path) -> list[str]:
-        """The names in a folder."""
         return sorted(path.name for path in self._names if path.parent == directory)
 
     def make_directory(self, directory: Path) -> None:
-        """Folders are always there."""
+        """Directories always exist."""
 
     def open(self, path: Path, *, writable: bool, create: bool = False) -> int:
-        """Open a file, making it if told so."""
         if path not in self._names:
             if not create:
                 raise FileNotFoundError(errno.ENOENT, "no such file", str(path))
@@ -80,34 +78,31 @@ class Disk:
         return self._next_handle
 
     def close(self, handle: int) -> None:
-        """Close a file."""
         del self._handles[handle]
 
     def size(self, handle: int) -> int:
-        """The length of a file."""
         return len(self._handles[handle].bytes)
 
     def inode(self, handle: int) -> int:
-        """All files are the originals: nobody copies any."""
+        """Constant, since files are never copied."""
         return 1
 
     def modified_ns(self, handle: int) -> int:
-        """Nobody asks for the time of an original."""
+        """Unused, since files are never copied."""
         return 0
 
     def pread(self, handle: int, size: int, offset: int) -> bytes:
-        """Read, also what is not synced."""
         return bytes(self._handles[handle].bytes[offset : offset + size])
 
     def pwrite(self, handle: int, data: bytes, offset: int) -> int:
-        """Write without syncing; sometimes less than asked, as the system may."""
+        """Writes without syncing, sometimes only in part."""
         file = self._handles[handle]
         if self.is_full:
             raise OSError(errno.ENOSPC, "no space left on device")
-        # What stands there already cannot be torn: a start writes the last group anew, and changes no history by that.
+        # Unchanged bytes cannot be torn, so rewriting the last group at startup does not alter a history.
         is_new = file.bytes[offset : offset + len(data)] != data
-        if len(data) > 1 and is_new and self._dice.random() < 0.02:
-            data = data[: self._dice.randrange(1, len(data))]
+        if len(data) > 1 and is_new and self._rng.random() < 0.02:
+            data = data[: self._rng.randrange(1, len(data))]
         if len(file.bytes) < offset:
             file.bytes += bytes(offset - len(file.bytes))
         file.bytes[offset : offset + len(data)] = data
@@ -119,7 +114,6 @@ class Disk:
         return len(data)
 
     def datasync(self, handle: int) -> None:
-        """Make a file's bytes durable."""
         file = self._handles[handle]
         if self.fails_sync:
             self._write_some(file)
@@ -131,17 +125,14 @@ class Disk:
         self.syncs += 1
 
     def rename(self, old: Path, new: Path) -> None:
-        """Give a file another name."""
         self._names[new] = self._names.pop(old)
         self._name_changes.append(dict(self._names))
 
     def remove(self, path: Path) -> None:
-        """Remove a name."""
         del self._names[path]
         self._name_changes.append(dict(self._names))
 
     def sync_directory(self, directory: Path) -> None:
-        """Make the names durable."""
         self._count_down()
         self._durable_names = dict(self._names)
         self._name_changes.clear()
@@ -156,18 +147,18 @@ class Disk:
                 raise PowerCut
 
     def _write_some(self, file: _File) -> None:
-        """Each unsynced sector reaches the disk, or does not; then none counts as unsynced."""
+        """Writes or loses each unsynced sector at random, and marks all as clean."""
         for sector in sorted(file.dirty):
-            if self._dice.random() < 0.5:
+            if self._rng.random() < 0.5:
                 file.write_back(sector)
             else:
                 file.lost.add(sector)
         file.dirty.clear()
 
     def cut_power(self) -> None:
-        """Lose what was not synced, or parts of it."""
+        """Loses a random part of the unsynced data."""
         if self._name_changes:
-            reached = self._dice.randrange(len(self._name_changes) + 1)
+            reached = self._rng.randrange(len(self._name_changes) + 1)
             if reached:
                 self._durable_names = self._name_changes[reached - 1]
         self._name_changes.clear()
@@ -180,11 +171,11 @@ class Disk:
         self.stop()
 
     def stop(self) -> None:
-        """The process ends: its handles are closed, what it wrote stays to be read, but for what leaves the memory."""
+        """Closes the process's handles. Its writes stay readable, except for evicted sectors."""
         self._handles.clear()
         for path in sorted(self._names):
             file = self._names[path]
-            rng = Random(len(file.lost))  # of its own: histories without such sectors stay what they are
+            rng = Random(len(file.lost))  # a separate RNG, so that histories without such sectors are unaffected
             if file.lost and rng.random() < 0.5:
                 for sector in rng.sample(sorted(file.lost), len(file.lost) // 2):
                     file.forget(sector)
@@ -193,14 +184,14 @@ class Disk:
         self.is_full = False
 
     def rot(self) -> bool:
-        """Flip one bit of the oldest segment, if there is a later one; whether it was done."""
+        """Flips one bit of the oldest segment, if there is a later one. Returns whether it did."""
         segments = sorted(path for path in self._names if path.suffix == ".wal" and not path.name.startswith("spare"))
         if len(segments) < 2:
             return False
         file = self._names[segments[0]]
         used = len(bytes(file.bytes).rstrip(b"\0"))
-        at = self._dice.randrange(used)
-        file.bytes[at] ^= 1 << self._dice.randrange(8)
+        at = self._rng.randrange(used)
+        file.bytes[at] ^= 1 << self._rng.randrange(8)
         file.durable = bytearray(file.bytes)
         file.dirty.clear()
         return True

@@ -1,7 +1,6 @@
-"""What goes wrong, and what an operator does: each fault is a method, chosen by the dice of the seed.
+"""Faults and operator actions. Each is a method, chosen by the seeded RNG.
 
-Faults come and go; at the end of the busy time all are repaired but lost disks, and members that are
-to go are gone.
+When the workload ends, all faults except lost disks are repaired, and pending member removals are completed.
 """
 
 from __future__ import annotations
@@ -22,31 +21,31 @@ ADD, REMOVE, LEARN = ChangeKind.ADD_VOTER, ChangeKind.REMOVE, ChangeKind.ADD_LEA
 
 
 class Faults:
-    """The hand that breaks things."""
+    """The fault injector."""
 
     def __init__(self, simulation: Simulation) -> None:
         self._simulation = simulation
         self._world = simulation.world
-        self._dice = simulation.world.rng
+        self._rng = simulation.world.rng
         self._impatience = random.Random(simulation.world.seed)
         self._aftermath = random.Random(simulation.world.seed)
         self._clocks = random.Random(simulation.world.seed)
         self.counts: dict[str, int] = {}
 
     def work(self) -> None:
-        """Let something happen, then plan the next time."""
+        """Injects one fault and schedules the next."""
         simulation, world = self._simulation, self._world
         if not simulation.is_busy:
             return
         plan = simulation.plan
         if plan.faults:
-            name = self._dice.choice(plan.faults)
+            name = self._rng.choice(plan.faults)
             if getattr(self, name)():
                 self.counts[name] = self.counts.get(name, 0) + 1
-        world.after(self._dice.expovariate(1 / plan.fault_every_s), self.work)
+        world.after(self._rng.expovariate(1 / plan.fault_every_s), self.work)
 
     def _some_time(self, longest: float = 4.0) -> float:
-        return self._dice.uniform(0.05, longest)
+        return self._rng.uniform(0.05, longest)
 
     def _victim(self) -> SimServer | None:
         """Any running server, often the leader."""
@@ -54,20 +53,20 @@ class Faults:
         if leader is not None and self._world.chance(0.4):
             return leader
         running = self._simulation.running()
-        return self._dice.choice(running) if running else None
+        return self._rng.choice(running) if running else None
 
     # -- the network
 
     def weather(self) -> bool:
-        """Lose, repeat, delay and reorder for a while."""
+        """Drops, duplicates, delays and reorders messages for a while."""
         network = self._simulation.network
         if network.weather != NetworkConditions():
             return False
         network.weather = NetworkConditions(
-            loss=self._dice.choice([0.0, 0.05, 0.3]),
-            repeat=self._dice.choice([0.0, 0.1]),
-            delay_max=self._dice.choice([0.005, 0.05, 0.3]),
-            late=self._dice.choice([0.0, 0.05]),
+            loss=self._rng.choice([0.0, 0.05, 0.3]),
+            repeat=self._rng.choice([0.0, 0.1]),
+            delay_max=self._rng.choice([0.005, 0.05, 0.3]),
+            late=self._rng.choice([0.0, 0.05]),
         )
         self._world.log("the weather gets bad")
         self._world.after(self._some_time(), self._clear_up)
@@ -80,22 +79,22 @@ class Faults:
         self._world.after(self._some_time(longest), self._simulation.network.heal)
 
     def partition(self) -> bool:
-        """Cut the servers into two groups."""
+        """Partitions the servers into two groups."""
         members = [server.id for server in self._simulation.servers.values()]
-        self._dice.shuffle(members)
-        at = self._dice.randrange(len(members) + 1)
+        self._rng.shuffle(members)
+        at = self._rng.randrange(len(members) + 1)
         self._world.log(f"the network splits: {sorted(members[:at])} from {sorted(members[at:])}")
         self._simulation.network.split(members[:at], members[at:])
         self._heal_later()
         return True
 
     def isolate_leader(self) -> bool:
-        """Cut the leader off, or let it only send, or only hear."""
+        """Isolates the leader, in one direction or both."""
         leader = self._simulation.leader()
         if leader is None:
             return False
         others = [server.id for server in self._simulation.servers.values() if server is not leader]
-        network, way = self._simulation.network, self._dice.randrange(3)
+        network, way = self._simulation.network, self._rng.randrange(3)
         self._world.log(f"leader {leader.id} is cut off ({('both ways', 'cannot send', 'cannot hear')[way]})")
         if way == 2:
             network.split(others, [leader.id], one_way=True)
@@ -105,10 +104,10 @@ class Faults:
         return True
 
     def one_way(self) -> bool:
-        """Cut some links in one direction."""
+        """Cuts some links in one direction."""
         members = [server.id for server in self._simulation.servers.values()]
-        for _ in range(self._dice.randrange(1, 4)):
-            self._simulation.network.cut.add((self._dice.choice(members), self._dice.choice(members)))
+        for _ in range(self._rng.randrange(1, 4)):
+            self._simulation.network.cut.add((self._rng.choice(members), self._rng.choice(members)))
         self._heal_later()
         return True
 
@@ -119,7 +118,7 @@ class Faults:
         return self._crash(power=False)
 
     def power_cut(self) -> bool:
-        """One machine loses its power."""
+        """One machine loses power."""
         return self._crash(power=True)
 
     def _crash(self, power: bool) -> bool:
@@ -130,18 +129,18 @@ class Faults:
         return True
 
     def power_cut_all(self) -> bool:
-        """All machines lose their power at once."""
+        """All machines lose power at once."""
         for server in self._simulation.running():
             server.crash(power=True)
         return True
 
     def stop(self) -> bool:
-        """Stop a server in good order, with a hand-over if it leads."""
+        """Stops a server cleanly, transferring leadership if it is the leader."""
         server = self._victim()
         if server is None:
             return False
         if server.node.is_leader and server.node.core.others:
-            server.node.transfer_leadership(self._dice.choice(server.node.core.others))
+            server.node.transfer_leadership(self._rng.choice(server.node.core.others))
         server.stop()
         return True
 
@@ -161,7 +160,7 @@ class Faults:
         server = self._victim()
         if server is None:
             return False
-        server.wall_offset = self._dice.uniform(-1e6, 1e6)
+        server.wall_offset = self._rng.uniform(-1e6, 1e6)
         if self._clocks.random() < 0.3:
             for other in self._simulation.servers.values():
                 other.wall_offset = server.wall_offset
@@ -174,7 +173,7 @@ class Faults:
         server = self._victim()
         if server is None:
             return False
-        server.sync_delay = self._dice.choice([0.02, 0.2, 1.0])
+        server.sync_delay = self._rng.choice([0.02, 0.2, 1.0])
         self._world.log(f"server {server.id} has a slow disk")
         self._world.after(self._some_time(), self._speed_up, server)
         return True
@@ -183,7 +182,7 @@ class Faults:
         server.sync_delay = 0.001
 
     def failing_sync(self) -> bool:
-        """The next sync fails, which ends the process; later the power may go, and with it what was not written."""
+        """The next sync fails, which stops the process. A power loss may follow and discard the unwritten data."""
         server = self._victim()
         if server is None:
             return False
@@ -193,7 +192,7 @@ class Faults:
         return True
 
     def full_disk(self) -> bool:
-        """The next write finds no space, which ends the process."""
+        """The next write finds no space, which stops the process."""
         server = self._victim()
         if server is None:
             return False
@@ -201,7 +200,7 @@ class Faults:
         return True
 
     def rot(self) -> bool:
-        """A bit flips on the disk of a server that is down; it must not start again. Its place goes to another."""
+        """Flips a bit on the disk of a stopped server, which must then refuse to start and is replaced."""
         simulation = self._simulation
         leader = simulation.leader()
         if leader is None or leader.node.core.tracker.membership.is_joint:
@@ -221,25 +220,25 @@ class Faults:
     # -- the operator
 
     def transfer(self) -> bool:
-        """Hand leadership over."""
+        """Transfers leadership."""
         leader = self._simulation.leader()
         if leader is None or not leader.node.core.others:
             return False
-        to = self._dice.choice(leader.node.core.others)
+        to = self._rng.choice(leader.node.core.others)
         self._world.log(f"leader {leader.id} is asked to hand over to {to}")
         leader.node.transfer_leadership(to)
         return True
 
     def membership(self) -> bool:
-        """Change who belongs to the group; an impatient operator asks for more before the first is done."""
+        """Changes the membership, sometimes before the previous change has completed."""
         leader = self._simulation.leader()
-        if leader is None or not self._ask_for_change(leader):
+        if leader is None or not self._request_change(leader):
             return False
-        while self._impatience.random() < 0.4 and self._ask_for_change(leader):
+        while self._impatience.random() < 0.4 and self._request_change(leader):
             pass
         return True
 
-    def _ask_for_change(self, leader: SimServer) -> bool:
+    def _request_change(self, leader: SimServer) -> bool:
         change = self._choose_change(leader)
         if change is None:
             return False
@@ -252,7 +251,7 @@ class Faults:
         return True
 
     def _choose_change(self, leader: SimServer) -> ConfChange | None:
-        simulation, rng = self._simulation, self._dice
+        simulation, rng = self._simulation, self._rng
         membership = leader.node.core.tracker.membership
         if membership.is_joint:
             return None if membership.auto_leave else ConfChange()

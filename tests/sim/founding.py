@@ -1,11 +1,10 @@
-"""Servers that know each other's names found a cluster in a simulated world, where all goes wrong at any moment.
+"""Simulates servers that discover each other by name and bootstrap a cluster, under random faults.
 
-The search is the real one (`server.membership.peer_search`); what a cluster does once it is founded is modelled: it can
-go on and take servers in as long as most of its voters run. Servers crash, lose their disks, are cut off, and are
-replaced by others with an empty disk while they go on elsewhere. Questions arrive late, also after whoever asked has
-given up.
+Discovery is the real code. The cluster is a model that can serve and add members while a majority of its voters run.
+Servers crash, lose their disks, are partitioned, and are replaced by empty ones while they keep running elsewhere.
+Requests may arrive after their sender has timed out.
 
-The rule that is checked after each event: there are never two clusters that could serve.
+The invariant, checked after each event, is that at most one cluster can serve.
 """
 
 from __future__ import annotations
@@ -32,8 +31,8 @@ from rewinddb.server.cluster.discovery_protocol import (
 from rewinddb.server.cluster.discovery_search import PeerSearch
 from tests.sim.world import World
 
-START_S = 2.0  # all servers start within it
-FAULTS_S = 25.0  # things go wrong for so long
+START_S = 2.0  # all servers start within this time
+FAULTS_S = 25.0  # duration of fault injection
 LATE_S = 8.0
 GIVE_UP_S = 2.0
 QUIET_S = 120.0
@@ -41,7 +40,7 @@ QUIET_S = 120.0
 
 @dataclass
 class Disk:
-    """What a server finds again when it starts."""
+    """The state that survives a restart."""
 
     server_id: str
     vote: AcceptorState = field(default_factory=AcceptorState)
@@ -49,7 +48,7 @@ class Disk:
 
 
 class Process:
-    """A server that runs, or has ended."""
+    """A server process, running or ended."""
 
     def __init__(self, world: Founding, disk: Disk, name: str) -> None:
         self.world, self.disk, self.name = world, disk, name
@@ -68,7 +67,7 @@ class Process:
         if first is not None and first.cluster_id == admitted.cluster_id:
             self.world.clusters.setdefault(first.cluster_id, Voters.of(first))
 
-    # -- what the search needs
+    # -- the interface used by discovery
 
     def send(self, name: str, request: PeerRequest) -> Deferred[PeerResponse | None]:
         done: Deferred[PeerResponse | None] = Deferred()
@@ -122,10 +121,10 @@ class Founding:
         self.at: dict[str, Process] = {}
         self.clusters: dict[str, Voters] = {}
         self.cut: set[str] = set()
-        """Server ids that nothing reaches."""
+        """The IDs of unreachable servers."""
         self.is_quiet = False
         self.survivor = self.world.rng.choice(self.names)
-        """Whose disk stays: if all are lost or replaced at once, nothing is left that knows of a cluster."""
+        """The server whose disk is never lost. If all were, no record of the cluster would remain."""
         self.world.after_event = lambda _owner: self.check()
         for name in self.names:
             self.world.after(self.world.rng.uniform(0, START_S), self.start, name, self.new_disk())
@@ -137,7 +136,7 @@ class Founding:
         return Disk(f"server {next(self.numbers)}")
 
     def start(self, name: str, disk: Disk) -> None:
-        """A server starts under a name; who had it before may go on, but nobody finds it any more."""
+        """Starts a server under a name. Its previous owner may keep running, but becomes unreachable."""
         self.world.log(f"{disk.server_id} starts as {name}")
         self.at[name] = Process(self, disk, name)
         self.processes.append(self.at[name])
@@ -171,14 +170,14 @@ class Founding:
         return not self.is_quiet and self.world.chance(0.03)
 
     def delay(self) -> float:
-        """Most of it is fast; some arrives after who asked has given up."""
+        """Usually short, but sometimes longer than the sender's timeout."""
         is_late = not self.is_quiet and self.world.chance(0.1)
         return self.world.rng.uniform(0, LATE_S) if is_late else self.world.rng.uniform(0, 0.3)
 
     # -- clusters
 
     def running(self, cluster_id: str) -> list[Process]:
-        """The voters of a cluster that run."""
+        """The running voters of a cluster."""
         voters = {server_id for server_id, _ in self.clusters[cluster_id].members.values()}
         return [one for one in self.processes if one.is_alive and one.disk.server_id in voters and one.disk.admitted]
 
@@ -208,7 +207,7 @@ class Founding:
         if len(serving) > 1:
             self.world.fail(f"two clusters could serve: {serving}")
 
-    # -- what goes wrong
+    # -- faults
 
     def fault(self) -> None:
         rng = self.world.rng
@@ -234,7 +233,7 @@ class Founding:
             self.start(name, disk)
 
     def run(self, faults: int) -> None:
-        """Lets things go wrong for a while, then gives the servers time to become one cluster. Raises Violation."""
+        """Injects faults for a while, then lets the servers converge to one cluster. Raises Violation."""
         for _ in range(faults):
             self.world.after(self.world.rng.uniform(0, FAULTS_S), self.fault)
         self.world.run(FAULTS_S + LATE_S + 10)
@@ -250,7 +249,7 @@ class Founding:
 
     @property
     def has_lost_majority(self) -> bool:
-        """Whether most of the members of a cluster, or of one that all may have accepted, are gone for good."""
+        """Whether an existing or possibly accepted cluster has permanently lost its majority."""
         there = {one.disk.server_id for one in self.at.values()}
         plans = [[server for server, _ in voters.members.values()] for voters in self.clusters.values()]
         accepted = [one.disk.vote.accepted for one in self.at.values()]

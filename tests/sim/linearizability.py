@@ -1,13 +1,9 @@
-"""Is a history of operations on one object linearizable? Wing and Gong's search with Lowe's memory.
+"""A linearizability checker for one object: Wing and Gong's search with Lowe's memoization.
 
-The object is a number: a register that is read, written and compared and set, a counter that is added to, or a
-set of small numbers as the bits of one.
-
-Operations overlap in real time; the question is whether some order of them, in which no operation moves
-in front of one that had ended before it began, gives every result that was seen. The search takes
-operations in order as long as their results fit, goes back where they do not, and never looks twice at
-the same set of operations with the same value. An operation whose outcome nobody knows may have
-happened at any later time, or never.
+The object is a register (read, write, compare-and-set), a counter, or a set of small numbers stored as bits. A history
+is linearizable if some order of its operations respects real time and explains every result. The search backtracks, and
+never visits the same set of operations with the same value twice. An operation with an unknown outcome may take effect
+at any later time, or never.
 """
 
 from __future__ import annotations
@@ -22,7 +18,7 @@ Value = int | None
 
 
 class Act(Enum):
-    """What is done to a register, a counter or a set. A counter or set that holds nothing is 0."""
+    """An operation on a register, counter or set. An empty counter or set is 0."""
 
     READ = "read"
     WRITE = "write"
@@ -56,11 +52,11 @@ class Operation:
 
     @property
     def is_known(self) -> bool:
-        """Whether the client got an answer."""
+        """Whether the client got a response."""
         return self.returned != inf
 
     def apply(self, state: Value) -> tuple[bool, Value]:
-        """Whether this may happen to an object that holds `state`, and what it holds then."""
+        """Whether this operation is possible in `state`, and the resulting state."""
         if self.act is Act.READ:
             return not self.is_known or self.result == state, state
         if self.act is Act.WRITE:
@@ -91,7 +87,7 @@ class _Event:
 
     def __init__(self, number: int) -> None:
         self.number = number
-        self.match: _Event | None = None  # of a call: its return
+        self.match: _Event | None = None  # for a call: its return
         self.before: _Event
         self.after: _Event | None = None
 
@@ -102,7 +98,7 @@ def _linked(operations: Sequence[Operation]) -> _Event:
     for number, operation in enumerate(operations):
         call, back = _Event(number), _Event(number)
         call.match = back
-        # A call at the moment of another's return counts as overlapping it.
+        # A call at the same time as another's return overlaps it.
         moments += [(operation.called, 0, call), (operation.returned, 1, back)]
     moments.sort(key=lambda moment: (moment[0], moment[1], moment[2].number))
     head = last = _Event(-1)
@@ -113,7 +109,7 @@ def _linked(operations: Sequence[Operation]) -> _Event:
 
 
 def _lift(call: _Event) -> None:
-    """Take a call and its return out of the list."""
+    """Unlinks a call and its return."""
     assert call.match is not None
     for event in (call, call.match):
         event.before.after = event.after
@@ -122,7 +118,7 @@ def _lift(call: _Event) -> None:
 
 
 def _put_back(call: _Event) -> None:
-    """Undo `_lift`."""
+    """Reverses `_lift`."""
     assert call.match is not None
     for event in (call.match, call):
         event.before.after = event
@@ -131,18 +127,18 @@ def _put_back(call: _Event) -> None:
 
 
 NOTHING: Final[Value] = None
-"""What a register holds before anything is written."""
+"""The initial value of a register."""
 
 HIDDEN: Final[Value] = -1
-"""A value that nobody saw."""
+"""A value that no client observed."""
 
 MAX_STEPS: Final = 400_000
-"""A search that takes longer is given up: no order was found."""
+"""A longer search is abandoned and counts as a failure."""
 
 
 @dataclass(slots=True)
 class Verdict:
-    """Whether a history is linearizable; if not, the longest start that is, and what could not follow it."""
+    """Whether a history is linearizable. If not, has the longest valid prefix and the operation that cannot follow."""
 
     is_linearizable: bool
     longest: list[Operation] = field(default_factory=list)
@@ -157,11 +153,11 @@ class Verdict:
 
 
 def check(history: Iterable[Operation], start: Value = NOTHING) -> Verdict:
-    """Search an order for the operations on one object that holds `start` before all of them.
+    """Searches for a linearization of the operations on an object whose initial value is `start`.
 
-    Of a register, operations of unknown outcome whose value nobody saw or expected are hidden: they are all the
-    same to the rest, and only a compare-and-set that failed can tell that one of them happened. So they are not
-    searched through, but taken where such a one needs them.
+    Register operations with an unknown outcome and a value that nobody observed or expected are interchangeable: only a
+    failed compare-and-set can reveal that one took effect. They are hidden from the search and used only where one is
+    needed.
     """
     operations = [each for each in history if each.is_known or each.act is not Act.READ]
     shown = {each.result for each in operations if each.is_known and each.act is Act.READ}
@@ -176,14 +172,14 @@ def check(history: Iterable[Operation], start: Value = NOTHING) -> Verdict:
 class _Search:
     def __init__(self, operations: Sequence[Operation], hidden: Sequence[Operation], start: Value) -> None:
         self._operations = operations
-        # The least useful first: what needs a certain value, then what came last.
+        # Least useful first: those that need a specific value, then the latest.
         self._hidden = sorted(hidden, key=lambda each: (each.act is Act.WRITE, -each.called))
         self._state = start
         self._taken = 0
-        """The operations in the order so far, as bits; the hidden ones behind the others."""
+        """The linearized operations as a bit set, with the hidden ones in the high bits."""
 
     def _following(self, number: int) -> tuple[bool, Value, int]:
-        """Whether an operation fits next; then the value and the operations taken."""
+        """If the operation can come next, returns the new value and the operations consumed."""
         operation, state = self._operations[number], self._state
         fits, following = operation.apply(state)
         taken = self._taken | 1 << number
@@ -197,7 +193,7 @@ class _Search:
         return False, state, taken
 
     def _first(self, head: _Event) -> tuple[_Event | None, bool]:
-        """What to try first of the calls before the first return, and whether it can be taken for good."""
+        """The call to try first among those before the first return, and whether it needs no backtracking."""
         event = head.after
         while event is not None and event.match is not None:
             operation = self._operations[event.number]
@@ -209,11 +205,10 @@ class _Search:
         return head.after, False
 
     def run(self) -> Verdict:
-        """Take operations while they fit, and go back where they do not.
+        """Linearizes operations while they fit, and backtracks otherwise.
 
-        Reads and failed compare-and-sets that fit are taken first, and for good: they change nothing wherever they are,
-        so that an order without them at this place could have them here as well. Else many reads that overlap for
-        long would be tried in all their orders.
+        Reads and failed compare-and-sets that fit are taken first and never reconsidered, since they change no state.
+        Otherwise many overlapping reads would be tried in every order.
         """
         operations, head = self._operations, _linked(self._operations)
         order: list[tuple[_Event, Value, int, bool]] = []
@@ -235,7 +230,7 @@ class _Search:
                 if not is_free:
                     event = event.after
                     continue
-            # A return whose call found no place: what was chosen last was wrong.
+            # A return whose call could not be placed: the last choice was wrong.
             if len(order) > len(longest):
                 longest = [each.number for each, *_ in order]
             is_free = True

@@ -1,7 +1,4 @@
-"""Bugs put into the core on purpose: the simulation has to find each of them.
-
-Each replaces one function by one with the mistake; what the mistake is, its name and text say.
-"""
+"""Deliberate bugs that the simulation must detect. Each replaces one function with a faulty version."""
 
 from __future__ import annotations
 
@@ -19,14 +16,13 @@ from rewinddb.consensus.tracker import Tracker
 from rewinddb.server.data.replica import Replica, WriteBatch
 from rewinddb.storage.pending_writes import PendingWrites
 from rewinddb.wal import reader as log_reader
-from rewinddb.wal.commands import WrittenGroup
 from rewinddb.wal.record import DecodedSegment
-from rewinddb.wal.writer import LogWriter
+from rewinddb.wal.writer import LogWriter, WrittenGroup
 
 
 @dataclass(frozen=True, slots=True)
 class Mutation:
-    """A bug: which attribute of what is replaced by what."""
+    """A bug: the attributes to patch and their replacements."""
 
     name: str
     text: str
@@ -34,12 +30,12 @@ class Mutation:
 
     @property
     def seed(self) -> int:
-        """A history known to show it."""
+        """A seed that is known to expose it."""
         return FOUND_BY.get(self.name, 1)
 
     @contextmanager
     def applied(self) -> Iterator[None]:
-        """The core with the bug."""
+        """Activates the bug for the duration of the block."""
         patches = [patch.object(owner, name, value) for owner, name, value in self.places]
         for each in patches:
             each.start()
@@ -71,11 +67,11 @@ FOUND_BY = {
     "counts_itself_early": 10,
     "skips_log_matching": 8,
 }
-"""A seed for each bug, so that the test need not search; any change of the simulation may move them."""
+"""A seed for each bug, so that the test need not search. Any change to the simulation may invalidate them."""
 
 
 def mutation(text: str, *places: tuple[Any, str]) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-    """Register the decorated function as a bug in all of these places."""
+    """Registers the decorated function as a replacement for all of these attributes."""
 
     def register(value: Callable[..., Any]) -> Callable[..., Any]:
         given = tuple((owner, name, value) for owner, name in places)
@@ -86,13 +82,13 @@ def mutation(text: str, *places: tuple[Any, str]) -> Callable[[Callable[..., Any
 
 
 def rule_mutation(text: str, *places: tuple[Role, Kind]) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-    """Register the decorated function as the core's rule for these roles and kinds."""
+    """Registers the decorated function as the core's handler for these roles and message kinds."""
 
     def register(value: Callable[..., Any]) -> Callable[..., Any]:
         rules = [list(row) for row in core.HANDLERS]
         for role, kind in places:
             rules[role][kind] = value
-        MUTATIONS.append(Mutation(value.__name__, text, ((core, "RULES", rules),)))
+        MUTATIONS.append(Mutation(value.__name__, text, ((core, "HANDLERS", rules),)))
         return value
 
     return register
@@ -279,7 +275,7 @@ def trusts_a_failed_sync(writer: LogWriter, group: WrittenGroup, _error: OSError
 
 
 @mutation("a short group is told as synced once it is written", (LogWriter, "_write_short"))
-def tells_before_the_sync(writer: LogWriter, items: Any) -> bool:
+def acknowledges_before_async_sync(writer: LogWriter, items: Any) -> bool:
     is_written = _write_short(writer, items)
     group = writer._in_flight
     if is_written and group is not None:
@@ -302,7 +298,7 @@ _write_short = LogWriter._write_short
 
 
 class _HiddenRows(dict[Any, Any]):
-    """Rows that are put in, and not seen."""
+    """Ignores the rows that are stored in it."""
 
     def __bool__(self) -> bool:
         return False

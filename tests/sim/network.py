@@ -1,4 +1,4 @@
-"""A network that loses, repeats, delays and reorders, and that can be cut in one direction only."""
+"""A simulated network that drops, duplicates, delays and reorders messages, and supports one-way partitions."""
 
 from __future__ import annotations
 
@@ -11,31 +11,31 @@ from tests.sim.world import World
 
 @dataclass(slots=True)
 class NetworkConditions:
-    """How bad the network is at the moment. Delays are in seconds."""
+    """The current fault rates. Delays are in seconds."""
 
     loss: float = 0.0
     repeat: float = 0.0
     delay_min: float = 0.0005
     delay_max: float = 0.005
     late: float = 0.0
-    """The share of messages that take up to `late_max` instead."""
+    """The fraction of messages that take up to `late_max` instead."""
     late_max: float = 1.0
 
 
 class Network:
-    """Delivers messages as bytes: what arrives is what the codec makes of it."""
+    """Delivers messages through the real codec."""
 
     def __init__(self, world: World) -> None:
         self._world = world
         self.weather = NetworkConditions()
         self.cut: set[tuple[int, int]] = set()
-        """(from, to) pairs between which nothing arrives."""
+        """The (from, to) pairs that are disconnected."""
         self.deliver: Callable[[int, Message], None] = lambda _to, _message: None
         self.was_lost: Callable[[Message], None] = lambda _message: None
         self.sent = self.lost = 0
 
     def send(self, message: Message) -> None:
-        """Put a message on its way, or lose it."""
+        """Sends or drops a message."""
         self.sent += 1
         weather, world = self.weather, self._world
         if (message.sender, message.to) in self.cut or world.chance(weather.loss):
@@ -59,7 +59,7 @@ class Network:
             self.deliver(to, message)
 
     def split(self, first: Iterable[int], second: Iterable[int], one_way: bool = False) -> None:
-        """Let nothing pass between two sides; with `one_way`, only from the second to the first."""
+        """Partitions two sides. With `one_way`, messages still pass from the second to the first."""
         for one in first:
             for other in second:
                 self.cut.add((one, other))
@@ -67,5 +67,5 @@ class Network:
                     self.cut.add((other, one))
 
     def heal(self) -> None:
-        """All can reach all again."""
+        """Removes all partitions."""
         self.cut.clear()

@@ -1,4 +1,4 @@
-"""What kind of history a seed makes: how many servers, which settings, which faults."""
+"""Derives a history's parameters from its seed: servers, settings and faults."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ class Plan:
     clients: int = 4
     keys: int = 4
     busy_s: float = 20.0
-    """How long clients work and faults happen, before all is repaired."""
+    """The duration of the workload and of fault injection."""
     tick_s: float = 0.1
     heartbeat_ticks: int = 1
     drift: float = 0.04
-    """How much faster or slower than the world a server's clock may run."""
+    """The maximum drift of a server's clock."""
     segment_bytes: int = 32 << 10
     cache_bytes: int = 1 << 20
     flush_bytes: int = 1 << 20
@@ -33,18 +33,18 @@ class Plan:
     lease_reads: bool = False
     group_sends: bool = True
     follower_reads: bool = True
-    """Clients read at followers, too, which ask the leader for the index to wait for."""
+    """Clients also read on followers, through ReadIndex."""
     kernel_syncs: bool = False
-    """Short groups of the log are synced by the kernel, not by the log's thread."""
-    turn_s: float = 0.0
-    """How much later a turn of the node begins than it is asked for: what is proposed meanwhile shares it."""
+    """Short groups use asynchronous syncs instead of the writer thread."""
+    iteration_delay_s: float = 0.0
+    """The delay of a node iteration. Proposals made meanwhile are batched."""
     cut_in_write: float = 0.0
-    """The chance that the power fails in the middle of a write."""
+    """The probability of a power loss during a write."""
     failed_installs: float = 0.0
-    """The chance that a snapshot finds no room where it is to be installed, which ends the process."""
+    """The probability that installing a snapshot fails for lack of space, which stops the process."""
     fault_every_s: float = 1.5
     faults: tuple[str, ...] = ()
-    """Names of what may happen; see `tests.sim.faults`."""
+    """The names of the enabled faults; see `tests.sim.faults`."""
 
 
 EVERY_FAULT = (
@@ -69,18 +69,18 @@ EVERY_FAULT = (
 
 
 STALE_READS = ("isolate_leader", "pause", "transfer", "one_way", "weather", "slow_disk", "kill")
-"""What may leave a server believing that it still leads."""
+"""Faults that can leave a stale leader."""
 
 
 COMING_AND_GOING = ("membership", "membership", "membership", "membership", "kill", "pause", "partition", "transfer")
-"""What may leave two configurations without a common member."""
+"""Faults that can produce disjoint configurations."""
 
 HANDING_OVER = ("kill", "transfer", "transfer", "slow_disk")
-"""What makes leaders that do not know yet what is committed."""
+"""Faults that produce leaders which do not know the commit index yet."""
 
 
 def plan_of(seed: int) -> Plan:
-    """The plan of a seed: everything at once, a few faults alone, or what tempts to one kind of mistake."""
+    """The plan for a seed: all faults, a few, or a mix that targets one class of bug."""
     rng = Random(seed ^ 0x5EED)
     is_tight = rng.random() < 0.5
     kind = rng.random()
@@ -105,7 +105,7 @@ def plan_of(seed: int) -> Plan:
         max_uncommitted_bytes=rng.choice([300, 1000]) if is_tight else 1 << 20,
         max_inflight_messages=rng.choice([1, 3, 64]) if is_tight else 64,
         check_quorum=(checks := rng.random() < 0.85),
-        # Without either, a member that missed its own readmission campaigns for ever among those that it knows.
+        # Without either, a member that missed being added again would campaign forever.
         pre_vote=rng.random() < 0.8 or not checks,
         group_sends=rng.random() < 0.8,
         follower_reads=rng.random() < 0.5 or faults is HANDING_OVER,
@@ -113,5 +113,5 @@ def plan_of(seed: int) -> Plan:
         fault_every_s=rng.choice([0.4, 1.0, 2.5]),
         faults=faults,
         kernel_syncs=rng.random() < 0.5,
-        turn_s=rng.choice([0.0, 0.0, 0.004]),
+        iteration_delay_s=rng.choice([0.0, 0.0, 0.004]),
     )

@@ -1,7 +1,7 @@
-"""One simulated server: the real node, log, state machine, head and query fibers over a fake disk and clock.
+"""A simulated server: the real node, log, state machine, replica and fibers on a fake disk and clock.
 
-What survives a crash is on the `Disk`, in what the engine last flushed, and in `installed`; all else is
-made anew by `start`. The one liberty taken: the log writer's thread is a series of events.
+Only the `Disk`, the engine's last flush and `installed` survive a crash; `start` recreates the rest. The log writer's
+thread is replaced by simulation events.
 """
 
 from __future__ import annotations
@@ -31,9 +31,8 @@ from rewinddb.server.host.log_time import LogTime
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.pending_writes import PendingWrites
-from rewinddb.wal.commands import Close, QueueItem
 from rewinddb.wal.record import FIRST_ENTRY_KIND, Kind, Record
-from rewinddb.wal.writer import LogWriter
+from rewinddb.wal.writer import Close, LogWriter, QueueItem
 from tests.memory_engine import MemoryEngine
 from tests.sim.clocks import Memory
 from tests.sim.disk import Disk, PowerCut
@@ -44,11 +43,11 @@ if TYPE_CHECKING:
 
 FOLDER = Path("log")
 NO_ROOM = 0.01
-"""The chance that the kernel takes no sync."""
+"""The probability that an asynchronous sync is rejected."""
 
 
 class SteppedWriter(LogWriter):
-    """The log writer with its thread's work done by events of the simulation."""
+    """A log writer whose thread is replaced by simulation events."""
 
     owner: SimServer
 
@@ -56,19 +55,19 @@ class SteppedWriter(LogWriter):
         """There is no thread to start."""
 
     def _enqueue(self, item: QueueItem) -> None:
-        """Queue a command, and plan its execution."""
+        """Queues a command and schedules its execution."""
         super()._enqueue(item)
         if not isinstance(item, Close):
             self.owner.wake_writer()
 
     def close(self, wait: bool = True) -> None:
-        """Write what is queued, now."""
+        """Writes the queued items now."""
         self._enqueue_held()
         super().close(wait=False)
         self.step()
 
     def step(self) -> None:
-        """Do what is queued, as the thread does."""
+        """Processes the queue as the thread would."""
         try:
             while not self._queue.empty() and self.failed is None and self._write_next():
                 pass
@@ -85,7 +84,7 @@ class SteppedWriter(LogWriter):
 
 
 class SimSyncer:
-    """Syncs beside the server's thread; implements `wal.syncs.Syncs`."""
+    """Simulated asynchronous syncs."""
 
     def __init__(self, owner: SimServer, clock: ServerClock) -> None:
         self._owner = owner
@@ -93,7 +92,7 @@ class SimSyncer:
         self._in_flight: tuple[int, Callable[[OSError | None], None]] | None = None
 
     def begin(self, handle: int, ended: Callable[[OSError | None], None]) -> bool:
-        """Plan a sync; now and then the kernel has no place for it."""
+        """Schedules a sync, or occasionally rejects it."""
         if self._owner.world.chance(NO_ROOM):
             return False
         self._in_flight = handle, ended
@@ -101,7 +100,7 @@ class SimSyncer:
         return True
 
     def wait(self) -> None:
-        """Make what is under way now."""
+        """Completes the sync in flight."""
         if self._in_flight is not None:
             (handle, ended), self._in_flight = self._in_flight, None
             ended(self._sync(handle))
@@ -112,7 +111,6 @@ class SimSyncer:
         return True
 
     def soon(self, call: Callable[[], None]) -> object:
-        """Plan a call."""
         return self._clock.callLater(0, call)
 
     def _end(self) -> None:
@@ -128,27 +126,27 @@ class SimSyncer:
 
 
 class EndingPool(FiberPool):
-    """Fibers that can be ended all at once: one that waits for ever is no garbage that Python would find."""
+    """A fiber pool that can kill its fibers, since the garbage collector cannot free a blocked one."""
 
     def __init__(self, clock: ServerClock) -> None:
         super().__init__(clock, clock.seconds)
         self._waiting: list[Any] = []
 
     def run(self, work: Any, item: Any, done: Any, deadline_s: float | None = None) -> None:
-        """Run an item, and remember it if it waits."""
+        """Runs an item, and tracks its fiber if it blocks."""
         super().run(work, item, done, deadline_s)
         if item.fiber is not None:
             self._waiting.append(item)
 
     def end(self) -> None:
-        """End all fibers where they stand."""
+        """Kills all fibers."""
         for fiber in [*self._idle, *(item.fiber for item in self._waiting)]:
-            if isinstance(fiber, Fiber):  # else it is over, or a promise
+            if isinstance(fiber, Fiber):  # otherwise it has finished or returned a promise
                 fiber.switch.__self__.throw(GreenletExit)  # type: ignore[attr-defined]
 
 
 class SimServer:
-    """A server with its disk. `core`, `node` and what else belongs to a run exist while `is_running`."""
+    """A server with its disk. `core`, `node` and the other per-process parts exist while `is_running`."""
 
     def __init__(self, world: World, plan: Plan, member_id: int, initial: ConfState) -> None:
         self.world = world
@@ -176,12 +174,12 @@ class SimServer:
         self.durable_vote = (0, 0)
         self.node: Any = None
         self._pools: list[EndingPool] = []
-        """Of all runs."""
+        """Across restarts."""
 
-    # -- life
+    # -- lifecycle
 
     def start(self) -> None:
-        """Begin a run from what is on the disk. A damaged disk breaks the server for good."""
+        """Starts from the disk's contents. A damaged disk disables the server permanently."""
         world, plan = self.world, self.plan
         self.clock = ServerClock(world, world.rng.uniform(1 - plan.drift, 1 + plan.drift), self)
         self._writer_due = False
@@ -222,7 +220,7 @@ class SimServer:
             self,
             snapshots=self,
             reactor=self.clock,
-            soon=lambda call: self.clock.callLater(plan.turn_s, call),
+            soon=lambda call: self.clock.callLater(plan.iteration_delay_s, call),
             in_thread=self._in_thread,
             tick_s=plan.tick_s,
             flush_policy=FlushPolicy(plan.flush_bytes, plan.flush_s, plan.keep_entries),
@@ -277,11 +275,11 @@ class SimServer:
         )
 
     def _keep_time(self) -> None:
-        """The log's time; each run has a boot of its own."""
+        """Creates the log clock. Each start counts as a new boot."""
         file: Any = Memory()
         uptime = lambda: int(self.clock.seconds() * SECOND)  # noqa: E731
         self.time = LogTime(file, self.store, uptime, self.system, lambda: "", write_file=Memory.write_bytes)
-        self.time.connect(self.node, lambda kind: self.machine.catalog.documents(kind), self._tell, self)
+        self.time.connect(self.node, lambda kind: self.machine.catalog.documents(kind), self._propose_step, self)
         self._tick(self.clock)
 
     def system(self) -> int:
@@ -292,23 +290,23 @@ class SimServer:
         self.time.tick()
         clock.callLater(1.0, self._tick, clock)
 
-    def _tell(self, effects: list[Effect]) -> Deferred[None]:
-        """Propose what the log is to tell of its time."""
+    def _propose_step(self, effects: list[Effect]) -> Deferred[None]:
+        """Proposes a clock step."""
         done: Deferred[None] = Deferred()
         place = self.node.propose(encode(effects, self.time.now_ms()))
         self.node.when_applied(*place, lambda error: done.errback(error) if error else done.callback(None))
         return done
 
     def publish(self, subject: str, values: Callable[[], Any]) -> None:
-        """What the others are told (`server.membership.shared_status`)."""
+        """The status sent to the other members."""
         self._values = values
 
     def all_of(self, subject: str) -> dict[int, tuple[float, Any]]:
-        """What the others tell now."""
+        """The other members' current status."""
         return {server.id: (0.0, server._values()) for server in self.others() if server.clock.missed is None}
 
     def crash(self, power: bool) -> None:
-        """End the run at once: the process is killed, or the whole machine loses its power."""
+        """Kills the process, or cuts the machine's power."""
         if not self.is_running:
             return
         self.world.log(f"server {self.id} {'loses its power' if power else 'is killed'}")
@@ -320,7 +318,7 @@ class SimServer:
         self.engine.crash()
 
     def end(self) -> None:
-        """The history is over: leave nothing behind."""
+        """Releases all resources at the end of the history."""
         self.clock.is_dead = True
         self.is_running = False
         for pool in self._pools:
@@ -332,7 +330,7 @@ class SimServer:
         self.on_stopped(self)
 
     def stop(self) -> None:
-        """End the run in good order, as on SIGTERM."""
+        """Stops cleanly, as on SIGTERM."""
         self.world.log(f"server {self.id} is stopped")
 
         def stopped(_result: object) -> None:
@@ -352,13 +350,13 @@ class SimServer:
     # -- the log writer
 
     def wake_writer(self) -> None:
-        """Something is queued for the log."""
+        """Called when an item is queued for the log."""
         if not self._writer_due:
             self._writer_due = True
             self.clock.callLater(self.disk_delay(), self._write)
 
     def disk_delay(self) -> float:
-        """How long the disk takes this time, in seconds."""
+        """A random disk latency, in seconds."""
         return self.world.rng.uniform(0.5, 1.5) * self.sync_delay
 
     def _write(self) -> None:
@@ -368,7 +366,7 @@ class SimServer:
         self.at_risk(writer.step)
 
     def at_risk(self, call: Callable[[], None]) -> None:
-        """Do what the disk takes part in; the power may fail in the middle."""
+        """Runs a disk operation, during which power may fail."""
         if self.world.chance(self.plan.cut_in_write):
             self.disk.cut_after = self.world.rng.randrange(3)
         try:
@@ -378,7 +376,7 @@ class SimServer:
         self.disk.cut_after = None
 
     def note_durable(self, records: Sequence[Record]) -> None:
-        """These records are on the disk."""
+        """Records that these records are on disk."""
         for record in records:
             if record.kind >= FIRST_ENTRY_KIND:
                 self.durable_terms[record.log_index] = record.raft_term
@@ -409,26 +407,22 @@ class SimServer:
 
     @property
     def applied_index(self) -> int:
-        """See `consensus.ports.StateMachine`."""
         return self.machine.applied_index
 
     def apply(self, entries: Sequence[tuple[int, bytes]]) -> None:
-        """See `consensus.ports.StateMachine`."""
         self.machine.apply(entries)
 
     def flush(self) -> int:
-        """See `consensus.ports.StateMachine`."""
         return self.machine.flush()
 
     def newest(self) -> Snapshot:
-        """See `consensus.ports.Snapshots`: the applied state, all of it in the snapshot's data."""
+        """The snapshot's data holds the whole applied state."""
         core, index = self.node.core, self.machine.applied_index
         rows = list(self.engine._table.items())
         conf = core.tracker.membership.conf_state()
         return Snapshot(index, core.log.term(index), conf, msgspec.msgpack.encode(rows))
 
     def install(self, snapshot: Snapshot, done: Callable[[Exception | None], None]) -> None:
-        """See `consensus.ports.Snapshots`."""
         self.clock.callLater(self.world.rng.uniform(0.001, 0.2), self._install, snapshot, done)
 
     def _install(self, snapshot: Snapshot, done: Callable[[Exception | None], None]) -> None:
@@ -462,7 +456,7 @@ class SimServer:
         self.clock.callLater(self.world.rng.uniform(0.001, 0.05), run)
         return result
 
-    # -- what the server does about the node's news
+    # -- node listeners
 
     def _applied(self, applied_index: int) -> None:
         self.replica.settle(applied_index)

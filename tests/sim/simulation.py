@@ -1,4 +1,4 @@
-"""One history from its seed: servers, clients and faults in one world, watched by the checkers."""
+"""Runs one history from its seed: servers, clients and faults, with invariant checks."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ from tests.sim.server import SimServer
 from tests.sim.world import Violation, World
 
 SETTLE_S = 90.0
-LEAVE_AFTER_S = 0.5  # how long an operator looks at a joint configuration before it is ended
+LEAVE_AFTER_S = 0.5  # how long a joint configuration lasts before the operator ends it
 
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What became of a history."""
+    """The result of a history."""
 
     seed: int
     violation: str
@@ -40,13 +40,11 @@ class Outcome:
 
     @property
     def command(self) -> str:
-        """What replays this history."""
+        """The command that replays this history."""
         return f"python -m tests.sim --seed {self.seed}"
 
 
 class Simulation:
-    """The world of one seed."""
-
     def __init__(self, seed: int, plan: Plan | None = None) -> None:
         self.plan = plan or plan_of(seed)
         self.world = World(seed)
@@ -69,7 +67,7 @@ class Simulation:
     # -- servers
 
     def add_server(self) -> SimServer:
-        """A new server with an empty disk; it belongs to no group until it is added to one."""
+        """Creates a server with an empty disk, which is not a member yet."""
         server = SimServer(self.world, self.plan, len(self.servers) + 1, self._initial)
         server.send = lambda messages: self._send(server, messages)
         server.on_stopped = self._revive_later
@@ -80,15 +78,14 @@ class Simulation:
         return server
 
     def running(self) -> list[SimServer]:
-        """The servers that run."""
         return [server for server in self.servers.values() if server.is_running]
 
     def alive(self) -> list[SimServer]:
-        """The servers that run or can run again."""
+        """The servers that are running or can be restarted."""
         return [server for server in self.servers.values() if not server.is_broken and not server.is_retired]
 
     def any_server(self) -> SimServer:
-        """Some server."""
+        """A random server."""
         return self.world.rng.choice(list(self.servers.values()))
 
     def leader(self) -> SimServer | None:
@@ -100,7 +97,7 @@ class Simulation:
         self.world.after(self.world.rng.uniform(0.05, 4.0), self.revive, server)
 
     def revive(self, server: SimServer) -> None:
-        """Start a server that is down, unless its disk is lost."""
+        """Starts a stopped server, unless its disk is lost."""
         if not server.is_running and not server.is_broken and not server.is_retired:
             server.start()
 
@@ -137,30 +134,30 @@ class Simulation:
             delay = self.world.rng.uniform(0, 0.3)
             sender.clock.callLater(delay, sender.node.report_snapshot, message.to, delivered)
 
-    # -- what clients know
+    # -- client state
 
     def history(self, key: int) -> list[Operation]:
         """The operations on a register."""
         return self._histories[key]
 
     def new_value(self) -> int:
-        """A value that nobody wrote before."""
+        """A value that has not been written before."""
         self._values += 1
         return self._values
 
     def note_value(self, key: int, operation: Operation) -> None:
-        """A register may hold this value now."""
+        """Records a value that a register may now hold."""
         value = operation.result if operation.act is Act.READ else operation.value
         self._recent[key] = [*self._recent[key][-2:], value]
 
     def recent_values(self, key: int) -> list[Value]:
-        """What a register may hold."""
+        """The values that a register may hold."""
         return self._recent[key]
 
     # -- one history
 
     def run(self) -> Outcome:
-        """Let the history happen; what was found."""
+        """Runs the history and returns its outcome."""
         self.world.after_event = self.checkers.after_event
         violation = ""
         try:
@@ -205,20 +202,20 @@ class Simulation:
                 raise Violation(f"register {key} is {verdict}")
 
     def _check_times(self) -> None:
-        """The log's time goes back only where the log tells of it."""
+        """Checks that log time decreases only at recorded clock steps."""
         leader = self.leader()
         if leader is None:
             return
         store, newest_ms = leader.store, 0
-        told = {step.last_index for step in parse_steps(leader.machine.catalog.documents(CLOCK_STEPS).values())}
+        results = {step.last_index for step in parse_steps(leader.machine.catalog.documents(CLOCK_STEPS).values())}
         for entry in store.entries(store.first_index(), store.last_index() + 1, 1 << 30):
             time_ms = time_of(entry.data) if entry.kind is EntryKind.NORMAL and entry.data else 0
-            if 0 < time_ms < newest_ms and entry.index - 1 not in told:
+            if 0 < time_ms < newest_ms and entry.index - 1 not in results:
                 raise Violation(f"the log's time goes back by {newest_ms - time_ms} ms at entry {entry.index}")
             newest_ms = time_ms or newest_ms
 
     def _try_set_up(self) -> bool:
-        """Make the table; whether it is there."""
+        """Creates the table. Returns whether it exists."""
         leader = self.leader()
         if leader is None or not leader.node.can_serve:
             return False
@@ -230,7 +227,7 @@ class Simulation:
         return False
 
     def _repair(self) -> None:
-        """End all faults; from now on everything is reliable."""
+        """Repairs all faults."""
         self.world.log("everything is repaired")
         self.network.heal()
         self.network.weather = NetworkConditions()
@@ -242,7 +239,7 @@ class Simulation:
             self.world.after(0, self.revive, server)
 
     def _has_settled(self) -> bool:
-        """Whether a leader has brought all its members to the same state."""
+        """Whether all members have converged under a leader."""
         leader = self.leader()
         if leader is None or not leader.node.can_serve:
             return not self._can_elect()
@@ -263,14 +260,14 @@ class Simulation:
         )
 
     def _leave_joint(self) -> None:
-        """What an operator does who finds a joint configuration: end it, and change nothing else."""
+        """Leaves a joint configuration, as an operator would."""
         self._is_leaving = False
         leader = self.leader()
         if leader is not None and leader.node.core.tracker.membership.is_joint:
             self.faults.membership()
 
     def _can_elect(self) -> bool:
-        """Whether enough disks are left that a leader must come out."""
+        """Whether enough disks survive to elect a leader."""
         return not any(server.is_broken for server in self.servers.values())
 
     def _situation(self) -> str:
@@ -288,7 +285,7 @@ class Simulation:
         return "; ".join(parts)
 
     def _read_all(self, client: Client) -> None:
-        """Read every register at the end: what was acknowledged must be there."""
+        """Reads every register at the end, to check that acknowledged writes survived."""
         leader = self.leader()
         if leader is None:
             return
@@ -301,7 +298,6 @@ class Simulation:
 
 
 def run_seed(seed: int, plan: Plan | None = None) -> Outcome:
-    """The history of a seed."""
     logger = logging.getLogger("rewinddb")
     before = logger.level
     logger.setLevel(logging.CRITICAL)

@@ -1,4 +1,4 @@
-"""Clocks that leap, drift and stop, on one member and on all, and the log's time beside them."""
+"""Log time under clocks that jump, drift and stop, on one member or on all."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ HOUR_S = 3600
 
 
 @pytest.mark.parametrize("members", [1, 3])
-@pytest.mark.parametrize("leap_s", [DAY_S, -600, 2, -2, 30 * DAY_S])
-def test_a_leap_for_a_moment_leaves_no_trace(members, leap_s):
+@pytest.mark.parametrize("jump_s", [DAY_S, -600, 2, -2, 30 * DAY_S])
+def test_brief_jump_leaves_no_trace(members, jump_s):
     cluster = Cluster(members)
     cluster.run(20)
     for member in cluster.members:
-        member.apart_s = leap_s
+        member.apart_s = jump_s
     cluster.run(2)
     for member in cluster.members:
         member.apart_s = 0
@@ -29,17 +29,17 @@ def test_a_leap_for_a_moment_leaves_no_trace(members, leap_s):
     assert [issue for member in cluster.members for issue in member.time.issues()] == []
 
 
-def test_a_leap_that_lasts_is_reported_by_the_member_that_has_it():
+def test_lasting_jump_is_reported_by_its_member():
     cluster = Cluster(3)
     cluster.members[1].apart_s = HOUR_S
     cluster.run(2 * UNAGREED_S)
     assert abs(cluster.wrong_s) < 0.1
-    told = [[issue.info for issue in member.time.issues()] for member in cluster.members]
-    assert told == [[], [{"ahead": pytest.approx(HOUR_S, abs=0.2)}], []]
+    results = [[issue.info for issue in member.time.issues()] for member in cluster.members]
+    assert results == [[], [{"ahead": pytest.approx(HOUR_S, abs=0.2)}], []]
 
 
 @pytest.mark.parametrize(("members", "patience_s"), [(1, UNAGREED_S), (3, AGREED_S)])
-def test_a_clock_that_was_ahead_for_a_week_is_set_right_and_the_log_tells_it(members, patience_s):
+def test_correction_after_a_week_is_recorded(members, patience_s):
     cluster = Cluster(members, apart_s=7 * DAY_S)
     cluster.run(100)
     for member in cluster.members:
@@ -52,7 +52,7 @@ def test_a_clock_that_was_ahead_for_a_week_is_set_right_and_the_log_tells_it(mem
     assert cluster.wrong_s == pytest.approx(0, abs=0.01) and cluster.goes_back() == []
 
 
-def test_a_wrong_clock_that_was_believed_and_set_right():
+def test_followed_jump_is_corrected():
     cluster = Cluster()
     cluster.run(50)
     for apart_s in (DAY_S, 0):
@@ -61,7 +61,7 @@ def test_a_wrong_clock_that_was_believed_and_set_right():
     assert max(map(abs, cluster.wrong_entries())) < 0.01
 
 
-def test_a_restart_during_a_leap_and_a_boot_with_a_lost_clock():
+def test_restart_during_jump_and_boot_with_reset_clock():
     cluster = Cluster()
     machine = cluster.members[0]
     cluster.run(20)
@@ -82,7 +82,7 @@ def test_a_restart_during_a_leap_and_a_boot_with_a_lost_clock():
     assert max(map(abs, cluster.wrong_entries())) < 1.5, "entries of the time without a clock are found, too"
 
 
-def test_a_paused_leader_goes_on_with_the_time_of_the_others():
+def test_paused_leader_adopts_cluster_time():
     cluster = Cluster(3)
     cluster.run(5)
     cluster.leader.is_paused = True
@@ -96,8 +96,8 @@ def test_a_paused_leader_goes_on_with_the_time_of_the_others():
 
 
 @pytest.mark.parametrize("seed", range(60))
-def test_whatever_befalls_the_clocks(seed):
-    """The log's time goes back only where the log says so, nothing grows old by a leap, and in the end it is right."""
+def test_random_clock_faults(seed):
+    """Log time decreases only at recorded steps, jumps expire nothing, and the clock converges to true time."""
     rng = Random(seed)
     cluster = Cluster(rng.choice([1, 2, 3, 5]))
     for _ in range(12):
@@ -110,7 +110,7 @@ def test_whatever_befalls_the_clocks(seed):
     assert cluster.goes_back() == []
 
 
-def test_a_time_that_was_shown_twice_is_refused_until_it_is_known_which_one_is_right():
+def test_ambiguous_time_is_rejected_until_resolved():
     cluster = Cluster()
     machine = cluster.members[0]
     cluster.run(1000)

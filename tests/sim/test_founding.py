@@ -1,4 +1,4 @@
-"""Exactly one cluster is founded, whatever happens meanwhile; and mistakes in the rule are found."""
+"""Bootstrap creates exactly one cluster under any faults, and the simulation detects bugs in the protocol."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ MAX_SEEDS = 1000
 
 
 def history(seed: int) -> Founding:
-    """Of three servers or five, with few faults or many."""
+    """Three or five servers, with few or many faults."""
     founding = Founding(seed, servers=5 if seed % 3 == 0 else 3)
     founding.run(faults=seed % 5 * 6)
     return founding
 
 
 @pytest.mark.slow
-def test_servers_that_know_each_other_become_one_cluster() -> None:
+def test_peers_form_one_cluster() -> None:
     ended = []
     for seed in range(HISTORIES):
         founding = history(seed)
@@ -45,13 +45,13 @@ def test_servers_that_know_each_other_become_one_cluster() -> None:
 
 
 def proposes_with_a_majority(ballot: Ballot, answers: PeerStates, *new: Any) -> ClusterProposal | None:
-    """Those that do not answer may have a cluster."""
+    """Ignores that unreachable servers may have a cluster."""
     there = {name: one for name, one in answers.items() if one is not None}
     return choose_proposal(ballot, there if len(there) * 2 > len(answers) else answers, *new)
 
 
 def begins_with_a_majority(server_id: str, names: tuple[str, ...], standings: PeerStates) -> Any:
-    """As above, from the first look on."""
+    """The same bug, from the first poll on."""
     there = {name: one for name, one in standings.items() if one is not None}
     is_enough = len(there) * 2 > len(names)
     step = next_step(server_id, tuple(there) if is_enough else names, there)
@@ -98,10 +98,10 @@ def does_not_write_its_vote(process: Process, vote: AcceptorState) -> None:
     ],
     ids=lambda value: value[0][2].__name__ if isinstance(value, list) else "",
 )
-def test_a_mistake_in_the_rule_founds_two(
+def test_protocol_bug_creates_two_clusters(
     monkeypatch: pytest.MonkeyPatch, first_seed: int, places: list[tuple[Any, str, Any]]
 ) -> None:
-    """first_seed: of the history that is known to show it."""
+    """`first_seed` is known to expose the bug."""
     for place, name, value in places:
         monkeypatch.setattr(place, name, value)
     for seed in range(first_seed, first_seed + MAX_SEEDS):

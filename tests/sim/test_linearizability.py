@@ -1,4 +1,4 @@
-"""The checker against small histories known by hand, and against every order tried one by one."""
+"""The linearizability checker, against small known histories and against brute force."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ def test_a_read_sees_the_write_before_it() -> None:
     assert not check([write(0, 1, 7), read(2, 3, None)]).is_linearizable
 
 
-def test_a_read_beside_a_write_sees_either() -> None:
+def test_concurrent_read_sees_either_value() -> None:
     for result in (None, 7):
         assert check([write(0, 3, 7), read(1, 2, result)]).is_linearizable
 
 
-def test_once_seen_a_write_is_not_unseen() -> None:
+def test_observed_write_cannot_disappear() -> None:
     assert not check([write(0, 9, 7), read(1, 2, 7), read(3, 4, None)]).is_linearizable
 
 
@@ -50,7 +50,7 @@ def test_one_of_two_equal_compare_and_sets_wins() -> None:
     assert not check([start, cas(2, 5, 1, 2, True), cas(2, 5, 1, 3, True)]).is_linearizable
 
 
-def test_reads_that_wait_for_long_beside_many_writes_are_no_riddle() -> None:
+def test_many_overlapping_reads_are_checked_quickly() -> None:
     history: list[Operation] = []
     for number in range(200):
         history += [write(number, number + 0.5, number), read(number + 0.7, number + 60, number)]
@@ -93,13 +93,13 @@ def test_a_set_holds_what_was_inserted_and_not_deleted() -> None:
     assert not check([insert, late, read(3, 4, 0), read(5, 6, 0b100)]).is_linearizable
 
 
-def test_a_refusal_names_what_does_not_fit() -> None:
+def test_verdict_names_failing_operation() -> None:
     verdict = check([write(0, 1, 7), read(2, 3, 8)])
     assert "read = 8" in str(verdict)
 
 
 def brute_force(history: list[Operation]) -> bool:
-    """Every order of every choice of unknown operations."""
+    """Tries every order of every subset of the unknown operations."""
     known = [each for each in history if each.is_known]
     unknown = [each for each in history if not each.is_known]
     for choice in range(1 << len(unknown)):
@@ -142,5 +142,5 @@ def operations(draw: st.DrawFn, acts: list[Act]) -> Operation:
         [list(Act), [Act.READ, Act.WRITE, Act.CAS], [Act.READ, Act.ADD], [Act.READ, Act.INSERT, Act.DELETE]]
     ).flatmap(lambda acts: st.lists(operations(acts), max_size=5))
 )
-def test_the_search_agrees_with_trying_everything(history: list[Operation]) -> None:
+def test_search_matches_brute_force(history: list[Operation]) -> None:
     assert check(history).is_linearizable == brute_force(history)

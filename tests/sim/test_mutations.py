@@ -1,4 +1,4 @@
-"""Each bug put into the core on purpose is found by some history."""
+"""The simulation detects each deliberate bug."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ pytestmark = pytest.mark.slow
 
 
 def found(mutation: Mutation) -> Outcome | None:
-    """The first history that shows the bug, the one known to show it first of all."""
+    """The first history that exposes the bug, starting with its known seed."""
     for seed in (mutation.seed, *range(1, MAX_SEEDS)):
         with mutation.applied():
             outcome = run_seed(seed)
@@ -27,11 +27,11 @@ def test_a_bug_is_found(mutation: Mutation) -> None:
     assert outcome is not None, f"not found: {mutation.text}"
 
 
-def test_without_the_bug_the_same_history_holds() -> None:
+def test_same_seed_passes_without_the_bug() -> None:
     for mutation in MUTATIONS[:5]:
         assert not run_seed(mutation.seed).violation
 
 
-def test_there_are_enough_of_them() -> None:
+def test_enough_mutations_are_defined() -> None:
     assert len(MUTATIONS) >= 10
     assert len({mutation.name for mutation in MUTATIONS}) == len(MUTATIONS)

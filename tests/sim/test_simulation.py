@@ -20,12 +20,12 @@ SEEDS = range(1, 1 + int(os.environ.get("REWINDDB_SIM_SEEDS", "12")))
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_a_history_holds(seed: int) -> None:
+def test_history_satisfies_invariants(seed: int) -> None:
     outcome = run_seed(seed)
     assert not outcome.violation, f"{outcome.violation}\nreplay: {outcome.command}"
 
 
-def test_a_history_holds_where_snapshots_find_no_room() -> None:
+def test_history_satisfies_invariants_when_snapshots_hit_full_disk() -> None:
     far_behind = Plan(
         keep_entries=5,
         flush_bytes=2 << 10,
@@ -41,8 +41,8 @@ def test_a_history_holds_where_snapshots_find_no_room() -> None:
 
 
 @pytest.mark.slow
-def test_the_histories_are_worth_something() -> None:
-    """Elections, operations, states that are compared, and most kinds of faults do happen."""
+def test_histories_cover_faults_and_elections() -> None:
+    """Elections, operations, state comparisons and most kinds of faults actually occur."""
     outcomes = [run_seed(seed) for seed in (1, 2, 3, 4, 5, 6)]
     assert sum(outcome.elections for outcome in outcomes) > 12
     assert sum(outcome.operations for outcome in outcomes) > 1000
@@ -52,7 +52,7 @@ def test_the_histories_are_worth_something() -> None:
 
 @pytest.mark.slow
 def test_a_joint_configuration_at_the_end_is_left_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each look at it planned a request, thousands in all, which went on to change the members without end."""
+    """Repeated requests to leave it would keep changing the membership forever."""
     planned = []
     after = World.after
 
@@ -62,7 +62,7 @@ def test_a_joint_configuration_at_the_end_is_left_once(monkeypatch: pytest.Monke
         return after(world, delay, call, *arguments)
 
     monkeypatch.setattr(World, "after", note)
-    for seed in (117, *range(101, 400)):  # few histories end like that, the first of them did
+    for seed in (117, *range(101, 400)):  # few histories end this way
         assert not run_seed(seed).violation
         if planned:
             break
@@ -70,8 +70,8 @@ def test_a_joint_configuration_at_the_end_is_left_once(monkeypatch: pytest.Monke
 
 
 @pytest.mark.slow
-def test_one_seed_is_one_history() -> None:
-    """Also in another process, whose hashes of text differ."""
+def test_history_is_deterministic() -> None:
+    """Also in another process, with a different string hash seed."""
     here = run_seed(5)
     program = "from tests.sim.simulation import run_seed; print(run_seed(5).digest, end='')"
     for hash_seed in ("1", "2"):
@@ -83,13 +83,13 @@ def test_one_seed_is_one_history() -> None:
 
 
 @pytest.mark.slow
-def test_other_seeds_are_other_histories() -> None:
+def test_different_seeds_give_different_histories() -> None:
     assert len({run_seed(seed).digest for seed in (1, 2, 3)}) == 3
     assert len({plan_of(seed) for seed in range(50)}) > 40
 
 
 @pytest.mark.slow
-def test_the_command_says_how_to_replay(capsys: pytest.CaptureFixture[str]) -> None:
+def test_failure_prints_replay_command(capsys: pytest.CaptureFixture[str]) -> None:
     assert command.main(["--seed", "1", "--tail", "5"]) == 0
     output = capsys.readouterr().out
     assert "seed 1: held" in output
@@ -98,7 +98,7 @@ def test_the_command_says_how_to_replay(capsys: pytest.CaptureFixture[str]) -> N
 
 
 @pytest.mark.slow
-def test_processes_that_share_the_histories_find_what_one_finds(capsys: pytest.CaptureFixture[str]) -> None:
+def test_parallel_run_matches_serial_run(capsys: pytest.CaptureFixture[str]) -> None:
     counts = []
     for jobs in ("1", "2"):
         assert command.main(["--seeds", "3", "--start", "2", "--jobs", jobs]) == 0
@@ -108,8 +108,8 @@ def test_processes_that_share_the_histories_find_what_one_finds(capsys: pytest.C
 
 
 @pytest.mark.slow
-def test_a_history_leaves_nothing_behind() -> None:
-    """Else twenty thousand of them fill the memory; fibers that wait for ever are not found by the collector."""
+def test_history_leaks_no_memory() -> None:
+    """Otherwise long runs exhaust memory, since blocked fibers are not garbage collected."""
     run_seed(1)
     gc.collect()
     before = len(gc.get_objects())

@@ -1,7 +1,7 @@
-"""The simulated world: one clock, one queue of events, one pair of dice. One seed is one history.
+"""The deterministic simulation core: one clock, one event queue and one RNG.
 
-The rule: nothing here or in what runs here asks the real clock, the real dice, a thread or the operating
-system. Two events at one moment happen in the order in which they were planned.
+Nothing that runs in it may use the real clock, real randomness, threads or the operating system. Simultaneous events
+run in the order in which they were scheduled.
 """
 
 from __future__ import annotations
@@ -18,16 +18,16 @@ MAX_EVENTS = 1_000_000
 
 
 class Violation(AssertionError):
-    """Something happened that must never happen."""
+    """An invariant was violated."""
 
 
 class Planned:
-    """A planned call, as Twisted's delayed calls are: it can be cancelled until it happens."""
+    """A scheduled call that can be cancelled, like Twisted's delayed calls."""
 
     __slots__ = ("arguments", "call", "is_active")
 
     owner: object = None
-    """Whose event it is: nobody else is changed by it. None where anybody may be."""
+    """The only server that the event can change, or None for any."""
 
     def __init__(self, call: Callable[..., object], arguments: tuple[Any, ...]) -> None:
         self.call = call
@@ -35,22 +35,19 @@ class Planned:
         self.is_active = True
 
     def active(self) -> bool:
-        """Whether it is still to happen."""
         return self.is_active
 
     def cancel(self) -> None:
-        """Let it not happen."""
         self.is_active = False
 
     def happen(self) -> None:
-        """Call, unless cancelled."""
         if self.is_active:
             self.is_active = False
             self.call(*self.arguments)
 
 
 class World:
-    """Time is in seconds and only moves from event to event."""
+    """Time is in seconds and advances from event to event."""
 
     def __init__(self, seed: int) -> None:
         self.seed = seed
@@ -65,23 +62,22 @@ class World:
         self._violation: Violation | None = None
 
     def fail(self, text: str, cause: Exception | None = None) -> None:
-        """Something happened that must never happen: the run ends after this event, whoever catches errors."""
+        """Records a violation. The run ends after this event, even if the exception is caught."""
         if self._violation is None:
             self._violation = Violation(text)
             self._violation.__cause__ = cause
 
     def after(self, delay: float, call: Callable[..., object], *arguments: Any) -> Planned:
-        """Plan a call."""
         planned = Planned(call, arguments)
         self.plan(delay, planned)
         return planned
 
     def plan(self, delay: float, planned: Planned) -> None:
-        """Let it happen after a while."""
+        """Schedules a call after a delay."""
         heappush(self._queue, (self.now + delay if delay > 0 else self.now, next(self._numbers), planned))
 
     def run(self, until: float) -> None:
-        """Let everything happen up to a moment."""
+        """Runs all events up to the given time."""
         queue = self._queue
         while queue and queue[0][0] <= until:
             self.now, _, planned = heappop(queue)
@@ -96,7 +92,7 @@ class World:
         self.now = until
 
     def run_until(self, condition: Callable[[], bool], within: float) -> bool:
-        """Let things happen until a condition holds; False if it did not hold in time."""
+        """Runs events until a condition holds. Returns False on timeout."""
         end = self.now + within
         while not condition():
             if not self._queue or self._queue[0][0] > end:
@@ -106,23 +102,23 @@ class World:
         return True
 
     def log(self, text: str) -> None:
-        """Note what happened, for people and for the digest of the history."""
+        """Records an event in the trace and in the history's digest."""
         line = f"{self.now:9.4f} {text}"
         self._digest.update(line.encode())
         self.lines.append(line)
 
     @property
     def digest(self) -> str:
-        """The same for two runs of one seed."""
+        """Equal for two runs of the same seed."""
         return self._digest.hexdigest()
 
     def chance(self, probability: float) -> bool:
-        """Whether something of that probability happens now."""
+        """Returns True with the given probability."""
         return self.rng.random() < probability
 
 
 class _OnServer(Planned):
-    """A planned call of one server: it does not happen to a dead one, and waits for a paused one."""
+    """A call scheduled by a server. It is dropped if the server dies, and deferred while it is paused."""
 
     __slots__ = ("clock", "source")
 
@@ -135,11 +131,9 @@ class _OnServer(Planned):
 
     @property
     def owner(self) -> object:  # type: ignore[override]
-        """The server."""
         return self.clock.owner
 
     def happen(self) -> None:
-        """Call, unless cancelled; a paused server keeps it for later."""
         clock = self.clock
         if self.is_active and not clock.is_dead:
             if clock.missed is not None:
@@ -150,9 +144,9 @@ class _OnServer(Planned):
 
 
 class ServerClock:
-    """The clock and reactor of one running server: it may run fast or slow, stand still, and die.
+    """The clock and reactor of one server process, which can drift, pause and die.
 
-    A server that is paused gets none of its events until it goes on; its clock shows the time that has passed.
+    A paused server gets no events until it resumes, but its clock keeps running.
     """
 
     def __init__(self, world: World, rate: float, owner: object = None) -> None:
@@ -161,7 +155,7 @@ class ServerClock:
         self._started = world.now
         self.owner = owner
         self.missed: list[_OnServer] | None = None
-        """What was to happen while the server is paused; None while it runs."""
+        """The events deferred during a pause, or None while running."""
         self.is_dead = False
 
     def seconds(self) -> float:
@@ -169,26 +163,24 @@ class ServerClock:
         return 1000.0 + (self._world.now - self._started) * self._rate
 
     def callLater(self, delay: float, call: Callable[..., object], *arguments: Any) -> Planned:
-        """Plan a call of this server, in its own seconds."""
+        """Schedules a call, with a delay on this server's clock."""
         planned = _OnServer(self, "timer", call, arguments)
         self._world.plan(delay / self._rate, planned)
         return planned
 
     def callFromThread(self, call: Callable[..., object], *arguments: Any) -> None:
-        """Plan a call of this server as soon as possible."""
         self._world.plan(0, _OnServer(self, "timer", call, arguments))
 
     def arrive(self, source: str, call: Callable[..., object], *arguments: Any) -> None:
-        """Something comes in from outside, over a socket of its own."""
+        """Delivers an external event from one source."""
         self._world.plan(0, _OnServer(self, source, call, arguments))
 
     def pause(self) -> None:
-        """Stop the process where it stands."""
         if self.missed is None:
             self.missed = []
 
     def go_on(self) -> None:
-        """Let the process go on: all that it missed happens now, each source's in order, the sources in any."""
+        """Resumes the process. Deferred events run in order per source, with the sources in random order."""
         missed, self.missed = self.missed or [], None
         delays: dict[str, float] = {}
         for planned in missed:

@@ -1,4 +1,4 @@
-"""The engines that the same tests run on."""
+"""Fixtures that run a test on each engine."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A small world of databases, tables and indexes, and a ledger that feeds it to a machine."""
+"""Helpers that create databases, tables, indexes and rows, and feed them to a state machine."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def delete(table_id: int, key: bytes) -> Effect:
 
 
 class AppliedLog:
-    """Feeds a machine entries of effects, and numbers them."""
+    """Applies entries to a state machine, with consecutive log indexes."""
 
     def __init__(self, machine: Machine) -> None:
         self.machine = machine

@@ -19,7 +19,7 @@ NONE, LZ4, ZSTD = 0, 4, 7
 
 
 def values_in(path: Path) -> Iterator[bytes]:
-    """All blocks of a file, unpacked: data, indexes and properties."""
+    """All blocks of a file, decompressed: data, indexes and properties."""
     file = path.read_bytes()
     footer = file[-FOOTER_BYTES:]
     assert int.from_bytes(footer[41:45], "little") == FORMAT, path
@@ -77,7 +77,7 @@ def _unpacked(packed: bytes, size: int) -> bytes:
 
 
 def _entries(block: bytes, has_lengths: bool) -> Iterator[tuple[bytes, bytes]]:
-    """(key, value) of a block whose values are handles; those of an index do not say how long they are."""
+    """Yields (key, value) of a block whose values are handles. Index blocks do not store value lengths."""
     restarts = int.from_bytes(block[-4:], "little") & 0x7FFFFFFF
     end, at, key = len(block) - 4 * (restarts + 1), 0, b""
     while at < end:
@@ -112,7 +112,7 @@ def _number(text: bytes, at: int) -> tuple[int, int]:
 
 
 def traces_of(word: bytes, directory: Path) -> list[str]:
-    """The files in a folder that have a word anywhere, packed or not."""
+    """The files in a directory that contain a word, compressed or not."""
     found = []
     for path in sorted(path for path in directory.rglob("*") if path.is_file()):
         parts = values_in(path) if path.suffix == ".sst" else [path.read_bytes()]

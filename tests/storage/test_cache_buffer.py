@@ -1,4 +1,4 @@
-"""A ring of values: what it gives is what was put there, however full it is and however alike the keys are."""
+"""The ring buffer cache returns only what was stored, however full it is and whatever the hash collisions."""
 
 import mmap
 
@@ -18,7 +18,7 @@ from rewinddb.storage.cache_buffer import (
 ROOM = MIN_BYTES * 16
 KEYS = st.one_of(
     st.sampled_from([b"", b"a", b"aa", b"aaa", b"a" * 64, b"a" * 65, b"a" * MAX_KEY_BYTES, b"a" * 256]),
-    st.integers(0, 200).map(lambda number: b"%d" % number),  # a few for each place
+    st.integers(0, 200).map(lambda number: b"%d" % number),  # a few per slot
 )
 VALUES = st.one_of(st.binary(max_size=4), st.integers(0, 1100).map(lambda size: b"a" * size))
 STEPS = st.lists(
@@ -35,13 +35,13 @@ STEPS = st.lists(
 
 
 @given(STEPS, st.sampled_from([0, MIN_BYTES, ROOM]), st.integers(0, 2000))
-def test_what_is_found_is_what_was_put(steps, limit_bytes, left):
+def test_get_returns_what_was_put(steps, limit_bytes, left):
     buffer = CacheBuffer(limit_bytes)
-    buffer._advance(LAST_POSITION - left)  # so that positions are used up on the way
+    buffer._advance(LAST_POSITION - left)  # so that the position counter wraps
     put = {}
     for what, key, value in steps:
         if what == "put":
-            buffer.put(key, put.setdefault(key, value))  # of a key that is here, the value is the same
+            buffer.put(key, put.setdefault(key, value))  # a cached key keeps its value
         elif what == "get":
             assert buffer.get(key) in (None, put.get(key))
         elif what == "discard":
@@ -62,7 +62,7 @@ def test_what_is_found_is_what_was_put(steps, limit_bytes, left):
         assert all(buffer.get(key) in (None, value) for key, value in put.items())
 
 
-def test_all_that_has_room_is_found():
+def test_entries_within_capacity_are_found():
     buffer = CacheBuffer(ROOM)
     keys = [b"%d" % number for number in range(1000)]
     keys = list({group_of(key, ROOM): key for key in keys}.values())[:60]  # not more than four of one group
@@ -82,9 +82,9 @@ def test_all_that_has_room_is_found():
 
 
 @pytest.mark.parametrize("buffer_bytes", [MIN_BYTES, ROOM])
-def test_in_each_place_a_value_is_replaced_and_discarded(buffer_bytes):
+def test_replace_and_discard_work_in_every_slot(buffer_bytes):
     buffer = CacheBuffer(buffer_bytes)
-    for number in range(10 * buffer_bytes // 128):  # as many keys as places, ten times
+    for number in range(10 * buffer_bytes // 128):  # as many keys as slots, ten times
         key = b"%d" % number
         buffer.put(key, b"old")
         buffer.replace(key, b"new")
@@ -93,7 +93,7 @@ def test_in_each_place_a_value_is_replaced_and_discarded(buffer_bytes):
         assert buffer.get(key) is None
 
 
-def test_a_key_that_was_not_put_is_not_found_however_many_are_like_it():
+def test_absent_key_misses_despite_collisions():
     buffer = CacheBuffer(MIN_BYTES)
     for number in range(5000):
         key = b"%04d" % number
@@ -103,11 +103,11 @@ def test_a_key_that_was_not_put_is_not_found_however_many_are_like_it():
 
 
 def group_of(key, buffer_bytes):
-    """Which four places a key has."""
+    """The key's group of four slots."""
     return hash(key) % (buffer_bytes // 128) // len(NEIGHBOURS)
 
 
-def test_the_oldest_make_room_and_what_is_asked_for_stays():
+def test_oldest_entries_are_evicted_unless_read():
     buffer = CacheBuffer(ROOM)
     asked_for = b"asked for"
     others = (b"%d" % number for number in range(3 * ROOM // 512))
@@ -119,7 +119,7 @@ def test_the_oldest_make_room_and_what_is_asked_for_stays():
     assert buffer.get(others[0]) is None
 
 
-def test_where_all_places_of_a_key_are_taken_the_oldest_gives_way():
+def test_full_slot_group_evicts_oldest():
     buffer = CacheBuffer(MIN_BYTES)
     of_one = [key for key in (b"%d" % number for number in range(3000)) if group_of(key, MIN_BYTES) == 0][:5]
     for key in of_one:
@@ -127,14 +127,14 @@ def test_where_all_places_of_a_key_are_taken_the_oldest_gives_way():
     assert [buffer.get(key) for key in of_one] == [None, b"", b"", b"", b""]
 
 
-def test_what_is_large_is_not_kept():
+def test_large_entry_is_not_cached():
     buffer = CacheBuffer(ROOM)
     for key, value in ((b"a" * (MAX_KEY_BYTES + 1), b"1"), (b"value", bytes(ROOM // 64)), (b"both", bytes(ROOM))):
         buffer.put(key, value)
         assert buffer.get(key) is None
 
 
-def test_once_all_positions_are_used_up_it_begins_anew():
+def test_position_overflow_resets_cache():
     buffer = CacheBuffer(ROOM)
     buffer.put(b"before", b"1")
     buffer._advance(LAST_POSITION - 1)
@@ -145,8 +145,8 @@ def test_once_all_positions_are_used_up_it_begins_anew():
     assert [buffer.get(key) for key in (b"before", b"last", b"next")] == [b"before", b"last", b"next"]
 
 
-def test_a_kernel_without_huge_pages_has_a_ring_too(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(mmap, "MADV_NOHUGEPAGE", 9999, raising=False)  # which no kernel knows
+def test_works_without_huge_page_support(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(mmap, "MADV_NOHUGEPAGE", 9999, raising=False)  # an advice value that no kernel supports
     with pytest.raises(OSError):
         mmap.mmap(-1, MIN_BYTES).madvise(9999)
     buffer = CacheBuffer(ROOM)
@@ -155,12 +155,12 @@ def test_a_kernel_without_huge_pages_has_a_ring_too(monkeypatch: pytest.MonkeyPa
 
 
 def hashed(key, number):
-    """The key, with this hash. Keys with equal hashes have the same places, tag and fingerprint."""
+    """A key with a chosen hash. Keys with equal hashes share slots, tag and fingerprint."""
     return type("Key", (bytes,), {"__hash__": lambda _: number})(key)
 
 
 @pytest.mark.parametrize("number", [0, 0x7A5B_0000_0000_0007, -2])
-def test_keys_with_one_hash_are_told_apart_also_where_one_begins_with_another(number):
+def test_colliding_keys_are_distinguished_even_as_prefixes(number):
     buffer = CacheBuffer(ROOM)
     keys = [hashed(key, number) for key in (b"aa", b"a", b"ab", b"aaa")]
     values = [b"aaaa", b"aaa", b"", b"a"]
@@ -176,26 +176,26 @@ def test_keys_with_one_hash_are_told_apart_also_where_one_begins_with_another(nu
 
 @pytest.mark.parametrize("limit_bytes", [ROOM, 2 * ROOM - 1])
 @pytest.mark.parametrize(("entry_bytes", "kept"), [(128, 512), (129, 341), (1024, 64)])
-def test_it_keeps_the_newest_entries_that_fit_and_no_more(limit_bytes, entry_bytes, kept):
+def test_keeps_exactly_the_newest_entries_that_fit(limit_bytes, entry_bytes, kept):
     """An entry takes whole units, and the size is rounded down to a power of two."""
     keys = [hashed(b"%04d" % number, number * 0x0801_0000_0000_0001 % (1 << 61)) for number in range(2 * kept + 7)]
-    for asked, is_kept in ((keys[-kept - 1], False), (keys[-kept], True), (keys[-1], True)):
+    for requested, is_kept in ((keys[-kept - 1], False), (keys[-kept], True), (keys[-1], True)):
         buffer = CacheBuffer(limit_bytes)
         for key in keys:
             buffer.put(key, key.ljust(entry_bytes - 4, b"."))
-        assert buffer.get(asked) == (asked.ljust(entry_bytes - 4, b".") if is_kept else None)
+        assert buffer.get(requested) == (requested.ljust(entry_bytes - 4, b".") if is_kept else None)
 
 
-def test_to_read_new_entries_pushes_out_no_old_ones():
+def test_reading_new_entries_evicts_nothing():
     buffer = CacheBuffer(ROOM)
-    keys = [hashed(b"%04d" % number, number // 2 * 4) for number in range(60)]  # every other one in a second place
+    keys = [hashed(b"%04d" % number, number // 2 * 4) for number in range(60)]  # every other one in its second slot
     for key in keys:
         buffer.put(key, bytes(1020))
     for key in keys[20:] * 3 + keys[:1]:
         assert buffer.get(key) == bytes(1020)
 
 
-def test_the_longest_key_and_the_longest_value_are_kept_and_a_longer_one_takes_the_old_value_away():
+def test_size_limits_and_oversized_replacement():
     buffer, key = CacheBuffer(64 << 20), b"k" * MAX_KEY_BYTES
     value = b"v" * (MAX_VALUE_BYTES - len(key))
     buffer.put(key, value)

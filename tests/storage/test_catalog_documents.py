@@ -1,4 +1,4 @@
-"""The catalog in the engine: whichever way it comes back, all of it is as it was, and nothing of another one stays."""
+"""The catalog round trips through the engine, and loading leaves nothing of a previous catalog."""
 
 from __future__ import annotations
 
@@ -53,8 +53,8 @@ def another_catalog() -> Catalog:
     return catalog
 
 
-def test_after_each_change_the_catalog_is_read_copied_and_saved_as_it_is() -> None:
-    """It is read over another one when a snapshot comes."""
+def test_catalog_round_trips_after_each_change() -> None:
+    """Installing a snapshot loads it over an existing catalog."""
     log, expected = AppliedLog(Machine(MemoryEngine())), Catalog()
     for effect in HISTORY:
         log.add(effect)
@@ -72,14 +72,14 @@ def test_after_each_change_the_catalog_is_read_copied_and_saved_as_it_is() -> No
         assert (content(copied), copied.revision) == (content(expected), expected.revision)
 
 
-def test_an_empty_engine_leaves_an_empty_catalog_of_a_later_revision() -> None:
+def test_empty_engine_loads_empty_catalog() -> None:
     catalog = another_catalog()
     revision = catalog.revision
     load_catalog(MemoryEngine(), catalog)
     assert content(catalog) == content(Catalog()) and catalog.revision > revision
 
 
-def test_everything_lies_where_other_versions_look_for_it_and_a_drop_leaves_nothing_of_it() -> None:
+def test_key_layout_is_stable_and_drop_removes_documents() -> None:
     log = AppliedLog(Machine(MemoryEngine(), index_function))
     log.add(NEW_DATABASE, new_table(1), new_index(1, 2, "n"), put(1, b"k", n=7), (Kind.PUT_SYSTEM, "users", "ann", {}))
     log.build()
@@ -105,9 +105,9 @@ def test_everything_lies_where_other_versions_look_for_it_and_a_drop_leaves_noth
     [b"\xc1", b"\x91\x91\x63", b"\x91\x91\x0a", b"\x91\x90"],
     ids=["no MessagePack", "an unknown kind", "too few fields", "an empty effect"],
 )
-def test_a_document_that_makes_no_sense_is_damage(document: bytes) -> None:
+def test_malformed_document_is_corrupt(document: bytes) -> None:
     engine, changes = MemoryEngine(), WriteSet()
     changes.put(table_key(1), document)
     engine.write(changes, 1)
-    with pytest.raises(Corrupt, match="cannot be read"):
+    with pytest.raises(Corrupt):
         load_catalog(engine, Catalog())

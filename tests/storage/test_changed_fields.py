@@ -1,4 +1,4 @@
-"""Which fields two texts of a row differ in: never too few, whatever the fields and the texts."""
+"""Field comparison never misses a changed field."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ ROWS = st.dictionaries(st.sampled_from([*NAMES, "ä", 'quo"te', "back\\slash"]),
 
 
 @given(ROWS, ROWS, st.sets(st.sampled_from(NAMES)))
-def test_fields_that_are_not_named_have_equal_texts(old: dict, new: dict, fields: set[str]) -> None:
+def test_unreported_fields_are_equal(old: dict, new: dict, fields: set[str]) -> None:
     found = field_comparer(frozenset(fields))(orjson.dumps(old), orjson.dumps(new))
     texts = [{name: orjson.dumps(row[name]) for name in fields if name in row} for row in (old, new)]
     assert set(found) == {name for name in fields if texts[0].get(name) != texts[1].get(name)}
 
 
-def test_equal_numbers_of_other_kinds_differ() -> None:
-    """True and 1 are equal in Python, and not the same key."""
+def test_equal_numbers_of_different_types_differ() -> None:
+    """True and 1 are equal in Python, but are different keys."""
     look = field_comparer(frozenset(["n"]))
     assert list(look(b'{"n":1}', b'{"n":true}')) == ["n"]
     assert list(look(b'{"n":1}', b'{"n":1.0}')) == ["n"]
@@ -35,11 +35,11 @@ def test_equal_numbers_of_other_kinds_differ() -> None:
 
 
 @pytest.mark.parametrize("text", [b"", b"[1]", b"{", b'{"n":\xff}'])
-def test_what_cannot_be_read_may_differ_in_all(text: bytes) -> None:
+def test_undecodable_row_differs_in_all_fields(text: bytes) -> None:
     assert set(field_comparer(frozenset(["n", "m"]))(b'{"n":1,"m":1}', text)) == {"n", "m"}
 
 
-def test_names_that_would_be_written_in_another_way_are_not_compared() -> None:
+def test_names_needing_escapes_are_not_compared() -> None:
     assert can_be_compared(frozenset(NAMES)) and can_be_compared(frozenset())
     for name in ["", "ä", 'quo"te', "back\\slash", "line\n", "\x7f"]:
         assert not can_be_compared(frozenset(["a", name])), name

@@ -1,4 +1,4 @@
-"""Images of a running server, and folders filled from them."""
+"""Reading checkpoints of a running server, and bulk-loading directories from them."""
 
 from __future__ import annotations
 
@@ -21,6 +21,7 @@ from rewinddb.storage.layout import table_prefix
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from tests.state_hash import state_hash
+from tests.storage.scans import all_blocks, index_entries
 from tests.storage.storage_log import NEW_DATABASE, SMALL, AppliedLog, index_function, new_index, new_table, put
 from tests.wal.conftest import open_files
 
@@ -61,12 +62,12 @@ def test_blocks_are_the_tables_in_order(log: AppliedLog, image: CheckpointReader
     assert [image.count(table) for table in (1, 2, 4, 99)] == [3000, 0, 2, 0]
     assert [image.span(table) for table in (1, 2, 4)] == [(b"00000", b"02999\0"), None, (b"a", b"b\0")]
     assert image.catalog.databases == log.machine.catalog.databases
-    assert [block.table_id for block in image.all_blocks()] == [1, 4]
+    assert [block.table_id for block in all_blocks(image)] == [1, 4]
     resumed = next(image.blocks(1, low=rows[100][0]))
     assert resumed.keys[0] == rows[100][0]
 
 
-def test_a_block_is_about_as_large_as_asked_for_and_ends_where_it_shall(image: CheckpointReader) -> None:
+def test_blocks_respect_size_and_bounds(image: CheckpointReader) -> None:
     whole = [row for block in image.blocks(1) for row in zip(block.keys, block.rows, strict=True)]
     for low, high in ((b"", b""), (b"00100", b""), (b"", b"00200"), (b"00100", b"02900")):
         blocks = list(image.blocks(1, low, 10_000, high))
@@ -76,7 +77,7 @@ def test_a_block_is_about_as_large_as_asked_for_and_ends_where_it_shall(image: C
         assert found == [row for row in whole if low <= row[0] and (not high or row[0] < high)]
 
 
-def test_rows_that_are_larger_than_a_block_come_one_by_one_once_that_is_known(tmp_path: Path) -> None:
+def test_oversized_rows_are_read_one_by_one(tmp_path: Path) -> None:
     keys, loading = [b"%02d" % number for number in range(FIRST_ROWS + 4)], BulkLoad(tmp_path / "new", SMALL)
     loading.add(1, keys, [bytes(1000)] * len(keys))
     loading.finish(Catalog(), 1)
@@ -89,8 +90,9 @@ def test_another_process_reads_while_this_one_writes(log: AppliedLog, tmp_path: 
     copy = tmp_path / "copy"
     index = log.machine.checkpoint(copy)
     code = "import sys; from pathlib import Path; from rewinddb.storage.checkpoint_reader import CheckpointReader\n"
-    code += "image = Image(Path(sys.argv[1]))\n"
-    code += "sys.stdout.write(f'{image.applied_index} {sum(len(block.rows) for block in image.all_blocks())}')"
+    code += "image = CheckpointReader(Path(sys.argv[1]))\n"
+    code += "rows = sum(len(block.rows) for table in image.counts for block in image.blocks(table))\n"
+    code += "sys.stdout.write(f'{image.applied_index} {rows}')"
     child = subprocess.Popen(
         [sys.executable, "-c", code, str(copy)], stdout=subprocess.PIPE, text=True, cwd=Path(__file__).parents[2]
     )
@@ -100,13 +102,13 @@ def test_another_process_reads_while_this_one_writes(log: AppliedLog, tmp_path: 
     assert child.communicate()[0] == f"{index} 3002"
 
 
-def test_a_folder_without_an_image_is_refused(tmp_path: Path) -> None:
+def test_directory_without_checkpoint_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(Corrupt):
         CheckpointReader(tmp_path / "nothing")
 
 
 @pytest.mark.parametrize("tables", [[1, 2, 4], [4, 2, 1]])
-def test_a_folder_filled_in_bulk_is_the_same_state(
+def test_bulk_load_reproduces_state(
     log: AppliedLog, image: CheckpointReader, tmp_path: Path, tables: list[int]
 ) -> None:
     machine = Machine(load(image, tmp_path / "new", tables), index_function)
@@ -116,11 +118,11 @@ def test_a_folder_filled_in_bulk_is_the_same_state(
     assert not store.index_ready(3)
     while machine.build_step():
         pass
-    assert list(store.scan_index(3)) == list(old.scan_index(3))
+    assert list(index_entries(store, 3)) == list(index_entries(old, 3))
     assert not list(tmp_path.glob("*.loading"))
 
 
-def test_a_folder_is_there_only_when_it_is_whole(image: CheckpointReader, tmp_path: Path) -> None:
+def test_directory_appears_only_when_complete(image: CheckpointReader, tmp_path: Path) -> None:
     directory = tmp_path / "new"
     loading = BulkLoad(directory, SMALL)
     loading.add(1, [b"a"], [b"{}"])
@@ -130,10 +132,10 @@ def test_a_folder_is_there_only_when_it_is_whole(image: CheckpointReader, tmp_pa
     load(image, directory, [])
     with pytest.raises(Corrupt) as refused:
         BulkLoad(directory, SMALL)
-    assert refused.value.message == f"{directory} exists already"
+    assert str(directory) in refused.value.message
 
 
-def test_a_load_leaves_nothing_of_one_that_was_killed_and_nothing_open(tmp_path: Path) -> None:
+def test_load_removes_leftovers_and_closes_engine(tmp_path: Path) -> None:
     directory = tmp_path / "data" / "new"
     killed = BulkLoad(directory, SMALL)
     killed.add(1, [b"of before"], [b"1"])
@@ -152,7 +154,7 @@ def test_a_load_leaves_nothing_of_one_that_was_killed_and_nothing_open(tmp_path:
     machine.close()
 
 
-def test_a_power_cut_after_a_load_does_not_take_the_folders_name(
+def test_loaded_directory_survives_power_loss(
     image: CheckpointReader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     directory, synced, sync_path = tmp_path / "new", list[Path](), bulk_load.sync_path
@@ -167,7 +169,7 @@ def test_a_power_cut_after_a_load_does_not_take_the_folders_name(
     assert synced == [directory, tmp_path]
 
 
-def test_disorder_is_refused(tmp_path: Path) -> None:
+def test_unsorted_input_is_rejected(tmp_path: Path) -> None:
     loading = BulkLoad(tmp_path / "new", SMALL)
     loading.add(1, [b"b", b"d"], [b"1", b"2"])
     with pytest.raises(Corrupt, match="key order"):
@@ -175,11 +177,11 @@ def test_disorder_is_refused(tmp_path: Path) -> None:
     with pytest.raises(Corrupt, match="key order"):
         loading.add(1, [b"f", b"e"], [b"3", b"4"])
     loading.add(2, [b"a"], [b"5"])
-    with pytest.raises(Corrupt, match="one go"):
+    with pytest.raises(Corrupt):
         loading.add(1, [b"x"], [b"6"])
 
 
-def test_a_machine_goes_on_with_another_engine(log: AppliedLog, image: CheckpointReader, tmp_path: Path) -> None:
+def test_machine_switches_engine(log: AppliedLog, image: CheckpointReader, tmp_path: Path) -> None:
     machine, store, catalog = log.machine, log.machine.store, log.machine.catalog
     before, revision = state_hash(store), catalog.revision
     log.add((Kind.DROP_TABLE, 1), new_table(7), put(7, b"k", id=1))
@@ -196,8 +198,8 @@ def test_a_machine_goes_on_with_another_engine(log: AppliedLog, image: Checkpoin
     assert view.count(1) == 3001 and view.applied_index == machine.applied_index
 
 
-def test_files_that_others_wrote_are_loaded_like_rows(image: CheckpointReader, tmp_path: Path) -> None:
-    """Other processes write some of the files; tables come in any order, the rows of each in one go."""
+def test_adopted_files_load_like_rows(image: CheckpointReader, tmp_path: Path) -> None:
+    """Other processes write some of the files. Tables come in any order, each contiguously."""
     loading = BulkLoad(tmp_path / "new", SMALL)
     [only] = list(image.blocks(4))
     loading.add(*only)
@@ -212,13 +214,13 @@ def test_files_that_others_wrote_are_loaded_like_rows(image: CheckpointReader, t
     assert loading.counts == {4: 2, 1: 3000, 2: 0}
     loading.finish(image.catalog, image.applied_index)
     with CheckpointReader(tmp_path / "new") as found:
-        assert [(*block,) for block in found.all_blocks()] == [(*block,) for block in image.all_blocks()]
+        assert [(*block,) for block in all_blocks(found)] == [(*block,) for block in all_blocks(image)]
         assert [found.count(table) for table in (1, 2, 4)] == [3000, 0, 2]
     with pytest.raises(Corrupt, match="closed"):
         found._reader.get(b"")
 
 
-def test_rows_and_files_of_others_take_turns(log: AppliedLog, tmp_path: Path) -> None:
+def test_rows_and_adopted_files_can_alternate(log: AppliedLog, tmp_path: Path) -> None:
     loading = BulkLoad(tmp_path / "new", SMALL)
     loading.add(1, [b"a"], [b"1"])
     file = write_sorted(loading.new_file(), 1, [([b"b"], [b"2"])], SMALL)
@@ -228,13 +230,13 @@ def test_rows_and_files_of_others_take_turns(log: AppliedLog, tmp_path: Path) ->
     loading.add(2, [b"a"], [b"4"])
     loading.finish(log.machine.catalog, 1)
     with CheckpointReader(tmp_path / "new") as found:
-        assert [(*block,) for block in found.all_blocks()] == [
+        assert [(*block,) for block in all_blocks(found)] == [
             (1, [b"a", b"b", b"c"], [b"1", b"2", b"3"]),
             (2, [b"a"], [b"4"]),
         ]
 
 
-def test_a_file_says_which_rows_it_has(tmp_path: Path) -> None:
+def test_sorted_file_describes_its_rows(tmp_path: Path) -> None:
     prefix = table_prefix(7)
     for batches, rows, last in (
         ([([b"a"], [b"1"])], 1, b"a"),
@@ -245,46 +247,46 @@ def test_a_file_says_which_rows_it_has(tmp_path: Path) -> None:
         assert write_sorted(path, 7, batches, SMALL) == (path, 7, rows, prefix + b"a", prefix + last)
 
 
-def test_rows_out_of_their_order_are_refused(tmp_path: Path) -> None:
+def test_unsorted_rows_are_rejected(tmp_path: Path) -> None:
     loading = BulkLoad(tmp_path / "new", SMALL)
     file = write_sorted(loading.new_file(), 1, [([b"b", b"c"], [b"1", b"2"])], SMALL)
     assert file is not None
     loading.adopt(file)
     for keys in ([b"c"], [b"a"], [b"e", b"d"]):
-        with pytest.raises(Corrupt, match="table 1 do not come in key order"):
+        with pytest.raises(Corrupt, match=r"table 1 .* order"):
             loading.add(1, keys, keys)
-    with pytest.raises(Corrupt, match="table 1 do not come in key order"):
+    with pytest.raises(Corrupt, match=r"table 1 .* order"):
         loading.adopt(file)
-    with pytest.raises(Corrupt, match="table 2 do not come in key order"):
+    with pytest.raises(Corrupt, match=r"table 2 .* order"):
         write_sorted(loading.new_file(), 2, [([b"b", b"a"], [b"1", b"2"])], SMALL)
     loading.cancel()
     loading = BulkLoad(tmp_path / "new", SMALL)
     for table_id in (1, 2):
         loading.add(table_id, [b"a"], [b"1"])
-    with pytest.raises(Corrupt, match="table 1 do not come in one go"):
+    with pytest.raises(Corrupt, match=r"table 1 .* contiguous"):
         loading.add(1, [b"b"], [b"1"])
     loading.cancel()
     assert not list(tmp_path.glob("new*"))
 
 
 @pytest.mark.parametrize("file_bytes", [10_000, 1 << 30])
-def test_a_load_goes_into_few_files_of_a_bounded_size(
+def test_load_uses_few_files_of_bounded_size(
     image: CheckpointReader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, file_bytes: int
 ) -> None:
     monkeypatch.setattr("rewinddb.storage.bulk_load.FILE_BYTES", file_bytes)
     monkeypatch.setattr("rewinddb.storage.bulk_load.CHECK_ROWS", 100)
     loading = BulkLoad(tmp_path / "new", SMALL)
-    for block in image.all_blocks():
+    for block in all_blocks(image):
         loading.add(*block)
     files = len(list((tmp_path / "new.loading").rglob("*.sst")))
     assert files > 2 if file_bytes == 10_000 else files == 1
     loading.finish(image.catalog, image.applied_index)
     with CheckpointReader(tmp_path / "new") as found:
-        assert [(*block,) for block in found.all_blocks()] == [(*block,) for block in image.all_blocks()]
+        assert [(*block,) for block in all_blocks(found)] == [(*block,) for block in all_blocks(image)]
 
 
 class FullDisk:
-    """In the place of RocksDB's writer of files: it has no room for anything."""
+    """An SST writer on a full disk."""
 
     def file_size(self) -> int:
         return 0
@@ -296,7 +298,7 @@ class FullDisk:
         raise Exception("IO error: No space left on device: while appending to a file")
 
 
-def test_a_load_for_which_there_is_no_space_says_so(tmp_path: Path) -> None:
+def test_load_on_full_disk_raises(tmp_path: Path) -> None:
     loading = BulkLoad(tmp_path / "new", SMALL)
     loading._writer = FullDisk()
     with pytest.raises(DiskFull):
@@ -307,10 +309,8 @@ def test_a_load_for_which_there_is_no_space_says_so(tmp_path: Path) -> None:
     assert not list(tmp_path.glob("new*"))
 
 
-def test_a_load_whose_catalog_finds_no_space_does_not_get_its_name(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """An engine that is closed does not fail for that: a server has it in its log, and a load has none."""
+def test_load_is_not_published_if_catalog_flush_fails(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Closing an engine ignores this error because a server has the log, but a load has none."""
     opened: list[Any] = []
 
     class Filling(RocksEngine):
@@ -329,7 +329,7 @@ def test_a_load_whose_catalog_finds_no_space_does_not_get_its_name(
 
 @pytest.mark.parametrize("is_finished", [False, True])
 def test_a_load_that_has_ended_keeps_no_file_open(tmp_path: Path, is_finished: bool) -> None:
-    """Else one that was given up for lack of space would not give it back."""
+    """Otherwise a load cancelled for lack of space would not free it."""
     loading = BulkLoad(tmp_path / "new", SMALL)
     loading.add(1, [b"a"], [b"1"])
     assert open_files(tmp_path)

@@ -1,4 +1,4 @@
-"""Compactions wait while they are held, and nobody waits for them in vain."""
+"""Pausing compactions never blocks closing or writing indefinitely."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ FILES = 9  # of level 0: RocksDB compacts four
 
 
 @pytest.fixture(autouse=True)
-def let_go() -> Iterator[None]:
-    """They are all engines' of this process, those of other tests as well."""
+def resume_compactions() -> Iterator[None]:
+    """Compactions are shared by all engines of the process, including those of other tests."""
     yield
     COMPACTIONS.resume()
 
@@ -45,7 +45,7 @@ def nicenesses() -> list[int]:
     return [os.getpriority(os.PRIO_PROCESS, int(task.name)) for task in tasks]
 
 
-def test_files_pile_up_until_they_are_let_go(tmp_path: Path) -> None:
+def test_files_accumulate_until_resume(tmp_path: Path) -> None:
     engine = RocksEngine(tmp_path / "db", SMALL)
     COMPACTIONS.pause()
     write_files(engine, FILES)
@@ -58,7 +58,7 @@ def test_files_pile_up_until_they_are_let_go(tmp_path: Path) -> None:
     engine.close()
 
 
-def test_an_engine_is_closed_though_they_are_held(tmp_path: Path) -> None:
+def test_engine_closes_while_paused(tmp_path: Path) -> None:
     engine = RocksEngine(tmp_path / "db", SMALL)
     COMPACTIONS.pause()
     write_files(engine, FILES)
@@ -68,7 +68,7 @@ def test_an_engine_is_closed_though_they_are_held(tmp_path: Path) -> None:
     again.close()
 
 
-def test_an_engine_that_stalls_lets_them_go(tmp_path: Path) -> None:
+def test_write_stall_resumes_compactions(tmp_path: Path) -> None:
     tiny = RocksSettings(cache_bytes=1 << 20, memtable_bytes=64 << 10, memtables=2)
     engine = RocksEngine(tmp_path / "db", tiny, lambda pause_s: None)
     COMPACTIONS.pause()

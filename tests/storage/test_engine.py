@@ -1,9 +1,9 @@
-"""Changes that are written together."""
+"""`WriteSet`: an atomic batch of changes."""
 
 from rewinddb.storage.engine import Engine, WriteSet, scan
 
 
-def test_a_deleted_range_takes_what_was_put_there_before_it_and_leaves_what_is_put_after_it(engine: Engine) -> None:
+def test_delete_range_affects_only_earlier_puts(engine: Engine) -> None:
     changes = WriteSet()
     for key in (b"ra", b"rb", b"rc", b"rd", b"re"):
         changes.put(key, b"before")

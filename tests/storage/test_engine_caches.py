@@ -1,4 +1,4 @@
-"""The caches of an engine together: each is used, hears of writes, and is emptied and shrunk with the others."""
+"""An engine's caches are invalidated, cleared and shrunk together."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def read(caches: EngineCaches) -> bytes:
 
 
 @pytest.mark.parametrize("settings", [SMALL, LARGE], ids=["small", "large"])
-def test_what_was_read_is_kept_until_it_is_written_or_all_is_forgotten(settings: RocksSettings) -> None:
+def test_reads_are_cached_until_write_or_clear(settings: RocksSettings) -> None:
     engine = MemoryEngine()
     caches = EngineCaches(settings, engine.get, engine.get_many, engine.scan_values)
     write(engine, b"a")
@@ -44,10 +44,8 @@ def test_what_was_read_is_kept_until_it_is_written_or_all_is_forgotten(settings:
 
 
 @pytest.mark.parametrize(("settings", "expected"), [(SMALL, (b"aab", b"aac")), (LARGE, (b"bab", b"cac"))])
-def test_small_rows_are_in_the_buffer_of_a_large_cache_alone(
-    settings: RocksSettings, expected: tuple[bytes, bytes]
-) -> None:
-    """A buffer that gets another size is empty; rows that are objects stay."""
+def test_only_large_cache_buffers_small_rows(settings: RocksSettings, expected: tuple[bytes, bytes]) -> None:
+    """Resizing empties the buffer, but keeps the rows that are cached as objects."""
     engine = MemoryEngine()
     caches = EngineCaches(settings, engine.get, engine.get_many, engine.scan_values)
     write(engine, b"a")
@@ -58,7 +56,7 @@ def test_small_rows_are_in_the_buffer_of_a_large_cache_alone(
         assert read(caches) == found
 
 
-def test_blocks_are_freed_in_steps_down_to_what_is_set() -> None:
+def test_block_cache_shrinks_in_steps() -> None:
     engine, larger = MemoryEngine(), RocksSettings(cache_bytes=256 << 20)
     caches = EngineCaches(larger, engine.get, engine.get_many, engine.scan_values)
     to_free = larger.block_cache_bytes - SMALL.block_cache_bytes

@@ -1,4 +1,4 @@
-"""RocksDB's engine with all that it remembers gives what a sorted dict gives, whatever is written, deleted and read."""
+"""The RocksDB engine, with all its caches, behaves like a sorted dict."""
 
 from __future__ import annotations
 
@@ -56,10 +56,10 @@ def compare(rng: random.Random, found: Reader, expected: Reader) -> None:
 
 @pytest.mark.parametrize("settings", [SMALL, RocksSettings(cache_bytes=4 << 30)], ids=["small", "large"])
 @pytest.mark.parametrize(("seed", "is_slow"), [(1, False), (2, True)])
-def test_each_read_is_what_a_sorted_dict_gives(
+def test_reads_match_sorted_dict(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int, is_slow: bool, settings: RocksSettings
 ) -> None:
-    """is_slow: after each scan some of what was empty is remembered. Large caches keep rows in another way."""
+    """With `is_slow`, each scan records tombstone ranges. Large caches store rows differently."""
     rng = random.Random(seed)
     if is_slow:
         slowness = random.Random(seed)
@@ -67,7 +67,7 @@ def test_each_read_is_what_a_sorted_dict_gives(
         monkeypatch.setattr(tombstone_ranges, "thread_time", lambda: next(seconds))
         for module, name, value in (
             (tombstone_ranges, "MAX_CREDIT_S", 1e9),
-            (tombstone_ranges, "IN_VAIN", 1e12),
+            (tombstone_ranges, "SEARCH_BUDGET_FRACTION", 1e12),
             (rocks, "SLOW_SCAN_S", -1.0),
             (rocks, "SLOW_ROW_S", -1.0),
         ):
@@ -103,7 +103,7 @@ def test_each_read_is_what_a_sorted_dict_gives(
     reader.close()
 
 
-def test_more_rows_than_a_chunk_come_in_both_orders(tmp_path: Path) -> None:
+def test_multi_chunk_scan_in_both_directions(tmp_path: Path) -> None:
     rows = {b"r%05d" % number: b"%d" % number for number in range(1500)}
     changes = WriteSet()
     changes.rows.update(rows)
@@ -114,7 +114,7 @@ def test_more_rows_than_a_chunk_come_in_both_orders(tmp_path: Path) -> None:
         engine.close()
 
 
-def test_who_asks_for_no_entries_does_not_make_others_find_none(tmp_path: Path) -> None:
+def test_zero_limit_scan_does_not_poison_cache(tmp_path: Path) -> None:
     engine = RocksEngine(tmp_path / "db", SMALL)
     low = sindex_prefix(3) + b"a\0"
     changes = WriteSet()

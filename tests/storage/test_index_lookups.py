@@ -1,4 +1,4 @@
-"""Lookups kept in memory: always what a scan would give, and one scan for many."""
+"""The index lookup cache always matches a scan, and avoids repeated scans."""
 
 from bisect import bisect_left
 
@@ -42,7 +42,7 @@ def recent_lookups(entries, buffer_bytes=1 << 20):
     ),
     st.sampled_from([0, 8192, 1 << 20]),
 )
-def test_what_is_looked_up_is_what_a_scan_gives(steps, buffer_bytes):
+def test_lookup_matches_scan(steps, buffer_bytes):
     entries = Entries()
     lookups = recent_lookups(entries, buffer_bytes)
     for step in steps:
@@ -63,7 +63,7 @@ def looked_up(lookups, low, limit=9):
     return lookups.values(low, after_prefix(low), limit)
 
 
-def test_what_was_looked_up_is_not_scanned_again_before_it_changes():
+def test_lookup_is_cached_until_write():
     entries = Entries()
     entries.values = {b"i0001a\0x": b"x", b"i0001a\0y": b"y", b"i0001b\0x": b"x"}
     lookups = recent_lookups(entries)
@@ -78,7 +78,7 @@ def test_what_was_looked_up_is_not_scanned_again_before_it_changes():
     assert entries.scans == 3
 
 
-def test_a_lookup_that_did_not_come_to_its_end_is_not_kept():
+def test_incomplete_lookup_is_not_cached():
     entries = Entries()
     entries.values = {b"i0001a\0%d" % row: b"%d" % row for row in range(5)}
     lookups = recent_lookups(entries)
@@ -88,7 +88,7 @@ def test_a_lookup_that_did_not_come_to_its_end_is_not_kept():
     assert entries.scans == 3
 
 
-def test_keys_of_many_lengths_are_not_kept():
+def test_key_lengths_per_index_are_limited():
     entries = Entries()
     lookups = recent_lookups(entries)
     for length in range(1, MAX_LENGTHS + 3):
@@ -99,14 +99,14 @@ def test_keys_of_many_lengths_are_not_kept():
     assert entries.scans == 2
     assert looked_up(lookups, b"i0002" + b"a" * 100) == looked_up(lookups, b"i0002" + b"a" * 100)
     assert entries.scans == 3
-    assert looked_up(lookups, b"i0001b") == looked_up(lookups, b"i0001b")  # of a length that is known
+    assert looked_up(lookups, b"i0001b") == looked_up(lookups, b"i0001b")  # with a length that is already tracked
     assert entries.scans == 4
     lookups.forget()
     assert looked_up(lookups, b"i0001" + b"a" * 100) == looked_up(lookups, b"i0001" + b"a" * 100)
     assert entries.scans == 5
 
 
-def test_only_all_that_begins_alike_in_an_index_is_a_lookup():
+def test_only_index_prefix_ranges_are_lookups():
     assert is_lookup(b"i0001a\0", b"i0001a\1")
     assert not is_lookup(b"r0001a\0", b"r0001a\1")
     assert not is_lookup(b"i0001a\0", b"i0001b\0")
@@ -118,7 +118,7 @@ def test_only_all_that_begins_alike_in_an_index_is_a_lookup():
     assert not is_lookup(b"i000", b"i001")
 
 
-def test_what_may_have_changed_is_forgotten():
+def test_clearing_invalidates_lookups():
     entries = Entries()
     buffer = CacheBuffer(1 << 20)
     lookups = IndexLookupCache(entries.scan, buffer)

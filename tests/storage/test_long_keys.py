@@ -1,4 +1,4 @@
-"""An index with keys around the longest that is stored whole: each way to read it gives whole keys in their order."""
+"""Index keys around the size limit: every kind of read returns full keys in order."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from rewinddb.storage.long_keys import MAX_KEY_BYTES, long_entries
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rows import Store
 from tests.memory_engine import MemoryEngine
+from tests.storage.scans import index_entries
 from tests.storage.storage_log import NEW_DATABASE, AppliedLog, decoder, delete, new_index, new_table, put, row
 
 KEYS = sorted(
@@ -31,7 +32,7 @@ ROW_KEYS = [b"%d\0" % number for number in range(9)] + [b"p" * 300 + b"\0"]
 
 
 def by_number(table: Table, index: Index) -> IndexFunction:
-    """A row names its index keys by their places in KEYS."""
+    """A row refers to its index keys by position in KEYS."""
     return IndexFunction(lambda rows: [[KEYS[at] for at in each["n"]] for each in rows], frozenset("n"), decoder)
 
 
@@ -49,11 +50,11 @@ def compare(rng: random.Random, store: Store, rows: dict[bytes, list[int]]) -> N
     edges = [*KEYS, *(key[:-1] for key in KEYS), *(key for key, _ in whole)]
     for reverse in (False, True):
         order = -1 if reverse else 1
-        assert list(store.scan_index(2, reverse=reverse)) == whole[::order]
+        assert list(index_entries(store, 2, reverse=reverse)) == whole[::order]
         for _ in range(6):
             low, high = sorted(rng.choices(edges, k=2))
             inside, limit = [entry for entry in whole if low <= entry[0] < high][::order], rng.choice([0, 1, 4, 99])
-            assert list(store.scan_index(2, low, high, reverse)) == inside
+            assert list(index_entries(store, 2, low, high, reverse)) == inside
             keys, row_keys = [key for key, _ in inside[:limit]], [key for _, key in inside[:limit]]
             assert store.scan_index_chunk(2, low, high, limit, reverse) == (keys, row_keys)
             assert store.scan_index_rows(2, 1, low, high, limit, reverse) == (
@@ -65,9 +66,7 @@ def compare(rng: random.Random, store: Store, rows: dict[bytes, list[int]]) -> N
 
 @pytest.mark.parametrize("read_entries", [1, 3, 256])
 @pytest.mark.parametrize("rows_first", [False, True])
-def test_each_read_gives_whole_keys_in_their_order(
-    rows_first: bool, read_entries: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_reads_return_full_keys_in_order(rows_first: bool, read_entries: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(long_keys, "READ_ENTRIES", read_entries)
     rng, log = random.Random(read_entries), AppliedLog(Machine(MemoryEngine(), by_number))
     log.add(NEW_DATABASE, new_table(1), new_index(1, 2, "n"))
@@ -89,10 +88,8 @@ def test_each_read_gives_whole_keys_in_their_order(
 @pytest.mark.parametrize("rows_first", [False, True])
 @pytest.mark.parametrize("others", [[], [0], [-2]])
 @pytest.mark.parametrize("length", [MAX_KEY_BYTES, MAX_KEY_BYTES + 1])
-def test_a_key_is_cut_from_the_same_length_on_whoever_writes_it(
-    length: int, others: list[int], rows_first: bool
-) -> None:
-    """Else the entry that was built is not the one that a change of its row removes."""
+def test_builder_and_writer_truncate_keys_alike(length: int, others: list[int], rows_first: bool) -> None:
+    """Otherwise a row change would not remove the entry that the builder made."""
     at = [len(key) for key in KEYS].index(length)
     log = AppliedLog(Machine(MemoryEngine(), by_number))
     log.add(NEW_DATABASE, new_table(1), new_index(1, 2, "n"))
@@ -107,7 +104,7 @@ def test_a_key_is_cut_from_the_same_length_on_whoever_writes_it(
     assert list(scan(log.machine.engine, b"i", b"j")) == []
 
 
-def test_keys_of_a_row_that_begin_alike_are_counted_as_far_as_the_tags_go(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_truncated_keys_of_one_row_are_limited_by_tags(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(long_keys, "TAGS", 3)
     whole = [b"m" * MAX_KEY_BYTES + b"%d" % number for number in range(5)]
     assert [key[MAX_KEY_BYTES:] for key, _ in long_entries(whole, b"k")] == [b"k", b"k\0\1", b"k\0\2"]

@@ -1,4 +1,4 @@
-"""What applying entries does to rows, counts, the catalog and the listeners, on both engines."""
+"""The effect of applying entries on rows, counts, catalog and listeners, on both engines."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.machine import AppliedChange, Machine
 from tests.memory_engine import MemoryEngine
 from tests.state_hash import state_hash, table_hash
+from tests.storage.scans import index_entries
 from tests.storage.storage_log import NEW_DATABASE, AppliedLog, delete, index_function, new_index, new_table, put, row
 
 
@@ -36,8 +37,8 @@ def test_an_entry_is_applied_once(log: AppliedLog) -> None:
     assert log.machine.store.get(1, b"a") is None
 
 
-def test_effects_that_were_noted_are_taken_for_their_own_payload_at_its_index_alone(log: AppliedLog) -> None:
-    """Another leader may have written the entry, be it with equal bytes."""
+def test_cached_effects_need_identical_payload_and_index(log: AppliedLog) -> None:
+    """Another leader may have written the entry, even with equal bytes."""
     machine = log.machine
 
     def payload(number: int) -> bytes:
@@ -57,25 +58,25 @@ def test_effects_that_were_noted_are_taken_for_their_own_payload_at_its_index_al
     assert applied(3, payload(3)) == row(id="decoded", n=3)
     assert applied(4, payloads[5]) == row(id="decoded", n=5)
     assert applied(5, payloads[5]) == row(id="noted", n=5)
-    note(6, payloads[8])  # after another leader's time
+    note(6, payloads[8])  # after another leader's term
     assert applied(6, payloads[8]) == row(id="noted", n=6)
     assert applied(7, payloads[7]) == row(id="decoded", n=7)
     assert not machine._proposed
 
 
 def test_a_gap_in_the_log_is_refused(log: AppliedLog) -> None:
-    with pytest.raises(Corrupt, match="5 came to storage after entry 1"):
+    with pytest.raises(Corrupt, match=r"entry 5 .* entry 1"):
         log.machine.apply([(5, b"")])
 
 
-def test_an_empty_payload_only_counts(log: AppliedLog) -> None:
+def test_empty_payload_only_advances_index(log: AppliedLog) -> None:
     before = state_hash(log.machine.store)
     log.machine.apply([(2, b""), (3, b"")])
     assert log.machine.applied_index == 3
     assert state_hash(log.machine.store) == before
 
 
-def test_what_each_entry_replaced_is_kept_for_changefeeds(log: AppliedLog) -> None:
+def test_replaced_rows_are_kept_for_changefeeds(log: AppliedLog) -> None:
     first = log.add(new_table(2), put(1, b"a", id=1), put(2, b"a", id=1)) + 1
     log.add(put(1, b"a", id=1), put(1, b"b", id=2))  # an equal row counts, too
     log.add(put(1, b"a", id=3), put(1, b"a", id=4), delete(1, b"b"), delete(1, b"c"), delete(2, b"a"))
@@ -94,7 +95,7 @@ def test_rows_of_a_dropped_table_are_gone_and_later_ones_ignored(log: AppliedLog
     log.add(put(1, b"n", id=4), (Kind.DROP_TABLE, 1), (Kind.DROP_INDEX, 1, 3))
     store = log.machine.store
     assert list(store.scan(1)) == [] and store.count(1) == 0 and store.get(1, b"k") is None
-    assert list(store.scan_index(3)) == [] and not store.index_ready(3)
+    assert list(index_entries(store, 3)) == [] and not store.index_ready(3)
     assert list(store.scan(2)) == [(b"k", row(id=1))]
     assert 1 not in store.catalog.tables
 
@@ -108,7 +109,7 @@ def test_dropping_a_database_drops_its_tables(log: AppliedLog) -> None:
     assert not reopened.databases and not reopened.tables
 
 
-def test_the_catalog_is_there_again_after_opening(log: AppliedLog) -> None:
+def test_catalog_survives_reopening(log: AppliedLog) -> None:
     log.add(new_table(2), new_table(7), new_index(2, 5, "n"), (Kind.CREATE_DATABASE, "db-2", "other"))
     log.add((Kind.ALTER_TABLE, 2, {"name": "renamed", "database": "db-2", "durability": "soft"}))
     log.add((Kind.SET_WRITE_HOOK, 2, {"function": [1, [2]]}), (Kind.RENAME_INDEX, 2, 5, "newer"))
@@ -128,7 +129,7 @@ def test_the_catalog_is_there_again_after_opening(log: AppliedLog) -> None:
     assert state_hash(again.store) == state_hash(machine.store)
 
 
-def test_numbers_are_not_given_again_after_a_drop(log: AppliedLog) -> None:
+def test_ids_are_not_reused_after_drop(log: AppliedLog) -> None:
     log.add(new_table(9))
     log.machine.store.view().close()
     log.add((Kind.DROP_TABLE, 9))
@@ -167,12 +168,12 @@ def test_repeated_catalog_effects_change_nothing(log: AppliedLog) -> None:
         new_index(9, 10, "n"),
     ],
 )
-def test_a_change_of_what_is_gone_changes_nothing(log: AppliedLog, effect: Effect) -> None:
+def test_change_of_dropped_object_is_ignored(log: AppliedLog, effect: Effect) -> None:
     log.add(new_index(1, 3, "n"), put(1, b"k", id=1, n=1))
-    before, heard = state_hash(log.machine.store), list[object]()
-    log.machine.on_catalog = heard.append
+    before, received = state_hash(log.machine.store), list[object]()
+    log.machine.on_catalog = received.append
     log.add(effect)
-    assert state_hash(log.machine.store) == before and not heard
+    assert state_hash(log.machine.store) == before and not received
     assert state_hash(Machine(log.machine.engine).store) == before
 
 
@@ -181,37 +182,37 @@ def test_an_unknown_effect_stops_the_machine(log: AppliedLog) -> None:
         log.add((99, 1))
 
 
-def test_listeners_hear_of_watched_tables_after_the_fact(log: AppliedLog) -> None:
+def test_listeners_get_watched_changes_after_write(log: AppliedLog) -> None:
     machine = log.machine
     log.add(new_table(2), put(1, b"a", id="a"))
-    heard: list[object] = []
+    received: list[object] = []
 
     def on_changes(log_index: int, time_ms: int, changes: list[AppliedChange]) -> None:
         assert machine.applied_index >= log_index
-        heard.append((log_index, time_ms, changes))
+        received.append((log_index, time_ms, changes))
 
     machine.on_changes = on_changes
-    machine.on_catalog = heard.append
+    machine.on_catalog = received.append
     machine.watched.add(1)
     index = log.add(put(1, b"a", id="A"), put(1, b"a", id="A"), put(2, b"x", id=1), delete(1, b"b"))
     log.add((Kind.DROP_TABLE, 2), (Kind.DROP_TABLE, 2))
-    assert heard == [
+    assert received == [
         (index, 1000 + index, [AppliedChange(1, b"a", row(id="a"), row(id="A"))]),
         (Kind.DROP_TABLE, 2),
     ]
 
 
-def test_who_listens_hears_of_each_change_of_the_catalog_while_it_is_still_as_before(log: AppliedLog) -> None:
-    machine, heard = log.machine, list[object]()
-    machine.before_catalog = lambda *told: heard.append((*told, 1 in machine.catalog.tables))
+def test_before_catalog_listener_sees_old_catalog(log: AppliedLog) -> None:
+    machine, received = log.machine, list[object]()
+    machine.before_catalog = lambda *results: received.append((*results, 1 in machine.catalog.tables))
     drop = (Kind.DROP_TABLE, 1)
-    for there in (True, False):  # a change that comes too late is told, too
+    for there in (True, False):  # an obsolete change is reported too
         index = log.add(put(1, b"a", id=1), drop)
-        assert heard.pop() == (index, 1000 + index, drop, there)
-    assert not heard
+        assert received.pop() == (index, 1000 + index, drop, there)
+    assert not received
 
 
-def test_a_large_entry_goes_in_parts_and_is_right_after_a_crash_between_them(tmp_path: Path) -> None:
+def test_large_entry_survives_crash_between_parts(tmp_path: Path) -> None:
     class Crashing(MemoryEngine):
         writes = 0
 
@@ -230,20 +231,20 @@ def test_a_large_entry_goes_in_parts_and_is_right_after_a_crash_between_them(tmp
     assert engine.writes > 5
     whole = log.machine.store
     engine_hash, count = state_hash(whole), whole.count(1)
-    entries = list(whole.scan_index(2))
+    entries = list(index_entries(whole, 2))
     engine.crash()
     again = Machine(engine, index_function)
     assert again.applied_index == 1 and 0 < again.store.count(1) < 5000
     again.apply(log.entries)
     assert (state_hash(again.store), again.store.count(1)) == (engine_hash, count)
-    assert list(again.store.scan_index(2)) == entries
+    assert list(index_entries(again.store, 2)) == entries
 
 
 @pytest.mark.parametrize("in_one_entry", [True, False])
 def test_large_rows_are_written_a_few_at_a_time(
     log: AppliedLog, monkeypatch: pytest.MonkeyPatch, in_one_entry: bool
 ) -> None:
-    """A large write would hold up all others."""
+    """A large write would block other threads."""
     monkeypatch.setattr(machine_module, "PART_BYTES", 10_000)
     machine, sizes = log.machine, list[int]()
     write = machine.engine.write
@@ -274,16 +275,16 @@ def test_many_small_entries_are_written_in_parts(log: AppliedLog, monkeypatch: p
     assert machine.store.count(1) == 2500
 
 
-def test_others_have_turns_while_a_large_entry_is_worked_out_and_written(log: AppliedLog) -> None:
-    turns = list[int]()
-    log.machine.between_steps = lambda: turns.append(log.machine.store.count(1))
+def test_large_entry_yields_between_steps(log: AppliedLog) -> None:
+    yields = list[int]()
+    log.machine.between_steps = lambda: yields.append(log.machine.store.count(1))
     log.add(*(put(1, b"%04d" % n, id=n) for n in range(3000)))
-    assert len(turns) >= 7 and turns[0] == 0 and turns == sorted(turns)
-    assert all(after - before <= 1000 for before, after in pairwise([*turns, 3000]))
+    assert len(yields) >= 7 and yields[0] == 0 and yields == sorted(yields)
+    assert all(after - before <= 1000 for before, after in pairwise([*yields, 3000]))
 
 
-def test_what_is_staged_is_seen_by_later_effects(log: AppliedLog) -> None:
-    """Across the parts of one entry, and behind a drop that is not written yet."""
+def test_later_effects_see_staged_changes(log: AppliedLog) -> None:
+    """This holds across the parts of one entry, and after a drop that is not written yet."""
     many = [put(1, b"%04d" % n, id=n) for n in range(2000)]
     log.add(*many, *many, *(delete(1, b"%04d" % n) for n in range(1999)))
     assert log.machine.store.count(1) == 1 == len(list(log.machine.store.scan(1)))
@@ -293,25 +294,25 @@ def test_what_is_staged_is_seen_by_later_effects(log: AppliedLog) -> None:
     assert log.machine.store.count(1) == 10 == len(list(log.machine.store.scan(1)))
 
 
-def test_a_large_entry_sees_what_was_staged_before_it_and_what_it_did_itself(log: AppliedLog) -> None:
+def test_large_entry_sees_earlier_and_own_changes(log: AppliedLog) -> None:
     log.add(NEW_DATABASE, new_table(1), *(put(1, b"k%04d" % n, v=0) for n in range(10)))
-    told: list[AppliedChange] = []
+    results: list[AppliedChange] = []
     log.machine.watched.add(1)
-    log.machine.on_changes = lambda index, time_ms, changes: told.extend(changes)
+    log.machine.on_changes = lambda index, time_ms, changes: results.extend(changes)
     before = [put(1, b"k0009", v=1), put(1, b"new", v=1), delete(1, b"k0008")]
     many = [put(1, b"m%04d" % n, v=0) for n in range(2000)]  # which seal what was staged
     again = [put(1, b"k0009", v=2), put(1, b"new", v=2), put(1, b"k0008", v=2), put(1, b"k0009", v=3)]
     at = log.machine.applied_index
     log.machine.apply([(at + 1, encode(before, 0)), (at + 2, encode([*many, *again], 0))])
     assert log.machine.store.count(1) == 10 + 1 + 2000
-    olds = [(change.key, change.old) for change in told if change.key in (b"k0008", b"k0009", b"new")]
+    olds = [(change.key, change.old) for change in results if change.key in (b"k0008", b"k0009", b"new")]
     assert olds == [
         (b"k0009", row(v=0)), (b"new", None), (b"k0008", row(v=0)),
         (b"k0009", row(v=1)), (b"new", row(v=1)), (b"k0008", None), (b"k0009", row(v=2)),
     ]  # fmt: skip
 
 
-def test_courtesy_is_shown_between_the_steps_of_an_entry(log: AppliedLog) -> None:
+def test_between_steps_hook_is_called(log: AppliedLog) -> None:
     steps: list[int] = []
     log.machine.between_steps = lambda: steps.append(log.machine.applied_index)
     log_index = log.add(*(put(1, b"%04d" % n, id=n) for n in range(2000)))
@@ -334,25 +335,25 @@ def test_a_stall_loses_nothing() -> None:
     machine = Machine(engine, index_function)
     log = AppliedLog(machine)
     log.add(NEW_DATABASE, new_table(1))
-    heard: list[int] = []
+    received: list[int] = []
     machine.watched.add(1)
-    machine.on_changes = lambda log_index, time_ms, changes: heard.append(log_index)
+    machine.on_changes = lambda log_index, time_ms, changes: received.append(log_index)
     entries = [(n, encode([put(1, b"%d" % n, id=n)], n)) for n in range(2, 10)]
     engine.stalls = 2
     for _ in range(2):
         with pytest.raises(Overloaded):
             machine.apply(entries[:4])
-        assert machine.applied_index == 1 and machine.store.count(1) == 0 and not heard
+        assert machine.applied_index == 1 and machine.store.count(1) == 0 and not received
         assert machine.build_step()
         with pytest.raises(Overloaded):
             machine.checkpoint(Path("nowhere"))
     assert machine.has_partial_entry
     machine.apply(entries)
     assert machine.applied_index == 9 and machine.store.count(1) == 8 and not machine.has_partial_entry
-    assert heard == list(range(2, 10))
+    assert received == list(range(2, 10))
 
 
-def test_views_stay_at_their_moment(log: AppliedLog) -> None:
+def test_views_are_snapshots(log: AppliedLog) -> None:
     log.add(put(1, b"a", id=1), new_index(1, 2, "n"))
     view = log.machine.store.view()
     log.add(put(1, b"a", id=2), put(1, b"b", id=3), new_table(5), (Kind.DROP_INDEX, 1, 2))
@@ -362,12 +363,12 @@ def test_views_stay_at_their_moment(log: AppliedLog) -> None:
     view.close()
 
 
-def test_flush_says_what_it_covers(log: AppliedLog) -> None:
+def test_flush_returns_covered_index(log: AppliedLog) -> None:
     index = log.add(put(1, b"a", id=1))
     assert log.machine.flush() == index
 
 
-def test_the_hash_of_all_sees_each_kind_of_change(log: AppliedLog) -> None:
+def test_state_hash_covers_each_kind_of_change(log: AppliedLog) -> None:
     seen = {state_hash(log.machine.store)}
     changes: list[Effect] = [
         put(1, b"a", id=1),

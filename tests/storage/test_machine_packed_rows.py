@@ -1,4 +1,4 @@
-"""Packed rows in the log come to what as many single rows come to, whatever was there, and whenever it stops."""
+"""Packed rows give the same state as single rows, for any existing rows and any interruption."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from rewinddb.storage.machine import PART_BYTES, PART_ROWS, AppliedChange, Machi
 from rewinddb.storage.rocks import RocksEngine
 from tests.memory_engine import MemoryEngine
 from tests.state_hash import state_hash
+from tests.storage.scans import index_entries
 from tests.storage.storage_log import (
     NEW_DATABASE,
     SMALL,
@@ -44,8 +45,8 @@ def packed(table_id: int, rows: dict[bytes, bytes]) -> Effect:
     return (PUT_ROWS, table_id, pack_rows(list(rows), list(rows.values())))
 
 
-class Turns:
-    """A clock that is always late."""
+class ExpiredClock:
+    """A clock on which every time slice has expired."""
 
     now = 0.0
 
@@ -78,7 +79,7 @@ def test_rows_that_replace_others_are_not_counted_twice(log: AppliedLog) -> None
     assert dict(store.scan(1)) == rows_of(0, MANY + 10) and store.count(1) == MANY + 10
 
 
-def test_rows_of_the_same_call_that_are_not_written_yet_count(log: AppliedLog) -> None:
+def test_unwritten_rows_of_same_call_are_seen(log: AppliedLog) -> None:
     index = log.machine.applied_index
     entries = [[put(1, b"000003", id="old")], [packed(1, rows_of(0, 9))], [delete(1, b"000001")]]
     entries += [[packed(1, rows_of(1, 3))], [packed(1, rows_of(20, 30))]]
@@ -94,22 +95,22 @@ def test_keys_in_any_order_and_twice(log: AppliedLog) -> None:
     assert log.machine.store.count(1) == 2
 
 
-def test_secondary_indexes_are_kept_up(log: AppliedLog) -> None:
+def test_secondary_indexes_are_updated(log: AppliedLog) -> None:
     log.add(new_index(1, 2, "n"))
     log.build()
     log.add(packed(1, rows_of(0, 20)))
-    assert sorted(key for _, key in log.machine.store.scan_index(2)) == keys_of(0, 20)
+    assert sorted(key for _, key in index_entries(log.machine.store, 2)) == keys_of(0, 20)
 
 
-def test_who_watches_hears_of_each_row(log: AppliedLog) -> None:
-    heard: list[AppliedChange] = []
+def test_watcher_gets_each_row(log: AppliedLog) -> None:
+    received: list[AppliedChange] = []
     log.machine.watched.add(1)
-    log.machine.on_changes = lambda log_index, time_ms, changes: heard.extend(changes)
+    log.machine.on_changes = lambda log_index, time_ms, changes: received.extend(changes)
     log.add(packed(1, rows_of(0, 3)))
-    assert heard == [AppliedChange(1, key, None, text) for key, text in rows_of(0, 3).items()]
+    assert received == [AppliedChange(1, key, None, text) for key, text in rows_of(0, 3).items()]
 
 
-def test_rows_of_a_dropped_table_are_passed_over(log: AppliedLog) -> None:
+def test_rows_of_dropped_table_are_skipped(log: AppliedLog) -> None:
     log.add((Kind.DROP_TABLE, 1))
     before = state_hash(log.machine.store)
     log.add(packed(1, rows_of(0, 3)))
@@ -136,37 +137,35 @@ def test_large_rows_go_in_small_parts(engine: Engine, monkeypatch: pytest.Monkey
     assert max(written) <= PART_BYTES and len(written) >= 4
 
 
-def test_others_have_turns_and_the_entry_counts_only_when_it_is_whole(engine: Engine) -> None:
-    machine = Machine(engine, index_function, Turns())
+def test_apply_yields_and_index_advances_only_at_end(engine: Engine) -> None:
+    machine = Machine(engine, index_function, ExpiredClock())
     log = AppliedLog(machine)
     log.add(NEW_DATABASE, new_table(1))
     machine.time_slice_s = 0.5
     entries = [(2, encode([packed(1, rows_of(0, MANY))], 1)), (3, encode([put(1, b"x", id="x")], 1))]
-    turns = 0
+    yields = 0
     while machine.applied_index < 3:
         try:
             machine.apply(entries)
         except Unfinished:
-            turns += 1
+            yields += 1
             assert machine.applied_index == 1
             assert machine.store.count(1) == len(list(machine.store.scan(1)))
             assert machine.build_step()
             with pytest.raises(Overloaded):
                 machine.checkpoint(Path("nowhere"))
-    assert turns >= 2
+    assert yields >= 2
     assert dict(machine.store.scan(1)) == {**rows_of(0, MANY), b"x": row(id="x")}
     assert machine.store.count(1) == MANY + 1
 
 
-def test_a_checkpoint_that_has_begun_does_not_see_half_an_entry(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """It comes to its lock while the entry is being written in turns: on another thread, it waits, then gives up."""
+def test_checkpoint_never_sees_partial_entry(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A checkpoint on another thread waits for the lock while the entry is written in slices, then times out."""
     from concurrent.futures import ThreadPoolExecutor
 
     monkeypatch.setattr("rewinddb.storage.rocks.CHECKPOINT_WAIT_S", 0.01)
     engine = RocksEngine(tmp_path / "db", SMALL)
-    machine = Machine(engine, index_function, Turns())
+    machine = Machine(engine, index_function, ExpiredClock())
     AppliedLog(machine).add(NEW_DATABASE, new_table(1))
     machine.time_slice_s = 0.5
     entries = [(2, encode([packed(1, rows_of(0, MANY))], 1))]
@@ -185,11 +184,11 @@ def test_a_checkpoint_that_has_begun_does_not_see_half_an_entry(
     machine.close()
 
 
-def test_another_engine_takes_over_amid_an_entry(tmp_path: Path) -> None:
-    """As a snapshot does. Copies of the former one can be made then."""
+def test_engine_switch_during_partial_entry(tmp_path: Path) -> None:
+    """A snapshot does this. Checkpoints of the old engine are then unblocked."""
     from concurrent.futures import ThreadPoolExecutor
 
-    machine = Machine(RocksEngine(tmp_path / "db", SMALL), index_function, Turns())
+    machine = Machine(RocksEngine(tmp_path / "db", SMALL), index_function, ExpiredClock())
     AppliedLog(machine).add(NEW_DATABASE, new_table(1))
     machine.time_slice_s = 0.5
     while not machine.store.count(1):
@@ -207,12 +206,12 @@ def test_another_engine_takes_over_amid_an_entry(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("stops", range(1, 7))
 def test_a_crash_between_two_parts_loses_and_doubles_nothing(tmp_path: Path, stops: int) -> None:
-    """The engine may have flushed any of them: the entry is applied again over its own beginning."""
+    """The engine may have flushed any number of parts, and the entry is replayed over them."""
     whole = Machine(MemoryEngine(), index_function)
     AppliedLog(whole).add(NEW_DATABASE, new_table(1))
     entries = [(2, encode([packed(1, rows_of(0, MANY))], 1)), (3, encode([packed(1, rows_of(5000, 5010))], 1))]
     whole.apply(entries)
-    machine = Machine(RocksEngine(tmp_path / "db", SMALL), index_function, Turns())
+    machine = Machine(RocksEngine(tmp_path / "db", SMALL), index_function, ExpiredClock())
     AppliedLog(machine).add(NEW_DATABASE, new_table(1))
     machine.time_slice_s = 0.5
     for _ in range(stops):

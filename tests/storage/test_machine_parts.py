@@ -1,4 +1,4 @@
-"""Entries that are written in parts of a few rows: the state, what is told of it, and each write on the way."""
+"""Entries written in small parts: the resulting state, the notifications and each intermediate write."""
 
 from __future__ import annotations
 
@@ -29,14 +29,14 @@ def small_parts(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class Watched(MemoryEngine):
-    """Keeps what a crash after each write would leave, and whether a checkpoint could be taken then."""
+    """Records what a crash after each write would leave, and whether a checkpoint was possible then."""
 
     def __init__(self, stalls: random.Random | None = None) -> None:
         super().__init__()
         self.stalls = stalls
         self.holds = 0
         self.moments: list[tuple[MemoryEngine, bool]] = []
-        self.reads: list[int] = []  # how many keys each has asked for
+        self.reads: list[int] = []  # the number of keys in each read
 
     def write(self, changes: WriteSet, applied_index: int) -> None:
         if self.stalls is not None and self.stalls.random() < 0.2:
@@ -52,7 +52,7 @@ class Watched(MemoryEngine):
         self.holds += 1
         try:
             yield
-        except GeneratorExit:  # it was forgotten, not left
+        except GeneratorExit:  # the lock was not released
             return
         self.holds -= 1
 
@@ -88,11 +88,11 @@ def history(rng: random.Random) -> list[tuple[int, bytes]]:
 
 
 class Model:
-    """The tables after each entry, the changes of table 1 that it made, and what it wrote over."""
+    """For each entry: the tables after it, its changes to table 1, and the rows that it replaced."""
 
     def __init__(self, entries: list[tuple[int, bytes]]) -> None:
         self.states: list[Tables] = [{}]
-        self.told: list[tuple[int, int, list[AppliedChange]]] = []
+        self.results: list[tuple[int, int, list[AppliedChange]]] = []
         self.replaced: dict[int, ReplacedRows] = {table_id: {} for table_id in TABLES}
         for index, payload in entries:
             tables = {table_id: dict(rows) for table_id, rows in self.states[-1].items()}
@@ -113,22 +113,22 @@ class Model:
                         changes.append(AppliedChange(1, key, old, new))
             self.states.append(tables)
             if changes:
-                self.told.append((index, 1000 + index, changes))
+                self.results.append((index, 1000 + index, changes))
 
 
 def tables_of(machine: Machine) -> Tables:
-    """The counts are right at any moment."""
+    """Checks that the counts match the rows."""
     found = {table_id: dict(machine.store.scan(table_id)) for table_id in TABLES}
     assert [machine.store.count(table_id) for table_id in TABLES] == [len(rows) for rows in found.values()]
     return {table_id: rows for table_id, rows in found.items() if rows or table_id in machine.catalog.tables}
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_parts_come_to_what_the_entries_say_whenever_the_engine_stalls_crashes_or_is_copied(seed: int) -> None:
+def test_parts_survive_stalls_crashes_and_checkpoints(seed: int) -> None:
     rng = random.Random(seed)
-    entries, engine, told = history(rng), Watched(rng), list[object]()
+    entries, engine, results = history(rng), Watched(rng), list[object]()
     model = Model(entries)
-    listeners = MachineListeners(on_changes=lambda *what: told.append(what))
+    listeners = MachineListeners(on_changes=lambda *what: results.append(what))
     machine = Machine(engine, listeners=listeners, watched={1}, time_slice_s=rng.choice([None, 0.0]))
     given = 0
     while machine.applied_index < len(entries):
@@ -136,7 +136,7 @@ def test_parts_come_to_what_the_entries_say_whenever_the_engine_stalls_crashes_o
         with suppress(Overloaded):
             machine.apply(entries[:given])
             assert tables_of(machine) == model.states[min(given, len(entries))] and not engine.holds
-    assert told == model.told
+    assert results == model.results
     assert [machine.store.replaced(table_id, 1) for table_id in TABLES] == [
         (1, rows) for rows in model.replaced.values()
     ]
@@ -157,7 +157,7 @@ def with_table() -> tuple[AppliedLog, Watched]:
 
 @pytest.mark.parametrize("is_staged", [False, True])
 @pytest.mark.parametrize("there", [b"0", b"b", b"c", b"d", b"d\0"])
-def test_packed_rows_are_looked_at_one_by_one_only_if_a_row_lies_among_them(there: bytes, is_staged: bool) -> None:
+def test_packed_rows_use_bulk_path_unless_range_has_rows(there: bytes, is_staged: bool) -> None:
     log, engine = with_table()
     entries = [(2, encode([put(1, there, n=1)], 0)), (3, encode([packed(1, [b"b", b"d"])], 0))]
     engine.reads.clear()
@@ -168,7 +168,7 @@ def test_packed_rows_are_looked_at_one_by_one_only_if_a_row_lies_among_them(ther
     assert (len(engine.reads) > 1) == (b"b" <= there <= b"d")
 
 
-def test_a_key_that_follows_itself_in_packed_rows_counts_once() -> None:
+def test_duplicate_key_in_packed_rows_counts_once() -> None:
     log, _ = with_table()
     log.add(packed(1, [b"a", b"a", b"b"]))
     assert tables_of(log.machine) == {1: {b"a": row(n=0), b"b": row(n=0)}}
@@ -177,20 +177,20 @@ def test_a_key_that_follows_itself_in_packed_rows_counts_once() -> None:
 @pytest.mark.parametrize("part_rows", [4, 900])
 @pytest.mark.parametrize("count", [1, len(KEYS)])
 @pytest.mark.parametrize("in_one_entry", [False, True])
-def test_rows_behind_a_drop_that_is_not_written_yet_replace_nothing(
+def test_rows_after_unwritten_drop_replace_nothing(
     in_one_entry: bool, count: int, part_rows: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(machine_module, "PART_ROWS", part_rows)
     log, _ = with_table()
     rows = [put(1, key, n=1) for key in KEYS[:count]]
     log.add(*rows)
-    anew = [(Kind.DROP_TABLE, 1), new_table(1)]
-    entries = [anew + rows] if in_one_entry else [anew, rows]
+    restarted = [(Kind.DROP_TABLE, 1), new_table(1)]
+    entries = [restarted + rows] if in_one_entry else [restarted, rows]
     log.machine.apply([(index, encode(effects, 0)) for index, effects in enumerate(entries, 3)])
     assert tables_of(log.machine) == {1: dict.fromkeys(KEYS[:count], row(n=1))}
 
 
-def test_only_what_has_changed_is_written_and_a_large_entry_before_the_next_one_is_worked_out(
+def test_only_changes_are_written_and_large_entry_first(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     log, engine = with_table()
@@ -211,7 +211,7 @@ def test_only_what_has_changed_is_written_and_a_large_entry_before_the_next_one_
     assert written[2:] == [(4, 5), (5, 2), (7, 1)]
 
 
-def test_the_old_rows_of_a_large_entry_are_read_at_once() -> None:
+def test_large_entry_prefetches_old_rows() -> None:
     log, engine = with_table()
     log.add(put(1, KEYS[0], n=1), put(1, KEYS[1], n=1))
     engine.reads.clear()
@@ -219,7 +219,7 @@ def test_the_old_rows_of_a_large_entry_are_read_at_once() -> None:
     assert engine.reads == [len(KEYS)]
 
 
-def test_packed_rows_are_written_for_a_turn_at_a_time_and_other_entries_in_one_go() -> None:
+def test_only_packed_rows_are_time_sliced() -> None:
     engine = Watched()
     machine = Machine(engine, clock=lambda: 100.0 + len(engine.moments), time_slice_s=1.5)  # a write takes a second
     log = AppliedLog(machine)
@@ -232,7 +232,7 @@ def test_packed_rows_are_written_for_a_turn_at_a_time_and_other_entries_in_one_g
     assert counts == [0, 12, 24, 24], "to unpack them is a turn of its own"
 
 
-def test_a_machine_that_is_closed_amid_an_entry_keeps_nobody_waiting() -> None:
+def test_close_during_partial_entry_unblocks_checkpoints() -> None:
     log, engine = with_table()
     log.machine.time_slice_s = 0.0
     while not log.machine.store.count(1):
@@ -243,7 +243,7 @@ def test_a_machine_that_is_closed_amid_an_entry_keeps_nobody_waiting() -> None:
     assert engine.holds == 0
 
 
-def test_after_another_engine_took_over_nothing_of_the_former_one_is_known() -> None:
+def test_engine_switch_resets_all_state() -> None:
     log, _ = with_table()
     log.add(new_table(2), new_index(2, 3, "n"), put(1, b"a", n=1), put(2, b"a", n=1))
     log.build()

@@ -1,4 +1,4 @@
-"""The head state: what is in flight hides what is applied, until it is applied itself or given up."""
+"""Pending writes shadow the applied state until they are applied or discarded."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def test_staged_rows_hide_applied_ones_until_settled() -> None:
     assert pending.get(1, b"a") is None and not pending.staged_at(1, b"a")
 
 
-def test_gathered_rows_lie_above_staged_ones_until_their_entry_is_staged_or_refused() -> None:
+def test_batched_rows_shadow_staged_rows() -> None:
     pending = PendingWrites(machine_with_table().store)
     keys = [b"a", b"b", b"c"]
     pending.batched[1, b"a"] = None
@@ -56,21 +56,21 @@ def test_gathered_rows_lie_above_staged_ones_until_their_entry_is_staged_or_refu
     assert pending.get_many(1, keys) == [pending.get(1, key) for key in keys] == [row(id=0), None, None]
 
 
-def test_dropping_forgets_what_may_never_come() -> None:
+def test_drop_discards_pending_writes() -> None:
     pending = PendingWrites(machine_with_table().store)
     pending.stage(2, [put(1, b"a", id=9), (Kind.DROP_TABLE, 1)])
     assert pending.get(1, b"a") is None and pending.staged_at(1, b"any row of a table that goes") == 2
     pending.drop()
     assert pending.get(1, b"a") == row(id=0)
     assert 1 in pending.catalog.tables
-    pending.stage(2, [put(1, b"b", id=3)])  # another leader's time is over
+    pending.stage(2, [put(1, b"b", id=3)])  # leadership has changed
     pending.settle(1)
     assert pending.get(1, b"b") == row(id=3)
     pending.settle(2)
     assert pending.get(1, b"b") is None
 
 
-def test_packed_rows_in_flight_are_seen_hidden_and_forgotten() -> None:
+def test_pending_packed_rows_lifecycle() -> None:
     machine = machine_with_table()
     pending = PendingWrites(machine.store)
     rows = (PUT_ROWS, 1, pack_rows([b"a", b"b"], [row(id=1), row(id=2)]))
@@ -84,7 +84,7 @@ def test_packed_rows_in_flight_are_seen_hidden_and_forgotten() -> None:
     assert pending.get(1, b"a") == row(id=0) and not pending.staged_at(1, b"b")
 
 
-def test_packed_rows_are_seen_by_whoever_looks_first() -> None:
+def test_any_read_unpacks_packed_rows() -> None:
     rows = (PUT_ROWS, 1, pack_rows([b"a", b"b"], [row(id=1), row(id=2)]))
     for look in ("many", "index", "write"):
         pending = PendingWrites(machine_with_table().store)
@@ -108,7 +108,7 @@ def test_packed_rows_are_seen_until_their_own_entry_is_applied() -> None:
     assert pending.get(1, b"2") is None
 
 
-def test_packed_rows_that_nobody_looked_at_are_forgotten_with_the_leadership() -> None:
+def test_unread_packed_rows_are_dropped_with_leadership() -> None:
     pending = PendingWrites(machine_with_table().store)
     pending.stage(2, [(PUT_ROWS, 1, pack_rows([b"b"], [row(id=1)]))])
     pending.drop()
@@ -116,7 +116,7 @@ def test_packed_rows_that_nobody_looked_at_are_forgotten_with_the_leadership() -
     assert pending.get(1, b"b") is None
 
 
-def test_a_drop_in_flight_hides_the_rows_and_the_names() -> None:
+def test_pending_drop_hides_rows_and_names() -> None:
     machine = machine_with_table()
     pending = PendingWrites(machine.store)
     pending.stage(2, [put(1, b"b", id=2)])
@@ -134,8 +134,8 @@ def test_a_drop_in_flight_hides_the_rows_and_the_names() -> None:
     assert not pending.staged_at(1, b"b") and not pending.staged_at(1, b"a")
 
 
-def test_each_table_in_flight_is_seen_by_the_next_change() -> None:
-    """Else two tables might get one name or number."""
+def test_pending_tables_are_visible_to_next_change() -> None:
+    """Otherwise two tables could get the same name or ID."""
     machine = machine_with_table()
     pending = PendingWrites(machine.store)
     for table_id in (2, 3, 4):
@@ -153,7 +153,7 @@ def test_each_table_in_flight_is_seen_by_the_next_change() -> None:
     assert set(pending.catalog.tables) == {1, 2, 3, 4, 6}
 
 
-def test_a_database_drop_in_flight_hides_tables_of_the_same_entry() -> None:
+def test_pending_database_drop_hides_tables_of_same_entry() -> None:
     pending = PendingWrites(machine_with_table().store)
     effects: list[Effect] = [new_table(2), new_index(1, 3, "n"), put(2, b"k", id=1), (Kind.DROP_DATABASE, "db-1")]
     pending.stage(2, effects)
@@ -164,12 +164,12 @@ WRITES = st.lists(st.tuples(st.sampled_from(b"abc"), st.integers(0, 3)), max_siz
 
 
 @given(st.lists(st.tuples(st.booleans(), st.booleans(), st.sampled_from(["", "a", "abc"]), WRITES)))
-def test_head_is_the_state_after_everything_staged(
+def test_overlay_equals_fully_applied_state(
     steps: list[tuple[bool, bool, str, list[tuple[int, int]]]],
 ) -> None:
-    """Staging ahead, applying and settling in any rhythm shows what a machine that applied at once would show.
+    """Any interleaving of staging, applying and settling matches a machine that applies immediately.
 
-    Packed rows are unpacked when somebody looks, which may be after later writes were staged, or never.
+    Packed rows are unpacked on first access, which may be after later writes were staged, or never.
     """
     late, early = machine_with_table(), machine_with_table()
     pending = PendingWrites(late.store)
@@ -196,7 +196,7 @@ def test_head_is_the_state_after_everything_staged(
     assert not any(pending.staged_at(1, key) for key in (b"a", b"b", b"c"))
 
 
-def test_many_rows_are_what_each_of_them_is() -> None:
+def test_get_many_matches_get() -> None:
     machine = machine_with_table()
     pending = PendingWrites(machine.store)
     keys = [b"a", b"b", b"c"]
@@ -211,7 +211,7 @@ def test_many_rows_are_what_each_of_them_is() -> None:
 
 
 def some_effects(rng: random.Random, tables: list[int], number: int) -> list[Effect]:
-    """What a leader may append whose tables these are."""
+    """Random effects that a leader with these tables might append."""
     what = rng.random()
     if what < 0.2 or not tables:
         return [new_table(number), put(number, b"a", id=number)]
@@ -224,7 +224,7 @@ def some_effects(rng: random.Random, tables: list[int], number: int) -> list[Eff
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_rows_names_and_last_changes_are_those_of_the_log_whatever_is_applied_or_given_up(seed: int) -> None:
+def test_overlay_matches_log_model(seed: int) -> None:
     rng, machine = random.Random(seed), machine_with_table()
     pending, entries, keys = PendingWrites(machine.store), list[tuple[int, bytes]](), [b"a", b"b", b"c"]
     for number in range(2, 30):
@@ -255,7 +255,7 @@ def test_rows_names_and_last_changes_are_those_of_the_log_whatever_is_applied_or
                 assert pending.staged_at(table_id, key) == last.get((table_id, key), 0)
 
 
-def test_the_drop_of_a_database_that_is_gone_hides_nothing() -> None:
+def test_drop_of_missing_database_hides_nothing() -> None:
     pending = PendingWrites(machine_with_table().store)
     pending.stage(2, [(Kind.DROP_DATABASE, "gone")])
     assert pending.get(1, b"a") == row(id=0) and 1 in pending.catalog.tables

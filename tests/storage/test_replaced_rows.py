@@ -1,4 +1,4 @@
-"""What changes replaced: right and complete from the entry on that it names, in bounded memory."""
+"""The history of replaced rows is complete from its first index, in bounded memory."""
 
 import os
 
@@ -12,26 +12,26 @@ CHANGES = st.lists(st.tuples(st.integers(0, 2), st.integers(1, 2), st.integers(0
 
 
 @given(CHANGES, st.integers(1, 70), st.integers(1, 20))
-def test_from_the_entry_that_it_names_on_it_knows_every_row_that_was_replaced(changes, log_index, room):
+def test_history_is_complete_from_first_index(changes, log_index, room):
     replaced = ReplacedRowHistory(1, room * OVERHEAD_BYTES)
     history, now = [], 1
     for number, (step, table_id, key) in enumerate(changes):
-        now += step  # several changes may be of one entry
+        now += step  # several changes may share an entry
         row = f"{number}".encode()
         history.append((now, table_id, b"%d" % key, row))
         replaced.note(*history[-1])
     for table_id in (1, 2):
         first, rows = replaced.since(table_id, log_index)
         if log_index >= first:
-            wanted = {}
+            expected = {}
             for index, of_table, key, row in history:
                 if index >= log_index and of_table == table_id:
-                    wanted.setdefault((index, key), []).append(row)
-            assert rows == wanted
+                    expected.setdefault((index, key), []).append(row)
+            assert rows == expected
     assert replaced._bytes <= room * OVERHEAD_BYTES + 3
 
 
-def test_one_that_keeps_nothing_knows_no_entry():
+def test_disabled_history_covers_no_entry():
     replaced = ReplacedRowHistory(1)
     replaced.note(1, 1, b"a", b"before")
     replaced.disable()
@@ -42,7 +42,7 @@ def test_one_that_keeps_nothing_knows_no_entry():
         replaced.restart(5)
 
 
-def test_what_is_forgotten_is_never_more_than_the_older_half():
+def test_eviction_drops_at_most_older_half():
     replaced, row = ReplacedRowHistory(1, 20 * (OVERHEAD_BYTES + 100)), bytes(100)
     for index in range(1, 200):
         replaced.note(index, 1, b"a", row)
@@ -51,7 +51,7 @@ def test_what_is_forgotten_is_never_more_than_the_older_half():
         assert len(rows) >= min(index, 10)
 
 
-def test_what_is_saved_is_read_back_for_the_same_rows_alone(tmp_path):
+def test_saved_history_needs_same_applied_index(tmp_path):
     replaced = ReplacedRowHistory(3)
     for index in (3, 5, 6):
         replaced.note(index, 1, b"a", b"%d" % index)
@@ -67,7 +67,7 @@ def test_what_is_saved_is_read_back_for_the_same_rows_alone(tmp_path):
     assert again.since(1, 5) == (3, {(5, b"a"): [b"5"], (6, b"a"): [b"6"]})
 
 
-def test_what_was_read_back_counts_as_kept(tmp_path):
+def test_loaded_history_counts_towards_limit(tmp_path):
     room = 20 * (OVERHEAD_BYTES + 100)
     replaced, again = ReplacedRowHistory(1, room), ReplacedRowHistory(1, room)
     for index in range(1, 20):
@@ -79,7 +79,7 @@ def test_what_was_read_back_counts_as_kept(tmp_path):
         assert len(again.since(1, 0)[1]) <= 20
 
 
-def test_a_power_cut_leaves_the_file_of_before_or_the_whole_new_one(tmp_path, monkeypatch):
+def test_save_is_atomic_under_power_loss(tmp_path, monkeypatch):
     replaced, sizes, sync_file = ReplacedRowHistory(1), [], os_calls.sync_file
 
     def noted(number):

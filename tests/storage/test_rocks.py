@@ -1,4 +1,4 @@
-"""What rocksdict gets wrong, what a crash and a damaged file do: facts that the engine's rules rest on."""
+"""The RocksDB engine: rocksdict workarounds, crashes and damaged files."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def engine(tmp_path: Path) -> RocksEngine:
     return RocksEngine(tmp_path / "db", SMALL)
 
 
-def test_view_stays_at_its_moment_for_gets_and_scans(engine: RocksEngine) -> None:
+def test_view_is_snapshot_for_gets_and_scans(engine: RocksEngine) -> None:
     engine.write(rows_of(100, b"old"), 1)
     view = engine.view()
     changes = rows_of(50, b"new")
@@ -62,7 +62,7 @@ def test_view_stays_at_its_moment_for_gets_and_scans(engine: RocksEngine) -> Non
 
 @pytest.mark.parametrize("limit", [1, 7, 31, 32, 33, 64, 65, 1000])
 @pytest.mark.parametrize("reverse", [False, True])
-def test_chunks_put_together_are_the_range(engine: RocksEngine, limit: int, reverse: bool) -> None:
+def test_chunks_concatenate_to_range(engine: RocksEngine, limit: int, reverse: bool) -> None:
     engine.write(rows_of(100), 1)
     low, high = b"r000010", b"r000075"
     found: list[bytes] = []
@@ -110,7 +110,7 @@ os._exit(7)
 
 @pytest.fixture
 def damaged(tmp_path: Path) -> Path:
-    """The folder of 20,000 rows, some of which cannot be read."""
+    """A directory with 20,000 rows, some of them corrupted."""
     engine = RocksEngine(tmp_path / "damaged", SMALL)
     for start in range(20):
         changes = WriteSet()
@@ -134,7 +134,7 @@ def test_a_damaged_file_is_reported_by_scans_of_every_kind(damaged: Path) -> Non
         reader.get_many([b"r%06d" % number for number in range(20_000)])
 
 
-def test_a_damaged_file_is_reported_by_a_view_and_by_who_reads_all_rows(damaged: Path) -> None:
+def test_damage_is_reported_by_view_and_row_reader(damaged: Path) -> None:
     engine = RocksEngine(damaged, SMALL)
     view = engine.view()
     with pytest.raises(Corrupt):
@@ -150,9 +150,7 @@ def test_a_damaged_file_is_reported_by_a_view_and_by_who_reads_all_rows(damaged:
     engine.close()
 
 
-def test_a_short_read_that_comes_to_damage_does_not_end_as_if_the_rows_did(
-    damaged: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_short_scan_does_not_mistake_damage_for_end(damaged: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     engine, keys = RocksEngine(damaged, SMALL), [b"r%06d" % number for number in range(20_000)]
     bad = 0
     with pytest.raises(Corrupt):
@@ -164,7 +162,7 @@ def test_a_short_read_that_comes_to_damage_does_not_end_as_if_the_rows_did(
                 with pytest.raises(Corrupt):
                     read(low, high, 64, reverse)
     readable = next(at for at in range(bad, 0, -1) if can_be_read(engine, keys[at]))
-    monkeypatch.setattr(rocks, "SLOW_SCAN_S", -1.0)  # a search for what is empty goes a step further than the scan
+    monkeypatch.setattr(rocks, "SLOW_SCAN_S", -1.0)  # a tombstone search goes one step further than the scan
     with pytest.raises(Corrupt):
         engine.scan_values(keys[readable], b"s", 1)
     engine.close()
@@ -177,8 +175,8 @@ def can_be_read(engine: RocksEngine, key: bytes) -> bool:
         return False
 
 
-def test_what_the_engine_remembers_is_not_read_again(engine: RocksEngine, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Rows, lookups and empty ranges: what comes there behind its back is seen only once it has forgotten them."""
+def test_cached_results_are_not_read_again(engine: RocksEngine, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Writes that bypass the engine are invisible to its row, lookup and tombstone caches until they are cleared."""
     table, index = table_prefix(1), sindex_prefix(2) + b"a"
 
     def found() -> list[int]:
@@ -206,11 +204,11 @@ def test_what_the_engine_remembers_is_not_read_again(engine: RocksEngine, monkey
 
 
 @pytest.mark.parametrize("reverse", [False, True])
-def test_a_scan_finds_the_rows_around_empty_ranges_and_those_written_into_them_later(
+def test_scan_finds_rows_around_and_inside_former_gaps(
     engine: RocksEngine, monkeypatch: pytest.MonkeyPatch, reverse: bool
 ) -> None:
     for module, name in ((tombstone_ranges, "SLOW_STEP_S"), (rocks, "SLOW_SCAN_S"), (rocks, "SLOW_ROW_S")):
-        monkeypatch.setattr(module, name, -1.0)  # each scan remembers what is empty
+        monkeypatch.setattr(module, name, -1.0)  # each scan records empty ranges
     low, written = table_prefix(1), []
     for index, keys in enumerate(([b"b", b"m", b"y"], [b"a", b"f", b"z"]), 1):
         changes = WriteSet()
@@ -223,7 +221,7 @@ def test_a_scan_finds_the_rows_around_empty_ranges_and_those_written_into_them_l
 
 
 class Stalled:
-    """In the place of rocksdict's database: it refuses so many writes."""
+    """A database stub that rejects a given number of writes."""
 
     def __init__(self, whole: Any, stalls: int) -> None:
         self.block_checkpoints, self.stalls = whole, stalls
@@ -235,7 +233,7 @@ class Stalled:
         self.block_checkpoints.write(batch)
 
 
-def test_a_write_is_tried_again_after_each_pause_and_made_once(tmp_path: Path) -> None:
+def test_stalled_write_is_retried_and_applied_once(tmp_path: Path) -> None:
     pauses: list[float] = []
     engine = RocksEngine(tmp_path / "data" / "db", SMALL, pauses.append)
     whole = engine._db
@@ -249,7 +247,7 @@ def test_a_write_is_tried_again_after_each_pause_and_made_once(tmp_path: Path) -
     engine.close()
 
 
-def test_who_reads_all_rows_does_not_push_others_out_of_the_cache(engine: RocksEngine) -> None:
+def test_row_reader_does_not_fill_cache(engine: RocksEngine) -> None:
     engine.write(rows_of(5000), 1)
     engine.flush()
     before = engine.sizes()["cache_bytes"]
@@ -257,10 +255,8 @@ def test_who_reads_all_rows_does_not_push_others_out_of_the_cache(engine: RocksE
     assert engine.sizes()["cache_bytes"] < before + 100_000
 
 
-def test_rows_of_files_that_were_taken_in_are_seen_where_nothing_was_found_before(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(tombstone_ranges, "SLOW_STEP_S", -1.0)  # each scan remembers what is empty
+def test_ingest_invalidates_negative_caches(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tombstone_ranges, "SLOW_STEP_S", -1.0)  # each scan records empty ranges
     for name in ("SLOW_SCAN_S", "SLOW_ROW_S"):
         monkeypatch.setattr(rocks, name, -1.0)
     engine = RocksEngine(tmp_path / "db", SMALL)
@@ -276,8 +272,8 @@ def test_rows_of_files_that_were_taken_in_are_seen_where_nothing_was_found_befor
     engine.close()
 
 
-def test_what_a_quick_scan_passed_is_not_searched(engine: RocksEngine, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A search for what is empty takes as long as the scan, and goes no further."""
+def test_fast_scan_triggers_no_gap_search(engine: RocksEngine, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A gap search takes as long as the scan and covers the same range."""
     searches: list[tuple[bytes, bytes, int, bool]] = []
     monkeypatch.setattr(rocks, "SLOW_SCAN_S", 100.0)
 
@@ -310,9 +306,7 @@ def test_what_a_quick_scan_passed_is_not_searched(engine: RocksEngine, monkeypat
     assert len(searches) == 5, "there is no time left for searches"
 
 
-def test_a_scan_is_slow_by_its_own_time_less_what_its_rows_take(
-    engine: RocksEngine, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_slow_scan_threshold_grows_with_rows(engine: RocksEngine, monkeypatch: pytest.MonkeyPatch) -> None:
     searches: list[object] = []
     monkeypatch.setattr(tombstone_ranges.TombstoneRanges, "find", lambda *given: searches.append(given))
     engine.write(rows_of(100), 1)
@@ -328,7 +322,7 @@ def test_a_scan_is_slow_by_its_own_time_less_what_its_rows_take(
 
 
 class Counted:
-    """In the place of rocksdict's database, or of an iterator of it: it notes each call."""
+    """A proxy for a database or iterator that records each call."""
 
     def __init__(self, whole: Any, calls: list[str]) -> None:
         self.block_checkpoints, self.calls = whole, calls
@@ -344,7 +338,7 @@ class Counted:
 
 @pytest.mark.parametrize("limit", [64, 1000])
 @pytest.mark.parametrize("reverse", [False, True])
-def test_a_scan_costs_what_it_finds_and_not_what_it_was_allowed_to(
+def test_scan_cost_depends_on_rows_not_limit(
     engine: RocksEngine, limit: int, reverse: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(rocks, "SLOW_SCAN_S", 100.0)
@@ -360,7 +354,7 @@ def test_a_scan_costs_what_it_finds_and_not_what_it_was_allowed_to(
     assert len(engine.scan_chunk(b"r", b"s", 1000, reverse)[0]) == 1000 and len(calls) < 20, "long ones are made in C"
 
 
-def test_a_folder_has_one_writer(tmp_path: Path, engine: RocksEngine) -> None:
+def test_directory_has_one_writer(tmp_path: Path, engine: RocksEngine) -> None:
     with pytest.raises(FolderInUse):
         RocksEngine(tmp_path / "db", SMALL)
     RocksReader(tmp_path / "db", SMALL).close()
@@ -384,7 +378,7 @@ def test_an_idle_engine_reports_no_work_and_no_errors(engine: RocksEngine) -> No
 
 
 class FullDisk:
-    """In the place of rocksdict's database: it has no room for anything."""
+    """A database stub on a full disk."""
 
     def __getattr__(self, name: str) -> Callable[..., None]:
         def fail(*arguments: object) -> None:
@@ -396,7 +390,7 @@ class FullDisk:
 @pytest.mark.parametrize(
     "change", [lambda engine: engine.write(rows_of(1), 42), RocksEngine.flush, lambda engine: engine.ingest([])]
 )
-def test_what_rocksdb_could_not_do_is_told(engine: RocksEngine, change: Callable[[RocksEngine], None]) -> None:
+def test_rocksdb_errors_are_converted(engine: RocksEngine, change: Callable[[RocksEngine], None]) -> None:
     engine.write(rows_of(1, b"old"), 41)
     engine._db, whole = FullDisk(), engine._db
     with pytest.raises(DiskFull):
@@ -405,8 +399,8 @@ def test_what_rocksdb_could_not_do_is_told(engine: RocksEngine, change: Callable
     assert (engine.applied_index, engine.get(b"r000000")) == (41, b"old")
 
 
-def test_an_engine_is_closed_though_its_disk_is_full(engine: RocksEngine) -> None:
-    """What is lost is in the log."""
+def test_engine_closes_on_full_disk(engine: RocksEngine) -> None:
+    """The unflushed data is in the log."""
     view = engine.view()
     assert engine.get(b"r000000") is None
     engine._db, whole = FullDisk(), engine._db
@@ -415,17 +409,17 @@ def test_an_engine_is_closed_though_its_disk_is_full(engine: RocksEngine) -> Non
     assert not engine.has_views and not view.is_open
     with pytest.raises(Corrupt, match="is closed"):
         engine.get(b"r000000")
-    assert engine.flush() == 0  # on another thread it may come after the end
+    assert engine.flush() == 0  # a flush on another thread may come after the close
     whole.close()
 
 
-def test_a_copy_waits_for_compactions_that_would_hold_it_up(
+def test_checkpoint_is_refused_when_compactions_lag(
     engine: RocksEngine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """RocksDB would wait with Python's lock. Other threads can write afterwards."""
+    """RocksDB would block while holding the GIL. Other threads can write after the refusal."""
     engine.write(rows_of(1), 1)
     engine.flush()
-    engine.write(rows_of(1), 2)  # the copy flushes it first, without that lock, and its file counts
+    engine.write(rows_of(1), 2)  # the checkpoint flushes first, without the GIL, and that file counts
     with monkeypatch.context() as patch, pytest.raises(Overloaded, match="compactions"):
         patch.setattr(rocks, "SLOWDOWN_FILES", 3)
         engine.checkpoint(tmp_path / "copy")
@@ -436,14 +430,14 @@ def test_a_copy_waits_for_compactions_that_would_hold_it_up(
         assert other.submit(engine.checkpoint, tmp_path / "copy").result() == 2
 
 
-def test_a_copy_that_could_not_be_made_is_told(engine: RocksEngine, tmp_path: Path) -> None:
+def test_failed_checkpoint_raises(engine: RocksEngine, tmp_path: Path) -> None:
     (tmp_path / "copy").mkdir()
     with pytest.raises(Corrupt):
         engine.checkpoint(tmp_path / "copy")
     assert engine.checkpoint(tmp_path / "another") == 0
 
 
-def test_a_stall_is_tried_again_a_bounded_number_of_times(tmp_path: Path) -> None:
+def test_stall_retries_are_bounded(tmp_path: Path) -> None:
     pauses: list[float] = []
     tiny = RocksSettings(cache_bytes=1 << 20, memtable_bytes=64 << 10, memtables=2, background_jobs=1)
     engine = RocksEngine(tmp_path / "db", tiny, pauses.append)
@@ -476,7 +470,7 @@ def test_memtables_are_a_part_of_the_cache(tmp_path: Path) -> None:
     assert 4 << 20 <= sizes["memtable_bytes"] <= sizes["cache_bytes"] <= settings.cache_bytes
 
 
-def test_an_open_engine_makes_do_with_smaller_caches(tmp_path: Path) -> None:
+def test_open_engine_shrinks_its_caches(tmp_path: Path) -> None:
     large = RocksSettings(cache_bytes=4 << 30)
     engine = RocksEngine(tmp_path / "db", large)
     assert large.buffers_rows and not SMALL.buffers_rows
@@ -511,8 +505,8 @@ HINTS = {
 }
 
 
-def test_faults_are_told_apart() -> None:
-    """The server waits for space, and ends where writing can never go on."""
+def test_errors_are_classified() -> None:
+    """The server waits on a full disk, but stops if writes can never succeed."""
     for text, kind in (
         ("Incomplete: Write stall", Overloaded),
         ("IO error: No space left on device: x", NoSpace),
@@ -530,9 +524,7 @@ def test_faults_are_told_apart() -> None:
 
 
 @pytest.mark.parametrize("kind", [RocksEngine, RocksReader])
-def test_a_folder_that_is_there_already_is_opened_with_the_settings_of_now(
-    tmp_path: Path, kind: type[RocksReader]
-) -> None:
+def test_existing_database_uses_current_settings(tmp_path: Path, kind: type[RocksReader]) -> None:
     RocksEngine(tmp_path / "db", SMALL).close()
     settings = RocksSettings(cache_bytes=48 << 20)
     opened = kind(tmp_path / "db", settings)
@@ -563,7 +555,7 @@ def test_compactions_run_at_low_priority_and_flushes_do_not(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("compression", ["lz4", "zstd"])
-def test_rows_are_packed_as_set_once_they_are_where_they_stay(tmp_path: Path, compression: str) -> None:
+def test_bottom_level_uses_configured_compression(tmp_path: Path, compression: str) -> None:
     rng = random.Random(5)
     words = [b"%x" % rng.getrandbits(40) for _ in range(300)]
     engine = RocksEngine(tmp_path / "db", RocksSettings(cache_bytes=8 << 20, compression=compression))
@@ -580,7 +572,7 @@ def test_rows_are_packed_as_set_once_they_are_where_they_stay(tmp_path: Path, co
     engine.close()
 
 
-def test_rows_of_a_newer_version_are_not_opened(tmp_path: Path) -> None:
+def test_newer_storage_format_is_rejected(tmp_path: Path) -> None:
     engine = RocksEngine(tmp_path / "db", SMALL)
     assert engine.get(FORMAT_KEY) == bytes([FORMAT_VERSION])
     newer = WriteSet()
@@ -588,10 +580,10 @@ def test_rows_of_a_newer_version_are_not_opened(tmp_path: Path) -> None:
     engine.write(newer, 1)
     engine.flush()
     engine.close()
-    for opened in (RocksReader, RocksEngine, RocksEngine):  # who refuses it does not keep it locked
+    for opened in (RocksReader, RocksEngine, RocksEngine):  # the lock is released after the rejection
         with pytest.raises(Corrupt, match=f"storage format {FORMAT_VERSION + 1}") as caught:
             opened(tmp_path / "db", SMALL)
-        assert "newer RewindDB" in caught.value.hint
+        assert "newer" in caught.value.hint
 
 
 def test_a_catalog_that_cannot_be_read_is_refused(tmp_path: Path) -> None:

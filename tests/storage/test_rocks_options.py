@@ -1,4 +1,4 @@
-"""What RocksDB is told: shares of one cache, and the options that keep it quick and bounded."""
+"""RocksDB options: the division of the cache budget, and tuning."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.storage.table_files import values_in
 
 
 @given(st.integers(8 << 20, 64 << 30), st.integers(64 << 10, 64 << 20), st.integers(2, 8))
-def test_all_caches_together_take_what_is_set(cache_bytes: int, memtable_bytes: int, memtables: int) -> None:
+def test_caches_add_up_to_budget(cache_bytes: int, memtable_bytes: int, memtables: int) -> None:
     settings = RocksSettings(cache_bytes=cache_bytes, memtable_bytes=memtable_bytes, memtables=memtables)
     buffer_bytes = settings.buffer_bytes
     slots_bytes = buffer_bytes // BUFFER_SLOTS_SHARE
@@ -31,13 +31,13 @@ def test_all_caches_together_take_what_is_set(cache_bytes: int, memtable_bytes: 
 
 
 def options_of(directory: Path) -> dict[str, str]:
-    """What RocksDB says itself of the options that it runs with."""
+    """The options that RocksDB reports as active."""
     text = max(directory.glob("OPTIONS-*")).read_text()
     lines = (line.strip().partition("=") for line in text.splitlines() if "=" in line)
     return {name: value for name, _, value in lines}
 
 
-def test_rocksdb_runs_with_what_was_measured(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tuned_options_take_effect(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rocks_options, "max_engine_files", lambda is_main: 700 if is_main else 70)
     settings = RocksSettings(
         cache_bytes=64 << 20,
@@ -51,7 +51,7 @@ def test_rocksdb_runs_with_what_was_measured(tmp_path: Path, monkeypatch: pytest
     RocksEngine(tmp_path / "db", settings).close()
     found = options_of(tmp_path / "db")
     expected = {
-        # never without a bound
+        # always bounded
         "max_open_files": "700",
         "keep_log_file_num": "4",
         "max_log_file_size": str(8 << 20),
@@ -60,20 +60,20 @@ def test_rocksdb_runs_with_what_was_measured(tmp_path: Path, monkeypatch: pytest
         # writes slow down before they stop
         "level0_slowdown_writes_trigger": "30",
         "level0_stop_writes_trigger": "50",
-        # nothing large is done at once, or where somebody waits for it
+        # no large or blocking background work
         "bytes_per_sync": str(1 << 20),
         "avoid_unnecessary_blocking_io": "true",
         "stats_dump_period_sec": "0",
         "stats_persist_period_sec": "0",
         "max_background_jobs": "5",
         "disable_auto_compactions": "true",
-        # rows are found quickly
+        # fast lookups
         "block_size": str(16 << 10),
         "block_restart_interval": "4",
         "memtable_prefix_bloom_size_ratio": "0.020000",
         "memtable_whole_key_filtering": "true",
         "filter_policy": "bloomfilter",
-        # and packed where they stay
+        # compression at the bottom level
         "compression_per_level": ":".join(["kNoCompression", *["kLZ4Compression"] * 6]),
         "bottommost_compression": "kZSTD",
     }
@@ -85,8 +85,8 @@ def test_rocksdb_runs_with_what_was_measured(tmp_path: Path, monkeypatch: pytest
 
 
 @pytest.mark.parametrize("is_packed", [False, True])
-def test_files_for_loads_are_packed_quickly_or_not_at_all(tmp_path: Path, is_packed: bool) -> None:
-    """To pack them as the engine does would take more than twice as long as the rest of a restore."""
+def test_bulk_load_files_use_fast_or_no_compression(tmp_path: Path, is_packed: bool) -> None:
+    """The engine's compression would take more than twice as long as the rest of a restore."""
     settings = RocksSettings(cache_bytes=8 << 20, compression="zstd")
     rows = [b"%03d" % number * 50 for number in range(1000)]
     file = write_sorted(tmp_path / "rows.sst", 1, [(rows, rows)], settings, is_packed)

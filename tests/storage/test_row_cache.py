@@ -1,4 +1,4 @@
-"""Values kept in memory: always those of the engine, and never too many."""
+"""The row cache always matches the engine and stays within its limit."""
 
 import random
 from itertools import pairwise, product
@@ -10,14 +10,14 @@ from rewinddb.storage.row_cache import LOOKUP_KEYS, MAX_ABSENT, OVERHEAD_BYTES, 
 
 
 class Source:
-    """A dict that counts how often it is asked."""
+    """A dict that counts its reads."""
 
     def __init__(self):
         self.values = {}
-        self.asked = 0
+        self.requested = 0
 
     def read(self, key):
-        self.asked += 1
+        self.requested += 1
         return self.values.get(key)
 
     def read_many(self, keys):
@@ -35,10 +35,10 @@ def held_bytes(recent):
 
 
 @pytest.mark.parametrize("buffer_bytes", [None, 16_000, 1 << 20])
-@pytest.mark.parametrize("limit_bytes", [0, 1000, 20_000, 60_000, 1 << 20])  # some are full again and again
+@pytest.mark.parametrize("limit_bytes", [0, 1000, 20_000, 60_000, 1 << 20])  # some sizes fill up repeatedly
 @pytest.mark.parametrize("seed", range(5))
-def test_what_is_read_is_what_was_written(seed, limit_bytes, buffer_bytes):
-    """After any mix of reads, writes, changes that are only told as such, and other limits."""
+def test_reads_match_writes(seed, limit_bytes, buffer_bytes):
+    """After any mix of reads, writes, invalidations and resizes."""
     rng = random.Random(seed)
     source = Source()
     buffer = CacheBuffer(buffer_bytes) if buffer_bytes is not None else None
@@ -55,7 +55,7 @@ def test_what_is_read_is_what_was_written(seed, limit_bytes, buffer_bytes):
             size = rng.choice((rng.randrange(100), SMALL_BYTES + 100))
             rows = dict.fromkeys(keys, b"%d" % step + bytes(size) if kind != "delete" else None)
             source.values.update(rows)
-            if kind == "change":  # nobody says of which keys
+            if kind == "change":  # the changed keys are unknown
                 if buffer is not None:
                     buffer.forget()
                 recent.forget()
@@ -65,10 +65,10 @@ def test_what_is_read_is_what_was_written(seed, limit_bytes, buffer_bytes):
             if buffer is not None:
                 buffer.clear(buffer_bytes)
             recent.shrink(limit_bytes, buffer)
-        assert held_bytes(recent) <= limit_bytes * 3 // 2  # what leaves has not left yet
+        assert held_bytes(recent) <= limit_bytes * 3 // 2  # evicted values are freed gradually
 
 
-def test_a_write_that_fills_it_leaves_nothing_of_before_behind():
+def test_write_that_rotates_generations_leaves_no_stale_value():
     source = Source()
     keys = [b"%03d" % number for number in range(150)]
     source.values.update(dict.fromkeys(keys, b"old"))
@@ -82,47 +82,47 @@ def test_a_write_that_fills_it_leaves_nothing_of_before_behind():
         assert [recent.get(key) for key in keys] == recent.get_many(keys) == list(rows.values())
 
 
-def test_what_was_read_or_missed_is_not_asked_for_again():
+def test_hits_and_misses_are_cached():
     source = Source()
     source.values[b"a"] = b"1"
     recent = recent_values(source, 1 << 20)
     assert [recent.get(key) for key in (b"a", b"b", b"a", b"b")] == [b"1", None, b"1", None]
-    assert source.asked == 2
+    assert source.requested == 2
     recent.written({b"a": b"2", b"c": b"3"})
-    assert [recent.get(key) for key in (b"a", b"c")] == [b"2", None]  # the source has no c: it was asked
-    assert source.asked == 3
+    assert [recent.get(key) for key in (b"a", b"c")] == [b"2", None]  # c is absent, so the source was read
+    assert source.requested == 3
 
 
-def test_new_values_do_not_push_out_what_is_read():
+def test_inserts_do_not_evict_read_rows():
     source = Source()
     source.values[b"read"] = b"1"
     recent = recent_values(source, 1 << 20)
     recent.get(b"read")
     for number in range(10_000):
         key, value = b"%d" % number, bytes(1000)
-        assert recent.get(key) is None  # as whoever inserts has to look
+        assert recent.get(key) is None  # an insert looks up its row first
         source.values[key] = value
         recent.written({key: value})
     assert held_bytes(recent) < 1000
-    source.asked = 0
-    assert recent.get(b"read") == b"1" and source.asked == 0
-    assert recent.get(b"7") == recent.get(b"7") == bytes(1000) and source.asked == 1
+    source.requested = 0
+    assert recent.get(b"read") == b"1" and source.requested == 0
+    assert recent.get(b"7") == recent.get(b"7") == bytes(1000) and source.requested == 1
 
 
-def test_of_many_those_that_are_not_known_are_asked_for_together():
+def test_get_many_batches_misses():
     source = Source()
     source.values.update({b"a": b"1", b"b": b"2"})
     recent = recent_values(source, 1 << 20)
-    asked = []
-    recent._read_many = lambda keys: asked.append(list(keys)) or source.read_many(keys)
+    requested = []
+    recent._read_many = lambda keys: requested.append(list(keys)) or source.read_many(keys)
     assert recent.get_many([b"a", b"x"]) == [b"1", None]
     assert recent.get_many([b"x", b"b", b"a", b"b"]) == [None, b"2", b"1", b"2"]
     assert recent.get(b"b") == b"2"
     assert recent.get_many([b"a", b"b", b"x"]) == [b"1", b"2", None]
-    assert asked == [[b"a", b"x"], [b"b", b"b"]]
+    assert requested == [[b"a", b"x"], [b"b", b"b"]]
 
 
-def test_a_key_that_is_asked_for_twice_at_once_comes_back_from_the_old_generation_twice():
+def test_duplicate_key_is_found_in_old_generation():
     source = Source()
     source.values.update({b"%d" % number: bytes(100) for number in range(1000)})
     recent = recent_values(source, 20_000)
@@ -131,36 +131,36 @@ def test_a_key_that_is_asked_for_twice_at_once_comes_back_from_the_old_generatio
         recent.get(b"%d" % number)
         number += 1
     assert recent.get_many([b"0", b"0"]) == [bytes(100)] * 2
-    source.asked = 0
-    assert recent.get_many([b"0"]) == [recent.get(b"0")] == [bytes(100)] and not source.asked
+    source.requested = 0
+    assert recent.get_many([b"0"]) == [recent.get(b"0")] == [bytes(100)] and not source.requested
 
 
-def test_what_has_left_is_in_the_buffer():
+def test_evicted_rows_move_to_buffer():
     source = Source()
     source.values.update({b"%d" % number: bytes(100) for number in range(1000)})
     recent = recent_values(source, 20_000, 1 << 20)
     for number in range(1000):
         recent.get(b"%d" % number)
-    assert source.asked == 1000 and held_bytes(recent) <= 20_000
+    assert source.requested == 1000 and held_bytes(recent) <= 20_000
     assert recent.get_many([b"0", b"1", b"0"]) == [bytes(100)] * 3
     assert [recent.get(b"%d" % number) for number in range(1000)] == [bytes(100)] * 1000
-    assert source.asked < 1200  # what is about to leave is nowhere else
+    assert source.requested < 1200  # rows pending eviction are not searched
     recent.written({b"500": b"new", b"501": None})
     source.values.update({b"500": b"new", b"501": None})
     assert recent.get(b"500") == recent.get_many([b"500"])[0] == b"new"
     assert recent.get(b"501") is recent.get_many([b"501"])[0] is None
 
 
-def test_large_values_are_in_the_buffer_once_they_have_left():
+def test_large_values_reach_buffer_after_eviction():
     source = Source()
     source.values.update({b"%d" % number: bytes(SMALL_BYTES + 100) for number in range(1000)})
     recent = recent_values(source, 60_000, 2 << 20)
     for _ in range(2):
         assert [recent.get(key) for key in source.values] == list(source.values.values())
-    assert source.asked < 1200
+    assert source.requested < 1200
 
 
-def test_once_it_was_full_many_are_asked_for_in_the_buffer():
+def test_get_many_uses_buffer_once_cache_was_full():
     source = Source()
     source.values.update({b"%d" % number: bytes(100) for number in range(1000)})
     recent = recent_values(source, 20_000, 1 << 20)
@@ -170,12 +170,12 @@ def test_once_it_was_full_many_are_asked_for_in_the_buffer():
     young = list(recent._young)
     for at in range(0, 1000, 10):
         assert recent.get_many(keys[at : at + 10] * 2) == [bytes(100)] * 20
-    assert source.asked < 1200
-    assert list(recent._young) == young  # to take each in would push out what is asked for one by one
+    assert source.requested < 1200
+    assert list(recent._young) == young  # promoting them would evict rows that are read singly
     assert recent.get_many([b"none", b"0"]) == [None, bytes(100)]
 
 
-def test_a_generation_leaves_bit_by_bit():
+def test_generation_is_freed_gradually():
     source = Source()
     source.values.update({b"%03d" % number: bytes(100) for number in range(1000)})
     recent = recent_values(source, 20_000)
@@ -187,55 +187,55 @@ def test_a_generation_leaves_bit_by_bit():
     assert all(before - after <= 1 for before, after in pairwise(left))
 
 
-def test_what_is_asked_for_again_outlives_what_is_not():
+def test_reread_rows_outlive_others():
     source = Source()
     recent = recent_values(source, 20_000)
     source.values.update({b"%d" % number: bytes(100) for number in range(1000)})
     for number in range(1, 1000):
         recent.get(b"0")
         recent.get(b"%d" % number)
-    assert source.asked == 1000
+    assert source.requested == 1000
     recent.get(b"500")
-    assert source.asked == 1001
+    assert source.requested == 1001
 
 
-def test_one_that_shrinks_frees_what_is_too_much_while_others_are_read():
+def test_shrunk_cache_frees_excess_during_reads():
     source = Source()
     recent = recent_values(source, 200_000)
     source.values.update({b"%d" % number: bytes(100) for number in range(2000)})
     for number in range(600):
         recent.get(b"%d" % number)
     recent.shrink(40_000, None)
-    source.asked = 0
-    assert recent.get(b"599") == bytes(100) and source.asked == 0
+    source.requested = 0
+    assert recent.get(b"599") == bytes(100) and source.requested == 0
     for number in range(600, 2000):
         recent.get(b"%d" % number)
     assert held_bytes(recent) <= 40_000 * 3 // 2
 
 
-def test_a_large_value_does_not_push_the_others_out():
+def test_large_value_does_not_evict_others():
     source = Source()
     source.values.update({b"small": b"1", b"large": bytes(10_000)})
     recent = recent_values(source, 100_000)
     for key in (b"small", b"large", b"small", b"large"):
         recent.get(key)
-    assert source.asked == 3
+    assert source.requested == 3
 
 
 @pytest.mark.parametrize("count", [LOOKUP_KEYS, LOOKUP_KEYS + 1])
-def test_who_inserts_many_looks_for_them_once(count):
+def test_bulk_insert_looks_up_keys_once(count):
     source = Source()
     recent = recent_values(source, 1 << 20)
     keys = [b"%d" % number for number in range(count)]
-    assert recent.get_many(keys) == recent.get_many(keys) == [None] * count  # to decide, and to apply it
-    assert source.asked == count
+    assert recent.get_many(keys) == recent.get_many(keys) == [None] * count  # at evaluation and at apply
+    assert source.requested == count
     rows = dict.fromkeys(keys, b"1")
     source.values.update(rows)
     recent.written(rows)
     assert recent.get_many(keys) == [b"1"] * count
 
 
-def test_of_all_that_is_absent_not_too_much_is_kept():
+def test_absent_keys_are_limited():
     source = Source()
     recent = recent_values(source, 1 << 20)
     for at in range(0, 3 * MAX_ABSENT, 1000):
@@ -243,7 +243,7 @@ def test_of_all_that_is_absent_not_too_much_is_kept():
         assert len(recent._absent) <= MAX_ABSENT
 
 
-def test_what_may_have_changed_is_forgotten():
+def test_clearing_invalidates_rows():
     source = Source()
     recent = recent_values(source, 1 << 20)
     recent.get(b"a")
@@ -259,53 +259,53 @@ def read_by(recent, way, keys):
 @pytest.mark.parametrize("buffer_bytes", [None, 1 << 20])
 @pytest.mark.parametrize("size", [10, SMALL_BYTES + 100])
 @pytest.mark.parametrize(("first", "second"), list(product(["get", "get many"], repeat=2)))
-def test_a_row_is_read_from_the_engine_once_and_an_index_entry_each_time(first, second, size, buffer_bytes):
-    """Whoever writes entries does not tell this cache of them. Only the first letter says what a key is of."""
+def test_index_entries_are_not_cached(first, second, size, buffer_bytes):
+    """Index entry writes are not reported to this cache. The first byte identifies the kind of key."""
     source, rows, entries = Source(), [b"ri", b"r2", b"ri none, i"], [b"i1", b"i none"]
     source.values.update({b"ri": b"1" * size, b"r2": b"2" * size, b"i1": b"3" * size})
     recent = recent_values(source, 1 << 20, buffer_bytes)
-    for way, asked in ((first, 5), (second, 7), (first, 9)):
+    for way, requested in ((first, 5), (second, 7), (first, 9)):
         assert read_by(recent, way, rows + entries) == [b"1" * size, b"2" * size, None, b"3" * size, None]
-        assert source.asked == asked
+        assert source.requested == requested
     changed = {b"ri": b"4" * size, b"r2": None, b"i1": None, b"i none": b"5"}
     source.values.update(changed)
     recent.written(changed)
-    assert read_by(recent, second, [b"ri"]) == [b"4" * size] and source.asked == 9
+    assert read_by(recent, second, [b"ri"]) == [b"4" * size] and source.requested == 9
     assert read_by(recent, second, rows + entries) == [b"4" * size, None, None, None, b"5"]
 
 
 @pytest.mark.parametrize("way", ["get", "get many"])
 @pytest.mark.parametrize("forgets", [False, True])
-def test_as_many_rows_as_there_is_room_for_stay_however_often_they_are_written(way, forgets):
+def test_rewrites_do_not_reduce_capacity(way, forgets):
     source, keys = Source(), [b"r%03d" % number for number in range(100)]
     source.values.update(dict.fromkeys(keys, bytes(96)))
     recent = recent_values(source, 100 * (OVERHEAD_BYTES + 100))
     if forgets:
         read_by(recent, way, keys[:30])
         recent.forget()
-        source.asked = 0
+        source.requested = 0
     for at in (0, 50):
         read_by(recent, way, keys[at : at + 50] + keys[at : at + 5] * (way == "get"))
     for _ in range(200):
         recent.written({keys[-1]: bytes(96)})
     assert read_by(recent, way, keys[50:]) == [bytes(96)] * 50
     recent.written({keys[0]: b"of the older ones"})
-    assert read_by(recent, way, keys[:1]) == [b"of the older ones"] and source.asked == 100
+    assert read_by(recent, way, keys[:1]) == [b"of the older ones"] and source.requested == 100
 
 
-def test_a_scan_is_not_kept_and_does_not_hide_rows_behind_one_that_is_absent():
+def test_scan_is_not_cached_and_handles_absent_rows():
     source, keys = Source(), [b"r%03d" % number for number in range(LOOKUP_KEYS + 1)]
     source.values.update(dict.fromkeys(keys[1:], b"1"))
     recent = recent_values(source, 1 << 20)
     for times in (1, 2):
         assert recent.get_many(keys) == [None] + [b"1"] * LOOKUP_KEYS
-        assert source.asked == times * len(keys)
+        assert source.requested == times * len(keys)
     assert recent.get_many(keys[1:]) == recent.get_many(keys[1:]) == [b"1"] * LOOKUP_KEYS
-    assert recent.get(keys[0]) is None and source.asked == 2 * len(keys) + LOOKUP_KEYS
+    assert recent.get(keys[0]) is None and source.requested == 2 * len(keys) + LOOKUP_KEYS
 
 
-def test_a_row_moves_to_where_it_is_found_fastest_and_is_not_read_again_on_the_way():
-    """Small rows, and those that are asked for together, lie in the buffer; large ones are objects."""
+def test_row_moves_between_tiers_without_rereading():
+    """Small rows and rows read in bulk are in the buffer. Large ones are cached as objects."""
     source, buffer, large = Source(), CacheBuffer(1 << 20), bytes(SMALL_BYTES + 100)
     source.values.update({b"small": b"1", b"alone": large, b"together": large})
     recent = RowCache(source.read, source.read_many, 1 << 20, buffer)
@@ -313,4 +313,4 @@ def test_a_row_moves_to_where_it_is_found_fastest_and_is_not_read_again_on_the_w
     assert recent.get(b"alone") == large and buffer.get(b"alone") is None
     assert recent.get_many([b"alone", b"together"]) == [buffer.get(b"alone"), buffer.get(b"together")] == [large] * 2
     assert recent.get(b"together") is recent.get(b"together")
-    assert source.asked == 3
+    assert source.requested == 3

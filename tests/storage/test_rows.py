@@ -1,4 +1,4 @@
-"""Reads of the applied state in pages: put together, they are the whole table or index, in both orders."""
+"""Paged reads of the applied state concatenate to the whole table or index, in both directions."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from rewinddb.model.effect import Kind
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rows import sum_of_digests
+from tests.storage.scans import index_entries
 from tests.storage.storage_log import SMALL, AppliedLog, delete, new_index, new_table, put, row
 
 KEYS = [b"%03d" % number for number in range(200)]
@@ -22,7 +23,7 @@ BY_INDEX = [(b"N%08d\0%b" % (int(key) // 3, key), key) for key in KEYS]
 
 @pytest.fixture
 def filled(log: AppliedLog) -> AppliedLog:
-    """A table with an index, between two others that have rows as well."""
+    """A table with an index, between two other tables with rows."""
     log.add(new_index(1, 5, "n"), new_table(2), new_index(2, 6, "n"), new_table(7))
     log.build()
     log.add(*((Kind.PUT_ROW, 1, key, text) for key, text in ROWS.items()), put(2, b"0", n=1), put(7, b"0", n=1))
@@ -30,7 +31,7 @@ def filled(log: AppliedLog) -> AppliedLog:
 
 
 Page = tuple[list[Any], bytes]
-"""What a page has, and the key to go on from; b"" after the last one"""
+"""A page's contents and the key to continue from, or b"" after the last page."""
 
 
 def pages(read: Callable[[bytes, bytes], Page], low: bytes, high: bytes, reverse: bool) -> list[Any]:
@@ -45,7 +46,7 @@ def pages(read: Callable[[bytes, bytes], Page], low: bytes, high: bytes, reverse
 
 @pytest.mark.parametrize("limit", [1, 7, 50, 100, 200, 500])
 @pytest.mark.parametrize("reverse", [False, True])
-def test_pages_put_together_are_the_whole(filled: AppliedLog, limit: int, reverse: bool) -> None:
+def test_pages_concatenate_to_whole_range(filled: AppliedLog, limit: int, reverse: bool) -> None:
     store, order = filled.machine.store, -1 if reverse else 1
 
     def chunk(low: bytes, high: bytes) -> Page:
@@ -71,17 +72,17 @@ def test_pages_put_together_are_the_whole(filled: AppliedLog, limit: int, revers
 
 
 @pytest.mark.parametrize("reverse", [False, True])
-def test_an_open_end_is_the_tables_or_the_indexes(filled: AppliedLog, reverse: bool) -> None:
+def test_open_bound_stops_at_table_or_index_end(filled: AppliedLog, reverse: bool) -> None:
     store, order = filled.machine.store, -1 if reverse else 1
     assert store.scan_rows(1, None, None, 1000, reverse) == (list(ROWS.values())[::order], b"")
     assert store.scan_chunk(1, None, None, 1000, reverse)[0] == KEYS[::order]
     assert store.scan_index_chunk(5, None, None, 1000, reverse)[1] == KEYS[::order]
     assert list(store.scan(1, b"100", None, reverse)) == list(ROWS.items())[100:][::order]
     assert list(store.scan(1, None, b"100", reverse)) == list(ROWS.items())[:100][::order]
-    assert list(store.scan_index(5, b"N00000020", b"N00000030", reverse)) == BY_INDEX[60:90][::order]
+    assert list(index_entries(store, 5, b"N00000020", b"N00000030", reverse)) == BY_INDEX[60:90][::order]
 
 
-def test_a_view_has_the_catalog_the_counts_and_the_ready_indexes_of_its_moment(filled: AppliedLog) -> None:
+def test_view_freezes_catalog_counts_and_ready_indexes(filled: AppliedLog) -> None:
     store = filled.machine.store
     first = store.view()
     filled.add(new_table(20), new_index(1, 21, "id"), delete(1, b"000"))
@@ -97,7 +98,7 @@ def test_a_view_has_the_catalog_the_counts_and_the_ready_indexes_of_its_moment(f
         view.close()
 
 
-def test_a_view_that_is_closed_keeps_nothing_in_use(tmp_path: Path) -> None:
+def test_closed_view_releases_resources(tmp_path: Path) -> None:
     engine = RocksEngine(tmp_path / "db", SMALL)
     store = Machine(engine).store
     one, other = store.view(), store.view()
@@ -108,7 +109,7 @@ def test_a_view_that_is_closed_keeps_nothing_in_use(tmp_path: Path) -> None:
     engine.close()
 
 
-def test_the_digests_of_rows_are_those_that_vaults_have_of_earlier_versions() -> None:
+def test_row_digests_match_earlier_versions() -> None:
     digests = [hashlib.blake2b(text, digest_size=32).hexdigest() for text in (b"\0\0\0\1a{}", b"\0\0\0\2bc[1]")]
     assert sum_of_digests([b"a", b"bc"], [b"{}", b"[1]"]) == sum(int(digest, 16) for digest in digests)
     assert sum_of_digests([], []) == 0

@@ -1,4 +1,4 @@
-"""Secondary indexes: entries follow rows at every moment, also while the index is being constructed."""
+"""Secondary index entries always match the rows, also during a build."""
 
 from __future__ import annotations
 
@@ -26,11 +26,12 @@ from rewinddb.storage.sindex import (
     WRITE_ENTRIES,
     entry_keys,
 )
+from tests.storage.scans import index_entries
 from tests.storage.storage_log import AppliedLog, delete, index_function, keys_of_text, new_index, new_table, put
 
 
 class Clock:
-    """A clock that goes on by a second whenever it is read."""
+    """A clock that advances by one second on each read."""
 
     now = 0.0
 
@@ -40,11 +41,11 @@ class Clock:
 
 
 def entries(log: AppliedLog, index_id: int = 2) -> list[tuple[bytes, bytes]]:
-    return list(log.machine.store.scan_index(index_id))
+    return list(index_entries(log.machine.store, index_id))
 
 
 def expected(log: AppliedLog, index_id: int = 2) -> list[tuple[bytes, bytes]]:
-    """The entries worked out from the rows."""
+    """The expected entries, computed from the rows."""
     store = log.machine.store
     table = store.catalog.tables[1]
     index = next(index for index in table.indexes.values() if index.index_id == index_id)
@@ -66,13 +67,13 @@ def test_entries_follow_rows(log: AppliedLog) -> None:
     assert log.machine.engine.get(ready_key(2)) == SHORT_KEYS, "it is read faster than one with long keys"
     low, high = b"N00000005", b"N00000010"
     assert log.machine.store.scan_index_chunk(2, low, high, 10) == ([b"N00000009\0b"], [b"b"])
-    assert list(log.machine.store.scan_index(2, reverse=True)) == entries(log)[::-1]
+    assert list(index_entries(log.machine.store, 2, reverse=True)) == entries(log)[::-1]
 
 
-def test_an_index_whose_keys_stay_the_same_keeps_no_other_from_following(log: AppliedLog) -> None:
+def test_unchanged_index_does_not_skip_others(log: AppliedLog) -> None:
     log.add(new_index(1, 2, "text"), new_index(1, 3, "n"))
     log.build()
-    for text, number in (("a", 1), ("b", 2), ("c", 3)):  # texts have no keys in this language
+    for text, number in (("a", 1), ("b", 2), ("c", 3)):  # strings have no keys in this test's index language
         log.add(put(1, b"a", id="a", text=text, n=number))
         assert entries(log, 2) == [] and entries(log, 3) == [(b"N%08d\0a" % number, b"a")]
 
@@ -91,11 +92,11 @@ def test_a_multi_index_holds_a_row_once_for_each_equal_key(log: AppliedLog) -> N
     assert [key for key, _ in entries(log)] == [b"N00000003\0a", b"N00000003\0a\0\1", b"N00000003\0b"]
 
 
-def test_equal_keys_beyond_the_tags_are_not_told_apart() -> None:
+def test_duplicate_keys_are_limited_by_tags() -> None:
     assert len(entry_keys(b"i0000", [b"k"] * (TAGS + 5), b"pk")) == TAGS
 
 
-def test_construction_goes_in_slices_while_rows_change(engine: Engine) -> None:
+def test_build_is_sliced_while_rows_change(engine: Engine) -> None:
     clock = Clock()
     machine = Machine(engine, index_function, clock)
     log = AppliedLog(machine)
@@ -124,7 +125,7 @@ def test_construction_goes_in_slices_while_rows_change(engine: Engine) -> None:
     assert entries(log) == expected(log)
 
 
-def test_construction_begins_again_after_a_restart(engine: Engine) -> None:
+def test_build_starts_over_after_restart(engine: Engine) -> None:
     log = AppliedLog(Machine(engine, index_function, Clock()))
     log.add((Kind.CREATE_DATABASE, "db-1", "test"), (Kind.CREATE_TABLE, 1, "u", "db-1", "t", "id", {}))
     log.add(*(put(1, b"%04d" % n, id=n, n=n % 10) for n in range(50)), new_index(1, 2, "n"))
@@ -138,9 +139,7 @@ def test_construction_begins_again_after_a_restart(engine: Engine) -> None:
     assert Machine(engine, index_function).store.index_ready(2)
 
 
-def test_an_engine_that_stalls_holds_up_the_construction_and_nothing_is_left_out(
-    engine: Engine, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_stall_delays_build_without_losing_rows(engine: Engine, monkeypatch: pytest.MonkeyPatch) -> None:
     log = table_of_rows(Machine(engine, index_function, Clock()), 300)
     log.add(new_index(1, 2, "n"))
     write, calls, ready = engine.write, iter(range(1000)), list[int]()
@@ -159,7 +158,7 @@ def test_an_engine_that_stalls_holds_up_the_construction_and_nothing_is_left_out
 
 
 def test_rows_with_many_keys_each_are_written_a_few_at_a_time(engine: Engine, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A large write would hold up all others."""
+    """A large write would block other threads."""
     log = table_of_rows(Machine(engine, index_function), 0)
     log.add(*(put(1, b"%02d" % at, id=at, n=list(range(at, at + 400))) for at in range(20)), new_index(1, 2, "n", True))
     write, sizes = engine.write, list[int]()
@@ -174,14 +173,14 @@ def test_rows_with_many_keys_each_are_written_a_few_at_a_time(engine: Engine, mo
     assert entries(log) == expected(log) and len(entries(log)) == 20 * 400
 
 
-def test_who_has_time_constructs_all_in_one_step(engine: Engine) -> None:
+def test_large_budget_builds_in_one_step(engine: Engine) -> None:
     log = table_of_rows(Machine(engine, index_function, Clock()), 200)
     log.add(new_index(1, 2, "n"))
     assert not log.machine.build_step(1000.0)
     assert log.machine.store.index_ready(2) and entries(log) == expected(log)
 
 
-def test_dropping_while_constructing(engine: Engine) -> None:
+def test_drop_during_build(engine: Engine) -> None:
     log = AppliedLog(Machine(engine, index_function, Clock()))
     log.add((Kind.CREATE_DATABASE, "db-1", "test"), (Kind.CREATE_TABLE, 1, "u", "db-1", "t", "id", {}))
     log.add(*(put(1, b"%04d" % n, id=n, n=n % 10) for n in range(50)), new_index(1, 2, "n"), new_index(1, 3, "id"))
@@ -194,8 +193,8 @@ def test_dropping_while_constructing(engine: Engine) -> None:
     assert entries(log, 3) == []
 
 
-def test_without_a_port_indexes_wait(engine: Engine) -> None:
-    """As when a restore loads rows first: nothing is built, and a ready index is not left wrong."""
+def test_build_waits_for_index_functions(engine: Engine) -> None:
+    """A restore loads rows in this mode. Nothing is built, and no ready index becomes stale."""
     log = AppliedLog(Machine(engine, index_function))
     log.add((Kind.CREATE_DATABASE, "db-1", "test"), (Kind.CREATE_TABLE, 1, "u", "db-1", "t", "id", {}))
     log.add(put(1, b"a", id=1, n=1), new_index(1, 2, "n"))
@@ -228,8 +227,8 @@ def test_tables_that_fill_slices_exactly(log: AppliedLog, rows: int) -> None:
     assert len(entries(log)) == rows and log.machine.store.index_ready(2)
 
 
-def test_an_index_is_asked_only_about_rows_whose_change_touches_its_fields(engine: Engine) -> None:
-    asked: list[int] = []
+def test_index_function_runs_only_for_changed_fields(engine: Engine) -> None:
+    requested: list[int] = []
     made: list[int] = []
 
     def counting(table: Table, index: Index) -> IndexFunction:
@@ -237,7 +236,7 @@ def test_an_index_is_asked_only_about_rows_whose_change_touches_its_fields(engin
         made.append(index.index_id)
 
         def note(rows: Rows) -> list[list[bytes]]:
-            asked.extend(index.index_id for _ in rows)
+            requested.extend(index.index_id for _ in rows)
             return function.keys_of(rows)
 
         return function._replace(keys_of=note, fields=None if index.index_id == 4 else function.fields)
@@ -247,20 +246,20 @@ def test_an_index_is_asked_only_about_rows_whose_change_touches_its_fields(engin
     log.add(new_index(1, 2, "n"), new_index(1, 3, "m"))
     log.build()
     log.add(put(1, b"a", id=1, n=1, m=1, other=1))
-    asked.clear()
+    requested.clear()
     log.add(put(1, b"a", id=1, n=1, m=1, other=2))
-    assert not asked
+    assert not requested
     log.add(put(1, b"a", id=1, n=1, m=2, other=2))
-    assert set(asked) == {3} and entries(log, 3) == expected(log, 3) != []
-    log.add(new_index(1, 4, "other"))  # of which nobody says what it looks at
+    assert set(requested) == {3} and entries(log, 3) == expected(log, 3) != []
+    log.add(new_index(1, 4, "other"))  # its fields are unknown
     log.build()
-    asked.clear()
+    requested.clear()
     log.add(put(1, b"a", id=1, n=1, m=2, other=3))
-    assert set(asked) == {4} and entries(log, 4) == expected(log, 4) != []
+    assert set(requested) == {4} and entries(log, 4) == expected(log, 4) != []
     log.add((Kind.DROP_INDEX, 1, 3))
-    asked.clear()
+    requested.clear()
     log.add(put(1, b"a", id=1, n=2, m=3, other=3), delete(1, b"b"))
-    assert set(asked) == {2, 4} and entries(log) == expected(log) != []
+    assert set(requested) == {2, 4} and entries(log) == expected(log) != []
     log.add(delete(1, b"a"))
     assert entries(log) == entries(log, 4) == []
     assert made == [2, 3, 4], "each function is compiled once"
@@ -293,11 +292,11 @@ def table_of_rows(machine: Machine, rows: int) -> AppliedLog:
     return log
 
 
-def test_indexes_created_at_once_are_constructed_out_of_one_reading(engine: Engine) -> None:
+def test_simultaneous_builds_share_one_scan(engine: Engine) -> None:
     reads = Reads()
     log = table_of_rows(Machine(engine, reads.function, Clock()), 400)
     log.add(new_index(1, 2, "n"))
-    assert log.machine.build_step(1.0)  # the first one has begun when the others come
+    assert log.machine.build_step(1.0)  # the first build starts before the others are created
     ahead = log.machine.store.index_progress(2) * 400
     log.add(new_index(1, 3, "m"), new_index(1, 4, "tags", multi=True))
     while log.machine.build_step(1.0):
@@ -329,7 +328,7 @@ def test_an_index_that_is_far_ahead_does_not_wait(engine: Engine, monkeypatch: p
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_indexes_that_come_at_any_time_agree_with_the_rows_that_they_have_passed(engine: Engine, seed: int) -> None:
+def test_staggered_builds_match_rows_up_to_cursor(engine: Engine, seed: int) -> None:
     rng = random.Random(seed)
     machine = Machine(engine, index_function, Clock())
     log = table_of_rows(machine, 150)
@@ -356,7 +355,7 @@ def test_indexes_that_come_at_any_time_agree_with_the_rows_that_they_have_passed
             assert sindex.is_ready == (index.index_id not in waiting)
 
 
-def test_progress_is_the_share_of_the_rows_and_never_more_than_all(engine: Engine) -> None:
+def test_progress_is_fraction_of_rows_capped_at_one(engine: Engine) -> None:
     log = table_of_rows(Machine(engine, index_function, Clock()), 4 * CLOCK_CHECK_ROWS)
     log.add(new_index(1, 2, "n"))
     store = log.machine.store
@@ -368,9 +367,7 @@ def test_progress_is_the_share_of_the_rows_and_never_more_than_all(engine: Engin
 
 
 @pytest.mark.parametrize("fields", [["größe"], ["n", "größe"], ["größe", "n"], ["n", "m"]])
-def test_an_index_that_comes_later_or_whose_field_cannot_be_compared_follows_its_rows(
-    log: AppliedLog, fields: list[str]
-) -> None:
+def test_late_or_incomparable_index_is_maintained(log: AppliedLog, fields: list[str]) -> None:
     values = dict.fromkeys(fields, 0)
     for index_id, field in enumerate(fields, 2):
         log.add(new_index(1, index_id, field))
@@ -382,9 +379,7 @@ def test_an_index_that_comes_later_or_whose_field_cannot_be_compared_follows_its
                 assert entries(log, each) == [(b"N%08d\0a" % values[fields[each - 2]], b"a")]
 
 
-def test_a_step_reads_what_it_has_time_for_and_ends_when_that_is_over(
-    engine: Engine, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_step_respects_time_budget(engine: Engine, monkeypatch: pytest.MonkeyPatch) -> None:
     reads, limits, scan_chunk = Reads(), list[int](), engine.scan_chunk
     row_s, slowness = ROW_S + 2 * ENTRY_S, [1]
     log = table_of_rows(Machine(engine, reads.function, lambda: 100 + reads.rows * row_s * slowness[0]), 400)
@@ -406,9 +401,7 @@ def test_a_step_reads_what_it_has_time_for_and_ends_when_that_is_over(
         assert (limits, reads.rows) == (read, indexed)
 
 
-def test_a_change_that_leaves_a_rows_keys_as_they_are_writes_no_entries(
-    log: AppliedLog, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_unchanged_keys_write_no_entries(log: AppliedLog, monkeypatch: pytest.MonkeyPatch) -> None:
     log.add(new_index(1, 2, "n", multi=True), put(1, b"a", n=[1, 2, "no key"]))
     log.build()
     written, write = list[bytes](), log.machine.engine.write
@@ -417,7 +410,7 @@ def test_a_change_that_leaves_a_rows_keys_as_they_are_writes_no_entries(
     assert written == [b"r\0\0\0\1a"]
 
 
-def test_indexes_of_several_tables_are_built_each_of_its_own_rows_the_oldest_first(engine: Engine) -> None:
+def test_builds_of_several_tables_run_oldest_first(engine: Engine) -> None:
     log = table_of_rows(Machine(engine, index_function, Clock()), 40)
     ready: list[int] = []
     log.machine.on_index_ready = ready.append

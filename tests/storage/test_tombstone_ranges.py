@@ -1,4 +1,4 @@
-"""TombstoneRanges: whatever is remembered of them, nothing that is there is passed over."""
+"""Skipping recorded tombstone ranges never skips a live key."""
 
 from __future__ import annotations
 
@@ -18,12 +18,14 @@ KEYS = st.text("abc", min_size=1, max_size=3).map(lambda tail: PREFIX + tail.enc
 STEPS = st.lists(st.one_of(st.tuples(st.just("put"), KEYS), st.tuples(st.just("look"), KEYS, KEYS)), max_size=60)
 
 
-def inside(pieces: list[tuple[bytes, bytes]], key: bytes) -> bool:
-    return any(low <= key < high for low, high in pieces)
+def inside(subranges: list[tuple[bytes, bytes]], key: bytes) -> bool:
+    return any(low <= key < high for low, high in subranges)
 
 
 @given(most=st.sampled_from([2, 256]), steps=STEPS, bounds=st.tuples(KEYS, KEYS))
-def test_pieces_hold_all_that_is_there(most: int, steps: list[tuple[bytes, ...]], bounds: tuple[bytes, bytes]) -> None:
+def test_subranges_contain_all_live_keys(
+    most: int, steps: list[tuple[bytes, ...]], bounds: tuple[bytes, bytes]
+) -> None:
     gaps, there = TombstoneRanges(), list[bytes]()
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(gaps_module, "MAX_GAPS", most)
@@ -38,15 +40,15 @@ def test_pieces_hold_all_that_is_there(most: int, steps: list[tuple[bytes, ...]]
             for start, end in zip([low, *(key + b"\0" for key in found)], [*found, high], strict=True):
                 gaps.add(start, end)
     low, high = sorted(bounds)
-    pieces = [*gaps.subranges(low, high)]
-    assert [*gaps.subranges(low, high, reverse=True)] == pieces[::-1]
-    assert [key for key in there if low <= key < high] == [key for key in there if inside(pieces, key)]
-    assert pieces == sorted(pieces)
-    assert all(low <= start < end <= high for start, end in pieces)
-    assert len(pieces) <= most + 1
+    subranges = [*gaps.subranges(low, high)]
+    assert [*gaps.subranges(low, high, reverse=True)] == subranges[::-1]
+    assert [key for key in there if low <= key < high] == [key for key in there if inside(subranges, key)]
+    assert subranges == sorted(subranges)
+    assert all(low <= start < end <= high for start, end in subranges)
+    assert len(subranges) <= most + 1
 
 
-def test_what_was_found_empty_is_passed_over_until_something_comes() -> None:
+def test_gap_is_skipped_until_written() -> None:
     gaps = TombstoneRanges()
     gaps.add(PREFIX + b"b", PREFIX + b"f")
     gaps.add(PREFIX + b"f", PREFIX + b"h")
@@ -61,7 +63,7 @@ def test_what_was_found_empty_is_passed_over_until_something_comes() -> None:
     assert [*gaps.subranges(PREFIX + b"c", PREFIX + b"g")] == [(PREFIX + b"c", PREFIX + b"g")]
 
 
-def test_nothing_is_remembered_of_what_is_more_than_a_table() -> None:
+def test_gap_spanning_tables_is_ignored() -> None:
     gaps = TombstoneRanges()
     gaps.add(b"c", b"d")
     gaps.add(b"r", b"s")
@@ -74,7 +76,7 @@ def test_nothing_is_remembered_of_what_is_more_than_a_table() -> None:
 
 
 class Unreadable:
-    """A cursor on a disk that takes its time and fails."""
+    """A slow cursor that fails with a read error."""
 
     def valid(self) -> bool:
         return False
@@ -97,7 +99,7 @@ class Unreadable:
 
 
 @pytest.mark.parametrize("reverse", [False, True])
-def test_what_cannot_be_read_is_not_empty(reverse: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_read_error_is_not_a_gap(reverse: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(gaps_module, "SLOW_STEP_S", -1.0)
     gaps = TombstoneRanges()
     with pytest.raises(OSError, match="Input"):
@@ -106,7 +108,7 @@ def test_what_cannot_be_read_is_not_empty(reverse: bool, monkeypatch: pytest.Mon
 
 
 class Clock:
-    """A cursor over a few keys with its own clock: the moves that are told take a second, others nothing."""
+    """A cursor with a fake clock. The given moves take a second, and others no time."""
 
     def __init__(self, slow_moves: set[int]) -> None:
         self.keys = [PREFIX + b"a", PREFIX + b"b", PREFIX + b"c"]
@@ -155,9 +157,7 @@ class Clock:
         ({2, 3, 4}, True),  # from the second key to the third
     ],
 )
-def test_only_what_is_slow_each_time_is_a_gap(
-    slow_moves: set[int], expected: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_gap_needs_repeatedly_slow_step(slow_moves: set[int], expected: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     cursor, gaps = Clock(slow_moves), TombstoneRanges()
     monkeypatch.setattr(gaps_module, "thread_time", lambda: cursor.now_s)
     gaps.find(cursor, PREFIX, PREFIX + b"z", 9, reverse=False)
@@ -165,10 +165,10 @@ def test_only_what_is_slow_each_time_is_a_gap(
 
 
 @given(STEPS.filter(bool), st.tuples(KEYS, KEYS), st.booleans())
-def test_where_each_step_is_slow_all_but_the_keys_is_a_gap(
+def test_all_slow_steps_record_all_gaps(
     steps: list[tuple[bytes, ...]], bounds: tuple[bytes, bytes], reverse: bool
 ) -> None:
-    """Also where a key lies at the end of the range, which does not belong to it."""
+    """This includes a key at the exclusive end of the range."""
     low, high = sorted(bounds)
     cursor, gaps = Clock(set()), TombstoneRanges()
     cursor.keys = sorted({key for _, *keys in steps for key in keys})
@@ -180,13 +180,13 @@ def test_where_each_step_is_slow_all_but_the_keys_is_a_gap(
     assert [*gaps.subranges(low, high)] == [(key, key + b"\0") for key in cursor.keys if low <= key < high]
 
 
-def test_a_search_in_vain_is_paid_for_by_slow_scans(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_search_consumes_budget(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(gaps_module, "MAX_CREDIT_S", 1e9)
     gaps, searches = TombstoneRanges(), 0
     for _ in range(1000):  # scans of a second each
         if gaps.should_search(1.0):
             searches += 1
-            cursor = Clock({0})  # a second in vain
+            cursor = Clock({0})  # a failed search of one second
             monkeypatch.setattr(gaps_module, "thread_time", lambda cursor=cursor: cursor.now_s)
             gaps.find(cursor, PREFIX, PREFIX + b"z", 9, reverse=False)
     assert searches == pytest.approx(1000 * gaps_module.SEARCH_BUDGET_FRACTION, abs=1)
@@ -202,7 +202,7 @@ def test_a_search_that_found_a_gap_is_free(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 @pytest.mark.parametrize("order", [1, -1])
-def test_of_many_gaps_those_near_the_last_one_are_kept(order: int) -> None:
+def test_gap_limit_keeps_nearest(order: int) -> None:
     gaps = TombstoneRanges()
     edges = [PREFIX + b"%04d" % at for at in range(2000)]
     for at in range(0, 2000, 2)[::order]:
@@ -213,7 +213,7 @@ def test_of_many_gaps_those_near_the_last_one_are_kept(order: int) -> None:
     assert [edge for edge in near[::2] if inside(left, edge)] == []
 
 
-def test_inserts_all_over_a_gap_do_not_make_ever_more_of_it() -> None:
+def test_splitting_a_gap_is_bounded() -> None:
     gaps = TombstoneRanges()
     gaps.add(PREFIX, b"i0002")
     for at in range(1000):
@@ -222,7 +222,7 @@ def test_inserts_all_over_a_gap_do_not_make_ever_more_of_it() -> None:
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_just_what_was_found_empty_and_not_written_since_is_passed_over(seed: int) -> None:
+def test_only_unwritten_empty_ranges_are_skipped(seed: int) -> None:
     rng, gaps, empty = random.Random(seed), TombstoneRanges(), set[bytes]()
     keys = [PREFIX + bytes([letter]) + bytes(zeros) for letter in b"abcdefghijkl" for zeros in (0, 1)]
     for _ in range(100):
@@ -235,14 +235,14 @@ def test_just_what_was_found_empty_and_not_written_since_is_passed_over(seed: in
             gaps.written({keys[low]: b"x", keys[high]: None})
             empty.discard(keys[low])
         low, high = sorted(rng.sample(range(len(keys)), 2))
-        pieces = [*gaps.subranges(keys[low], keys[high])]
-        assert [key for key in keys if inside(pieces, key)] == [key for key in keys[low:high] if key not in empty]
-        assert all(before[1] < after[0] for before, after in pairwise(pieces)), "no scan begins again for nothing"
-        assert [*gaps.subranges(keys[low], keys[high], reverse=True)] == pieces[::-1]
+        subranges = [*gaps.subranges(keys[low], keys[high])]
+        assert [key for key in keys if inside(subranges, key)] == [key for key in keys[low:high] if key not in empty]
+        assert all(before[1] < after[0] for before, after in pairwise(subranges)), "no scan begins again for nothing"
+        assert [*gaps.subranges(keys[low], keys[high], reverse=True)] == subranges[::-1]
 
 
 @pytest.mark.parametrize("reverse", [False, True])
-def test_a_search_goes_as_far_as_the_scan_went_and_a_step_more(reverse: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_search_covers_scan_plus_one_step(reverse: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(gaps_module, "SLOW_STEP_S", -1.0)
     cursor, gaps = Clock(set()), TombstoneRanges()
     a, b, c = cursor.keys
@@ -251,7 +251,7 @@ def test_a_search_goes_as_far_as_the_scan_went_and_a_step_more(reverse: bool, mo
     assert [*gaps.subranges(PREFIX, PREFIX + b"z")] == expected
 
 
-def test_a_long_time_of_slow_scans_pays_for_few_searches_in_vain(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_search_budget_is_capped(monkeypatch: pytest.MonkeyPatch) -> None:
     gaps, cursor = TombstoneRanges(), Clock({0})
     cursor.now_s = 100.0
     monkeypatch.setattr(gaps_module, "thread_time", lambda: cursor.now_s)

@@ -1,4 +1,4 @@
-"""What an engine for copies has deleted or replaced is in none of its files."""
+"""The wiping engine leaves no deleted or overwritten data in its files."""
 
 import random
 
@@ -9,11 +9,11 @@ from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.wiping import WipingEngine
 from tests.storage.storage_log import SMALL
 
-VALUES = {b"r%03d" % at: random.Random(at).randbytes(400) for at in range(100)}  # which no compression changes
+VALUES = {b"r%03d" % at: random.Random(at).randbytes(400) for at in range(100)}  # incompressible
 
 
 def has(directory, value):
-    """Whether a file of the folder has a value, or a part of it."""
+    """Whether any file in the directory contains a value or part of it."""
     return any(value[100:140] in path.read_bytes() for path in directory.iterdir() if path.is_file())
 
 
@@ -39,19 +39,19 @@ def test_a_range_is_wiped_before_the_call_returns(engine):
     assert [key for key in VALUES if engine.get(key) is not None] == left
 
 
-def test_after_a_clean_end_nothing_is_left_of_what_was_deleted_or_replaced(engine):
+def test_close_erases_deleted_and_replaced_data(engine):
     engine.put({b"r001": None, b"r002": b"another", b"r003": VALUES[b"r003"], b"r099": None})
     engine.close_erased()
     assert [key for key, value in VALUES.items() if not has(engine.directory, value)] == [b"r001", b"r002", b"r099"]
     assert not any(b"r099" in path.read_bytes() for path in engine.directory.iterdir() if path.is_file())
-    assert not list(engine.directory.glob("LOG*"))  # they name keys
+    assert not list(engine.directory.glob("LOG*"))  # they contain keys
     again = WipingEngine(engine.directory, SMALL)
     assert (again.get(b"r001"), again.get(b"r002"), again.get(b"r003")) == (None, b"another", VALUES[b"r003"])
     again.close()
 
 
 class NoRoomToMerge:
-    """A database whose files cannot be merged, since that needs space for new ones."""
+    """A database whose compaction fails for lack of space."""
 
     def __init__(self, whole):
         self.block_checkpoints = whole
@@ -63,7 +63,7 @@ class NoRoomToMerge:
         raise Exception("IO error: No space left on device: while appending to a file")
 
 
-def test_what_could_not_be_wiped_is_told(engine):
+def test_failed_wipe_raises(engine):
     engine._db = NoRoomToMerge(engine._db)
     for wipe in (lambda: engine.wipe([(b"r010", b"r020")]), engine.close_erased):
         with pytest.raises(DiskFull):

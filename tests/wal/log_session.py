@@ -1,6 +1,6 @@
-"""One life of a log in a test: opened, written to, ended or cut off; and what it may hold afterwards.
+"""A test session of a log, from opening to a close or crash, and a model of its contents.
 
-One rule: every step waits for whoever writes, so a failing run fails again.
+Every step waits for the writer, so failures are reproducible.
 """
 
 from queue import SimpleQueue
@@ -16,32 +16,29 @@ ANSWERED = object()
 
 
 class ManualSyncer:
-    """Syncs of a disk in memory that end when they are told to; implements `wal.syncs.Syncs`.
-
-    `calls` is what a loop would have to call: the test is the loop.
-    """
+    """Asynchronous syncs that complete on demand. The test acts as the event loop and runs `calls`."""
 
     is_completion_thread = True
 
     def __init__(self, files):
         self.files = files
-        self.under_way = None
+        self.in_flight = None
         self.has_room = True
-        self.begun = 0
+        self.started = 0
         self.calls = SimpleQueue()
         self.soon = self.calls.put
 
     def begin(self, handle, ended):
-        assert self.under_way is None
+        assert self.in_flight is None
         if not self.has_room:
             return False
-        self.begun += 1
-        self.under_way = handle, ended
+        self.started += 1
+        self.in_flight = handle, ended
         return True
 
     def wait(self):
-        while self.under_way is not None:
-            (handle, ended), self.under_way = self.under_way, None
+        while self.in_flight is not None:
+            (handle, ended), self.in_flight = self.in_flight, None
             try:
                 self.files.datasync(handle)
             except OSError as error:
@@ -51,7 +48,7 @@ class ManualSyncer:
 
 
 class Nobody:
-    """In the kernel's place where only the thread syncs."""
+    """Stands in for the syncer when the thread does all syncs."""
 
     def __init__(self):
         self.calls = SimpleQueue()
@@ -61,7 +58,7 @@ class Nobody:
 
 
 def state_after(state, record):
-    """What counts after one more record; a state: the first index, and (raft_term, payload) by index."""
+    """The state after one more record. A state is the first index and (raft_term, payload) by index."""
     first_index, entries = state
     if record.kind == Kind.RESTART:
         return record.log_index + 1, {}
@@ -124,7 +121,7 @@ class LogSession:
         return True
 
     def settle(self):
-        """Waits until the writer has done all it was told."""
+        """Waits until the writer is idle."""
         return self.append([Record(Kind.HARD_STATE, 1, 0, bytes(8))])
 
     def end(self):

@@ -1,8 +1,7 @@
-"""A disk in memory whose power can be cut: what was not synced may be there afterwards, whole, in part or not at all.
+"""An in-memory disk that simulates power loss: unsynced data may survive completely, partly or not at all.
 
-One rule: it is as nasty as a real one may be, never nastier: synced bytes and synced names stay. A sync that fails
-writes nothing, and what it should have written counts as written: it can be read until it leaves the memory, and the
-next sync passes over it, as on Linux.
+Synced bytes and names always survive. As on Linux, a failed sync writes nothing but marks its pages clean: they stay
+readable until evicted, and the next sync skips them.
 """
 
 import errno
@@ -10,8 +9,8 @@ from itertools import count
 from pathlib import Path
 
 PAGE = 4096
-BEGUN = []
-"""The disks of this test. At its end the fixture `no_file_stays_open` asks each of them for files that are open."""
+SESSIONS = []
+"""The disks of the current test, which the fixture `no_file_stays_open` checks for open files."""
 
 
 class Inode:
@@ -19,10 +18,10 @@ class Inode:
         self.now = bytearray()  # what readers see
         self.durable = bytearray()
         self.dirty = set()  # pages written since the last sync
-        self.lost = set()  # pages that a failed sync left behind, which do not count as dirty
+        self.lost = set()  # pages marked clean by a failed sync
 
     def sync(self):
-        """The dirty pages reach the disk, and no others."""
+        """Writes the dirty pages to the disk."""
         self.durable = self.with_pages(self.dirty)
         self.dirty = set()
 
@@ -31,18 +30,18 @@ class Inode:
         self.dirty = set()
 
     def forget(self, pages):
-        """These lost pages leave the memory."""
+        """Evicts these lost pages from the page cache."""
         for low in (page * PAGE for page in pages):
             size = len(self.now[low : low + PAGE])
             self.now[low : low + size] = self.durable[low : low + size].ljust(size, b"\0")
 
     def with_pages(self, pages):
-        """The durable content, and what these pages hold now."""
+        """The durable contents, overlaid with these cached pages."""
         content = bytearray(self.durable)
         for low in sorted(page * PAGE for page in pages):
-            piece = self.now[low : low + PAGE]
-            content.extend(bytes(max(0, low + len(piece) - len(content))))
-            content[low : low + len(piece)] = piece
+            chunk = self.now[low : low + PAGE]
+            content.extend(bytes(max(0, low + len(chunk) - len(content))))
+            content[low : low + len(chunk)] = chunk
         return content
 
     def after_power_loss(self, keep):
@@ -54,29 +53,29 @@ class Inode:
 
 
 class LossyDisk:
-    """Implements `wal.files.Files` for one folder.
+    """Implements `wal.files.Files` for one directory.
 
-    `fail_at`: at which operation (counted from 1) every further one fails, with `fail_with`.
-    `short_writes`: a write takes no more bytes than that at once.
+    From operation number `fail_at` (counted from 1), every operation fails with `fail_with`. `short_writes` limits the
+    bytes per write.
     """
 
     def __init__(self, short_writes=None):
-        BEGUN.append(self)
+        SESSIONS.append(self)
         self.files = {}  # name -> inode, as readers see it
         self.durable_files = {}
-        self.unsynced_names = []  # changes of names since the last sync of the folder, each a function of a dict
-        self.handles = {}  # of files that are open -> inode
+        self.unsynced_names = []  # directory operations since the last sync, each a function of a dict
+        self.handles = {}  # open handle -> inode
         self.writable = set()
         self._next_handle = count(3)  # several threads open files
         self.operations = 0
         self.fail_at = None
         self.fail_with = errno.EIO
-        self.only = None  # the kind of operation that fails; None: any that changes something
+        self.only = None  # the kind of operation that fails; None for any that modifies the disk
         self.short_writes = short_writes
 
     @classmethod
     def holding(cls, directory):
-        """A disk with the files of a real folder, all durable."""
+        """A disk with the files of a real directory, all durable."""
         disk = cls()
         for path in directory.iterdir():
             disk.files[path.name] = inode = Inode()
@@ -159,7 +158,7 @@ class LossyDisk:
         inode.sync()
 
     def after_restart(self, rng):
-        """The disk as the next process finds it where the power stayed: some of what was lost has left the memory."""
+        """The disk after a process restart without power loss: some lost pages have been evicted."""
         for _, inode in sorted(self.files.items()):
             share = rng.choice([0.0, 0.0, 0.5, 1.0])
             inode.forget([page for page in sorted(inode.lost) if rng.random() < share])
@@ -179,9 +178,9 @@ class LossyDisk:
         self.unsynced_names = []
 
     def after_power_loss(self, rng):
-        """The disk as the next process finds it; `rng`, a random.Random, decides what got through."""
-        if self in BEGUN:  # the process is gone, and its open files with it
-            BEGUN.remove(self)
+        """The disk after a power loss. The RNG decides which unsynced data survives."""
+        if self in SESSIONS:  # the process is gone, and its open files with it
+            SESSIONS.remove(self)
         found = LossyDisk(self.short_writes)
         share = rng.choice([0.0, 0.3, 0.5, 0.9, 1.0])
         names = dict(self.durable_files)

@@ -1,4 +1,4 @@
-"""Short groups: written by the caller, synced by the kernel; one at a time, in order, and the thread for the rest."""
+"""Short groups are written by the caller and synced asynchronously, one at a time. The thread does the rest."""
 
 import asyncio
 import contextlib
@@ -23,54 +23,54 @@ from tests.wal.test_writer import entries
 
 
 class Log:
-    """A writer whose thread has already opened a segment and has nothing to do."""
+    """An idle writer whose thread has already opened a segment."""
 
     def __init__(self, disk=None):
         self.disk = disk or LossyDisk()
         self.kernel = ManualSyncer(self.disk)
-        self.told = []
+        self.results = []
         self.writer = LogWriter(open_log(FOLDER, self.disk), files=self.disk, syncs=self.kernel)
         self.writer.start()
         self.append(1)
         self.thread_rests()
 
     def append(self, index, size=100):
-        self.writer.append(entries(index, 1, size=size), lambda: self.told.append((index, threading.get_ident())))
+        self.writer.append(entries(index, 1, size=size), lambda: self.results.append((index, threading.get_ident())))
 
     def thread_rests(self):
-        """Waits for the thread by another command behind its work."""
+        """Waits for the thread by queueing another command."""
         rested = threading.Event()
         self.writer._enqueue(([], rested.set))
         assert rested.wait(60)
-        while self.writer._enqueued != self.writer._finished or self.writer._held or self.kernel.under_way:
-            if self.kernel.under_way:
+        while self.writer._enqueued != self.writer._finished or self.writer._held or self.kernel.in_flight:
+            if self.kernel.in_flight:
                 self.kernel.wait()
             elif self.writer._held:
                 self.kernel.calls.get(timeout=60)()
 
     def slow_thread(self):
-        """From now on the thread's syncs wait for the second event, and set the first."""
-        begun, goes_on = threading.Event(), threading.Event()
+        """Makes the thread's syncs set the first event and wait for the second."""
+        started, goes_on = threading.Event(), threading.Event()
         datasync = self.disk.datasync
 
         def slow(handle):
             if threading.current_thread() is self.writer._thread:
-                begun.set()
+                started.set()
                 assert goes_on.wait(60)
             datasync(handle)
 
         self.disk.datasync = slow
-        return begun, goes_on
+        return started, goes_on
 
     def on_disk(self):
         found = open_log(FOLDER, LossyDisk.after_power_loss(self.disk, NeverKept()))
         return found.log_state.last_index
 
 
-def test_a_new_file_is_begun_once_the_kernel_has_synced_the_last_group_of_the_old_one():
+def test_new_segment_waits_for_async_sync():
     log, rested = Log(), threading.Event()
     log.append(2)
-    assert log.kernel.under_way
+    assert log.kernel.in_flight
     log.writer.roll()
     log.writer._enqueue(([], rested.set))
     assert rested.wait(60)
@@ -83,7 +83,7 @@ def test_a_new_file_is_begun_once_the_kernel_has_synced_the_last_group_of_the_ol
 
 
 class NeverKept:
-    """Dice of a power cut that keeps nothing that was not synced."""
+    """An RNG that makes a power loss keep only synced data."""
 
     def choice(self, options):
         return options[0]
@@ -92,55 +92,55 @@ class NeverKept:
         return 0.5
 
 
-def test_a_short_group_is_written_at_once_and_told_when_the_kernel_has_synced_it():
+def test_short_group_is_written_inline_and_acknowledged_after_sync():
     log = Log()
     log.append(2)
-    assert log.kernel.under_way is not None
-    assert [index for index, _ in log.told] == [1]
+    assert log.kernel.in_flight is not None
+    assert [index for index, _ in log.results] == [1]
     assert log.on_disk() == 1
     log.kernel.wait()
-    assert log.told[-1] == (2, threading.get_ident())
+    assert log.results[-1] == (2, threading.get_ident())
     assert log.on_disk() == 2
     assert log.writer.queued_bytes == 0
     assert [record.log_index for record in log.writer.reader().read(1, 3, 1 << 20)] == [1, 2]
     log.writer.close()
 
 
-def test_what_comes_while_a_sync_is_under_way_is_the_next_group():
+def test_appends_during_sync_form_next_group():
     log = Log()
     for index in (2, 3, 4):
         log.append(index)
     groups = log.writer.synced_groups
-    handle, ended = log.kernel.under_way
-    log.kernel.under_way = None
+    handle, ended = log.kernel.in_flight
+    log.kernel.in_flight = None
     log.disk.datasync(handle)
     ended(None)
-    assert [index for index, _ in log.told] == [1, 2]
+    assert [index for index, _ in log.results] == [1, 2]
     assert log.on_disk() == 2  # the next group is written, not synced
     log.kernel.wait()
-    assert [index for index, _ in log.told] == [1, 2, 3, 4]
+    assert [index for index, _ in log.results] == [1, 2, 3, 4]
     assert log.writer.synced_groups == groups + 2
-    assert log.kernel.begun == 2
+    assert log.kernel.started == 2
     log.writer.close()
 
 
 @pytest.mark.parametrize("size", [SHORT_BYTES // 2 + 1, SHORT_BYTES])
-def test_a_long_group_and_what_follows_it_are_the_threads_until_it_rests(size):
+def test_thread_handles_long_group_and_followers_until_idle(size):
     log = Log()
     log.append(2, size=size)
-    assert log.kernel.under_way is None
+    assert log.kernel.in_flight is None
     log.append(3)
     log.thread_rests()
-    assert [index for index, _ in log.told] == [1, 2, 3]
-    assert log.told[1][1] != threading.get_ident()
+    assert [index for index, _ in log.results] == [1, 2, 3]
+    assert log.results[1][1] != threading.get_ident()
     log.append(4)
     log.kernel.wait()
-    assert log.told[-1] == (4, threading.get_ident())
+    assert log.results[-1] == (4, threading.get_ident())
     log.writer.close()
 
 
-def test_what_comes_while_the_thread_writes_does_not_keep_it_writing():
-    """Else it would go on for as long as there is always more, and short groups would never be the kernel's again."""
+def test_short_appends_do_not_keep_thread_busy():
+    """Otherwise a steady load would never return to asynchronous syncs."""
     log = Log()
     thread_writes, goes_on = log.slow_thread()
     log.append(2, size=SHORT_BYTES)
@@ -151,16 +151,16 @@ def test_what_comes_while_the_thread_writes_does_not_keep_it_writing():
     log.append(6)
     goes_on.set()
     log.kernel.calls.get(timeout=60)()
-    assert log.kernel.begun == 0  # with a long one among them, what was held is the thread's, in order
+    assert log.kernel.started == 0  # if one of the held items is long, the thread writes them all in order
     log.thread_rests()
-    assert [index for index, _ in log.told] == [1, 2, 3, 4, 5, 6]
+    assert [index for index, _ in log.results] == [1, 2, 3, 4, 5, 6]
     log.append(7)
-    assert log.kernel.begun >= 1
+    assert log.kernel.started >= 1
     log.writer.close()
-    assert [index for index, _ in log.told] == [1, 2, 3, 4, 5, 6, 7]
+    assert [index for index, _ in log.results] == [1, 2, 3, 4, 5, 6, 7]
 
 
-def test_what_is_held_while_the_thread_writes_is_one_short_group_afterwards():
+def test_held_appends_become_one_short_group():
     log = Log()
     thread_writes, goes_on = log.slow_thread()
     log.writer._enqueue((entries(2, 1), None))
@@ -169,13 +169,13 @@ def test_what_is_held_while_the_thread_writes_is_one_short_group_afterwards():
         log.append(index)
     goes_on.set()
     log.kernel.calls.get(timeout=60)()
-    assert log.kernel.begun == 1
+    assert log.kernel.started == 1
     log.kernel.wait()
-    assert [index for index, _ in log.told] == [1, 3, 4, 5]
+    assert [index for index, _ in log.results] == [1, 3, 4, 5]
     log.writer.close()
 
 
-def test_a_long_group_that_comes_while_the_thread_writes_does_not_wait_for_the_loop():
+def test_long_group_is_queued_directly_while_thread_writes():
     log, written = Log(), threading.Event()
     thread_writes, goes_on = log.slow_thread()
     log.append(2, size=SHORT_BYTES)
@@ -186,7 +186,7 @@ def test_a_long_group_that_comes_while_the_thread_writes_does_not_wait_for_the_l
     log.writer.close()
 
 
-def test_a_command_does_not_overtake_what_is_held_while_the_thread_writes():
+def test_command_does_not_overtake_held_appends():
     log = Log()
     thread_writes, goes_on = log.slow_thread()
     log.append(2, size=SHORT_BYTES)
@@ -198,8 +198,8 @@ def test_a_command_does_not_overtake_what_is_held_while_the_thread_writes():
     assert [segment.first_index for segment in log.writer.segments] == [1, 4]
 
 
-def test_word_that_the_thread_rests_begins_nothing_if_it_comes_while_somebody_writes():
-    """The loop may hear of it late."""
+def test_stale_idle_notification_is_ignored():
+    """The event loop may receive it late."""
     log = Log()
     thread_writes, goes_on = log.slow_thread()
     log.append(2, size=SHORT_BYTES)
@@ -210,14 +210,14 @@ def test_word_that_the_thread_rests_begins_nothing_if_it_comes_while_somebody_wr
     thread_rests()
     log.append(4)
     thread_rests()
-    assert (log.kernel.begun, log.writer.failed) == (1, None)
+    assert (log.kernel.started, log.writer.failed) == (1, None)
     log.kernel.wait()
     thread_rests()
-    assert (log.kernel.begun, log.on_disk()) == (2, 4)
+    assert (log.kernel.started, log.on_disk()) == (2, 4)
     log.writer.close()
 
 
-def test_what_is_held_just_as_the_thread_comes_to_rest_is_not_forgotten():
+def test_append_racing_with_idle_thread_is_not_lost():
     log = Log()
     thread_writes, goes_on = log.slow_thread()
     log.append(2, size=SHORT_BYTES)
@@ -238,27 +238,27 @@ def test_what_is_held_just_as_the_thread_comes_to_rest_is_not_forgotten():
     looked, log.writer._held = threading.Event(), HeldLate()
     log.append(3)
     log.kernel.wait()
-    assert [index for index, _ in log.told] == [1, 2, 3]
+    assert [index for index, _ in log.results] == [1, 2, 3]
     log.writer.close()
 
 
-def test_who_closes_on_another_thread_leaves_the_kernels_answer_to_the_loop():
-    log, asked = Log(), threading.Event()
+def test_close_on_another_thread_leaves_completion_to_loop():
+    log, requested = Log(), threading.Event()
 
     class Elsewhere(ManualSyncer):
-        is_completion_thread = property(lambda self: asked.set() or False)
+        is_completion_thread = property(lambda self: requested.set() or False)
 
     log.append(2)
     log.kernel.__class__ = Elsewhere
     with ThreadPoolExecutor(1) as other:
         closed = other.submit(log.writer.close)
-        assert asked.wait(60)
+        assert requested.wait(60)
         log.kernel.wait()
         closed.result(60)
-    assert log.told[-1] == (2, threading.get_ident())
+    assert log.results[-1] == (2, threading.get_ident())
 
 
-def test_a_log_whose_sync_failed_in_the_kernel_closes_its_files_by_itself():
+def test_failed_async_sync_closes_files():
     log = Log()
     log.append(2)
     log.disk.fail_at = 1
@@ -267,33 +267,33 @@ def test_a_log_whose_sync_failed_in_the_kernel_closes_its_files_by_itself():
     assert log.disk.handles == {}
 
 
-def test_a_sync_that_the_kernel_has_no_room_for_is_made_by_the_thread():
+def test_rejected_async_sync_falls_back_to_thread():
     log = Log()
     log.kernel.has_room = False
     log.append(2)
     log.append(3)
     log.thread_rests()
-    assert [index for index, _ in log.told] == [1, 2, 3]
+    assert [index for index, _ in log.results] == [1, 2, 3]
     assert log.on_disk() == 3
     log.writer.close()
-    assert log.kernel.begun == 0
+    assert log.kernel.started == 0
 
 
 def test_a_short_group_that_finds_no_space_waits_for_it_in_the_thread(monkeypatch):
     monkeypatch.setattr(disk_full, "RETRY_S", 0)
-    log, asked = Log(), []
+    log, requested = Log(), []
     log.writer.space.begin()
-    log.writer.space._free_space = lambda: (asked.append(threading.get_ident()), setattr(log.disk, "fail_at", None))
+    log.writer.space._free_space = lambda: (requested.append(threading.get_ident()), setattr(log.disk, "fail_at", None))
     log.disk.fail_with, log.disk.only, log.disk.fail_at = errno.ENOSPC, "write", log.disk.operations + 1
     log.append(2)
     log.thread_rests()
-    assert [index for index, _ in log.told] == [1, 2]
-    assert len(asked) == 1 and asked[0] != threading.get_ident()
+    assert [index for index, _ in log.results] == [1, 2]
+    assert len(requested) == 1 and requested[0] != threading.get_ident()
     assert (log.writer.failed, log.on_disk()) == (None, 2)
     log.writer.close()
 
 
-def test_void_entries_rolls_and_releases_wait_for_the_sync_under_way():
+def test_truncate_roll_and_release_wait_for_sync():
     log = Log()
     log.append(2)
     log.writer.truncate_after(1, 1)
@@ -310,16 +310,16 @@ def test_void_entries_rolls_and_releases_wait_for_the_sync_under_way():
     log.writer.close()
 
 
-def test_closing_waits_for_the_sync_under_way_and_for_what_is_held():
+def test_close_waits_for_sync_and_held_items():
     log = Log()
     log.append(2)
     log.append(3)
     log.writer.close()
-    assert [index for index, _ in log.told] == [1, 2, 3]
+    assert [index for index, _ in log.results] == [1, 2, 3]
     assert open_log(FOLDER, log.disk).log_state.last_index == 3
 
 
-def test_closing_while_the_thread_writes_ends_and_loses_nothing_that_is_held():
+def test_close_while_thread_writes_loses_nothing():
     log = Log()
     thread_writes, goes_on = log.slow_thread()
     log.append(2, size=SHORT_BYTES)
@@ -327,45 +327,45 @@ def test_closing_while_the_thread_writes_ends_and_loses_nothing_that_is_held():
     log.append(3)
     goes_on.set()
     log.writer.close()
-    assert [index for index, _ in log.told] == [1, 2, 3]
+    assert [index for index, _ in log.results] == [1, 2, 3]
     assert open_log(FOLDER, log.disk).log_state.last_index == 3
 
 
-def test_a_mistake_in_what_is_held_ends_the_log():
+def test_error_in_held_item_fails_log():
     failures = []
     log = Log()
     log.writer._on_failure = failures.append
     log.append(2)
     log.writer.append([Record(Kind.ENTRY, 1, -5)])
     log.kernel.wait()
-    assert [index for index, _ in log.told] == [1, 2]
+    assert [index for index, _ in log.results] == [1, 2]
     assert [type(failure).__name__ for failure in failures] == ["SyncFailed"]
     with pytest.raises(type(failures[0])):
         log.append(3)
     log.writer.close()
 
 
-def test_of_two_failures_the_first_one_is_told_and_nothing_is_written_after_it():
+def test_first_failure_is_reported_and_stops_writes():
     failures = []
     log = Log()
     log.writer._on_failure = failures.append
     log.writer.append(entries(2, 1), lambda: 1 / 0)
     log.append(3)
-    log.disk.only, log.disk.fail_at = "write", log.disk.operations + 2  # the note of the end, then what is held
+    log.disk.only, log.disk.fail_at = "write", log.disk.operations + 2  # the `synced` file, then the held items
     log.kernel.wait()
     operations = log.disk.operations
     log.writer.close()
     assert failures == [log.writer.failed] and "write failed" in failures[0].message
-    assert ([index for index, _ in log.told], log.disk.operations) == ([1], operations)
+    assert ([index for index, _ in log.results], log.disk.operations) == ([1], operations)
 
 
-def test_what_waits_counts_as_queued_until_it_is_on_disk():
+def test_held_bytes_count_as_queued():
     log = Log()
     for index in (2, 3, 4):
         log.append(index, size=50)
     assert log.writer.queued_bytes == 300
-    handle, ended = log.kernel.under_way
-    log.kernel.under_way = None
+    handle, ended = log.kernel.in_flight
+    log.kernel.in_flight = None
     log.disk.datasync(handle)
     ended(None)
     assert log.writer.queued_bytes == 200
@@ -373,17 +373,17 @@ def test_what_waits_counts_as_queued_until_it_is_on_disk():
     assert log.writer.queued_bytes == 0
 
 
-def test_a_close_that_does_not_wait_returns_while_the_kernel_syncs():
+def test_non_blocking_close_returns_during_sync():
     log = Log()
     log.append(2)
     log.writer.close(wait=False)
-    assert log.kernel.under_way and [index for index, _ in log.told] == [1]
+    assert log.kernel.in_flight and [index for index, _ in log.results] == [1]
     log.writer.close()
     assert log.on_disk() == 2
 
 
 def syncs_of(path, loop):
-    """The kernel's own. Only another system than Linux may lack them: there the log's thread does it all."""
+    """Real AIO syncs, which must be available on Linux."""
     syncs = open_aio_syncer(path, loop)
     if syncs is None:
         loop.close()
@@ -391,8 +391,8 @@ def syncs_of(path, loop):
     return syncs
 
 
-def test_the_kernels_own_syncs_are_told_on_the_loop(tmp_path):
-    """On a thread of its own, since a loop may run on the test's."""
+def test_aio_sync_completes_on_loop(tmp_path):
+    """Uses its own thread, since the test's thread may already have a loop."""
     with ThreadPoolExecutor(1) as threads:
         threads.submit(append_on_a_loop, tmp_path).result()
 
@@ -410,15 +410,15 @@ def append_on_a_loop(path):
     async def append(index):
         done = loop.create_future()
 
-        def told():
+        def results():
             threads.append(threading.get_ident())
             loop.call_soon_threadsafe(done.set_result, None)
 
-        writer.append(entries(index, 1), told)
+        writer.append(entries(index, 1), results)
         await done
 
     async def run():
-        syncs.wait()  # for nothing
+        syncs.wait()  # a spurious wakeup
         called = loop.create_future()
         await asyncio.to_thread(syncs.soon, lambda: called.set_result(threading.get_ident()))
         assert await called == threading.get_ident()
@@ -434,7 +434,7 @@ def append_on_a_loop(path):
     assert open_log(directory).log_state.last_index == 100
 
 
-def test_a_sync_that_fails_in_the_kernel_says_why(tmp_path):
+def test_aio_sync_reports_errno(tmp_path):
     loop = asyncio.new_event_loop()
     syncs = syncs_of(tmp_path, loop)
     if syncs is None:
@@ -454,18 +454,18 @@ def test_a_sync_that_fails_in_the_kernel_says_why(tmp_path):
     loop.close()
 
 
-class Ring:
-    """In the place of caio's Context: its answers are the test's, and what a callback raises goes nowhere, as there."""
+class FakeAioContext:
+    """A stub for caio's Context with scripted results. Like caio, it swallows exceptions from callbacks."""
 
     fileno = 0
 
     def __init__(self, answer):
         self.answer = answer
-        self.told = None
+        self.results = None
         self.unreadable = []
 
-    def set_callback(self, told):
-        self.told = told
+    def set_callback(self, results):
+        self.results = results
 
     def submit(self, operation):
         return 1
@@ -479,95 +479,97 @@ class Ring:
         if isinstance(self.answer, Exception):
             error, self.answer = self.answer, 0
             raise error
-        told, self.told = self.told, None
+        results, self.results = self.results, None
         with contextlib.suppress(Exception):
-            told(self.answer)
+            results(self.answer)
 
 
-def ring_syncs(answer, monkeypatch):
-    """The log's syncs by such a ring, and how a loop looks at it."""
+def fake_aio_syncer(answer, monkeypatch):
+    """A syncer on such a stub, and its poll callback."""
     monkeypatch.setattr(os, "set_inheritable", lambda *_: None)
     readers = []
     loop = SimpleNamespace(
-        add_reader=lambda fd, look: readers.append(look), call_soon_threadsafe=lambda call: AssertionError
+        add_reader=lambda fd, poll: readers.append(poll), call_soon_threadsafe=lambda call: AssertionError
     )
-    ring = Ring(answer)
-    syncs = AioSyncer(ring, SimpleNamespace(fdsync=lambda handle: ring), loop)
+    context = FakeAioContext(answer)
+    syncs = AioSyncer(context, SimpleNamespace(fdsync=lambda handle: context), loop)
     return syncs, readers[0]
 
 
 @pytest.mark.parametrize(
-    ("answer", "words"),
+    ("answer", "fragment"),
     [
         (-errno.EIO, "Input/output error"),
         ((1 << 64) - errno.EIO, "Input/output error"),
         (-errno.ENOSPC, "No space left"),
-        (17, "unexpected answer: 17"),
-        (1 << 70, "unexpected answer"),
-        (None, "unexpected answer: None"),
+        (17, "unexpected result: 17"),
+        (1 << 70, "unexpected result"),
+        (None, "unexpected result: None"),
         (SystemError(errno.EBADF, "Bad file descriptor"), "Bad file descriptor"),
         (RuntimeError("no context"), "no context"),
     ],
 )
-def test_whatever_the_kernel_answers_but_success_ends_the_log(answer, words, monkeypatch):
-    syncs, look = ring_syncs(answer, monkeypatch)
-    failures, told = [], []
+def test_any_aio_result_but_success_fails_log(answer, fragment, monkeypatch):
+    syncs, poll = fake_aio_syncer(answer, monkeypatch)
+    failures, results = [], []
     log = Log()
     log.writer._on_failure = failures.append
     log.writer._syncs = syncs
-    log.writer.append(entries(2, 1), lambda: told.append(2))
-    look()
-    assert [words in str(failure) for failure in failures] == [True]
-    assert told == []
-    with pytest.raises(RewindError, match=words):
+    log.writer.append(entries(2, 1), lambda: results.append(2))
+    poll()
+    assert [fragment in str(failure) for failure in failures] == [True]
+    assert results == []
+    with pytest.raises(RewindError, match=fragment):
         log.writer.append(entries(3, 1))
     log.writer.close()
 
 
-def test_a_signal_while_the_kernel_is_waited_for_is_no_failure(monkeypatch):
-    syncs, _ = ring_syncs(SystemError(errno.EINTR, "Interrupted system call"), monkeypatch)
-    told = []
-    assert syncs.begin(3, told.append)
+def test_interrupted_wait_is_retried(monkeypatch):
+    syncs, _ = fake_aio_syncer(SystemError(errno.EINTR, "Interrupted system call"), monkeypatch)
+    results = []
+    assert syncs.begin(3, results.append)
     syncs.wait()
-    assert told == [None]
+    assert results == [None]
 
 
-def test_a_wake_without_an_answer_is_passed_over_and_any_other_failure_is_told(monkeypatch):
-    syncs, look = ring_syncs(0, monkeypatch)
-    told = []
-    assert syncs.begin(3, told.append)
+def test_spurious_wakeup_is_ignored_and_poll_error_reported(monkeypatch):
+    syncs, poll = fake_aio_syncer(0, monkeypatch)
+    results = []
+    assert syncs.begin(3, results.append)
     syncs._context.unreadable = [BlockingIOError()]
-    look()
-    assert told == []
-    look()
-    assert told == [None]
-    assert syncs.begin(3, told.append)
+    poll()
+    assert results == []
+    poll()
+    assert results == [None]
+    assert syncs.begin(3, results.append)
     syncs._context.unreadable = [OSError("the eventfd is closed")]
-    look()
-    assert "the eventfd is closed" in str(told[1])
+    poll()
+    assert "the eventfd is closed" in str(results[1])
 
 
 @pytest.mark.parametrize("submit", [lambda operation: 0, lambda operation: 1 / 0])
-def test_a_sync_that_the_kernel_did_not_take_is_neither_waited_for_nor_told(submit, monkeypatch):
-    syncs, look = ring_syncs(0, monkeypatch)
-    syncs._context.submit, told = submit, []
-    assert not syncs.begin(3, told.append)
+def test_rejected_sync_has_no_completion(submit, monkeypatch):
+    syncs, poll = fake_aio_syncer(0, monkeypatch)
+    syncs._context.submit, results = submit, []
+    assert not syncs.begin(3, results.append)
     syncs.wait()
-    look()
-    assert told == []
+    poll()
+    assert results == []
 
 
 @pytest.mark.parametrize("answer", [-errno.EINVAL, ValueError("no"), OverflowError("no"), SystemError("no")])
-def test_a_file_system_on_which_the_kernels_sync_fails_has_none(answer, tmp_path, monkeypatch):
-    ring, handles = Ring(answer), []
-    operation = SimpleNamespace(fdsync=lambda handle: handles.append(handle) or ring)
-    monkeypatch.setitem(sys.modules, "caio.linux_aio", SimpleNamespace(Context=lambda size: ring, Operation=operation))
+def test_probe_failure_disables_aio(answer, tmp_path, monkeypatch):
+    context, handles = FakeAioContext(answer), []
+    operation = SimpleNamespace(fdsync=lambda handle: handles.append(handle) or context)
+    monkeypatch.setitem(
+        sys.modules, "caio.linux_aio", SimpleNamespace(Context=lambda size: context, Operation=operation)
+    )
     assert open_aio_syncer(tmp_path, SimpleNamespace()) is None
     with pytest.raises(OSError, match="Bad file descriptor"):
         os.fstat(handles[0])
 
 
-def test_where_the_kernel_has_no_syncs_the_thread_makes_them(tmp_path, monkeypatch):
+def test_missing_aio_falls_back_to_thread(tmp_path, monkeypatch):
     class Refuses:
         def __init__(self, size):
             raise SystemError(errno.EAGAIN, "too many")
@@ -578,20 +580,20 @@ def test_where_the_kernel_has_no_syncs_the_thread_makes_them(tmp_path, monkeypat
         assert open_aio_syncer(tmp_path, SimpleNamespace()) is None
 
 
-def test_a_failure_is_final_even_if_nobody_can_be_told(monkeypatch, caplog):
-    syncs, look = ring_syncs(-errno.EIO, monkeypatch)
+def test_failure_is_final_even_if_callback_raises(monkeypatch, caplog):
+    syncs, poll = fake_aio_syncer(-errno.EIO, monkeypatch)
     log = Log()
     log.writer._on_failure = lambda error: 1 / 0
     log.writer._syncs = syncs
     log.writer.append(entries(2, 1))
     log.writer.append(entries(3, 1))
-    look()
+    poll()
     assert isinstance(log.writer.failed, SyncFailed)
-    assert caplog.messages[-1] == "nobody could be told that the log has failed"
+    assert caplog.records[-1].exc_info[0] is ZeroDivisionError
     log.writer.close()
 
 
-def test_a_mistake_where_the_loop_goes_on_with_what_was_held_ends_the_log():
+def test_error_while_resuming_held_items_fails_log():
     failures = []
     log = Log()
     thread_writes, goes_on = log.slow_thread()
@@ -606,7 +608,7 @@ def test_a_mistake_where_the_loop_goes_on_with_what_was_held_ends_the_log():
     log.writer.close()
 
 
-def test_the_longest_sync_since_the_last_question_is_told_also_while_it_lasts():
+def test_longest_sync_includes_one_in_flight():
     now = [100.0]
     times = SyncTimer(lambda: now[0])
     assert times.longest_s() == 0.0

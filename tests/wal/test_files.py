@@ -1,4 +1,4 @@
-"""The files of the log on a real disk."""
+"""The WAL's file operations on a real disk."""
 
 import errno
 import os
@@ -12,7 +12,7 @@ from rewinddb.wal.files import OsFiles, fatal_error, read_all, write_all, write_
 from tests.wal.lossy_disk import FOLDER, LossyDisk
 
 
-def test_a_file_that_is_closed_is_not_open_any_more(tmp_path):
+def test_close_releases_descriptor(tmp_path):
     files = OsFiles()
     handle = files.open(tmp_path / "log", writable=True, create=True)
     assert os.fstat(handle)
@@ -21,7 +21,7 @@ def test_a_file_that_is_closed_is_not_open_any_more(tmp_path):
         os.fstat(handle)
 
 
-def test_a_file_is_made_and_written_only_if_that_was_asked_for_and_is_not_for_everybody(tmp_path):
+def test_open_flags_and_permissions(tmp_path):
     files, directory = OsFiles(), tmp_path / "data" / "log"
     for _ in range(2):
         files.make_directory(directory)
@@ -52,7 +52,7 @@ def test_syncs_reach_the_system(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("most", [1, 3, 6, 100])
-def test_all_is_written_and_read_however_little_the_system_takes_at_once(most):
+def test_short_reads_and_writes_are_continued(most):
     disk = LossyDisk(short_writes=most)
     pread = disk.pread
     disk.pread = lambda handle, size, offset: pread(handle, min(size, most), offset)
@@ -66,14 +66,14 @@ def test_all_is_written_and_read_however_little_the_system_takes_at_once(most):
 
 
 @pytest.mark.parametrize(
-    ("error", "kind", "words", "hint"),
+    ("error", "kind", "fragment", "hint"),
     [
         (OSError(errno.ENOSPC, "No space"), DiskFull, "cannot grow: No space.", "Free space"),
         (OSError(errno.EIO, "Bad disk"), SyncFailed, "could not be written: Bad disk.", "What is on disk is unknown"),
         (OSError("no number"), SyncFailed, "could not be written: no number.", "What is on disk is unknown"),
     ],
 )
-def test_a_failure_says_where_why_and_what_to_do(error, kind, words, hint):
+def test_fatal_error_has_path_cause_and_hint(error, kind, fragment, hint):
     final = fatal_error(error, FOLDER)
-    assert (type(final), final.message) == (kind, f"The log in {FOLDER} {words}")
+    assert (type(final), final.message) == (kind, f"The log in {FOLDER} {fragment}")
     assert final.hint.startswith(hint)

@@ -1,4 +1,4 @@
-"""What `log show` and `log verify` say about a log, whole, damaged, or being written."""
+"""`log show` and `log verify` on an intact, damaged or live log."""
 
 import json
 
@@ -50,9 +50,9 @@ def directory(tmp_path):
     return directory
 
 
-def test_one_dict_per_effect_with_names_as_they_were(directory):
-    told = list(describe(directory))
-    assert [(line["index"], line["kind"], line["table"], line["key"], line["bytes"]) for line in told] == [
+def test_one_dict_per_effect_with_historical_names(directory):
+    rows = list(describe(directory))
+    assert [(line["index"], line["kind"], line["table"], line["key"], line["bytes"]) for line in rows] == [
         (1, "leader", None, None, 0),
         (2, "create_database", None, None, 0),
         (2, "create_table", "shop.orders", None, 0),
@@ -64,13 +64,13 @@ def test_one_dict_per_effect_with_names_as_they_were(directory):
         (6, "put_system", None, "bob", 0),
         (7, "membership", None, None, 1),
     ]
-    assert told[1]["detail"] == {"fields": ["db-uuid", "shop"]}
-    assert {line["time"] for line in told} == {None, "2023-11-14T22:13:20.123+00:00"}
-    assert {line["raft_term"] for line in told} == {2}
-    assert "secret" not in json.dumps(told)
+    assert rows[1]["detail"] == {"fields": ["db-uuid", "shop"]}
+    assert {line["time"] for line in rows} == {None, "2023-11-14T22:13:20.123+00:00"}
+    assert {line["raft_term"] for line in rows} == {2}
+    assert "secret" not in json.dumps(rows)
 
 
-def test_a_part_of_the_log_still_knows_the_names_from_before(directory):
+def test_partial_listing_resolves_earlier_names(directory):
     assert [(line["index"], line["table"]) for line in describe(directory, from_index=5, limit=1)] == [
         (5, "shop.sales")
     ]
@@ -95,7 +95,7 @@ def test_show_prints_a_line_per_effect_or_one_json_document(directory):
 
 
 def log_of(directory, *payloads):
-    """A log with an entry for each payload; None begins a new file."""
+    """A log with one entry per payload. None starts a new segment."""
     writer, index = LogWriter(open_log(directory)), 0
     writer.start()
     for payload in payloads:
@@ -108,7 +108,7 @@ def log_of(directory, *payloads):
     return directory
 
 
-def test_names_are_those_of_the_moment_and_can_be_read_in_any_language(tmp_path):
+def test_names_are_historical_and_unescaped(tmp_path):
     directory = log_of(
         tmp_path / "läden",
         batch(
@@ -144,7 +144,7 @@ def test_names_are_those_of_the_moment_and_can_be_read_in_any_language(tmp_path)
     assert str(directory) in show.verify(directory, as_json=True)[1]
 
 
-def test_verify_tells_what_each_file_holds(tmp_path):
+def test_verify_reports_each_segment(tmp_path):
     directory = log_of(tmp_path, b"", b"", None, b"")
     report = verify(directory)
     assert [(each["first_index"], each["last_index"], each["records"]) for each in report["segments"]] == [
@@ -156,7 +156,7 @@ def test_verify_tells_what_each_file_holds(tmp_path):
         f"{first['file']}: 3 records, {first['bytes']} bytes",
         f"{second['file']}: 2 records, {second['bytes']} bytes",
         f"2 segments, entries 1 to 3, 5 records, {first['bytes'] + second['bytes']} bytes",
-        "The log is whole.",
+        "The log is intact.",
     ]
 
 
@@ -172,7 +172,7 @@ def test_verify_names_a_file_that_cannot_be_read_and_counts_the_others(tmp_path)
 
 
 class Moved(OsFiles):
-    """Files of which some are gone when they are to be opened."""
+    """A file system on which some files disappear before they are opened."""
 
     def __init__(self, gone, error=FileNotFoundError):
         self.gone = gone
@@ -186,14 +186,14 @@ class Moved(OsFiles):
         return super().open(path, writable=writable, create=create)
 
 
-def test_a_log_of_which_a_file_is_released_meanwhile_is_read_anew(directory):
-    for error in (FileNotFoundError, Corrupt):  # one that is used again meanwhile looks damaged
+def test_scan_is_retried_after_concurrent_release(directory):
+    for error in (FileNotFoundError, Corrupt):  # a concurrently recycled file looks damaged
         assert scan(directory, Moved(3, error)).log_state.last_index == 7
     with pytest.raises(FileNotFoundError):
         scan(directory, Moved(gone=1000))
 
 
-def test_verify_says_that_a_log_is_whole(directory):
+def test_verify_accepts_intact_log(directory):
     report = verify(directory)
     assert (report["first_index"], report["last_index"], report["problems"]) == (1, 7, [])
     assert len(report["segments"]) > 1
@@ -201,7 +201,7 @@ def test_verify_says_that_a_log_is_whole(directory):
         assert report[figure] == sum(segment[figure] for segment in report["segments"]) > 0
     is_whole, text = show.verify(directory, as_json=False)
     assert is_whole
-    assert text.endswith("The log is whole.")
+    assert text.endswith("The log is intact.")
     assert json.loads(show.verify(directory, as_json=True)[1]) == report
 
 
@@ -214,7 +214,7 @@ def test_verify_names_damage_and_reading_refuses_it(directory):
     assert not is_whole
     assert path.name in text
     assert "offset 0" in text
-    assert text.endswith("The log is not whole.")
+    assert text.endswith("The log is damaged.")
     report = verify(directory)
     assert (report["first_index"], report["last_index"]) == (None, None)
     assert [each["file"] for each in report["segments"]] == sorted(each.name for each in directory.glob("*.wal"))
@@ -241,7 +241,7 @@ def test_keys_of_every_kind_are_shown(tmp_path):
     assert len(list(show.show(directory, as_json=False))) == 1 + len(keys)
 
 
-def test_verify_notices_a_lost_end(directory):
+def test_verify_detects_lost_tail(directory):
     path = max(directory.glob("*.wal"))
     with path.open("r+b") as file:
         file.truncate(verify(directory)["segments"][-1]["bytes"] - 3)
@@ -249,18 +249,18 @@ def test_verify_notices_a_lost_end(directory):
     assert (is_whole, path.name in text, "were on disk" in text) == (False, True, True)
 
 
-def test_verify_calls_a_torn_tail_by_its_name_and_leaves_it(directory):
+def test_verify_reports_torn_tail_without_repair(directory):
     (directory / SYNCED_NAME).unlink()
     path = max(directory.glob("*.wal"))
     content = path.read_bytes().rstrip(b"\0")[:-3]
     path.write_bytes(content)
     is_whole, text = show.verify(directory, as_json=False)
     assert is_whole
-    assert f"cut short ({path.name}, offset" in text
+    assert f"({path.name}, offset" in text
     assert path.read_bytes() == content
 
 
-def test_verify_says_what_is_missing(directory, tmp_path):
+def test_verify_reports_missing_files(directory, tmp_path):
     names = sorted(path.name for path in directory.glob("*.wal"))
     (directory / names[1]).unlink()
     is_whole, text = show.verify(directory, as_json=False)
@@ -277,8 +277,8 @@ def test_an_open_log_can_be_shown_while_it_is_written(tmp_path):
     for index in range(1, 40):
         writer.append([Record(RecordKind.ENTRY, 1, index, BATCHES[1])])
         if index % 10 == 0:
-            told = [line["index"] for line in describe(directory)]
-            assert told == sorted(told)
+            rows = [line["index"] for line in describe(directory)]
+            assert rows == sorted(rows)
             assert verify(directory)["problems"] == []
     writer.close()
     assert max(line["index"] for line in describe(directory)) == 39

@@ -1,4 +1,4 @@
-"""What records come to: entries that count, their raft_terms, and refusals of what does not follow."""
+"""`LogState`: the valid entries and terms after a sequence of records, and rejection of inconsistent ones."""
 
 import random
 
@@ -33,7 +33,7 @@ HEAD = Record(Kind.SEGMENT, 0, 0)
         [HEAD, Record(9, 0, 1)],
     ],
 )
-def test_what_does_not_follow_is_refused(records):
+def test_inconsistent_record_is_rejected(records):
     with pytest.raises(Corrupt):
         charted(*records)
 
@@ -44,7 +44,7 @@ def test_a_log_may_begin_with_any_segment():
     assert (log_state.terms.term(70), log_state.terms.term(71)) == (3, 4)
 
 
-def test_a_truncation_below_the_first_segment_that_is_left_moves_the_beginning():
+def test_truncation_before_first_segment_moves_start():
     log_state = charted(Record(Kind.SEGMENT, 3, 70), Record(Kind.TRUNCATE, 2, 60), Record(Kind.ENTRY, 4, 61))
     assert (log_state.first_index, log_state.last_index, log_state.terms.term(60), log_state.terms.term(61)) == (
         61,
@@ -54,7 +54,7 @@ def test_a_truncation_below_the_first_segment_that_is_left_moves_the_beginning()
     )
 
 
-def test_changes_of_the_membership_are_known_up_to_where_the_log_was_cut():
+def test_truncation_drops_conf_change_indexes():
     changes = [Record(Kind.CONF_ENTRY, 1, index) for index in (1, 2, 3)]
     assert charted(HEAD, *changes, Record(Kind.TRUNCATE, 1, 2)).conf_change_indexes == [1, 2]
 
@@ -70,7 +70,7 @@ def test_a_repeated_configuration_is_kept_once():
 
 
 @given(st.lists(st.tuples(st.integers(1, 9), st.integers(0, 2), st.integers(0, 5)), max_size=12), st.integers(0, 40))
-def test_terms_are_those_of_the_entries_that_are_left(steps, released):
+def test_terms_follow_truncation_and_release(steps, released):
     runs, terms, raft_term = TermRuns(0, 0), [0], 0
     for count, newer, back in steps:
         if back:
@@ -88,7 +88,7 @@ def test_terms_are_those_of_the_entries_that_are_left(steps, released):
 
 
 def test_small_entries_share_an_anchor():
-    """Else the places of a long log would take much of the memory."""
+    """Otherwise the index of a long log would use much memory."""
     entry_map = EntryMap()
     for index in range(100_000):
         entry_map.note(index, 1, index * 100)
@@ -114,7 +114,7 @@ def test_the_first_entry_after_a_truncation_is_always_an_anchor():
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_a_chart_is_what_a_list_of_the_entries_that_count_comes_to(seed):
+def test_state_matches_list_model(seed):
     rng, log_state = random.Random(seed), charted(Record(Kind.SEGMENT, 1, 20))
     before, entries, places, raft_term = Record(Kind.SEGMENT, 1, 20), [], {}, 1
     for place in range(1, 80):
@@ -127,7 +127,7 @@ def test_a_chart_is_what_a_list_of_the_entries_that_count_comes_to(seed):
         elif what < 0.9:
             del entries[rng.randint(0, len(entries)) :]
             record = [before, *entries][-1]._replace(kind=Kind.TRUNCATE)
-        else:  # a snapshot, or a cut in a segment that is gone
+        else:  # a snapshot, or a truncation into a released segment
             kind, step = rng.choice([(Kind.RESTART, 0), (Kind.RESTART, 5), (Kind.TRUNCATE, -1)])
             before = record = Record(kind, raft_term, before.log_index + step)
             entries = []
@@ -140,7 +140,7 @@ def test_a_chart_is_what_a_list_of_the_entries_that_count_comes_to(seed):
         assert log_state.map.anchors(0, 100) == [places[each.log_index] for each in entries]
 
 
-def test_the_newest_hard_state_counts_and_a_configuration_replaces_those_from_its_index_on():
+def test_newest_hard_state_and_configuration_win():
     votes = [Record(Kind.HARD_STATE, raft_term, 0) for raft_term in (1, 2)]
     members = [Record(Kind.CONF_STATE, 0, index) for index in (2, 4, 8, 3)]
     log_state = charted(HEAD, *votes, *members)
@@ -149,7 +149,7 @@ def test_the_newest_hard_state_counts_and_a_configuration_replaces_those_from_it
     assert (new.first_index, new.last_index, new.last_term, new.terms.runs(0, 9)) == (1, 0, 0, [(0, 0)])
 
 
-def test_the_runs_of_a_range_cover_it_and_no_more():
+def test_term_runs_cover_exactly_the_range():
     runs = TermRuns(2, 1)
     for index, raft_term in enumerate([1, 1, 3, 3, 4, 7], 3):
         runs.note(index, raft_term)

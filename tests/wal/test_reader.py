@@ -1,4 +1,4 @@
-"""Opening a log after whatever may have happened to it: a prefix with all that was acknowledged, or a refusal."""
+"""WAL recovery returns a prefix with every acknowledged record, or refuses to open."""
 
 import itertools
 import os
@@ -17,11 +17,12 @@ from rewinddb.wal import reader
 from rewinddb.wal.files import OsFiles
 from rewinddb.wal.log_state import EntryMap
 from rewinddb.wal.reader import EntryReader, decode_file, open_log
-from rewinddb.wal.record import HEADER_BYTES, Kind, Record, decode, encode_all
+from rewinddb.wal.record import HEADER_BYTES, Kind, Record, decode
 from rewinddb.wal.segment import FORMAT_VERSION, segment_name
 from rewinddb.wal.synced_end import NAME as SYNCED_NAME
 from rewinddb.wal.writer import LogWriter
 from tests.example_counts import examples
+from tests.wal.groups import encode_all
 from tests.wal.log_session import LogSession, state_after
 from tests.wal.lossy_disk import FOLDER, PAGE, LossyDisk
 
@@ -39,8 +40,8 @@ steps = st.lists(
 )
 
 
-class Life:
-    """Plays steps on one session; every payload is unique, so a dead record that comes back is seen."""
+class Workload:
+    """Runs steps on one session. Payloads are unique, so a resurrected record is detected."""
 
     def __init__(self, session, number):
         self.session = session
@@ -88,7 +89,7 @@ class Life:
 
 
 def may_be(found, session, records):
-    """Whether `found` holds what was acknowledged, maybe more records, maybe less what was released."""
+    """Whether `found` has all acknowledged records that were not released. It may have more."""
     state = (session.first_index, session.entries)
     possible = [state, *(state := state_after(state, record) for record in records)]
     released_before, first = session.writer.segments[0].first_index if session.writer.segments else 0, found.first_index
@@ -99,12 +100,12 @@ def may_be(found, session, records):
 
 
 def play(disk, number, script, rng, fail_after):
-    """One life: `script` until the disk fails, then a power cut or not; gives the disk as it is found afterwards."""
+    """Runs `script` until the disk fails, optionally cuts the power, and returns the resulting disk."""
     session = LogSession(disk, rng.choice([6000, 30_000]), has_kernel=rng.random() < 0.5)
-    life = Life(session, number)
+    workload = Workload(session, number)
     disk.fail_at = disk.operations + fail_after
     for step in script:
-        if not life.play(step):
+        if not workload.play(step):
             break
     disk.fail_at = None
     has_power = rng.random() < 0.3
@@ -112,9 +113,9 @@ def play(disk, number, script, rng, fail_after):
     disk = disk.after_restart(rng) if has_power else disk.after_power_loss(rng)
     found = LogSession(disk)
     found.end()
-    assert may_be(found, session, life.unacknowledged)
+    assert may_be(found, session, workload.unacknowledged)
     assert found.opened.log_state.last_index == max(found.entries, default=found.first_index - 1)
-    disk = disk.after_power_loss(rng)  # what was found is there for good
+    disk = disk.after_power_loss(rng)  # recovered records must never be lost later
     again = LogSession(disk)
     again.end()
     assert (again.first_index, again.entries, again.opened.broken) == (found.first_index, found.entries, [])
@@ -148,15 +149,15 @@ SCRIPT = [
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
-def test_a_power_cut_at_every_operation_of_a_life_with_recycled_files(seed):
+def test_power_loss_at_every_operation_with_recycled_files(seed):
     for fail_after in range(1, 110):
         rng = random.Random(seed * 1000 + fail_after)
         disk = play(LossyDisk(), 0, SCRIPT, rng, fail_after)
         play(disk, 1, SCRIPT[:3], rng, rng.randint(1, 20))
 
 
-def test_what_a_failed_sync_left_in_memory_is_written_anew_before_it_is_believed():
-    """Else it is gone with the next power cut, and takes with it what was acknowledged behind it."""
+def test_last_group_is_rewritten_after_failed_sync():
+    """Otherwise the next power loss discards it, along with the acknowledged records after it."""
     disk = LossyDisk()
     session = LogSession(disk, 1 << 20)
     assert session.append([Record(Kind.ENTRY, 1, 1, b"a" * 20_000)])
@@ -174,7 +175,7 @@ def test_what_a_failed_sync_left_in_memory_is_written_anew_before_it_is_believed
 
 @pytest.fixture
 def log(tmp_path):
-    """A small log on the real disk: (folder, entries by index, last group's first offset)."""
+    """A small log on the real disk: (directory, entries by index, start offset of the last group)."""
     directory = tmp_path / "log"
     opened = open_log(directory)
     writer = LogWriter(opened, segment_bytes=900)
@@ -206,7 +207,7 @@ def last_segment(directory):
 
 
 @pytest.mark.slow
-def test_a_log_of_earlier_versions_cut_at_every_byte_of_its_last_segment_is_a_prefix(log):
+def test_old_format_log_truncated_anywhere_recovers_prefix(log):
     (log / SYNCED_NAME).unlink()
     all_indexes, opened = indexes(log)
     last = opened.segments[-1]
@@ -239,10 +240,8 @@ def test_a_torn_tail_is_kept_as_a_broken_file_and_new_entries_follow(log, caplog
         f"{path.stem}-{reopened.segments[-1].end:08x}.broken",
     ]
     assert b"20.20." in reopened.broken[0].read_bytes()
-    assert caplog.messages == [
-        f"cut a torn tail from the log: file {path.name}, offset {reopened.segments[-1].end};"
-        f" the bytes are kept in {reopened.broken[0].name}"
-    ]
+    [warning] = caplog.records
+    assert warning.args == (path.name, reopened.segments[-1].end, reopened.broken[-1].name)
     writer = LogWriter(reopened, segment_bytes=900)
     writer.start()
     writer.append([Record(Kind.ENTRY, 2, 20, b"20." * 20)])
@@ -251,7 +250,7 @@ def test_a_torn_tail_is_kept_as_a_broken_file_and_new_entries_follow(log, caplog
 
 
 @pytest.mark.slow
-def test_every_flipped_byte_before_the_last_group_is_refused_with_its_place(log):
+def test_flipped_byte_before_last_group_is_rejected_with_offset(log):
     _, opened = indexes(log)
     last = opened.segments[-1]
     for segment in opened.segments:
@@ -294,24 +293,24 @@ def test_a_segment_of_another_log_is_refused(log, tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("head", "words", "hint"),
+    ("head", "fragment", "hint"),
     [
         (
             msgpack.packb((FORMAT_VERSION + 1, "new")),
             f"format {FORMAT_VERSION + 1}; this version reads",
             "that wrote it",
         ),
-        (msgpack.packb((FORMAT_VERSION, b"id")), "no segment head", ""),
-        (b"\xc1", "no segment head", ""),
+        (msgpack.packb((FORMAT_VERSION, b"id")), "segment header", ""),
+        (b"\xc1", "segment header", ""),
     ],
 )
-def test_a_log_that_another_version_wrote_is_refused_with_what_to_do(head, words, hint):
+def test_unknown_format_version_is_rejected(head, fragment, hint):
     disk = LossyDisk()
     path = FOLDER / segment_name(1, 1)
     handle = disk.open(path, writable=True, create=True)
     disk.pwrite(handle, encode_all([Record(Kind.SEGMENT, 0, 0, head)], 1, 0), 0)
     disk.close(handle)
-    with pytest.raises(Corrupt, match=words) as caught:
+    with pytest.raises(Corrupt, match=fragment) as caught:
         open_log(FOLDER, disk)
     assert path.name in caught.value.message
     assert hint in caught.value.hint
@@ -331,8 +330,8 @@ def test_a_segment_under_another_name_is_refused(log):
         open_log(log)
 
 
-def test_a_torn_end_before_a_segment_that_was_never_begun_is_refused(log):
-    """The next one is begun once all before it is on disk."""
+def test_torn_tail_before_empty_segment_is_rejected(log):
+    """A segment is created only after everything before it is synced."""
     (log / SYNCED_NAME).unlink()
     newest = last_segment(log)
     end = open_log(log).segments[-1].end
@@ -343,7 +342,7 @@ def test_a_torn_end_before_a_segment_that_was_never_begun_is_refused(log):
         open_log(log)
 
 
-def test_entries_that_do_not_follow_each_other_are_refused_with_their_place():
+def test_non_contiguous_entries_are_rejected_with_offset():
     session = LogSession(LossyDisk())
     session.append([Record(Kind.ENTRY, 1, 1, b"one"), Record(Kind.ENTRY, 1, 3, b"three")])
     session.writer.close()
@@ -361,8 +360,8 @@ def test_a_truncated_middle_segment_is_refused(log):
         open_log(log)
 
 
-def test_a_regular_end_proves_that_the_last_group_was_synced():
-    """After it, damage in what was written last is not taken for a torn tail, also without the note of the end."""
+def test_clean_shutdown_proves_last_group_was_synced():
+    """Damage in the last write is then not mistaken for a torn tail, even without the `synced` file."""
     disk = LossyDisk()
     session = LogSession(disk)
     session.append([Record(Kind.ENTRY, 1, 1, b"one"), Record(Kind.HARD_STATE, 1, 1, bytes(8))])
@@ -389,15 +388,15 @@ def cut(content, end):
     return content[:end]
 
 
-def overwrite_with_an_older_life(content, end):
-    """A file that is used again held records of an earlier segment."""
+def overwrite_with_recycled_contents(content, end):
+    """A recycled file held records of an earlier segment."""
     return content[:end] + encode_all([Record(Kind.ENTRY, 1, 7, b"older" * 300)], 9_999, 0)[: len(content) - end]
 
 
-@pytest.mark.parametrize("lose", [zero, cut, overwrite_with_an_older_life])
+@pytest.mark.parametrize("lose", [zero, cut, overwrite_with_recycled_contents])
 @pytest.mark.parametrize("is_killed", [True, False])
-def test_an_end_that_was_acknowledged_and_is_lost_is_refused(lose, is_killed):
-    """From the boundary of any record on, and from the middle of one: nothing in the log itself can tell."""
+def test_lost_acknowledged_tail_is_rejected(lose, is_killed):
+    """Whether it starts at a record boundary or inside a record, the log alone cannot reveal the loss."""
     session = LogSession(LossyDisk())
     for index in range(1, 30):
         assert session.append([Record(Kind.ENTRY, 1, index, f"{index}.".encode() * 40)])
@@ -428,7 +427,7 @@ def test_an_end_that_was_acknowledged_and_is_lost_is_refused(lose, is_killed):
         assert "restore from a backup" in caught.value.hint
 
 
-def test_a_newest_segment_that_is_gone_is_refused_and_one_file_less_opens_the_rest(log):
+def test_missing_last_segment_is_rejected_until_synced_file_is_removed(log):
     newest = last_segment(log)
     newest.unlink()
     with pytest.raises(Corrupt, match=f"no segment {newest.name[:8]}") as caught:
@@ -442,15 +441,15 @@ def test_a_newest_segment_that_is_gone_is_refused_and_one_file_less_opens_the_re
     assert indexes(log)[0] == []
 
 
-def test_a_log_of_which_only_the_note_of_its_end_is_left_is_not_taken_for_a_new_one(log):
+def test_synced_file_without_segments_is_rejected(log):
     for path in log.glob("*.wal"):
         path.unlink()
     with pytest.raises(Corrupt, match="has no segment"):
         open_log(log)
 
 
-def test_a_copy_whose_log_was_copied_first_is_read_as_it_is_and_one_that_is_damaged_is_refused(log, tmp_path):
-    """Who copies the folder of a server that runs gets the files of several moments."""
+def test_live_copy_opens_unless_damaged(log, tmp_path):
+    """A copy of a running server's directory has files from different times."""
     copy = tmp_path / "copy"
     shutil.copytree(log, copy)
     newest = last_segment(copy)
@@ -464,12 +463,12 @@ def test_a_copy_whose_log_was_copied_first_is_read_as_it_is_and_one_that_is_dama
 
 
 @pytest.mark.parametrize("content", [b"", bytes(12), b"damaged, too"])
-def test_a_lost_note_of_the_end_is_no_reason_to_refuse_the_log(log, content):
+def test_missing_synced_file_is_tolerated(log, content):
     (log / SYNCED_NAME).write_bytes(content)
     assert indexes(log)[0] == list(range(1, 21))
 
 
-def test_a_last_segment_that_was_never_begun_is_dropped(log):
+def test_empty_last_segment_is_dropped(log):
     found, _ = indexes(log)
     (log / "000000ff-0000000000000015.wal").write_bytes(b"")
     with pytest.raises(Corrupt, match="has no segment"):
@@ -482,21 +481,21 @@ def test_a_last_segment_that_was_never_begun_is_dropped(log):
     assert not empty.exists()
 
 
-def test_what_is_left_of_a_segment_that_was_never_begun_is_kept_as_a_broken_file(log):
-    """Its number is taken again, and its records must not be found then."""
+def test_partial_first_group_is_kept_as_broken_file(log):
+    """The segment number is reused, and the old records must not reappear."""
     found, opened = indexes(log)
     number = opened.segments[-1].number + 1
-    begun = log / segment_name(number, 21)
+    started = log / segment_name(number, 21)
     group = encode_all([Record(Kind.SEGMENT, 1, 20, b"head"), Record(Kind.HARD_STATE, 1, 20, bytes(8))], number, 0)
-    begun.write_bytes(bytes(HEADER_BYTES) + group[HEADER_BYTES:])
+    started.write_bytes(bytes(HEADER_BYTES) + group[HEADER_BYTES:])
     again, opened = indexes(log)
     assert again == found
     [broken] = opened.broken
-    assert (broken, begun.exists()) == (begun.with_suffix(".broken"), False)
+    assert (broken, started.exists()) == (started.with_suffix(".broken"), False)
     assert broken.read_bytes()[HEADER_BYTES:] == group[HEADER_BYTES:]
 
 
-def test_an_entry_in_the_place_of_another_is_not_given_out():
+def test_entry_at_wrong_position_is_not_returned():
     session = LogSession(LossyDisk())
     session.append([Record(Kind.ENTRY, 1, index, b"x") for index in (1, 2, 3)])
     [anchor] = session.writer.entry_map.anchors(1, 9)
@@ -507,7 +506,7 @@ def test_an_entry_in_the_place_of_another_is_not_given_out():
     session.end()
 
 
-def test_what_was_dropped_does_not_come_back_with_a_power_cut():
+def test_dropped_segment_stays_dropped_after_power_loss():
     session = LogSession(LossyDisk())
     session.append([Record(Kind.ENTRY, 1, 1, b"one")])
     session.end()
@@ -520,13 +519,13 @@ def test_what_was_dropped_does_not_come_back_with_a_power_cut():
 
 
 class NothingKept(random.Random):
-    """Dice of a power cut that keeps only what was synced."""
+    """An RNG that makes a power loss keep only synced data."""
 
     def choice(self, shares):
         return 0.0
 
 
-def test_a_power_cut_while_a_torn_tail_is_cut_leaves_its_bytes_in_one_file_or_the_other(log):
+def test_power_loss_during_tail_repair_keeps_its_bytes(log):
     (log / SYNCED_NAME).unlink()
     last = open_log(log).segments[-1]
     content = last.path.read_bytes()[: last.end - 5]
@@ -548,7 +547,7 @@ def test_a_power_cut_while_a_torn_tail_is_cut_leaves_its_bytes_in_one_file_or_th
     assert left.contents(last.path.name) == content[:begin].ljust(len(content), b"\0")
 
 
-def test_names_that_the_process_before_did_not_sync_are_durable_once_the_log_is_open(log):
+def test_open_syncs_directory_entries(log):
     disk = LossyDisk.holding(log)
     del disk.durable_files[last_segment(log).name]
     open_log(FOLDER, disk)
@@ -556,7 +555,7 @@ def test_names_that_the_process_before_did_not_sync_are_durable_once_the_log_is_
 
 
 @pytest.mark.parametrize("chunk_bytes", [PAGE, 1 << 20])
-def test_whenever_what_a_failed_sync_left_goes_out_of_memory_only_what_is_on_disk_is_believed(chunk_bytes, monkeypatch):
+def test_eviction_after_failed_sync_exposes_only_disk_contents(chunk_bytes, monkeypatch):
     monkeypatch.setattr(reader, "_SCAN_BYTES", chunk_bytes)
     found = set()
     for reads in itertools.count():
@@ -583,8 +582,8 @@ def test_whenever_what_a_failed_sync_left_goes_out_of_memory_only_what_is_on_dis
     assert found == {2, 3}
 
 
-def test_a_whole_log_is_opened_piece_by_piece_and_only_its_last_group_is_written(monkeypatch):
-    """A start takes memory for a piece or the largest entry, not for a segment."""
+def test_open_reads_in_chunks_and_rewrites_only_last_group(monkeypatch):
+    """Startup needs memory for one chunk or the largest entry, not for a segment."""
     monkeypatch.setattr(reader, "_SCAN_BYTES", PAGE)
     session = LogSession(LossyDisk(), 100_000)
     for index, size in enumerate([1000] * 30 + [9000] + [1000] * 30, 1):
@@ -601,22 +600,22 @@ def test_a_whole_log_is_opened_piece_by_piece_and_only_its_last_group_is_written
     assert PAGE <= sum(written) <= 2 * PAGE
 
 
-def test_to_read_a_few_entries_costs_little_of_a_long_log():
+def test_small_read_touches_little_of_long_log():
     session = LogSession(LossyDisk(), 1 << 20)
     written = [Record(Kind.ENTRY, 1, index, b"x" * 1000) for index in range(1, 601)]
     session.append(written)
     disk, read, pread = session.files, [], session.files.pread
     disk.pread = lambda handle, size, offset: read.append(size) or pread(handle, size, offset)
     entries = session.writer.reader()
-    for low, high, max_bytes, most_reads in ((400, 402, 1 << 30, 1), (400, 601, 2000, 1), (1, 601, 1 << 30, 20)):
+    for low, high, max_bytes, max_reads in ((400, 402, 1 << 30, 1), (400, 601, 2000, 1), (1, 601, 1 << 30, 20)):
         read.clear()
         assert entries.read(low, high, max_bytes) == written[low - 1 : high - 1][: max_bytes // 1000]
-        assert len(read) <= most_reads and max(read) <= 64 << 10
+        assert len(read) <= max_reads and max(read) <= 64 << 10
     session.end()
 
 
 @pytest.mark.parametrize("number", [1, 2])
-def test_an_only_segment_without_records_is_a_new_log_only_if_there_never_was_one_before_it(number):
+def test_sole_empty_segment_must_be_the_first(number):
     disk = LossyDisk()
     disk.close(disk.open(FOLDER / segment_name(number, 1), writable=True, create=True))
     if number == 1:
@@ -632,7 +631,7 @@ def test_an_unreadable_folder_is_an_error_with_a_hint(tmp_path):
         open_log(tmp_path / "log")
 
 
-def test_the_real_files_do_what_the_port_says(tmp_path):
+def test_os_files_implement_the_interface(tmp_path):
     files = OsFiles()
     path = tmp_path / "x"
     handle = files.open(path, writable=True, create=True)
@@ -654,19 +653,19 @@ def test_the_real_files_do_what_the_port_says(tmp_path):
     st.sampled_from(["whole", "cut", "zeros", "cut and zeros", "flipped", "leftover"]),
     st.data(),
 )
-def test_a_segment_read_in_pieces_is_what_it_is_as_a_whole(groups, chunk_bytes, fate, data):
+def test_chunked_decode_matches_whole_decode(groups, chunk_bytes, outcome, data):
     stored = b""
     for number, sizes in enumerate(groups):
         records = [Record(Kind.ENTRY, 1, number, bytes([7]) * size) for size in sizes]
         stored += encode_all(records, 5, len(stored))
-    if "cut" in fate:
+    if "cut" in outcome:
         stored = stored[: data.draw(st.integers(0, len(stored)))]
-    if fate == "flipped" and stored:
+    if outcome == "flipped" and stored:
         at = data.draw(st.integers(0, len(stored) - 1))
         stored = stored[:at] + bytes([stored[at] ^ 64]) + stored[at + 1 :]
-    if fate != "whole":
+    if outcome != "whole":
         stored += bytes(data.draw(st.integers(0, 2000)))
-    if fate == "leftover":
+    if outcome == "leftover":
         stored += encode_all([Record(Kind.ENTRY, 1, 99, b"late")], 5, data.draw(st.sampled_from([0, len(stored)])))
     disk = LossyDisk()
     handle = disk.open(FOLDER / "segment", writable=True, create=True)

@@ -1,10 +1,11 @@
-"""The record format: what was written comes back, and every other run of bytes is told for what it is."""
+"""The record format: round trips, and classification of torn and corrupted bytes."""
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rewinddb.wal.record import HEADER_BYTES, MAGIC, Kind, Record, StopReason, decode, decode_prefix, encode, encode_all
+from rewinddb.wal.record import HEADER_BYTES, MAGIC, Kind, Record, StopReason, decode, decode_prefix, encode
+from tests.wal.groups import encode_all
 
 numbers = st.integers(0, 2**64 - 1)
 payloads = st.one_of(st.binary(max_size=60), st.just(MAGIC * 3), st.binary(max_size=3).map(lambda part: part * 2000))
@@ -26,7 +27,7 @@ def flat(groups):
 
 
 @given(groups, st.integers(0, 2**32 - 1))
-def test_what_was_written_comes_back(groups, segment):
+def test_records_round_trip(groups, segment):
     data, _ = written(segment, groups)
     decoded = decode(data, segment)
     assert (decoded.records, decoded.valid_end, decoded.stop_reason) == (flat(groups), len(data), StopReason.END)
@@ -34,14 +35,14 @@ def test_what_was_written_comes_back(groups, segment):
 
 
 @given(groups, st.integers(HEADER_BYTES, 9000))
-def test_zeros_behind_a_log_are_its_end(groups, zeros):
+def test_zeros_mark_end_of_log(groups, zeros):
     data, _ = written(7, groups)
     decoded = decode(data + bytes(zeros), 7)
     assert (decoded.records, decoded.valid_end, decoded.stop_reason) == (flat(groups), len(data), StopReason.ZERO_FILL)
 
 
 @given(groups, st.data())
-def test_a_log_cut_anywhere_gives_a_prefix(groups, data):
+def test_truncation_anywhere_gives_prefix(groups, data):
     content, _ = written(7, groups)
     cut = data.draw(st.integers(0, len(content)))
     decoded = decode(content[:cut], 7)
@@ -69,8 +70,8 @@ def test_a_flipped_bit_is_damage_if_and_only_if_a_later_group_follows(groups, da
 
 
 @given(groups, groups)
-def test_records_of_another_segment_are_not_of_this_one(old, new):
-    """What a recycled file held before stands behind what it holds now."""
+def test_records_of_another_segment_are_ignored(old, new):
+    """The old contents of a recycled file follow its current records."""
     before, _ = written(3, old)
     now, _ = written(4, new)
     content = now + bytes(HEADER_BYTES) + before[len(now) + HEADER_BYTES :]
@@ -84,7 +85,7 @@ def test_a_recycled_file_that_was_not_written_yet_holds_nothing():
     assert (decoded.records, decoded.valid_end, decoded.stop_reason) == ([], 0, StopReason.TORN)
 
 
-def test_the_rest_of_a_torn_group_behind_zeros_is_a_torn_tail():
+def test_group_remainder_after_zeros_is_torn_tail():
     first = encode(Record(Kind.ENTRY, 1, 1, b"one"), 7, 0)
     group = len(first)
     torn = encode_all([Record(Kind.ENTRY, 1, 2, b"x" * 5000), Record(Kind.ENTRY, 1, 3, b"three")], 7, group)
@@ -105,13 +106,13 @@ def test_zeros_over_synced_records_are_damage():
     )
 
 
-def test_a_length_beyond_the_data_asks_for_no_memory():
+def test_oversized_length_allocates_nothing():
     data = bytearray(encode(Record(Kind.ENTRY, 1, 1, b"one"), 7, 0))
     data[8:12] = b"\xff\xff\xff\xff"
     assert decode(bytes(data), 7).stop_reason is StopReason.TORN
 
 
-def test_a_run_says_how_much_more_the_next_record_needs():
+def test_decode_prefix_reports_next_record_size():
     data = encode(Record(Kind.ENTRY, 1, 1, b"one"), 7, 0) + encode(Record(Kind.ENTRY, 1, 2, b"x" * 900), 7, 0)
     found, offsets, end, needed = decode_prefix(data[:200], 7)
     assert ([record.log_index for record in found], offsets, end, needed) == ([1], [0], 43, HEADER_BYTES + 900)
@@ -120,7 +121,7 @@ def test_a_run_says_how_much_more_the_next_record_needs():
     assert decode_prefix(data[:-1] + b"y", 7)[2:] == (43, 0)
 
 
-def test_without_payloads_only_entries_lose_theirs():
+def test_only_entry_payloads_are_dropped():
     written = [Record(kind, 1, 1, b"payload") for kind in Kind]
     found = decode(encode_all(written, 7, 0), 7, keep_payloads=False).records
     assert [record.kind for record in found if not record.payload] == [Kind.ENTRY, Kind.CONF_ENTRY, Kind.CONF_ENTRY_V2]
@@ -144,13 +145,13 @@ VOTE = Record(Kind.HARD_STATE, 1, 1, b"vote")
         (MAGIC + encode(VOTE, 7, BEHIND), StopReason.DAMAGED),
         (encode(VOTE, 7, BAD), StopReason.TORN),
         (encode(VOTE, 7, 0), StopReason.TORN),
-        (encode(VOTE, 7, BEHIND + 1), StopReason.ZERO_FILL),  # no write begins behind its own record
+        (encode(VOTE, 7, BEHIND + 1), StopReason.ZERO_FILL),  # a group cannot start after its own record
         (encode(VOTE, 6, BEHIND), StopReason.ZERO_FILL),
         (encode(VOTE, 7, BEHIND)[:-1], StopReason.ZERO_FILL),
         (encode(VOTE, 7, BEHIND)[:-1] + b"?", StopReason.ZERO_FILL),
         (encode(VOTE, 7, BEHIND)[: HEADER_BYTES - 1], StopReason.ZERO_FILL),
     ],
 )
-def test_behind_zeros_only_a_whole_record_of_this_segment_means_anything(behind, stop_reason):
+def test_only_valid_records_after_zeros_matter(behind, stop_reason):
     decoded = decode(FIRST + bytes(50) + behind, 7)
     assert (decoded.valid_end, decoded.stop_reason) == (BAD, stop_reason)

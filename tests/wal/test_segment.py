@@ -1,4 +1,4 @@
-"""Names of segments, their first record, and where the zeros behind a group end: other versions read the same."""
+"""Segment names, headers and padding, which must stay compatible with other versions."""
 
 import pytest
 
@@ -7,7 +7,7 @@ from rewinddb.wal.record import HEADER_BYTES, Kind, Record
 from rewinddb.wal.segment import SegmentHeader, decode_header, is_spare, page_end, parse_name, segment_name, spare_name
 
 
-def test_a_name_says_the_number_and_the_first_entry():
+def test_name_has_number_and_first_index():
     assert segment_name(26, 4095) == "0000001a-0000000000000fff.wal"
     assert parse_name("0000001a-0000000000000fff.wal") == (26, 4095)
     assert spare_name(26) == "spare-0000001a.wal"
@@ -16,12 +16,12 @@ def test_a_name_says_the_number_and_the_first_entry():
     assert [is_spare(name) for name in others] == [True, False, False, False]
 
 
-def test_zeros_end_with_the_first_page_that_has_room_for_a_header_of_them():
+def test_padding_ends_at_first_page_with_room_for_header():
     ends = [0, 1, 4096 - HEADER_BYTES, 4097 - HEADER_BYTES, 4096, 8192 - HEADER_BYTES, 8193 - HEADER_BYTES]
     assert [page_end(end) for end in ends] == [4096, 4096, 4096, 8192, 8192, 8192, 12288]
 
 
-def test_the_first_record_is_stored_as_ever_and_no_other_kind_is_taken_for_it():
+def test_header_format_is_stable():
     head = SegmentHeader(b"id", 5, 7)
     assert head.encode() == b"\x94\x01\xc4\x02id\x05\x07"
     assert decode_header(Record(Kind.SEGMENT, 0, 0, head.encode()), "a file") == head

@@ -1,4 +1,4 @@
-"""The note of how far the log was synced: what it tells, when it is not believed, and that its failures are told."""
+"""The `synced` file: its contents, when it is ignored, and logging of its failures."""
 
 import errno
 import os
@@ -13,7 +13,7 @@ from tests.wal.lossy_disk import FOLDER, LossyDisk
 
 
 class ReadOnly(OsFiles):
-    """As a disk that was mounted to be looked at."""
+    """A disk that is mounted read-only."""
 
     def open(self, path, *, writable, create=False):
         if writable or create:
@@ -23,7 +23,7 @@ class ReadOnly(OsFiles):
 
 @pytest.fixture
 def directory(tmp_path):
-    """Its note says that segment 2 was on disk up to offset 500."""
+    """A disk whose `synced` file records offset 500 of segment 2."""
     directory = tmp_path / "log"
     directory.mkdir()
     note = SyncedEndFile(OsFiles(), directory)
@@ -34,24 +34,24 @@ def directory(tmp_path):
     return directory
 
 
-def test_it_tells_what_was_noted_last_and_nothing_where_there_is_none(directory, tmp_path, caplog):
+def test_returns_last_position_or_none(directory, tmp_path, caplog):
     assert read_synced_end(ReadOnly(), directory) == SyncedEnd(segment=2, offset=500)
     assert read_synced_end(ReadOnly(), tmp_path) is None
     assert not caplog.records
 
 
-def test_one_that_is_damaged_tells_nothing_and_that_is_said(directory, caplog):
+def test_damaged_file_is_ignored_with_warning(directory, caplog):
     whole = (directory / NAME).read_bytes()
     flipped = [whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :] for at in range(len(whole))]
     for content in [*flipped, *(whole[:size] for size in range(5, len(whole)))]:
         caplog.clear()
         (directory / NAME).write_bytes(content)
         assert read_synced_end(ReadOnly(), directory) is None
-        assert caplog.messages == [f"{directory / NAME} is damaged, so nothing tells whether the log's end is lost"]
+        assert [(record.levelname, record.args) for record in caplog.records] == [("WARNING", (directory / NAME,))]
 
 
 @pytest.mark.parametrize("size", [0, 4, 20])
-def test_one_that_never_reached_the_disk_is_no_damage(directory, caplog, size):
+def test_unwritten_file_is_not_damage(directory, caplog, size):
     (directory / NAME).write_bytes(bytes(size))
     assert read_synced_end(ReadOnly(), directory) is None
     assert not caplog.records
@@ -67,8 +67,8 @@ def test_one_that_never_reached_the_disk_is_no_damage(directory, caplog, size):
         ({1: 101, 3: 101}, False),
     ],
 )
-def test_a_copy_is_believed_only_if_its_segment_was_copied_after_it(directory, tmp_path, changed, is_believed):
-    """changed: when each segment was written; the note was at 100. The original is believed whatever the times."""
+def test_copy_is_trusted_only_if_segment_is_newer(directory, tmp_path, changed, is_believed):
+    """`changed` has each segment's modification time; the `synced` file's is 100. The original is always trusted."""
     copy = shutil.copytree(directory, tmp_path / "copy")
     for each in (directory, copy):
         os.utime(each / NAME, (100, 100))
@@ -80,15 +80,15 @@ def test_a_copy_is_believed_only_if_its_segment_was_copied_after_it(directory, t
     assert read_synced_end(ReadOnly(), directory) == (2, 500)
 
 
-def test_failures_are_told_once_each_time_that_they_begin(caplog):
+def test_each_run_of_failures_is_logged_once(caplog):
     disk = LossyDisk()
-    note, told = SyncedEndFile(disk, FOLDER), []
+    note, results = SyncedEndFile(disk, FOLDER), []
     note.sync()  # there is nothing to sync yet
     for offset, fails in enumerate([True, True, False, True, True, False]):
         disk.fail_at = 1 if fails else None
         note.note(1, offset)
-        told.append(len(caplog.records))
+        results.append(len(caplog.records))
     note.close()
-    assert told == [1, 1, 1, 2, 2, 2]
+    assert results == [1, 1, 1, 2, 2, 2]
     assert caplog.messages[0].startswith(f"{FOLDER / NAME} cannot be written")
     assert read_synced_end(disk, FOLDER) == (1, 5)

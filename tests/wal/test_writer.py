@@ -1,4 +1,4 @@
-"""The writer's thread: groups, segments, recycled files, readers beside it, and failures that are final."""
+"""The writer thread: group commit, segments, recycling, concurrent readers and fatal failures."""
 
 import errno
 import itertools
@@ -27,7 +27,7 @@ def entries(first, count, raft_term=1, size=100):
     return [Record(Kind.ENTRY, raft_term, index, f"{index}:".encode() * size) for index in range(first, first + count)]
 
 
-def test_what_is_queued_before_the_thread_runs_is_one_group_in_order():
+def test_records_queued_before_start_form_one_group():
     disk = LossyDisk()
     opened = open_log(FOLDER, disk)
     writer = LogWriter(opened, files=disk)
@@ -38,7 +38,7 @@ def test_what_is_queued_before_the_thread_runs_is_one_group_in_order():
     writer.start()
     assert done.wait(60)
     assert order == list(range(1, 51))
-    assert writer.synced_groups == 2  # the segment's head, and all entries
+    assert writer.synced_groups == 2  # the segment header, and all entries
     assert writer.queued_bytes == 0
     writer.close()
     assert [record.log_index for record in writer.reader().read(1, 52, 1 << 30)] == list(range(1, 52))
@@ -58,7 +58,7 @@ def test_a_log_grows_over_segments_and_reads_back():
 
 
 def test_a_growing_file_is_filled_with_zeros_a_step_ahead():
-    """Syncs of a file that grows cost more, so few groups make it grow, and the others write no more than they hold."""
+    """Syncing a growing file costs more, so few groups grow it, and the others write only their own pages."""
     session = LogSession(LossyDisk(), segment_bytes=GROW_BYTES * 3 // 2)
     [sizes, written], pwrite = [[], [0]], session.files.pwrite
 
@@ -84,7 +84,7 @@ def test_an_entry_larger_than_a_segment_has_one_to_itself():
     assert LogSession(session.files).entries == session.entries
 
 
-def test_a_released_file_is_used_again_and_its_old_records_stay_dead():
+def test_recycled_file_hides_old_records():
     session = LogSession(LossyDisk())
     for index in range(1, 40):
         session.append(entries(index, 1, size=200))
@@ -105,7 +105,7 @@ def test_a_released_file_is_used_again_and_its_old_records_stay_dead():
     again.end()
 
 
-def test_a_file_of_another_size_is_not_kept_for_later():
+def test_oversized_file_is_not_recycled():
     session = LogSession(LossyDisk())
     for index, size in enumerate((10, 9000, 10, 10), 1):
         session.append(entries(index, 1, size=size))
@@ -115,7 +115,7 @@ def test_a_file_of_another_size_is_not_kept_for_later():
     session.end()
 
 
-def test_who_wants_released_files_gets_them_and_they_are_not_used_again():
+def test_retained_files_are_not_recycled():
     disk, taken = LossyDisk(), []
 
     def take(segment):
@@ -153,7 +153,7 @@ def test_a_recycled_file_is_overwritten_in_whole_pages():
     assert all(end % PAGE == 0 or end == SEGMENT_BYTES for end in writes)
 
 
-def test_release_keeps_what_is_asked_for_and_the_open_segment():
+def test_release_keeps_needed_and_open_segments():
     session = LogSession(LossyDisk())
     for index in range(1, 40):
         session.append(entries(index, 1))
@@ -177,7 +177,7 @@ def test_roll_begins_a_segment_unless_the_open_one_is_empty():
     session.end()
 
 
-def test_a_roll_may_be_the_first_thing_that_is_asked_of_a_new_log():
+def test_roll_on_new_log():
     disk = LossyDisk()
     writer = LogWriter(open_log(FOLDER, disk), files=disk)
     writer.start()
@@ -187,7 +187,7 @@ def test_a_roll_may_be_the_first_thing_that_is_asked_of_a_new_log():
     assert (len(writer.segments), open_log(FOLDER, disk).log_state.last_index) == (1, 2)
 
 
-def test_a_log_of_which_all_entries_were_released_goes_on():
+def test_append_after_releasing_everything():
     session = LogSession(LossyDisk())
     session.append(entries(1, 3))
     session.writer.roll()
@@ -198,7 +198,7 @@ def test_a_log_of_which_all_entries_were_released_goes_on():
     session.end()
 
 
-def test_void_entries_are_not_read_back():
+def test_truncated_entries_are_not_read_back():
     session = LogSession(LossyDisk(), segment_bytes=100_000)
     session.append(entries(1, 10))
     session.writer.truncate_after(4, 1)
@@ -240,8 +240,8 @@ def test_a_range_over_any_number_of_files_is_read_whole():
 
 
 @pytest.mark.parametrize("sizes", [(100, 100, 100), (60_000, 60_000, 60_000), (100, 100_000, 100)])
-def test_entries_of_any_size_are_read_back_also_the_last_one(sizes):
-    """They are read in pieces, which a large one does not fit into."""
+def test_entries_of_any_size_are_read_back(sizes):
+    """A large entry does not fit in one read chunk."""
     session = LogSession(LossyDisk(), segment_bytes=1 << 20)
     written = [entry for index, size in enumerate(sizes, 1) for entry in entries(index, 1, size=size)]
     for record in written:
@@ -250,7 +250,7 @@ def test_entries_of_any_size_are_read_back_also_the_last_one(sizes):
     session.end()
 
 
-def test_what_is_damaged_while_the_log_is_open_is_not_read():
+def test_corruption_while_open_is_detected():
     session = LogSession(LossyDisk(), segment_bytes=1 << 20)
     session.append(entries(1, 5))
     reader, [segment] = session.writer.reader(), session.writer.segments
@@ -267,7 +267,7 @@ def test_what_is_damaged_while_the_log_is_open_is_not_read():
     session.end()
 
 
-def test_spare_files_give_their_space_back_when_it_is_asked_for():
+def test_drop_spares_frees_space():
     session = LogSession(LossyDisk())
     for index in range(1, 40):
         session.append(entries(index, 1, size=200))
@@ -320,7 +320,7 @@ def test_another_thread_reads_while_the_log_is_written():
         ("sync folder", errno.EIO, SyncFailed),
     ],
 )
-def test_a_failure_is_final_and_told_once(kind, code, error, caplog):
+def test_failure_is_final_and_reported_once(kind, code, error, caplog):
     disk = LossyDisk()
     disk.only, disk.fail_with = kind, code
     session = LogSession(disk)
@@ -341,7 +341,7 @@ def test_a_failure_is_final_and_told_once(kind, code, error, caplog):
     assert {n: e for n, e in LogSession(disk).entries.items() if n < index} == session.entries
 
 
-def test_a_mistake_in_the_thread_stops_it_like_a_failed_sync(caplog):
+def test_thread_exception_is_fatal(caplog):
     session = LogSession(LossyDisk())
     assert not session.append([Record(Kind.ENTRY, 1, -5)])
     [failure] = session.failures
@@ -351,7 +351,7 @@ def test_a_mistake_in_the_thread_stops_it_like_a_failed_sync(caplog):
     session.end()
 
 
-def test_a_full_disk_is_waited_for_once_the_log_may_and_what_it_releases_makes_room():
+def test_full_disk_waits_and_release_frees_space():
     disk, done = LossyDisk(), threading.Event()
     writer = LogWriter(open_log(FOLDER, disk), files=disk, segment_bytes=5000, max_spares=2)
     writer.start()
@@ -363,7 +363,7 @@ def test_a_full_disk_is_waited_for_once_the_log_may_and_what_it_releases_makes_r
     disk.fail_with, disk.fail_at, disk.only = errno.ENOSPC, disk.operations + 1, "write"
     removed, remove = [], disk.remove
     disk.remove = lambda path: (removed.append(path), remove(path), setattr(disk, "fail_at", None))
-    writer.append(entries(6, 1, size=4000), done.set)  # finds no space, and what is released comes behind it
+    writer.append(entries(6, 1, size=4000), done.set)  # finds no space, with the release queued behind it
     writer.release_before(4)
     assert done.wait(60)
     assert (writer.failed, writer.space.is_waiting, len(removed)) == (None, False, 3)
@@ -371,7 +371,7 @@ def test_a_full_disk_is_waited_for_once_the_log_may_and_what_it_releases_makes_r
     assert open_log(FOLDER, disk).log_state.last_index == 6
 
 
-def test_a_log_that_waits_for_space_can_be_closed_and_says_what_it_lacks():
+def test_close_while_waiting_for_space_reports_disk_full():
     disk, failures = LossyDisk(), []
     writer = LogWriter(open_log(FOLDER, disk), files=disk, on_failure=failures.append)
     writer.start()
@@ -382,7 +382,7 @@ def test_a_log_that_waits_for_space_can_be_closed_and_says_what_it_lacks():
     assert [type(failure) for failure in failures] == [DiskFull]
 
 
-def test_a_log_takes_no_space_that_is_for_somebody_else():
+def test_log_yields_free_space_to_engine():
     disk, done, is_asked, needs = LossyDisk(), threading.Event(), threading.Event(), [True]
     writer = LogWriter(open_log(FOLDER, disk), files=disk)
     writer.start()
@@ -395,7 +395,7 @@ def test_a_log_takes_no_space_that_is_for_somebody_else():
     writer.close()
 
 
-def test_a_log_that_is_closed_writes_what_it_held_back_for_somebody_else():
+def test_close_writes_despite_yielding_to_engine():
     disk, is_asked, failures = LossyDisk(), threading.Event(), []
     writer = LogWriter(open_log(FOLDER, disk), files=disk, on_failure=failures.append)
     writer.start()
@@ -408,29 +408,29 @@ def test_a_log_that_is_closed_writes_what_it_held_back_for_somebody_else():
 
 
 @pytest.mark.parametrize(("code", "error"), [(errno.EIO, SyncFailed), (errno.EROFS, DiskFull)])
-def test_a_log_that_may_wait_for_space_waits_for_nothing_else(code, error):
-    disk, failures, told = LossyDisk(), [], threading.Event()
-    writer = LogWriter(open_log(FOLDER, disk), files=disk, on_failure=lambda e: (failures.append(e), told.set()))
+def test_only_disk_full_errors_are_retried(code, error):
+    disk, failures, results = LossyDisk(), [], threading.Event()
+    writer = LogWriter(open_log(FOLDER, disk), files=disk, on_failure=lambda e: (failures.append(e), results.set()))
     writer.start()
     writer.space.begin()
     disk.fail_with, disk.fail_at, disk.only = code, 1, "write"
     writer.append(entries(1, 1))
-    assert told.wait(60)
+    assert results.wait(60)
     assert ([type(failure) for failure in failures], writer.space.is_waiting) == ([error], False)
     writer.close()
 
 
-def test_a_disk_that_takes_no_bytes_ends_the_log():
+def test_zero_byte_write_is_fatal():
     session = LogSession(LossyDisk())
     session.append(entries(1, 1))
     session.files.pwrite = lambda handle, data, offset: 0
     assert not session.append(entries(2, 1))
-    assert "took no bytes" in str(session.failures[0])
+    assert isinstance(session.failures[0], SyncFailed)
     session.end()
 
 
-def test_a_log_goes_on_though_nothing_can_be_noted_of_its_end(caplog):
-    """What is lost is a safeguard, which is told once."""
+def test_synced_file_failure_is_not_fatal(caplog):
+    """Only a safeguard is lost, which is logged once."""
     session = LogSession(LossyDisk())
     disk, pwrite, datasync = session.files, session.files.pwrite, session.files.datasync
 
@@ -440,7 +440,7 @@ def test_a_log_goes_on_though_nothing_can_be_noted_of_its_end(caplog):
         return call(handle, *rest)
 
     def warnings():
-        return caplog.text.count("a lost end of the log might not be noticed")
+        return sum(record.levelname == "WARNING" for record in caplog.records)
 
     disk.pwrite = lambda *given: unless_it_is_the_note(pwrite, *given)
     for index in range(1, 4):
@@ -454,7 +454,7 @@ def test_a_log_goes_on_though_nothing_can_be_noted_of_its_end(caplog):
     assert max(LogSession(disk).entries) == 3
 
 
-def test_a_log_without_anything_to_remember_ends_without_a_failure():
+def test_log_without_hard_state_closes_cleanly():
     session = LogSession(LossyDisk())
     session.append(entries(1, 2))
     assert session.end() == []
@@ -462,7 +462,7 @@ def test_a_log_without_anything_to_remember_ends_without_a_failure():
     assert (sorted(again.entries), again.end()) == ([1, 2], [])
 
 
-def test_who_waits_for_space_says_so_until_there_is_some(caplog):
+def test_waiting_flag_is_set_until_space_is_free(caplog):
     seen, pauses, answers = [], [], [errno.ENOSPC, errno.EDQUOT, None]
 
     def write():
@@ -477,22 +477,22 @@ def test_who_waits_for_space_says_so_until_there_is_some(caplog):
     assert waits.retry(write) == "written"
     assert (seen, waits.is_waiting, pauses) == ([True, True], False, [disk_full.RETRY_S] * 2)
     assert waits.retry(lambda: "at once") == "at once"
-    assert caplog.messages == [
-        f"the log in {FOLDER} waits for free space on its disk",
-        f"the log in {FOLDER} has free space again, and goes on",
+    assert [(record.levelname, record.args) for record in caplog.records] == [
+        ("ERROR", (FOLDER,)),
+        ("WARNING", (FOLDER,)),
     ]
 
 
-def test_a_power_cut_after_an_orderly_end_leaves_what_tells_how_far_the_log_was_synced():
+def test_synced_file_is_durable_after_close():
     session = LogSession(LossyDisk())
     session.append([Record(Kind.HARD_STATE, 1, 0, b"state"), *entries(1, 5)])
     session.end()
-    told = session.files.contents(SYNCED_NAME)
+    results = session.files.contents(SYNCED_NAME)
     for seed in range(5):
-        assert session.files.after_power_loss(random.Random(seed)).contents(SYNCED_NAME) == told
+        assert session.files.after_power_loss(random.Random(seed)).contents(SYNCED_NAME) == results
 
 
-def test_a_file_that_begins_after_a_truncation_begins_with_what_follows_that():
+def test_segment_after_truncation_starts_at_next_index():
     session = LogSession(LossyDisk())
     session.append(entries(1, 10))
     session.append([Record(Kind.TRUNCATE, 1, 5, b"")])
@@ -503,8 +503,8 @@ def test_a_file_that_begins_after_a_truncation_begins_with_what_follows_that():
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_at_any_time_the_open_log_gives_back_just_what_counts(seed, monkeypatch):
-    """After appends, truncations, snapshots and releases, in files of which each has several anchors."""
+def test_open_log_matches_model(seed, monkeypatch):
+    """After appends, truncations, snapshots and releases, with several anchors per segment."""
     monkeypatch.setattr("rewinddb.wal.log_state._ANCHOR_EVERY_BYTES", 1500)
     rng, session = random.Random(seed), LogSession(LossyDisk())
     writer, terms = session.writer, {0: 0}
@@ -535,7 +535,7 @@ def test_at_any_time_the_open_log_gives_back_just_what_counts(seed, monkeypatch)
 
 
 @pytest.mark.parametrize("gone_by", ["release", "snapshot"])
-def test_entries_that_are_gone_are_not_read(gone_by):
+def test_released_entries_are_not_read(gone_by):
     session = LogSession(LossyDisk())
     session.append(entries(1, 3))
     session.writer.roll()
@@ -549,7 +549,7 @@ def test_entries_that_are_gone_are_not_read(gone_by):
     session.end()
 
 
-def test_each_segment_begins_with_the_newest_vote_and_members_also_of_an_earlier_life(monkeypatch):
+def test_segment_header_carries_state_across_restarts(monkeypatch):
     monkeypatch.setattr(writer_module, "time", SimpleNamespace(time_ns=lambda: 1_700_000_000_123_456_789))
     states = [
         Record(kind, 1, index, b"%d" % index) for index in (1, 2, 3) for kind in (Kind.HARD_STATE, Kind.CONF_STATE)
@@ -564,14 +564,14 @@ def test_each_segment_begins_with_the_newest_vote_and_members_also_of_an_earlier
     second.writer.roll()
     second.end()
     oldest, *later = second.writer.segments
-    begun = [decode(disk.contents(segment.path.name), segment.number).records for segment in (oldest, *later)]
-    assert [records[1:3] for records in begun[1:]] == [states[2:4], states[4:]]
-    assert [decode_header(records[0], "") for records in begun] == [
+    started = [decode(disk.contents(segment.path.name), segment.number).records for segment in (oldest, *later)]
+    assert [records[1:3] for records in started[1:]] == [states[2:4], states[4:]]
+    assert [decode_header(records[0], "") for records in started] == [
         (first.writer.log_id, 1_700_000_000_123, end) for end in (0, oldest.end, later[0].end)
     ]
 
 
-def test_spare_files_of_an_earlier_life_are_used_again():
+def test_spares_survive_restart():
     session = LogSession(LossyDisk())
     for index in (1, 2):
         session.append(entries(index, 1))
@@ -598,7 +598,7 @@ def test_a_log_to_which_nothing_was_appended_stays_as_it_was():
 
 
 @pytest.mark.parametrize("kind", ["write", "create"])
-def test_whichever_step_finds_no_space_is_made_again_and_nothing_is_lost(kind, monkeypatch):
+def test_every_step_is_retried_on_full_disk(kind, monkeypatch):
     monkeypatch.setattr(disk_full, "RETRY_S", 0)
 
     class FullOnce(LossyDisk):
@@ -625,7 +625,7 @@ def test_whichever_step_finds_no_space_is_made_again_and_nothing_is_lost(kind, m
     assert step > 3
 
 
-def test_the_time_of_each_sync_is_taken():
+def test_each_sync_is_timed():
     session, now = LogSession(LossyDisk()), [0]
     session.writer.sync_times = SyncTimer(lambda: now[0])
     datasync = session.files.datasync
@@ -637,7 +637,7 @@ def test_the_time_of_each_sync_is_taken():
     session.end()
 
 
-def test_who_is_told_on_the_writers_thread_may_close_the_log():
+def test_callback_on_writer_thread_may_close_log():
     disk, closed = LossyDisk(), threading.Event()
     writer = LogWriter(open_log(FOLDER, disk), files=disk)
     writer.append(entries(1, 1), lambda: (writer.close(), closed.set()))
@@ -647,7 +647,7 @@ def test_who_is_told_on_the_writers_thread_may_close_the_log():
     assert (writer.failed, open_log(FOLDER, disk).log_state.last_index) == (None, 1)
 
 
-def test_a_file_that_cannot_be_closed_is_told_and_loses_nothing(caplog):
+def test_close_error_is_logged_and_loses_nothing(caplog):
     session = LogSession(LossyDisk())
     session.append(entries(1, 2))
     disk, close = session.files, session.files.close
@@ -669,7 +669,7 @@ def test_a_log_whose_thread_was_never_started_can_be_closed():
     assert disk.files == {}
 
 
-def test_a_short_group_costs_one_sync_and_a_page_or_two_also_after_a_restart_or_a_truncation():
+def test_short_group_costs_one_sync_and_few_pages():
     first = LogSession(LossyDisk(), 100_000)
     first.append(entries(1, 3))
     first.end()
@@ -686,7 +686,7 @@ def test_a_short_group_costs_one_sync_and_a_page_or_two_also_after_a_restart_or_
 
 
 def test_each_removal_of_a_segment_is_durable_before_the_next_one():
-    """A power cut might keep the later one alone, which leaves a gap."""
+    """A power loss might otherwise keep only the later removal, leaving a gap."""
     session = LogSession(LossyDisk())
     for index in range(1, 5):
         session.append(entries(index, 1))

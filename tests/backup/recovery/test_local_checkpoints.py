@@ -33,6 +33,7 @@ from rewinddb.storage.rocks import RocksEngine
 from rewinddb.wal.segment import parse_name
 from tests.backup.random_history import SETTINGS, History
 from tests.backup.recovery.test_row_chunks import rows_in
+from tests.storage.scans import index_entries
 
 
 def nothing(*told: Any) -> None:
@@ -109,7 +110,7 @@ def test_every_target_matches_model(tmp_path: Path, seed: int) -> None:
             assert dict(machine.store.scan(table_id)) == table.rows
             assert machine.store.count(table_id) == rebuilt.counts[table_id] == len(table.rows)
             for index_id in table.indexes.values():
-                assert sorted(key for _, key in machine.store.scan_index(index_id)) == sorted(table.rows)
+                assert sorted(key for _, key in index_entries(machine.store, index_id)) == sorted(table.rows)
         machine.close()
     history.close()
 

@@ -58,12 +58,12 @@ functions = st.one_of(
 
 
 @given(functions)
-def test_an_index_function_comes_back(function: FunctionBlob) -> None:
+def test_index_function_round_trips(function: FunctionBlob) -> None:
     assert decode_index_function(encode_index_function(function)) == function
 
 
 @given(functions)
-def test_a_write_hook_comes_back(function: FunctionBlob) -> None:
+def test_write_hook_round_trips(function: FunctionBlob) -> None:
     hook = FunctionBlob(
         **{name: getattr(function, name) for name in function.__slots__ if name not in ("multi", "geo")}
     )
@@ -82,7 +82,7 @@ def test_a_changed_byte_never_breaks_the_reader(function: FunctionBlob, place: i
 
 
 @given(functions)
-def test_every_cut_is_refused(function: FunctionBlob) -> None:
+def test_every_truncation_is_rejected(function: FunctionBlob) -> None:
     blob = encode_index_function(function)
     for size in range(0, len(blob), 7):
         with pytest.raises(UnfitArchive):
@@ -279,7 +279,7 @@ def test_hostile_blobs_are_refused(blob: bytes) -> None:
         decode_index_function(blob)
 
 
-def test_deep_functions_come_back() -> None:
+def test_deep_functions_round_trip() -> None:
     function = decode_index_function(stored(nested(250)))
     assert decode_index_function(encode_index_function(function)) == function
 
@@ -290,7 +290,7 @@ def test_a_deep_json_text_is_refused_before_it_is_walked() -> None:
         decode_index_function(blob)
 
 
-def test_the_words_of_rethinkdb() -> None:
+def test_errors_match_rethinkdb() -> None:
     with pytest.raises(UnfitArchive, match=r"^Cannot create an sindex except from a reql_index_function returned from"):
         decode_index_function(b"garbage")
     with pytest.raises(UnfitArchive, match=r"^Binary blob passed to index create could not be interpreted as a"):

@@ -1,4 +1,4 @@
-"""The digits of doubles, found by short cuts, are those that the plain algorithm finds."""
+"""The optimized Grisu2 gives the same digits as the reference implementation."""
 
 from __future__ import annotations
 

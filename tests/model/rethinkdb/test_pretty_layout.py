@@ -1,4 +1,4 @@
-"""The layout, by the examples RethinkDB tests its own with."""
+"""The layout algorithm, on the examples from RethinkDB's tests."""
 
 from __future__ import annotations
 

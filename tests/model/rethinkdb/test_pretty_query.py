@@ -1,4 +1,4 @@
-"""The text of stored functions: RethinkDB's recorded answers, its layout rules, its oddities."""
+"""Pretty-printing stored functions, against RethinkDB's recorded output."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def names(number: int) -> str:
 
 
 def blob(function: Callable[..., Any], **options: bool) -> FunctionBlob:
-    """What a Python function becomes, its variables numbered from 1 as in a fresh process."""
+    """Converts a Python function to a term, numbering variables from 1 as in a fresh process."""
     Func.lock.acquire()
     Func.nextVarId = 1
     Func.lock.release()

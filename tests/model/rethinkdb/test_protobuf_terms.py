@@ -1,4 +1,4 @@
-"""Functions of indexes in the protocol buffers of RethinkDB 1.16 to 2.1."""
+"""Index functions in the protocol buffer format of RethinkDB 1.16 to 2.1."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def datum(value: Any) -> bytes:
 
 
 def term(tree: list[Any]) -> bytes:
-    """A term `[type, arguments, options, 0]` as a protocol buffer, with the backtrace that they have."""
+    """Encodes a term `[type, arguments, options, 0]` as a protocol buffer, with a backtrace."""
     kind = tree[0]
     data = field(1, kind)
     if kind == 1:

@@ -1,4 +1,4 @@
-"""JSON text, with the words of RethinkDB's parser for what is none."""
+"""JSON parsing, with the error messages of RethinkDB's parser."""
 
 from __future__ import annotations
 
@@ -43,13 +43,13 @@ from tests.call_tracing import trace
         ('"\\udc00"', "Unspecific syntax error."),
     ],
 )
-def test_faults(text, message):
+def test_syntax_errors(text, message):
     with pytest.raises(BadJson) as caught:
         parse(text)
     assert str(caught.value) == message
 
 
-def test_a_key_may_not_come_twice():
+def test_duplicate_key_is_rejected():
     with pytest.raises(ReqlQueryLogicError, match=r'^Duplicate key "a" in JSON\.$'):
         parse('[{"a":1,"b":{"a":2},"a":3}]')
     assert parse('{"a":{"a":1}}') == {"a": {"a": 1}}
@@ -65,7 +65,7 @@ def test_json_is_read(value):
 
 
 @given(st.text('[]{}",:1.e-tn\\u ', max_size=12))
-def test_the_reason_is_found_for_all_that_is_not_json(text):
+def test_every_invalid_text_has_a_reason(text):
     try:
         parse(text)
     except BadJson as error:
@@ -87,16 +87,16 @@ ROWS = ", ".join(f'{{"id": {at}, "name": "a\\"b"}}' for at in range(30_000))
         (f" [{ROWS}, 1]", None),
     ],
 )
-def test_others_have_turns_while_a_long_text_is_read(text, message):
-    turns = []
+def test_long_text_yields_while_parsing(text, message):
+    yields = []
     if message is None:
-        assert parse(text, lambda: turns.append(None)) == json.loads(text)
-        assert len(turns) >= len(text) // CHUNK_CHARACTERS
+        assert parse(text, lambda: yields.append(None)) == json.loads(text)
+        assert len(yields) >= len(text) // CHUNK_CHARACTERS
     else:
         with pytest.raises(BadJson) as caught:
-            parse(text, lambda: turns.append(None))
+            parse(text, lambda: yields.append(None))
         assert str(caught.value) == message
-        assert len(turns) >= 2 * 30_000 // VALUES_PER_YIELD
+        assert len(yields) >= 2 * 30_000 // VALUES_PER_YIELD
 
 
 @pytest.mark.parametrize(
@@ -108,7 +108,7 @@ def test_others_have_turns_while_a_long_text_is_read(text, message):
         ('["' + "\\n\\ud83d\\ude00" * 100_000 + '\\x"]', "Invalid escape character in string."),
     ],
 )
-def test_a_fault_behind_many_values_is_found_without_a_look_at_each(text, message):
+def test_error_after_many_values_is_found_in_few_steps(text, message):
     with pytest.raises(BadJson):
         parse(text)  # the first call in a process compiles patterns, which is not the cost under test
     lines = []
@@ -118,13 +118,13 @@ def test_a_fault_behind_many_values_is_found_without_a_look_at_each(text, messag
     assert len(lines) < 50_000
 
 
-def test_a_long_text_is_held_to_the_same_rules():
+def test_long_text_follows_same_rules():
     with pytest.raises(ReqlQueryLogicError, match="Duplicate key"):
         parse(f'[{ROWS}, {{"a": 1, "a": 2}}]')
 
 
 @pytest.mark.parametrize("text", ['"' + "x" * 2_000_000, '"' + "\\n" * 1_000_000, "[" * 2_000_000])
-def test_what_one_value_is_made_of_takes_no_time_for_each_letter(text):
+def test_long_value_is_not_scanned_per_character(text):
     lines = []
     with pytest.raises(BadJson):
         trace(lambda: parse(text), lambda *_: lambda frame, event, argument: lines.append(None))

@@ -1,4 +1,4 @@
-"""RethinkDB's serialised values: what is written is read back, and nothing hostile gets through."""
+"""RethinkDB's binary serialization: round trips, and rejection of malformed input."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ datums = st.recursive(
 
 
 @given(datums)
-def test_a_datum_comes_back(value: object) -> None:
+def test_datum_round_trips(value: object) -> None:
     reader = SerialReader(datum_bytes(value))
     assert reader.datum() == value
     assert reader.remaining == 0
 
 
 @given(st.integers(0, 2**64 - 1))
-def test_a_varint_comes_back(value: int) -> None:
+def test_varint_round_trips(value: int) -> None:
     assert SerialReader(varint_bytes(value)).varint() == value
 
 

@@ -13,13 +13,13 @@ def test_a_member_far_behind_is_sent_so_little_at_once_that_the_leader_goes_on_s
     leader.restart()
     leader.lead(2)
     leader.acknowledge([3])
-    leader.tell(Kind.APPEND_REPLY, 2, 2, index=5000, reject=True)
-    sent = leader.tell(Kind.APPEND_REPLY, 2, 2, index=1)
+    leader.deliver(Kind.APPEND_REPLY, 2, 2, index=5000, reject=True)
+    sent = leader.deliver(Kind.APPEND_REPLY, 2, 2, index=1)
     to_late = [message for message in sent if message.to == 2 and message.entries]
     assert len(to_late) > 1, "several at once, so that the link is never idle"
     sizes = [sum(len(entry.data) for entry in message.entries) for message in to_late]
     assert max(sizes) <= MAX_MESSAGE_BYTES
     assert sum(sizes) <= MAX_INFLIGHT_BYTES + MAX_MESSAGE_BYTES
     last = to_late[0].entries[-1].index
-    more = [message for message in leader.tell(Kind.APPEND_REPLY, 2, 2, index=last) if message.entries]
+    more = [message for message in leader.deliver(Kind.APPEND_REPLY, 2, 2, index=last) if message.entries]
     assert [message.to for message in more] == [2], "the next one once the first has arrived"

@@ -116,7 +116,7 @@ def ship(leader, follower, snapshot, words=10**9, chunk_bytes=64 << 10, told=Non
     )
     receiver = SnapshotReceiver(follower.snapshots, lambda data: wire.append((1, data)), delivered.append, 1 << 40)
     shipper.link_up()
-    shipper.ship(Message(Kind.SNAPSHOT, 2, 1, 1, snapshot=snapshot), 0.0)
+    shipper.start(Message(Kind.SNAPSHOT, 2, 1, 1, snapshot=snapshot), 0.0)
     said = 0
     while wire and said < words:
         side, data = wire.pop(0)

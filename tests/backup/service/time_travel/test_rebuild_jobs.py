@@ -19,6 +19,7 @@ from rewinddb.reql.index_functions import index_function
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from tests.backup.random_history import SETTINGS, random_history
+from tests.storage.scans import index_entries
 
 
 class Fibers:
@@ -53,7 +54,7 @@ def test_tables_match_model(tmp_path, seed):
             view = open_rebuilt_table(folder, catalog, table_id)
             assert dict(view.scan(table_id)) == table.rows
             for index_id in table.indexes.values():
-                assert sorted(key for _, key in view.scan_index(index_id)) == sorted(table.rows)
+                assert sorted(key for _, key in index_entries(view, index_id)) == sorted(table.rows)
             view.close()
     with pytest.raises(NotFoundAtTarget):
         open_table({**job, "table_id": 10_000, "folder": str(tmp_path / "none")}, Pipe())
@@ -104,7 +105,7 @@ def test_full_rebuild_matches_model(tmp_path):
     for table_id, table in then.tables.items():
         assert dict(machine.store.scan(table_id)) == table.rows
         for index_id in table.indexes.values():
-            assert sorted(key for _, key in machine.store.scan_index(index_id)) == sorted(table.rows)
+            assert sorted(key for _, key in index_entries(machine.store, index_id)) == sorted(table.rows)
     machine.close()
     history.close()
     assert not (tmp_path / "then.building").exists()
