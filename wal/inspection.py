@@ -166,7 +166,7 @@ def _lines(record: Record, names: _Names) -> Iterator[EffectRow]:
 def _effect_row(entry: EffectRow, effect: Effect, names: _Names) -> EffectRow:
     kind = Kind(effect[0])
     table = names.table(effect[1]) if kind in _OF_TABLE else None
-    row = entry | {"kind": kind.name.lower(), "table": table, "bytes": 0}
+    row: EffectRow = entry | {"kind": kind.name.lower(), "table": table, "bytes": 0}
     if kind in _ROW_KINDS:
         return row | {"key": _printable(effect[2]), "bytes": len(effect[3]) if kind == Kind.PUT_ROW else 0}
     if kind in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM):

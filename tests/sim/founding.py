@@ -185,7 +185,7 @@ class Founding:
         return len(self.running(cluster_id)) * 2 > len(self.clusters[cluster_id].members)
 
     def let_in(self, member: Process, send: AdmissionRequest) -> PeerResponse:
-        """As a cluster does: whoever is at the address now takes the place of who was there."""
+        """Adds a server, replacing any member that had its address."""
         assert member.disk.admitted is not None
         cluster_id = member.disk.admitted.cluster_id
         voters = self.clusters[cluster_id]
