@@ -16,6 +16,7 @@ EXTENDED = (
     "test_branches.py::test_a_hundred_branches*",
     "test_console*",
     "test_cut_over_apps.py*",
+    "test_cutover_command.py::*-follow]",
     "test_drivers_js.py*",
     "test_first_steps.py*",
     "test_install.py*",
