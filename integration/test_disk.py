@@ -180,4 +180,4 @@ def test_server_exits_when_its_volume_disappears(on_small_disk, small_disk, sign
         server.stop(deadline_s=DEADLINE_S)
     else:
         assert server.wait(deadline_s=DEADLINE_S) == 1
-        assert "is gone: its volume is not mounted any more" in server.output
+        assert "is gone: its volume was unmounted" in server.output

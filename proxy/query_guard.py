@@ -18,6 +18,7 @@ from weakref import WeakSet
 
 from rewinddb import model, proxy, reql
 from rewinddb.model.errors import ReqlOpIndeterminateError, ReqlResourceLimitError
+from rewinddb.model.formatting import format_size
 from rewinddb.proxy import clients, session
 from rewinddb.proxy.fibers import Fiber, FiberPool
 from rewinddb.reql import evaluator, feeds
@@ -123,8 +124,8 @@ class QueryGuard:
             if fiber.wait is not None and self._has_written(fiber):
                 return  # the log holds its writes; the memory is freed once they are applied
             log.warning(
-                "aborted a query that allocated %d MB (process uses %d MB, limit %d MB): %s",
-                taken >> 20, used >> 20, self._memory.max_bytes >> 20, name,
+                "aborted a query that allocated %s (process uses %s, limit %s): %s",
+                format_size(taken), format_size(used), format_size(self._memory.max_bytes), name,
             )  # fmt: skip
             ended = self._abort_error(
                 fiber,

@@ -166,7 +166,7 @@ class DiskSpaceMonitor:
         if self.is_short:
             self._handle_shortage(is_waiting, was_short)
         elif was_short:
-            log.warning("disk has free space again (%d MB); accepting writes", self.free_bytes // 1_000_000)
+            log.warning("disk has free space again (%s); accepting writes", format_size(self.free_bytes))
             self._replica.shortage = ""
 
     def _is_about_to_recover(self, reserved: int) -> bool:

@@ -17,6 +17,7 @@ from typing import Final
 import psutil
 
 from rewinddb.control_groups import cgroup_directories
+from rewinddb.model.formatting import format_size
 
 log = logging.getLogger("rewinddb.server")
 
@@ -32,14 +33,11 @@ def cache_size(setting: int | str) -> int:
     """The cache size in bytes: `setting`, or a size that fits this machine for "auto". Warns if it is too large."""
     available = available_bytes()
     size = setting if isinstance(setting, int) else max(MIN_CACHE_BYTES, (available - RESERVED_BYTES) // 2)
+    sizes = format_size(size), format_size(available)
     if size > available:
-        log.warning("cache may grow to %d MB, but only %d MB of memory are available", size >> 20, available >> 20)
+        log.warning("cache may grow to %s, but only %s of memory are available", *sizes)
     elif size + RESERVED_BYTES > available:
-        log.warning(
-            "cache of %d MB leaves little memory for the server and its queries (available: %d MB)",
-            size >> 20,
-            available >> 20,
-        )
+        log.warning("cache of %s leaves little memory for the server and its queries (available: %s)", *sizes)
     return size
 
 

@@ -50,9 +50,9 @@ def test_explicit_size_is_used_with_a_warning_if_too_large(machine, caplog):
         assert cache_size(3 * GIB) == 3 * GIB
     assert not caplog.messages
     assert cache_size(3 * GIB + MIB) == 3 * GIB + MIB
-    assert [record.args for record in caplog.records] == [(3073, 4096)]
+    assert [record.args for record in caplog.records] == [("3.2 GB", "4.3 GB")]
     assert cache_size(5 * GIB) == 5 * GIB
-    assert [record.args for record in caplog.records[1:]] == [(5120, 4096)]
+    assert [record.args for record in caplog.records[1:]] == [("5.4 GB", "4.3 GB")]
 
 
 @pytest.fixture
