@@ -45,6 +45,7 @@ from rewinddb.migration.replication.schema import REPLICATED_TABLES, SOURCES
 from rewinddb.migration.replication.wiring import wire_replication
 from rewinddb.model.effect import Effect, Kind, encode
 from rewinddb.model.issue import Issue
+from rewinddb.os_calls import monotonic_seconds
 from rewinddb.proxy.clients import NO_PEER_PROCESSES, Clients
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.listener import DriverListener
@@ -147,7 +148,7 @@ class Assembly:
             watched.discard,
             loop.call_soon,
             loop.call_later,
-            time.monotonic,
+            monotonic_seconds,
             lambda log_index: self.replica.is_shared(log_index),
         )
         self.publisher = StatePublisher(self, watched, self.feeds) if memory.readers else None
@@ -266,8 +267,8 @@ class Assembly:
             derive_in_thread,
             lambda info, catalog: cluster_servers(self.cluster_service.cluster, info, catalog),
         )
-        self.views = Views(self.machine.store.view, time.monotonic, self.log_time.now_s)
-        self.traffic = TrafficTotals(time.monotonic)
+        self.views = Views(self.machine.store.view, monotonic_seconds, self.log_time.now_s)
+        self.traffic = TrafficTotals(monotonic_seconds)
         self.javascript = JavascriptEngines(reactor.callFromThread) if settings.reql.js_enabled else None
         self.http_client = build_http_client(settings, reactor)
         self.threads = WorkThreads(reactor.callFromThread)
@@ -336,7 +337,7 @@ class Assembly:
             replica=self.replica,
             feeds=self.feeds,
             cluster=cluster,
-            shared_status=SharedStatus(cluster, time.monotonic),
+            shared_status=SharedStatus(cluster, monotonic_seconds),
             system_tables=self.system_tables,
             issues=IssueRegistry(),
             clients=self.clients,
@@ -348,7 +349,7 @@ class Assembly:
                 changed=self.feeds.poll,
                 lock=self.replica.catalog_lock,
             ),
-            launcher=WorkerLauncher(self._loop, time.monotonic),
+            launcher=WorkerLauncher(self._loop, monotonic_seconds),
             propose=self.propose,
         )
 

@@ -12,7 +12,6 @@ import logging
 import secrets
 import shutil
 import socket
-import time
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, asynccontextmanager
 from dataclasses import dataclass
@@ -46,11 +45,12 @@ from rewinddb.branches.record import (
 )
 from rewinddb.branches.settings import WRITE_HOOKS, branch_settings
 from rewinddb.conf.settings import Settings
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import Corrupt, DiskFull, RewindError
 from rewinddb.model.formatting import format_size
 from rewinddb.model.issue import Issue
 from rewinddb.model.suggestions import did_you_mean
-from rewinddb.os_calls import sync_path
+from rewinddb.os_calls import monotonic_seconds, sync_path
 from rewinddb.proxy.listener import open_sockets
 from rewinddb.server.context import ServerContext
 from rewinddb.server.data.disk_space import reserved_bytes
@@ -81,7 +81,7 @@ class BranchHost:
     loop: asyncio.AbstractEventLoop
     now_ms: Callable[[], int]
     retention_ms: Callable[[], int]
-    seconds: Callable[[], float]
+    seconds: MonotonicClock
     kept: Callable[[], Sequence[Path]]
     source: RowsSource
     in_thread: Callable[..., Deferred[Any]]
@@ -404,7 +404,7 @@ def create_branch_service(
         loop=context.loop,
         now_ms=now_ms,
         retention_ms=context.log_time.retention_ms,
-        seconds=time.monotonic,
+        seconds=monotonic_seconds,
         kept=lambda: (directory.rows, directory.path / CHECKPOINTS_DIR),
         source=LiveRows(context.node, checkpoints, context.reactor),
         in_thread=deferToThread,

@@ -12,6 +12,7 @@ from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from rewinddb.consensus.flush_policy import SPACE_RETRY_S, FlushPolicy
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import NoSpace, RewindError
 
 _log = logging.getLogger("rewinddb.consensus")
@@ -34,7 +35,7 @@ class Flusher:
         flush: Callable[[], Deferred[int]],
         release: Callable[[int], None],
         slowest: Callable[[], int | None],
-        seconds: Callable[[], float],
+        seconds: MonotonicClock,
         on_failure: Callable[[Exception], None],
     ) -> None:
         self.policy = policy

@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
 from rewinddb.consensus.messages import Message, Snapshot
+from rewinddb.model.clocks import MonotonicSeconds
 
 Done = Callable[[Exception | None], None]
 """A completion callback, called with None on success or with the error."""
@@ -60,4 +61,4 @@ class Reactor(Protocol):
 
     def callLater(self, delay: float, call: Callable[..., object], *args: Any) -> Any: ...
     def callFromThread(self, call: Callable[..., object], *args: Any) -> None: ...
-    def seconds(self) -> float: ...
+    def seconds(self) -> MonotonicSeconds: ...

@@ -9,12 +9,14 @@ import base64
 import hashlib
 import hmac
 import os
-import time
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Final, TypeVar
+
+from rewinddb.model.clocks import MonotonicClock
+from rewinddb.os_calls import monotonic_seconds
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -146,7 +148,7 @@ class LoginThrottle:
     MAX_ENTRIES: Final = 10_000
     EVICTION_SAMPLE: Final = 32  # eviction picks the entry with the fewest failures among this many oldest
 
-    def __init__(self, seconds: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, seconds: MonotonicClock = monotonic_seconds) -> None:
         self._seconds = seconds
         self._failures: OrderedDict[tuple[str | None, str | None], _Failures] = OrderedDict()
         self._trusted: OrderedDict[tuple[str, str], None] = OrderedDict()
@@ -252,7 +254,7 @@ class UserDirectory:
         self,
         lookup: Callable[[str], Credential | None],
         secret: bytes,
-        seconds: Callable[[], float] = time.monotonic,
+        seconds: MonotonicClock = monotonic_seconds,
     ) -> None:
         self._lookup = lookup
         self._secret = secret

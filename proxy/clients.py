@@ -8,7 +8,6 @@ from __future__ import annotations
 import hashlib
 import logging
 import os
-import time
 import uuid
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
@@ -18,6 +17,8 @@ from typing import Any, Final, Protocol
 import orjson
 from twisted.internet import defer
 
+from rewinddb.model.clocks import MonotonicClock
+from rewinddb.os_calls import monotonic_seconds
 from rewinddb.proxy.connection_scheduler import ConnectionScheduler
 from rewinddb.proxy.delegated_login import NO_AUTH_SERVERS, AuthServers
 from rewinddb.proxy.fibers import FiberPool, Timers
@@ -124,7 +125,7 @@ class Clients:
         *,
         server_version: str = "2.4.4",
         random_bytes: Callable[[int], bytes] = os.urandom,
-        seconds: Callable[[], float] = time.monotonic,
+        seconds: MonotonicClock = monotonic_seconds,
         waited_s: Callable[[], float] = lambda: 0.0,
         query_log: QueryLog | None = None,
         limits_of: UserLimitsLookup = no_limits,

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.proxy.fibers import Timers
 
 ITERATION_BUDGET_S: Final = 0.004  # query time per reactor iteration, before timers and new connections are served
@@ -18,7 +19,7 @@ _MIN_CHARGED_S: Final = 0.0005  # less work than this does not justify a timer t
 class ConnectionScheduler:
     """The run queue of a server's connections. `seconds` is a cheap monotonic clock."""
 
-    def __init__(self, timers: Timers, seconds: Callable[[], float]) -> None:
+    def __init__(self, timers: Timers, seconds: MonotonicClock) -> None:
         self._timers = timers
         self._seconds = seconds
         self._queue: dict[Callable[[], None], None] = {}  # connections with queued frames

@@ -10,7 +10,6 @@ Invariant: a fiber is resumed only from outside all fibers. A fiber woken by ano
 from __future__ import annotations
 
 import logging
-import time
 from collections import deque
 from collections.abc import Callable
 from functools import partial
@@ -20,6 +19,7 @@ from greenlet import getcurrent, greenlet
 from twisted.internet import defer
 from twisted.python.failure import Failure
 
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import (
     NotLeader,
     Overloaded,
@@ -30,6 +30,7 @@ from rewinddb.model.errors import (
     ReqlResourceLimitError,
     RewindError,
 )
+from rewinddb.os_calls import monotonic_seconds
 from rewinddb.reql.responses import DeferredResponse, DoneCallback, Interrupted, QueryAborted, Response, WaitTimeout
 
 log = logging.getLogger("rewinddb.proxy")
@@ -168,7 +169,7 @@ class _Wait:
 class FiberPool:
     """The fiber scheduler of a process. `timers` is the reactor; `seconds` is a cheap monotonic clock."""
 
-    def __init__(self, timers: Timers, seconds: Callable[[], float] = time.monotonic, slice_s: float = SLICE_S) -> None:
+    def __init__(self, timers: Timers, seconds: MonotonicClock = monotonic_seconds, slice_s: float = SLICE_S) -> None:
         self.seconds = seconds
         self.current: Fiber | None = None
         self.slice_start_s = 0.0  # when the current fiber was last switched to

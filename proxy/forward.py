@@ -15,7 +15,6 @@ Messages are MessagePack arrays; the follower assigns each query its `number`:
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 from uuid import UUID, uuid5
@@ -23,6 +22,7 @@ from uuid import UUID, uuid5
 import msgspec
 
 from rewinddb.model import errors
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import (
     NO_LEADER,
     NotLeader,
@@ -32,6 +32,7 @@ from rewinddb.model.errors import (
     ReqlOpIndeterminateError,
     ReqlResourceLimitError,
 )
+from rewinddb.os_calls import monotonic_seconds
 from rewinddb.proxy.clients import RunningQuery
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.frames import as_atom
@@ -99,7 +100,7 @@ class Forwarder:
         leader: Callable[[], int | None],
         silent_ms: Callable[[], int],
         pool: FiberPool,
-        seconds: Callable[[], float] = time.monotonic,
+        seconds: MonotonicClock = monotonic_seconds,
     ) -> None:
         self.seconds = seconds
         self._local = local

@@ -110,7 +110,7 @@ class SessionRunner(QueryEntryPoint):
         self.connection_id = clients.new_id()
         self.address: tuple[str, int] = ("", 0)
         self.user = ""
-        self.since_s = clients.seconds()
+        self.since_s: float = clients.seconds()
         self.session: Session | None = None
         self._context: Any = None  # the QueryContext of its queries, from `_open_session` on
         self._noreply_context: Any = None  # the same for noreply queries

@@ -19,6 +19,7 @@ from typing import Any, Final
 
 from twisted.internet import defer, threads
 
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.handshake import MAX_LOGIN_DELAY_S
 from rewinddb.proxy.request_origin import BadHost, CrossSiteRequest, RequestOrigin, request_origin
@@ -55,7 +56,7 @@ class WebSessions:
         self,
         credential: Callable[[str], object],
         random_bytes: Callable[[int], bytes],
-        seconds: Callable[[], float],
+        seconds: MonotonicClock,
     ) -> None:
         self._credential = credential
         self._random_bytes = random_bytes

@@ -10,6 +10,7 @@ from typing import Any, Final, Protocol, cast
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog import Table as CatalogTable
+from rewinddb.model.clocks import MonotonicSeconds, WallSeconds
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.origin import WritingQuery
@@ -185,8 +186,8 @@ class World(Protocol):
     def traffic(self, table_id: int) -> TableCounters:
         """Returns a table's read and write counters."""
 
-    def now_s(self) -> float: ...
-    def seconds(self) -> float:
+    def now_s(self) -> WallSeconds: ...
+    def seconds(self) -> MonotonicSeconds:
         """Reads a monotonic clock for durations, at a tenth of the cost of `now_s`."""
 
     def random(self) -> Any:

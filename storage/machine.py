@@ -15,7 +15,6 @@ be handled in the same way.
 
 from __future__ import annotations
 
-import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
@@ -26,6 +25,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from rewinddb.model.catalog import Catalog, Index, Table
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.effect import (
     DELETE_ROW,
     PUT_ROW,
@@ -38,6 +38,7 @@ from rewinddb.model.effect import (
 )
 from rewinddb.model.errors import Corrupt, Overloaded, Unfinished
 from rewinddb.model.index_function import IndexFunction
+from rewinddb.os_calls import monotonic_seconds
 from rewinddb.storage import catalog_documents
 from rewinddb.storage.engine import Engine, WriteSet, scan
 from rewinddb.storage.layout import (
@@ -104,7 +105,7 @@ class Machine:
         self,
         engine: Engine,
         index_function: Callable[[Table, Index], IndexFunction] | None = None,
-        clock: Callable[[], float] = time.monotonic,
+        clock: MonotonicClock = monotonic_seconds,
         listeners: MachineListeners | None = None,
         watched: set[int] | None = None,
         time_slice_s: float | None = None,

@@ -19,6 +19,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Final
 
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import Overloaded
 from rewinddb.model.index_function import Decode, Fields, IndexFunction, Rows
 from rewinddb.storage.changed_fields import FieldComparer, can_be_compared, field_comparer, union
@@ -182,7 +183,7 @@ def entry_keys(prefix: bytes, index_keys: list[bytes], primary_key: bytes) -> li
 class SindexBuilder:
     """Builds secondary indexes in time slices, oldest first. `clock` returns seconds."""
 
-    def __init__(self, engine: Engine, clock: Callable[[], float], on_ready: Callable[[Sindex], None]) -> None:
+    def __init__(self, engine: Engine, clock: MonotonicClock, on_ready: Callable[[Sindex], None]) -> None:
         self._engine = engine
         self._clock = clock
         self._on_ready = on_ready

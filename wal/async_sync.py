@@ -13,10 +13,12 @@ import errno
 import logging
 import os
 import threading
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final, Protocol
+
+from rewinddb.model.clocks import MonotonicClock
+from rewinddb.os_calls import monotonic_seconds
 
 _log = logging.getLogger("rewinddb.wal")
 
@@ -148,7 +150,7 @@ def _unexpected(answer: object) -> OSError:
 class SyncTimer:
     """Measures sync latency. A sync still in flight is included, so that a stalled disk shows up."""
 
-    def __init__(self, seconds: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, seconds: MonotonicClock = monotonic_seconds) -> None:
         self._seconds = seconds
         self._began_s: float | None = None
         self._longest_s = 0.0

@@ -166,13 +166,16 @@ def _lines(record: Record, names: _Names) -> Iterator[EffectRow]:
 def _effect_row(entry: EffectRow, effect: Effect, names: _Names) -> EffectRow:
     kind = Kind(effect[0])
     table = names.table(effect[1]) if kind in _OF_TABLE else None
-    row: EffectRow = entry | {"kind": kind.name.lower(), "table": table, "bytes": 0}
+    row = entry.copy()
+    row["kind"], row["table"], row["bytes"] = kind.name.lower(), table, 0
     if kind in _ROW_KINDS:
-        return row | {"key": _printable(effect[2]), "bytes": len(effect[3]) if kind == Kind.PUT_ROW else 0}
-    if kind in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM):
+        row["key"], row["bytes"] = _printable(effect[2]), len(effect[3]) if kind == Kind.PUT_ROW else 0
+    elif kind in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM):
         # Never show the document: it may contain vault keys and password verifiers.
-        return row | {"key": effect[2], "detail": {"collection": effect[1]}}
-    return row | {"detail": {"fields": list(effect[1:])}}
+        row["key"], row["detail"] = effect[2], {"collection": effect[1]}
+    else:
+        row["detail"] = {"fields": list(effect[1:])}
+    return row
 
 
 def _printable(key: bytes) -> Any:

@@ -30,6 +30,7 @@ from rewinddb.backup.vaults.vault import VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import LOG, MARKS
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.errors import UnfitArchive
+from rewinddb.os_calls import monotonic_seconds
 from rewinddb.server.jobs.pipe import WorkerPipe
 from rewinddb.wal.log_tail import EntriesGone, Known, LogTail
 
@@ -143,7 +144,7 @@ class _ArchiveLoop:
             self._lease, self._has_lease = WriterLease(vault, request.log_dir.parent, self._report_token), False
         lease = self._lease
         shipper = Shipper(
-            vault, self._tail, request.cluster_id, _now_ms, time.monotonic, guard=lease.check, renew=lease.renew
+            vault, self._tail, request.cluster_id, _now_ms, monotonic_seconds, guard=lease.check, renew=lease.renew
         )
         if not self._has_lease and lease.is_last_writer():
             lease.acquire()

@@ -28,6 +28,7 @@ from typing import Any, Final, NoReturn
 
 from rewinddb.backup.vaults.access import VaultMissing
 from rewinddb.backup.vaults.vault import NotInVault, Vault, VaultUnavailable
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.os_calls import boot_seconds, write_atomically
 
@@ -166,7 +167,7 @@ class WriterLease:
         vault: Vault,
         data_dir: Path,
         on_token: Callable[[str, str], object],
-        seconds: Callable[[], float] = boot_seconds,
+        seconds: MonotonicClock = boot_seconds,
         pause: Callable[[float], object] = time.sleep,
         number: Callable[[], str] = lambda: secrets.token_hex(8),
     ) -> None:

@@ -23,6 +23,7 @@ from rewinddb.backup.vaults.plan import IdleMark
 from rewinddb.backup.vaults.sealing import UnknownKey, seal, unseal
 from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import is_truncated, list_marks, list_segments, mark_name, read_segment
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.effect import is_packed, time_of
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.wal.log_tail import Known, LogTail
@@ -78,7 +79,7 @@ class Shipper:
         tail: LogTail,
         cluster_id: str,
         clock_ms: Callable[[], int],
-        seconds: Callable[[], float],
+        seconds: MonotonicClock,
         slice_bytes: int = SEGMENT_BYTES,
         guard: Callable[[], None] = lambda: None,
         renew: Callable[[], None] = lambda: None,

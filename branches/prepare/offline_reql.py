@@ -16,6 +16,7 @@ import orjson
 
 from rewinddb.branches.prepare.audit import WriteAudit
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.os_calls import monotonic_seconds, wall_seconds
 from rewinddb.reql.compiler import Compiler
 from rewinddb.reql.env import Data, Env
 from rewinddb.reql.evaluator import ReqlEvaluator
@@ -88,8 +89,8 @@ class OfflineWorld:
     server_name = lineage = ""
     array_limit = 100_000
     durability = "soft"
-    now_s = staticmethod(time.time)
-    seconds = staticmethod(time.monotonic)
+    now_s = staticmethod(wall_seconds)
+    seconds = staticmethod(monotonic_seconds)
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine

@@ -13,6 +13,7 @@ from typing import Any, Final
 from rewinddb.migration.replication.ownership import hold_id, is_held, is_owner, ownership
 from rewinddb.migration.upstream.switch import UpstreamSwitch
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.member_status import CONTROL_PREFIX
 from rewinddb.server.cluster.members import CONFIRMS_RELEASE
@@ -37,7 +38,7 @@ class ClientHold:
         switch: UpstreamSwitch | None,
         members: Cluster,
         call_later: Callable[[float, Callable[[], None]], Any],
-        seconds: Callable[[], float],
+        seconds: MonotonicClock,
     ) -> None:
         self._catalog = catalog
         self._switch = switch

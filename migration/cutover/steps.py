@@ -14,6 +14,7 @@ from rewinddb.migration.cutover.checks import Problem, blocking_message, format_
 from rewinddb.migration.cutover.worker.inventory import Inventory
 from rewinddb.migration.replication.replicator import ReplicaData
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
 from rewinddb.model.origin import WritingQuery
@@ -48,7 +49,7 @@ class CutoverContext:
     data: ReplicaData
     fibers: FiberPool
     clients: HoldStatus
-    seconds: Callable[[], float]
+    seconds: MonotonicClock
     now_ms: Callable[[], int]
     applied_index: Callable[[], int]
     where: Callable[[], str]

@@ -5,7 +5,6 @@ One rule: a server that is not in front of another one has nothing to hold, and 
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterator
 from functools import partial
 
@@ -23,6 +22,7 @@ from rewinddb.migration.upstream.local_queries import LocalQueryFilter
 from rewinddb.migration.upstream.relayed_connection import RelayedConnection, relayed_connections
 from rewinddb.migration.upstream.servers import UpstreamServers, parse_servers
 from rewinddb.migration.upstream.switch import UpstreamSwitch
+from rewinddb.os_calls import monotonic_seconds
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.connection import Connection
 from rewinddb.proxy.fibers import FiberPool
@@ -52,13 +52,13 @@ class CutoverComponents:
         self._clients = clients
         self._cluster = cluster
         self._switch = self._make_front(upstream, system)
-        self.client_hold = ClientHold(lambda: data.catalog, self._switch, cluster, timers.callLater, time.monotonic)
+        self.client_hold = ClientHold(lambda: data.catalog, self._switch, cluster, timers.callLater, monotonic_seconds)
         where = lambda: f"{system.site.hostname}:{system.site.driver_port}"  # noqa: E731
         ports = CutoverContext(
             data,
             fibers,
             self.client_hold,
-            time.monotonic,
+            monotonic_seconds,
             now_ms,
             applied_index,
             where,

@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import logging
 import ssl
-import time
 from collections.abc import Callable
 from typing import Final, TypeVar
 
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.digits import parse_port
 from rewinddb.model.errors import BadSetting, RewindError
+from rewinddb.os_calls import monotonic_seconds
 
 log = logging.getLogger("rewinddb.proxy")
 
@@ -55,7 +56,7 @@ class UpstreamServers:
         self,
         addresses: tuple[Address, ...],
         ca_file: str = "",
-        seconds: Callable[[], float] = time.monotonic,
+        seconds: MonotonicClock = monotonic_seconds,
         setting: str = "driver.upstream.ca_file",
     ) -> None:
         self._addresses = addresses

@@ -7,7 +7,6 @@ unreachable target gets everything later, and a duplicate is sent only if the se
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -19,8 +18,10 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.python.failure import Failure
 
 from rewinddb.model.backoff import Backoff
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import RewindError
 from rewinddb.model.issue import Issue
+from rewinddb.os_calls import monotonic_seconds
 from rewinddb.server.alerts.delivery import DeliveryFailed, send
 from rewinddb.server.alerts.documents import ALERTS, TARGETS, Alert, AlertTarget, Notification
 from rewinddb.server.alerts.messages import ALERTMANAGER, PAGERDUTY, AlertSource
@@ -64,7 +65,7 @@ Modify = Callable[[Mapping[str, Alert]], Mapping[str, Alert | None]]
 
 
 def start_alerting(
-    context: ServerContext, documents: SystemDocuments, seconds: Callable[[], float] = time.monotonic
+    context: ServerContext, documents: SystemDocuments, seconds: MonotonicClock = monotonic_seconds
 ) -> Callable[[], None]:
     """Adds the table `alert_targets` and returns a function to call once per second."""
     cluster, directory, settings = context.cluster, context.directory, context.settings.alerts
@@ -205,7 +206,7 @@ class AlertService:
         targets: Callable[[], Mapping[str, AlertTarget]],
         source: Callable[[], AlertSource],
         send: Send,
-        seconds: Callable[[], float],
+        seconds: MonotonicClock,
         now_ms: Callable[[], int],
         delays: AlertDelays,
     ) -> None:

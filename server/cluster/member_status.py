@@ -11,6 +11,8 @@ from typing import Final
 
 import msgspec
 
+from rewinddb.model.clocks import MonotonicClock
+
 CONTROL_PREFIX: Final = b"\xc1"  # no MessagePack value starts with it, which distinguishes these messages from queries
 KIND_BYTES: Final = 2  # MARK and one letter for the message kind
 STATUS: Final = CONTROL_PREFIX + b"V"
@@ -50,7 +52,7 @@ def encode_status(status: MemberStatus) -> bytes:
 class MemberStatuses:
     """The latest status of each other member."""
 
-    def __init__(self, seconds: Callable[[], float], now_ms: Callable[[], int]) -> None:
+    def __init__(self, seconds: MonotonicClock, now_ms: Callable[[], int]) -> None:
         """`seconds` is a monotonic clock, `now_ms` the wall clock."""
         self._seconds = seconds
         self._now_ms = now_ms

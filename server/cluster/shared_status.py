@@ -10,6 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.member_status import CONTROL_PREFIX, STATUS_TTL_S
 
@@ -19,7 +20,7 @@ STATUS: Final = CONTROL_PREFIX + b"B"
 class SharedStatus:
     """Publishes this member's values and holds those of the others. `seconds` is a monotonic clock."""
 
-    def __init__(self, links: Cluster, seconds: Callable[[], float]) -> None:
+    def __init__(self, links: Cluster, seconds: MonotonicClock) -> None:
         self._links = links
         self._seconds = seconds
         self._subjects: dict[str, Callable[[], Any]] = {}

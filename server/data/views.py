@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Any, Final, ParamSpec, TypeVar
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.clocks import WallClock
+from rewinddb.model.clocks import MonotonicClock, WallClock
 from rewinddb.model.errors import ReqlOpFailedError, ReqlQueryLogicError, ReqlResourceLimitError
 from rewinddb.model.pseudo_time import make_time
 from rewinddb.proxy.user_slots import UserSlots
@@ -98,7 +98,7 @@ class Views:
     monotonic_s measures idle time; epoch_s is the wall clock, for the dates that the system table shows.
     """
 
-    def __init__(self, take: Callable[[], SnapshotRows], monotonic_s: Callable[[], float], epoch_s: WallClock) -> None:
+    def __init__(self, take: Callable[[], SnapshotRows], monotonic_s: MonotonicClock, epoch_s: WallClock) -> None:
         self._take_snapshot = take
         self._now_s = monotonic_s
         self._epoch_s = epoch_s

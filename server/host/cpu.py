@@ -20,6 +20,9 @@ from pathlib import Path
 from types import FrameType
 from typing import Final
 
+from rewinddb.model.clocks import MonotonicClock
+from rewinddb.os_calls import monotonic_seconds
+
 SCHEDSTAT: Final = Path("/proc/thread-self/schedstat")
 
 SHORT_SLICE_S: Final = 0.0001  # for a thread that mostly waits for queries
@@ -106,7 +109,7 @@ class TimeSliceTuner:
 
     def __init__(
         self,
-        seconds: Callable[[], float] = time.monotonic,
+        seconds: MonotonicClock = monotonic_seconds,
         cpu_time_s: Callable[[], float] = time.thread_time,
         use: Callable[[float], object] = set_slice,
     ) -> None:

@@ -6,9 +6,9 @@ The reactor must be installed here before anything imports it.
 from __future__ import annotations
 
 import asyncio
-import time
 from typing import Any, Final
 
+from rewinddb.os_calls import monotonic_seconds
 from rewinddb.server.host import log_output
 
 GC_THRESHOLDS: Final = (50_000, 5, 200)
@@ -31,6 +31,6 @@ def install_reactor() -> asyncio.AbstractEventLoop:
     from twisted.internet import reactor
 
     timers: Any = reactor
-    timers.seconds = time.monotonic  # by default Twisted's timers use the system clock, which can jump
+    timers.seconds = monotonic_seconds  # by default Twisted's timers use the system clock, which can jump
     log_output.capture_twisted_log()
     return loop

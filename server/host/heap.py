@@ -11,6 +11,8 @@ import time
 from collections.abc import Callable
 from typing import Final
 
+from rewinddb.model.clocks import MonotonicClock
+from rewinddb.os_calls import monotonic_seconds
 from rewinddb.server.host.cpu import cpu_wait_s
 
 IDLE_UTILIZATION: Final = 0.2  # below this CPU utilization the process counts as idle
@@ -48,7 +50,7 @@ class HeapTrimmer:
     def __init__(
         self,
         used_bytes: Callable[[], int],
-        seconds: Callable[[], float] = time.monotonic,
+        seconds: MonotonicClock = monotonic_seconds,
         cpu_time_s: Callable[[], float] = lambda: time.thread_time() + cpu_wait_s(),
         release: Callable[[], object] | None = None,
     ) -> None:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable
 from typing import Any
+
+from rewinddb.os_calls import monotonic_seconds
 
 
 class LoopCall:
@@ -45,7 +46,7 @@ class LoopTimers:
         self._soon = loop.call_soon
         self._later = loop.call_later
         self._loop = loop
-        self.seconds = time.monotonic
+        self.seconds = monotonic_seconds
 
     def callLater(self, delay: float, call: Callable[..., Any], /, *args: Any) -> LoopCall:
         """Schedules `call` after `delay` seconds; with 0, after the next poll of the sockets."""

@@ -17,6 +17,7 @@ from typing import Any, Final, Generic, overload
 import msgspec
 from twisted.internet.defer import Deferred
 
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import RewindError
 from rewinddb.server.jobs.fork_client import ForkClient
 from rewinddb.server.jobs.messages import (
@@ -184,7 +185,7 @@ class WorkerLauncher:
     """
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, seconds: Callable[[], float], command: Sequence[str] = COMMAND
+        self, loop: asyncio.AbstractEventLoop, seconds: MonotonicClock, command: Sequence[str] = COMMAND
     ) -> None:
         self.seconds = seconds
         self._loop = loop

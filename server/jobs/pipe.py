@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from queue import Empty, SimpleQueue
 from typing import Any, Final, Generic, Never, TypeVar, get_type_hints
 
+from rewinddb.model.clocks import MonotonicClock
+from rewinddb.os_calls import monotonic_seconds
 from rewinddb.server.jobs.messages import Progress, WorkerRequest, from_wire, message_types
 
 PROGRESS_INTERVAL_S: Final = 0.25
@@ -31,7 +32,7 @@ class WorkerPipe(Generic[EventT, CommandT]):
         send: Callable[[object], None],
         commands: SimpleQueue[Any],
         command_type: Any,
-        seconds: Callable[[], float] = time.monotonic,
+        seconds: MonotonicClock = monotonic_seconds,
     ) -> None:
         self._send = send
         self._commands = commands

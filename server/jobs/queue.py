@@ -17,6 +17,7 @@ from twisted.internet.defer import ensureDeferred
 from twisted.python.failure import Failure
 
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
 from rewinddb.server.jobs.documents import (
@@ -154,7 +155,7 @@ class JobQueue(Generic[JobT]):
         collection: Collection[JobT],
         documents: SystemDocuments,
         *,
-        seconds: Callable[[], float],
+        seconds: MonotonicClock,
         work: Callable[[Job[JobT]], Coroutine[Any, Any, JobT]],
         describe: Callable[[JobT], LogEvent],
         is_resumable: bool = False,

@@ -24,6 +24,7 @@ from rewinddb.backup.service.untyped_rows import (
     job_fields,
     time_at,
 )
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
 from rewinddb.server.jobs.documents import SystemDocuments, put_effect
@@ -108,7 +109,7 @@ class JobQueue:
         self,
         collection: str,
         records: SystemDocuments,
-        seconds: Callable[[], float],
+        seconds: MonotonicClock,
         work: Work,
         told: DescribeJob,
         is_resumable: bool = False,

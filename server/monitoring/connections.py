@@ -5,10 +5,10 @@ It is a RewindDB extension, so `table_list` omits it. As in `jobs`, `admin` sees
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final, Protocol
 
-from rewinddb.model.clocks import WallClock
+from rewinddb.model.clocks import MonotonicClock, WallClock
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.pseudo_time import make_time
 from rewinddb.proxy.user_connections import OpenConnection
@@ -29,7 +29,7 @@ def connections_table(
     system: SystemTables,
     processes: Sequence[ConnectionSource],
     wall_s: WallClock,
-    seconds: Callable[[], float],
+    seconds: MonotonicClock,
 ) -> SystemTable:
     """Builds the table for this server's `processes`.
 

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final, Protocol
 from uuid import UUID, uuid5
 
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError
 from rewinddb.model.rethinkdb.pretty_query import term_text
 from rewinddb.proxy.clients import RunningQuery
@@ -48,7 +49,7 @@ class JobsTable:
         system: SystemTables,
         queries: Sequence[QuerySource],
         sizes: Callable[[], dict[str, int]],
-        seconds: Callable[[], float],
+        seconds: MonotonicClock,
     ) -> None:
         self._system = system
         self._queries = queries

@@ -10,6 +10,7 @@ from collections.abc import Callable, Container
 from pathlib import Path
 from typing import Final
 
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.reql.traffic import TableCounters
 
 _IO: Final = Path("/proc/self/io")  # Linux: this process's disk I/O counters
@@ -46,7 +47,7 @@ NO_TRAFFIC: Final = TableRates()
 class TrafficTotals:
     """The traffic of all tables and the query rate. `seconds` is a monotonic clock; `totals` is like `disk_totals`."""
 
-    def __init__(self, seconds: Callable[[], float], totals: Callable[[], tuple[int, int]] = disk_totals) -> None:
+    def __init__(self, seconds: MonotonicClock, totals: Callable[[], tuple[int, int]] = disk_totals) -> None:
         self._seconds = seconds
         self._totals = totals
         self._disk = totals()

@@ -12,7 +12,9 @@ from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.pseudo_time import make_time
+from rewinddb.os_calls import monotonic_seconds
 from rewinddb.reql.env import Env
 from rewinddb.server.host.log_output import message_of
 from rewinddb.server.monitoring.member_rpc import CallMembers, no_members
@@ -43,7 +45,7 @@ class RecentLog(logging.Handler):
         self,
         now_ns: Callable[[], int] = time.time_ns,
         started_s: float | None = None,
-        seconds: Callable[[], float] = time.monotonic,
+        seconds: MonotonicClock = monotonic_seconds,
     ) -> None:
         """`now_ns` is the system clock, `started_s` its time at server startup, and `seconds` a monotonic clock."""
         super().__init__()

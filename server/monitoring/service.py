@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
@@ -11,7 +10,7 @@ import msgspec
 
 from rewinddb.model.formatting import format_size
 from rewinddb.model.issue import Issue
-from rewinddb.os_calls import wall_seconds
+from rewinddb.os_calls import monotonic_seconds, wall_seconds
 from rewinddb.reql.env import Env
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.shared_status import SharedStatus
@@ -64,7 +63,7 @@ def add_monitoring(
         return table_sizes.shares(engine, files, machine.catalog, machine.store.count)
 
     rpc = MemberRpc(cluster)
-    jobs = JobsTable(system, queries, sizes, time.monotonic)
+    jobs = JobsTable(system, queries, sizes, monotonic_seconds)
     issues.add(log_write_issues(system, lambda: _write_errors(cluster, shared_status, recent_log)))
     issues.add(cluster_issues(system))
     issues.add(table_availability_issues(system))
@@ -76,7 +75,7 @@ def add_monitoring(
     rpc.publish(LOGS, lambda about: list(recent_log.lines))
     rpc.publish(PROCESSES, lambda about: processes())
     system.add(processes_table(system, processes, rpc.call))
-    system.add(connections_table(system, connections, wall_seconds, time.monotonic))
+    system.add(connections_table(system, connections, wall_seconds, monotonic_seconds))
     system.add(jobs.definition(), issues.definition(), stats.definition(), logs_table(system, recent_log, rpc.call))
     return jobs
 

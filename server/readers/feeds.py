@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final
 
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.reql.feeds.channel import RowChange
 from rewinddb.reql.feeds.hub import FeedHub
@@ -37,7 +38,7 @@ class ReaderFeeds:
         *,
         soon: Callable[[Callable[[], object]], object],
         later: Callable[[float, Callable[[], None]], object],
-        seconds: Callable[[], float],
+        seconds: MonotonicClock,
         follow: Callable[[int], bool],
         is_shared: Callable[[int], bool] = lambda log_index: False,
     ) -> None:

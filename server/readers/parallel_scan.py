@@ -19,6 +19,7 @@ from typing import Any, Final, Protocol
 import msgspec
 from msgspec.structs import replace
 
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.key_splits import Range
 from rewinddb.reql.env import Env
@@ -56,7 +57,7 @@ class ScanHost(Protocol):
         """Returns the CPU time used by its thread."""
 
     @property
-    def seconds(self) -> Callable[[], float]:
+    def seconds(self) -> MonotonicClock:
         """A cheap monotonic clock."""
 
     @property

@@ -14,6 +14,8 @@ from contextlib import contextmanager
 from typing import Any, Final, TypeVar
 from weakref import WeakKeyDictionary
 
+from rewinddb.model.clocks import MonotonicClock
+from rewinddb.os_calls import monotonic_seconds
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.connection import Connection, SendConnection
 from rewinddb.proxy.fibers import Timers
@@ -63,7 +65,7 @@ class ReaderPlacement:
         send: SendConnection,
         timers: Timers,
         forwards_scans: bool,
-        seconds: Callable[[], float] = time.monotonic,
+        seconds: MonotonicClock = monotonic_seconds,
     ) -> None:
         self._clients = clients
         self._gives_scans = forwards_scans
@@ -148,7 +150,7 @@ class ServerPlacement:
         self,
         clients: Clients,
         scanner: Callable[[], ReaderHandle | None],
-        seconds: Callable[[], float] = time.monotonic,
+        seconds: MonotonicClock = monotonic_seconds,
         cpu_time_s: Callable[[], float] = lambda: time.thread_time() + cpu_wait_s(),
     ) -> None:
         self._clients = clients

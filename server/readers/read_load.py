@@ -10,6 +10,8 @@ from collections.abc import Callable, Iterable
 from typing import Final
 from weakref import WeakKeyDictionary
 
+from rewinddb.model.clocks import MonotonicClock
+from rewinddb.os_calls import monotonic_seconds
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.connection import Connection
 from rewinddb.server.host.cpu import cpu_wait_s
@@ -33,7 +35,7 @@ class ReadLoadDetector:
     def __init__(
         self,
         clients: Clients,
-        seconds: Callable[[], float] = time.monotonic,
+        seconds: MonotonicClock = monotonic_seconds,
         cpu_time_s: Callable[[], float] = time.thread_time,
         waited_s: Callable[[], float] = cpu_wait_s,
     ) -> None:

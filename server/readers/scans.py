@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 
 from rewinddb.model.errors import NotLeader, ReqlError
+from rewinddb.os_calls import monotonic_seconds
 from rewinddb.proxy.forward import LinkLost
 from rewinddb.proxy.query_analysis import iter_terms
 from rewinddb.reql.env import World
@@ -49,7 +50,7 @@ class ScanningEvaluator(ReqlEvaluator):
     """
 
     cpu_time_s = staticmethod(time.thread_time)
-    seconds = staticmethod(time.monotonic)
+    seconds = staticmethod(monotonic_seconds)
     forwards_scans = False
 
     def __init__(

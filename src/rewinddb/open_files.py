@@ -11,11 +11,12 @@ import logging
 import os
 import resource
 import sys
-import time
 from collections.abc import Callable
 from typing import Final
 
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import RewindError
+from rewinddb.os_calls import monotonic_seconds
 
 log = logging.getLogger("rewinddb.server")
 
@@ -70,7 +71,7 @@ def _next_descriptor() -> int:
 class DescriptorBudget:
     """Admission control for connections. Relies on each new file getting the lowest free descriptor number."""
 
-    def __init__(self, max_files: Callable[[], int] = limit, seconds: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, max_files: Callable[[], int] = limit, seconds: MonotonicClock = monotonic_seconds) -> None:
         self._max_files = max_files
         self._seconds = seconds
         self._warned_s: float | None = None

@@ -7,7 +7,6 @@ snapshot was installed or the log was released, is deleted.
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import datetime
@@ -32,7 +31,9 @@ from rewinddb.backup.service.checkpoints.policy import (
 )
 from rewinddb.conf.settings import Checkpoints as CheckpointSettings
 from rewinddb.consensus.logstore import LogStore
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import Overloaded
+from rewinddb.os_calls import monotonic_seconds
 from rewinddb.server.data.disk_space import disk_usage, reserved_bytes
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.log_time import LogTime, newest_timestamp_ms
@@ -68,7 +69,7 @@ class CheckpointClocks:
         began_ms: when the data directory was created.
     """
 
-    seconds: Callable[[], float]
+    seconds: MonotonicClock
     retention_ms: Callable[[], int]
     written_ms: Callable[[int], int]
     began_ms: int = 0
@@ -107,7 +108,7 @@ class CheckpointManager:
             self._restart_log_at(store.first_index())
         self.available: tuple[Checkpoint, ...] = ()  # oldest first; starts with BEGINNING if the log is complete
         self._refresh()
-        self._measured_s = clocks.seconds()
+        self._measured_s: float = clocks.seconds()
         self._taken_s = self._measured_s if self.available else self._measured_s - MAX_INTERVAL_S
         self._failed_s = self._measured_s - RETRY_S
 
@@ -359,7 +360,9 @@ def create_checkpoint_manager(
         directory=directory,
         rows=machine,
         store=store,
-        clocks=CheckpointClocks(time.monotonic, log_time.retention_ms, partial(newest_timestamp_ms, store), began_ms),
+        clocks=CheckpointClocks(
+            monotonic_seconds, log_time.retention_ms, partial(newest_timestamp_ms, store), began_ms
+        ),
         limits=CheckpointLimits(settings.disk_percent, settings.keep_ms),
         disk=lambda: disk_usage(data.path),
         in_thread=deferToThread,

@@ -5,13 +5,14 @@ Followers are preferred, since all writes need the leader. If a member fails, th
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 from weakref import WeakValueDictionary
 
 from rewinddb.backup.service.images.image_servers import RemoteImageServer
 from rewinddb.backup.service.images.messages import PROGRESS_PREFIX, decode_progress, encode_request
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.members import LEARNER, role_of
 from rewinddb.server.jobs.sleeper import Sleeper
@@ -23,7 +24,7 @@ MAX_LAG_ENTRIES: Final = 10_000  # a member that is further behind is busy catch
 class Delegation:
     """The leader's connections to the other members. `seconds` is a monotonic clock."""
 
-    def __init__(self, cluster: Cluster, sleeper: Sleeper, seconds: Callable[[], float]) -> None:
+    def __init__(self, cluster: Cluster, sleeper: Sleeper, seconds: MonotonicClock) -> None:
         self._cluster = cluster
         self._sleeper = sleeper
         self._seconds = seconds

@@ -23,6 +23,7 @@ from rewinddb.backup.service.images.messages import (
     ImageSpec,
 )
 from rewinddb.backup.vaults.vault import Label
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import RewindError
 from rewinddb.server.jobs.sleeper import Sleeper
 
@@ -93,7 +94,7 @@ class RemoteImageServer:
     """Has another member take the backup. `send` may lose requests; pass each report to `on_progress`."""
 
     def __init__(
-        self, name: str, send: Callable[[ImageRequest], object], sleeper: Sleeper, seconds: Callable[[], float]
+        self, name: str, send: Callable[[ImageRequest], object], sleeper: Sleeper, seconds: MonotonicClock
     ) -> None:
         self.name = name
         self.attempt = secrets.token_hex(8)

@@ -12,7 +12,6 @@ from __future__ import annotations
 import itertools
 import os
 import shutil
-import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -27,7 +26,9 @@ from rewinddb.backup.service.restore.request import target_text
 from rewinddb.backup.service.time_travel.rows import PointInTimeRows, SharedResult
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import BadSetting, ReqlOpFailedError, ReqlResourceLimitError, RewindError
+from rewinddb.os_calls import monotonic_seconds
 from rewinddb.proxy.user_slots import UserSlots
 from rewinddb.reql.env import Env
 from rewinddb.reql.responses import Fibers
@@ -97,7 +98,7 @@ class TimeTravelCache:
         folder: Path,
         fibers: Fibers,
         in_thread: Callable[..., Deferred[Any]],
-        now_s: Callable[[], float],
+        now_s: MonotonicClock,
         now_ms: Callable[[], int],
     ) -> None:
         self._history = history
@@ -255,7 +256,7 @@ def create_time_travel(context: ServerContext, *, history: HistoryReader) -> Tim
         folder=history.scratch_dir,
         fibers=context.fibers,
         in_thread=deferToThread,
-        now_s=time.monotonic,
+        now_s=monotonic_seconds,
         now_ms=context.log_time.now_ms,
     )
 

@@ -8,9 +8,11 @@ One rule: nothing is gone because it is missing in one answer.
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Collection, Iterable
 from typing import Final
+
+from rewinddb.model.clocks import MonotonicClock
+from rewinddb.os_calls import monotonic_seconds
 
 ABSENCE_GRACE_S: Final = 60.0
 
@@ -18,7 +20,7 @@ ABSENCE_GRACE_S: Final = 60.0
 class AbsenceTracker:
     """known: the ids of what was there before."""
 
-    def __init__(self, known: Iterable[str], seconds: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, known: Iterable[str], seconds: MonotonicClock = monotonic_seconds) -> None:
         self._seconds = seconds
         self._seen_s = dict.fromkeys(known, seconds())  # when each was listed last
 

@@ -8,7 +8,7 @@ table's are asked for now and then.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from rethinkdb.errors import ReqlError, ReqlPermissionError
@@ -16,9 +16,11 @@ from rethinkdb.errors import ReqlError, ReqlPermissionError
 from rewinddb.dump.driver_client import RAW_FORMATS, r
 from rewinddb.migration.cutover.worker.fence import is_fenced
 from rewinddb.migration.replication.worker.absence import AbsenceTracker
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.selection import SYSTEM_DATABASE, Selection
 from rewinddb.model.suggestions import did_you_mean
+from rewinddb.os_calls import monotonic_seconds
 
 INDEX_REFRESH_S: Final = 20.0  # an index that was made anew under its name changes nothing else
 
@@ -41,7 +43,7 @@ class CatalogReader:
         followed: Mapping[str, str | None],
         databases: Iterable[str] = (),
         users: Iterable[str] = (),
-        seconds: Callable[[], float] = time.monotonic,
+        seconds: MonotonicClock = monotonic_seconds,
     ) -> None:
         self._followed = dict(followed)
         self._absent_tables = AbsenceTracker(followed, seconds)

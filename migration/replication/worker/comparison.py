@@ -24,6 +24,7 @@ from rewinddb.migration.replication.worker.merge import (
     ReadRange,
     ReadRequest,
 )
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.row_digests import Digest, differing
 
 STABLE_S: Final = 10.0
@@ -67,7 +68,7 @@ class TableComparison:
     """
 
     def __init__(
-        self, copy: LocalRows, digest: Callable[[bytes], bytes], now_s: Callable[[], float], range_rows: int = 2000
+        self, copy: LocalRows, digest: Callable[[bytes], bytes], now_s: MonotonicClock, range_rows: int = 2000
     ) -> None:
         self.rows = 0  # compared so far
         self.is_stopped = False

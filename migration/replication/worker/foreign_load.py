@@ -13,6 +13,7 @@ from typing import Any, Final
 from rethinkdb.errors import ReqlError
 
 from rewinddb.dump.driver_client import ConnectionParams, r
+from rewinddb.model.clocks import MonotonicClock
 
 IDLE_QUERIES_PER_S: Final = 5.0  # tolerated from monitoring
 
@@ -59,9 +60,7 @@ class ForeignLoad:
         seconds: A monotonic clock.
     """
 
-    def __init__(
-        self, answered: Callable[[], int | None], sent: Callable[[], int], seconds: Callable[[], float]
-    ) -> None:
+    def __init__(self, answered: Callable[[], int | None], sent: Callable[[], int], seconds: MonotonicClock) -> None:
         self._answered = answered
         self._sent = sent
         self._seconds = seconds

@@ -8,16 +8,17 @@ from __future__ import annotations
 
 import base64
 import threading
-import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, TypeVar
 
 import msgspec
 
 from rewinddb.model import datum as d
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import RewindError
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.packed_rows import pack_rows, unpack_rows
+from rewinddb.os_calls import monotonic_seconds
 from rewinddb.server.jobs.pipe import ServerPipe
 
 MAX_UNACKED_BYTES: Final = 16 << 20
@@ -73,7 +74,7 @@ def unpack_block(data: str) -> tuple[bytes, list[bytes], list[bytes]]:
 class EventOutbox:
     """What the threads of the child tell the server."""
 
-    def __init__(self, pipe: ServerPipe, seconds: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, pipe: ServerPipe, seconds: MonotonicClock = monotonic_seconds) -> None:
         self._pipe = pipe
         self._seconds = seconds
         self._capacity = threading.Condition()

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Final
 
 from rewinddb.migration.replication.worker.throttle import LatencyThrottle
+from rewinddb.model.clocks import MonotonicClock
 
 THROTTLED_BATCH_ROWS: Final = 64
 MAX_BATCHES_PER_S: Final = 100
@@ -43,7 +44,7 @@ class ReadPacer:
         wait_for_server: Callable[[], None],
         has_foreign_load: Callable[[], bool] | None,
         max_bytes_per_s: int,
-        seconds: Callable[[], float],
+        seconds: MonotonicClock,
         sleep: Callable[[float], None],
     ) -> None:
         self._probe = probe

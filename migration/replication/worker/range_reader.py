@@ -30,6 +30,7 @@ from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError as StoredError
 from rewinddb.model.errors import RewindError
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.os_calls import monotonic_seconds
 
 log = logging.getLogger("rewinddb.backup")
 
@@ -66,10 +67,10 @@ class RangeReader:
         self._other_connection: Any = None  # where nothing needs to wait for what is read
         are_there: Callable[[], bool] | None = None
         if not full_speed:
-            are_there = ForeignLoad(self._answered_queries, lambda: target.sent.total, time.monotonic).is_present
+            are_there = ForeignLoad(self._answered_queries, lambda: target.sent.total, monotonic_seconds).is_present
             are_there()
         self._pace = ReadPacer(
-            self._ask_something, outbox.settle, are_there, max_bytes_per_s, time.monotonic, time.sleep
+            self._ask_something, outbox.settle, are_there, max_bytes_per_s, monotonic_seconds, time.sleep
         )
         threading.Thread(target=self._run, name="read ranges", daemon=True).start()
 

@@ -362,6 +362,7 @@ def clock(server, monkeypatch):
     clock = SimpleNamespace(s=100.0, slept=[])
     time = SimpleNamespace(monotonic=lambda: clock.s, sleep=clock.slept.append, time_ns=lambda: 7_000_999_999)
     monkeypatch.setattr(archive_job, "time", time)
+    monkeypatch.setattr(archive_job, "monotonic_seconds", time.monotonic)
     monkeypatch.setattr("rewinddb.backup.vaults.lease.VISIBILITY_DELAY_S", 0.0)
     vault = new_vault()
     vault.delete("vault.json")

@@ -34,6 +34,7 @@ class Harness:
         monkeypatch.setattr(range_reader, "enable_keepalive", self.kept.append)
         monkeypatch.setattr(range_reader, "read_rows", self._initial_values)
         monkeypatch.setattr(range_reader, "time", SimpleNamespace(monotonic=lambda: self.now_s, sleep=self._sleep))
+        monkeypatch.setattr(range_reader, "monotonic_seconds", range_reader.time.monotonic)
         if is_used is not None:
             monkeypatch.setattr(range_reader.ForeignLoad, "is_present", lambda others: is_used[0])
         table = {"primary_key": "key"}

@@ -152,6 +152,7 @@ def record_batch_sizes(monkeypatch):
 
     monkeypatch.setattr(range_reader, "read_rows", read_and_note)
     monkeypatch.setattr(range_reader, "time", SimpleNamespace(monotonic=lambda: now_s[0], sleep=rest))
+    monkeypatch.setattr(range_reader, "monotonic_seconds", range_reader.time.monotonic)
     return found
 
 
