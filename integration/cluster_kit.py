@@ -1,8 +1,7 @@
-"""A cluster of real servers for tests, whose links can be cut one by one, and clients that keep books.
+"""A cluster of real servers for tests, with fault injection.
 
-Every server advertises the address of a `Wire` in front of its cluster port. A wire reads from the greeting who
-calls, so each direction between two servers can be cut for itself: what is cut is held back, as by a network that
-is gone for a while.
+Every server advertises the address of a proxy in front of its cluster port. The proxy reads the member IDs from the
+handshake, so each direction between two servers can be partitioned separately. Its bytes are then delayed, not lost.
 """
 
 import asyncio
@@ -31,7 +30,7 @@ READER = "rewinddb.app.reader"
 
 
 def wait_until(condition, what, deadline_s=DEADLINE_S):
-    """Looks again and again until `condition()` gives something true, and returns it."""
+    """Polls until `condition()` is truthy, and returns its value."""
     until = time.monotonic() + deadline_s
     pause = threading.Event()
     last = None
@@ -48,33 +47,33 @@ def wait_until(condition, what, deadline_s=DEADLINE_S):
 
 
 class LinkProxies:
-    """All wires of a cluster, on a thread of their own. `cut` holds (caller, called) pairs of member ids."""
+    """The proxies of a cluster, on their own thread. `cut` holds the partitioned (from, to) pairs of member IDs."""
 
     def __init__(self):
         self.cut = set()
-        self._carried = {}  # (caller, called): the writers of both ends
+        self._connections = {}  # (source, target): the writers of both ends
         self._loop = asyncio.new_event_loop()
         self._servers = []
         self._thread = threading.Thread(target=self._loop.run_forever, name="wires", daemon=True)
         self._thread.start()
 
     def add(self, port):
-        """A wire to a cluster port on loopback; the port of the wire."""
+        """Starts a proxy for a cluster port on loopback, and returns its port."""
 
         async def begin():
             server = await asyncio.start_server(
-                lambda reader, writer: self._carry(port, reader, writer), "127.0.0.1", 0
+                lambda reader, writer: self._forward(port, reader, writer), "127.0.0.1", 0
             )
             self._servers.append(server)
             return server.sockets[0].getsockname()[1]
 
         return asyncio.run_coroutine_threadsafe(begin(), self._loop).result(10)
 
-    def snap(self, caller, called):
-        """The connection that one member made to another one breaks, as by a router that forgot it."""
+    def snap(self, source, target):
+        """Resets the connection from one member to another."""
 
         def close():
-            for writer in self._carried.pop((caller, called)):
+            for writer in self._connections.pop((source, target)):
                 writer.transport.abort()
 
         self._loop.call_soon_threadsafe(close)
@@ -90,11 +89,11 @@ class LinkProxies:
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join(10)
 
-    async def _carry(self, port, reader, writer):
+    async def _forward(self, port, reader, writer):
         try:
             first = await reader.readexactly(4)
             pair = None
-            if first != b"RDBJ" and first[0] != 0x16:  # neither a question to join nor TLS
+            if first != b"RDBJ" and first[0] != 0x16:  # neither a join request nor TLS
                 head = await reader.readexactly(17)
                 payload = await reader.readexactly(int.from_bytes(first, "little"))
                 hello = msgspec.msgpack.decode(payload)
@@ -102,7 +101,7 @@ class LinkProxies:
                 first += head + payload
             back, forth = await asyncio.open_connection("127.0.0.1", port)
             forth.write(first)
-            self._carried[pair] = (writer, forth)
+            self._connections[pair] = (writer, forth)
             await asyncio.gather(self._pump(reader, forth, pair), self._pump(back, writer, pair and pair[::-1]))
         except (OSError, asyncio.IncompleteReadError):
             return
@@ -110,7 +109,7 @@ class LinkProxies:
             writer.close()
 
     async def _pump(self, reader, writer, pair):
-        """Carries bytes on; while the pair is cut they are held, as TCP does until a network comes back."""
+        """Forwards bytes, and holds them back while the pair is partitioned."""
         try:
             while data := await reader.read(1 << 16):
                 while pair in self.cut:
@@ -124,7 +123,7 @@ class LinkProxies:
 
 
 def free_port():
-    """A free port that is given to nobody who asks for any one: it has to be free again when its server comes back."""
+    """Returns a free port below the ephemeral range, so that it is still free when its server restarts."""
     first_given = int(Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()[0])
     while True:
         port = secrets.choice(range(10_000, first_given))
@@ -137,7 +136,7 @@ def free_port():
 
 
 class Member:
-    """One server of a cluster, over all its lives, on a disk of its own if one is given (`SmallDisk`)."""
+    """One server of a cluster across its restarts, optionally on its own `SmallDisk`."""
 
     def __init__(self, cluster, name, disk=None):
         self.cluster = cluster
@@ -192,14 +191,14 @@ class Member:
             os.kill(self.process.pid, signal.SIGCONT)
 
     def fill_disk(self):
-        """The member's disk takes no more; without one of its own, no file of its process takes a byte more."""
+        """Fills the member's disk or, if it has none of its own, limits the size of its files."""
         if self.disk is not None:
             self.disk.fill()
         elif self.process.is_running:
             resource.prlimit(self.process.pid, resource.RLIMIT_FSIZE, (4096, resource.RLIM_INFINITY))
 
     def free_disk(self):
-        """The disk takes what it is given again."""
+        """Reverts `fill_disk`."""
         if self.disk is not None:
             self.disk.free()
         elif self.process.is_running:
@@ -207,10 +206,13 @@ class Member:
 
 
 class Cluster:
-    """Servers that found each other by invitations. disk_megabytes: of the disk that each has for itself, if any.
+    """Servers that join by invitation.
 
-    is_wired: links go over wires, which take this process's time. has_web: each server has a web port. commands: what
-    servers are started with, by turns.
+    Args:
+        disk_megabytes: If set, each server gets its own disk of this size.
+        is_proxied: Links go through proxies, which use this process's CPU time.
+        has_web: Each server has an HTTP port.
+        commands: The commands that start servers, used in rotation.
     """
 
     def __init__(self, folder: Path, *flags, disk_megabytes=0, is_proxied=True, has_web=False, commands=(COMMAND,)):
@@ -241,7 +243,7 @@ class Cluster:
         return member
 
     def invite(self, learner=False):
-        """A token, as `rewinddb member invite` makes it."""
+        """Returns a join token, like `rewinddb member invite`."""
         secret, name = secrets.token_bytes(SECRET_BYTES), secrets.token_hex(8)
         with self.any().connect() as conn:
             rows = wait_until(lambda: self.rows(conn), "a member's address")
@@ -272,9 +274,9 @@ class Cluster:
         )
 
     def leader(self, deadline_s=DEADLINE_S):
-        """The member that leads, as a majority's member knows."""
+        """Waits for a leader and returns it."""
 
-        def look():
+        def find_leader():
             for member in self.members:
                 if member.is_up:
                     with member.connect() as conn:
@@ -282,14 +284,14 @@ class Cluster:
                     return next((one for one in self.members if one.id in leading and one.is_up), None)
             return None
 
-        return wait_until(look, "somebody leads", deadline_s)
+        return wait_until(find_leader, "a leader", deadline_s)
 
     def followers(self):
         leader = self.leader()
         return [member for member in self.members if member is not leader and member.is_up]
 
     def isolate(self, member):
-        """Nothing comes to or from a member any more."""
+        """Partitions a member from all others."""
         others = [other.id for other in self.members if other is not member]
         self.proxies.cut |= {(member.id, other) for other in others} | {(other, member.id) for other in others}
 
@@ -305,16 +307,16 @@ class Cluster:
         self.proxies.close()
 
     def output(self):
-        """What all servers printed, for a failed test."""
+        """Returns the output of all servers."""
         return "\n".join(f"== {m.name}\n{m.process.output}" for m in self.members if m.process is not None)
 
 
 class Faults:
-    """Does things to a cluster of which a majority stays: kills, pauses, cuts, fills disks, moves the lead."""
+    """Injects faults that leave a majority intact: kills, pauses, partitions, full disks and leadership transfers."""
 
-    def __init__(self, cluster, dice: random.Random):
+    def __init__(self, cluster, rng: random.Random):
         self.cluster = cluster
-        self.dice = dice
+        self.rng = rng
         self.done = []
         self.ended_by_full_disks = 0
 
@@ -323,68 +325,68 @@ class Faults:
         return f"{len(self.done)} faults: {counts}; {self.ended_by_full_disks} servers ended by full disks"
 
     def one(self):
-        """One fault, begun and ended again."""
+        """Injects one random fault and recovers from it."""
         kinds = (self.kill, self.kill_reader, self.pause, self.isolate, self.cut_one_way, self.transfer, self.stop)
-        kind = self.dice.choice((*kinds, self.fill_disk))
+        kind = self.rng.choice((*kinds, self.fill_disk))
         self.done.append(kind.__name__)
         kind()
 
     def _victim(self):
         up = [member for member in self.cluster.members if member.is_up]
-        if self.dice.random() < 0.6:
+        if self.rng.random() < 0.6:
             return self.cluster.leader()
-        return self.dice.choice(up)
+        return self.rng.choice(up)
 
-    def _rest(self, low, high):
-        threading.Event().wait(self.dice.uniform(low, high))
+    def _sleep(self, low, high):
+        threading.Event().wait(self.rng.uniform(low, high))
 
     def kill(self):
         member = self._victim()
         member.kill()
-        self._rest(0.2, 2.0)
+        self._sleep(0.2, 2.0)
         member.start()
 
     def kill_reader(self):
-        """Kills one of the processes beside servers that answer drivers, if there are any."""
+        """Kills one reader process, if there is any."""
         servers = [psutil.Process(member.process.pid) for member in self.cluster.members if member.is_up]
-        with suppress(psutil.NoSuchProcess):  # it may end by itself
+        with suppress(psutil.NoSuchProcess):  # it may exit meanwhile
             readers = [child for server in servers for child in server.children() if READER in child.cmdline()]
             if readers:
-                self.dice.choice(readers).kill()
-        self._rest(0.2, 2.0)
+                self.rng.choice(readers).kill()
+        self._sleep(0.2, 2.0)
 
     def stop(self):
         member = self._victim()
         assert member.process.stop() == 0, member.process.output
-        self._rest(0.0, 1.0)
+        self._sleep(0.0, 1.0)
         member.start()
 
     def pause(self):
         member = self._victim()
         member.pause()
-        self._rest(0.2, 3.0)
+        self._sleep(0.2, 3.0)
         member.resume()
 
     def isolate(self):
         self.cluster.isolate(self._victim())
-        self._rest(0.5, 3.0)
+        self._sleep(0.5, 3.0)
         self.cluster.heal()
 
     def cut_one_way(self):
         member = self._victim()
-        other = self.dice.choice([one for one in self.cluster.members if one is not member])
+        other = self.rng.choice([one for one in self.cluster.members if one is not member])
         self.cluster.proxies.cut = {(member.id, other.id)}
-        self._rest(0.5, 2.5)
+        self._sleep(0.5, 2.5)
         self.cluster.heal()
 
     def fill_disk(self):
-        """A server's disk is full for a while, which ends the server once it has to write more than it has."""
+        """Fills a server's disk for a while. The server exits if it runs out of space."""
         member = self._victim()
         member.fill_disk()
-        self._rest(0.5, 4.0)
+        self._sleep(0.5, 4.0)
         member.free_disk()
         applied = self._applied(member)
-        wait_until(lambda: not member.process.is_running or self._applied(member) > applied, "an end or going on")
+        wait_until(lambda: not member.process.is_running or self._applied(member) > applied, "an exit or progress")
         if not member.process.is_running:
             assert member.process.wait() == 1, member.process.output
             assert "space" in member.process.output or "File too large" in member.process.output
@@ -392,7 +394,7 @@ class Faults:
             member.start()
 
     def _applied(self, member):
-        """How far a server is, by its own word; what is applied is on its disk. -1 if it is not there."""
+        """Returns a server's applied index, or -1 if it does not respond."""
         try:
             with member.connect() as conn:
                 row = r.db("rethinkdb").table("members", read_mode="outdated").get(member.id)
@@ -401,6 +403,6 @@ class Faults:
             return -1
 
     def transfer(self):
-        successor = self.dice.choice(self.cluster.followers())
+        successor = self.rng.choice(self.cluster.followers())
         with successor.connect() as conn:
             r.db("rethinkdb").table("members").get(successor.id).update({"is_leader": True}).run(conn)

@@ -1,4 +1,4 @@
-"""What the files for containers in deploy/ have run, as commands for this machine."""
+"""The commands of the container manifests in deploy/, adapted to this machine."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ KUBERNETES = ROOT / "deploy/kubernetes.yaml"
 
 
 class Manifest(NamedTuple):
-    """server: the words of each server's command. backups: the script that arranges them. secrets: their folder."""
+    """`server` is each server's command line, `backups` the backup setup script, `secrets` the secrets' directory."""
 
     server: list[str]
     environment: dict[str, str]
@@ -28,7 +28,7 @@ class Manifest(NamedTuple):
         return found.split(",")
 
     def here(self, text: str, data: Path, secrets: Path, vault: Path) -> str:
-        """A word or script with the folders of this machine."""
+        """Replaces the container's directories in an argument or script with local ones."""
         for there, place in ((self.secrets, secrets), ("/data", data), ("file:///vault", f"file://{vault}")):
             text = text.replace(there, str(place))
         return text

@@ -39,7 +39,7 @@ def statuses(web, kind):
     return [alarm["status"] for document in web.documents for alarm in document["alarms"] if alarm["type"] == kind]
 
 
-def test_alarms_outlast_failovers_and_restarts(cluster, web, tmp_path):
+def test_alerts_survive_failovers_and_restarts(cluster, web, tmp_path):
     lost = cluster.grow(3).leader()
     follower = cluster.followers()[0]
     alerts(follower, "add", "hook", web.url)
@@ -55,7 +55,7 @@ def test_alarms_outlast_failovers_and_restarts(cluster, web, tmp_path):
         wait_until(lambda: statuses(web, "backup_too_old") and delivered.run(conn), "the warning")
         r.table_create("t").run(conn)  # commits after the record of the delivery
     lost.kill()
-    wait_until(lambda: statuses(web, "table_availability"), "the alarm of the lost server")
+    wait_until(lambda: statuses(web, "table_availability"), "the alert about the lost server")
     lost.start()
     wait_until(lambda: statuses(web, "table_availability")[-1] == "resolved", "its end")
 
@@ -63,7 +63,7 @@ def test_alarms_outlast_failovers_and_restarts(cluster, web, tmp_path):
     survivor, *others = cluster.members
     for member in others:
         member.kill()
-    wait_until(lambda: statuses(web, "cluster_unavailable")[-1:] == ["firing"], "the alarm of the lost majority")
+    wait_until(lambda: statuses(web, "cluster_unavailable")[-1:] == ["firing"], "the alert about the lost majority")
     assert survivor.process.stop() == 0
     for member in cluster.members:
         member.start()

@@ -1,4 +1,4 @@
-"""Several real servers: they join, agree whatever fails, and are replaced while they run."""
+"""Clusters of real servers: joining, consistency under faults, and replacement of members."""
 
 import itertools
 import json
@@ -22,7 +22,7 @@ from rewinddb.server.cluster.cluster import OLD_LEADER_TIMEOUT_S
 
 @pytest.fixture
 def cluster_of(tmp_path):
-    """Makes clusters; shows what their servers printed, and leaves none behind."""
+    """Creates clusters. Prints their output and stops them afterwards."""
     made = []
 
     def make(count, *flags, **options):
@@ -43,33 +43,33 @@ storage: {flush_interval_ms: 500, cache_bytes: 67_108_864}
 
 
 @pytest.mark.timeout(4000)
-def test_histories_are_linearizable_whatever_fails(cluster_of, rng, request, tmp_path):
+def test_histories_are_linearizable_under_faults(cluster_of, rng, request, tmp_path):
     seconds = request.config.getoption("--cluster-seconds")
     count = request.config.getoption("--cluster-members")
     disks = {"disk_megabytes": 100 * is_supported()}
     cluster = cluster_of(count, *settings(tmp_path, OWN_DISKS), **disks, commands=(COMMAND, BY_READERS))
     with cluster.leader().connect() as conn:
         prepare(conn)
-    books, end = run_clients(6, cluster.members, rng.random())
+    history, end = run_clients(6, cluster.members, rng.random())
     faults = Faults(cluster, rng)
     until = time.monotonic() + seconds
-    while time.monotonic() < until and not books.problems:
+    while time.monotonic() < until and not history.problems:
         faults.one()
         wait_until(
-            lambda before=books.done: books.done > before + 20 or books.problems,
+            lambda before=history.done: history.done > before + 20 or history.problems,
             f"work going on after {faults.done[-1]}",
         )
     end()
     cluster.heal()
     with cluster.leader().connect() as conn:
-        books.check(conn)
-    print(books, faults)  # noqa: T201
-    assert books.done > 20 * len(faults.done)
+        history.check(conn)
+    print(history, faults)  # noqa: T201
+    assert history.done > 20 * len(faults.done)
     wait_until(lambda: len({state_of(member) for member in cluster.members}) == 1, "equal states on all members")
 
 
 def state_of(member):
-    """What a server holds itself, whoever leads; of long runs it is more than an array may have."""
+    """Reads a server's local data, which after a long run may exceed the array limit."""
     with member.connect() as conn:
         tables = [r.table(name, read_mode="outdated").order_by(index="id") for name in TABLES]
         return str([list(table.run(conn)) for table in tables])
@@ -89,15 +89,15 @@ storage: {flush_interval_ms: 500, cache_bytes: 67_108_864}
 
 
 def fill(conn, table, megabytes, first=0):
-    """Rows of 10 KB with noise that does not compress; their number."""
-    dice = random.Random(first)
+    """Inserts incompressible rows of 10 KB and returns their number."""
+    rng = random.Random(first)
     for batch in range(first, first + megabytes):
-        rows = [{"id": batch * 100 + n, "kind": n % 7, "noise": dice.randbytes(5000).hex()} for n in range(100)]
+        rows = [{"id": batch * 100 + n, "kind": n % 7, "noise": rng.randbytes(5000).hex()} for n in range(100)]
         assert table.insert(rows, durability="soft").run(conn)["inserted"] == 100
     return megabytes * 100
 
 
-def test_a_member_that_lags_too_far_takes_a_snapshot_while_the_leader_serves(cluster_of, tmp_path):
+def test_lagging_member_gets_a_snapshot_while_the_leader_serves(cluster_of, tmp_path):
     cluster = cluster_of(3, *settings(tmp_path, SHORT_LOG))
     with cluster.leader().connect() as conn:
         r.table_create("t").run(conn)
@@ -122,7 +122,7 @@ def test_a_member_that_lags_too_far_takes_a_snapshot_while_the_leader_serves(clu
         wait_until(lambda: outdated.count().run(conn) == rows, "all rows on the member that was late")
         assert outdated.get_all(3, index="kind").count().run(conn) == sum(n % 7 == 3 for n in range(100)) * rows // 100
     late.kill()
-    late.start()  # from what the snapshot left, and the log behind it
+    late.start()  # from the installed snapshot and the log after it
     cluster.wait_for_voters(3)
     with late.connect() as conn:
         assert r.table("t", read_mode="outdated").count().run(conn) == rows
@@ -134,12 +134,12 @@ def first_segment(member):
 
 
 def command(member, *arguments, codes=(0,)):
-    """What a verb of `rewinddb` says as JSON, or its error."""
+    """Returns the JSON output of a subcommand, or its error."""
     result = run_cli(*arguments, "--json", "-c", f"127.0.0.1:{member.driver_port}", expect=codes)
     return json.loads(result.stdout) if result.stdout else result.stderr
 
 
-def test_a_lost_server_is_replaced_by_a_new_one(cluster_of):
+def test_lost_server_is_replaced(cluster_of):
     cluster = cluster_of(3)
     first, second, third = cluster.members
     with first.connect() as conn:
@@ -148,21 +148,21 @@ def test_a_lost_server_is_replaced_by_a_new_one(cluster_of):
     lost = cluster.followers()[0]
     stays = next(one for one in cluster.members if one is not lost)
     lost.kill()
-    told = wait_until(
+    reported = wait_until(
         lambda: [row for row in command(stays, "status", codes=(0, 1))["members"] if row["health"] == "unreachable"],
         "the lost server in the status",
     )
-    assert [row["id"] for row in told] == [lost.id]
+    assert [row["id"] for row in reported] == [lost.id]
     assert command(stays, "member", "remove", str(lost.id)) == {"removed": lost.id}
     assert [row["id"] for row in command(stays, "member", "list")] == [
         one.id for one in cluster.members if one is not lost
     ]
-    # With its old folder it is not taken back, and says why.
+    # With its old data directory it is refused, and reports why.
     with pytest.raises(StartupFailed, match=f"Member {lost.id} was removed from the cluster"):
         lost.start(deadline_s=DEADLINE_S)
     cluster.members.remove(lost)
     fourth = cluster.add(name="fourth")
-    assert fourth.id == 4, "member ids are never given twice"
+    assert fourth.id == 4, "member ids are never reused"
     cluster.wait_for_voters(3)
     with fourth.connect() as conn:
         assert r.table("t").count().run(conn) == 500
@@ -170,7 +170,7 @@ def test_a_lost_server_is_replaced_by_a_new_one(cluster_of):
     assert third in cluster.members or second in cluster.members
 
 
-def test_a_member_that_runs_is_removed_and_ends(cluster_of):
+def test_removed_member_exits(cluster_of):
     cluster = cluster_of(2)
     first, second = cluster.members
     assert command(first, "member", "remove", second.name) == {"removed": 2}
@@ -183,25 +183,25 @@ def test_a_member_that_runs_is_removed_and_ends(cluster_of):
     assert "only voter" in refused
 
 
-def test_a_restart_of_every_server_is_not_felt_by_clients_of_the_others(cluster_of):
+def test_rolling_restart_does_not_affect_other_clients(cluster_of):
     cluster = cluster_of(3)
     with cluster.leader().connect() as conn:
         prepare(conn)
     for _ in range(2):
         leader = cluster.leader()
         others = [member for member in cluster.members if member is not leader]
-        books, end = run_clients(4, others, 1)
-        wait_until(lambda books=books: books.done > 20, "work")
+        history, end = run_clients(4, others, 1)
+        wait_until(lambda history=history: history.done > 20, "work")
         assert leader.process.stop() == 0
-        wait_until(lambda books=books, done=books.done: books.done > done + 50, "work going on")
+        wait_until(lambda history=history, done=history.done: history.done > done + 50, "more operations")
         leader.start()
-        wait_until(lambda books=books, done=books.done: books.done > done + 50, "work going on")
+        wait_until(lambda history=history, done=history.done: history.done > done + 50, "more operations")
         end()
-        assert (books.failed, books.unknown, books.problems) == (0, 0, [])
+        assert (history.failed, history.unknown, history.problems) == (0, 0, [])
         cluster.wait_for_voters(3)
 
 
-def test_a_query_of_many_writes_is_not_interrupted_when_the_lead_is_handed_over(cluster_of):
+def test_leadership_transfer_does_not_interrupt_a_multi_write_query(cluster_of):
     cluster = cluster_of(3)
     with cluster.leader().connect() as conn:
         r.table_create("t").run(conn)
@@ -209,7 +209,7 @@ def test_a_query_of_many_writes_is_not_interrupted_when_the_lead_is_handed_over(
     ends = threading.Event()
 
     def write(member, numbers):
-        """Queries of five writes, one after the other; how many. A busy machine does five before patience ends."""
+        """Runs queries of five writes, which finish within the transfer's timeout. Returns their number."""
         with member.connect() as conn:
             for count in itertools.count():
                 if ends.is_set():
@@ -229,7 +229,7 @@ def test_a_query_of_many_writes_is_not_interrupted_when_the_lead_is_handed_over(
         assert r.table("t").count().run(conn) == 5 * done
 
 
-def test_feeds_and_streams_of_a_lost_leader_end_and_can_be_opened_again(cluster_of):
+def test_feeds_and_streams_fail_and_reopen_after_leader_loss(cluster_of):
     cluster = cluster_of(3)
     leader = cluster.leader()
     follower = cluster.followers()[0]
@@ -252,7 +252,7 @@ def test_feeds_and_streams_of_a_lost_leader_end_and_can_be_opened_again(cluster_
         again.close()
 
 
-def test_feeds_of_a_leader_that_is_stopped_see_their_connection_close(cluster_of):
+def test_stopping_the_leader_closes_its_feed_connections(cluster_of):
     cluster = cluster_of(3)
     leader = cluster.leader()
     with leader.connect() as conn:
@@ -263,7 +263,7 @@ def test_feeds_of_a_leader_that_is_stopped_see_their_connection_close(cluster_of
             next(feed)
 
 
-def test_what_a_server_still_tells_goes_on_when_it_hands_over_the_lead(cluster_of):
+def test_streams_survive_a_leadership_transfer(cluster_of):
     cluster = cluster_of(3)
     successor, third = cluster.followers()
     with third.connect() as conn, third.connect() as other:
@@ -277,8 +277,8 @@ def test_what_a_server_still_tells_goes_on_when_it_hands_over_the_lead(cluster_o
         assert databases.next(wait=10)["new_val"]["name"] == "second"
 
 
-def test_a_feed_ends_when_the_connection_breaks_that_brings_its_changes(cluster_of):
-    """Each direction between two servers has a connection of its own; the other one stays."""
+def test_feed_ends_when_its_link_breaks(cluster_of):
+    """Each direction between two servers has its own connection, and the other one stays up."""
     cluster = cluster_of(3)
     leader, follower = cluster.leader(), cluster.followers()[0]
     with follower.connect() as conn, leader.connect() as direct:
@@ -294,7 +294,7 @@ def test_a_feed_ends_when_the_connection_breaks_that_brings_its_changes(cluster_
         assert again.next(wait=40)["new_val"] == {"id": 2}
 
 
-def test_a_cut_off_leader_neither_serves_stale_reads_nor_takes_writes(cluster_of):
+def test_partitioned_leader_serves_no_stale_reads_or_writes(cluster_of):
     cluster = cluster_of(3)
     leader = cluster.leader()
     with leader.connect() as old:
@@ -314,13 +314,13 @@ def test_a_cut_off_leader_neither_serves_stale_reads_nor_takes_writes(cluster_of
             assert r.table("t").get(1)["v"].run(new) == "new"
 
 
-def test_every_server_has_figures_and_log_lines_of_its_own_whoever_is_asked(cluster_of):
+def test_any_server_returns_the_stats_and_logs_of_all(cluster_of):
     cluster = cluster_of(3)
     system = r.db("rethinkdb")
     connections = [member.connect() for member in cluster.members for _ in range(member.id)]
     for conn in connections[::2]:
-        figures = system.table("stats").filter(r.row["id"].nth(0) == "server").order_by("server")
-        connected = figures["query_engine"]["client_connections"]
+        stats = system.table("stats").filter(r.row["id"].nth(0) == "server").order_by("server")
+        connected = stats["query_engine"]["client_connections"]
         wait_until(lambda conn=conn, connected=connected: connected.run(conn) == [1, 2, 3], "the connections of each")
         assert system.table("stats").get(["cluster"])["query_engine"]["client_connections"].run(conn) == 6
         ready = system.table("logs").filter(r.row["message"].match("^Server ready"))
@@ -328,11 +328,11 @@ def test_every_server_has_figures_and_log_lines_of_its_own_whoever_is_asked(clus
     silent = cluster.followers()[0]
     silent.pause()
     with cluster.leader().connect() as conn:
-        figures = system.table("stats").filter(r.row["id"].nth(0) == "server")
-        assert [row["server"] for row in figures.run(conn) if "error" in row] == [silent.name]
+        stats = system.table("stats").filter(r.row["id"].nth(0) == "server")
+        assert [row["server"] for row in stats.run(conn) if "error" in row] == [silent.name]
 
 
-def test_monitors_are_told_by_the_last_server_that_a_majority_is_lost(cluster_of):
+def test_last_server_reports_quorum_loss(cluster_of):
     cluster = cluster_of(3)
     with cluster.leader().connect() as conn:
         r.table_create("t").run(conn)
@@ -345,7 +345,9 @@ def test_monitors_are_told_by_the_last_server_that_a_majority_is_lost(cluster_of
         wait_until(lambda: issues.count().run(conn), "a critical issue")
         assert not system.table("table_status").nth(0)["status"]["ready_for_writes"].run(conn)
         assert list(system.table("server_status")["name"].run(conn)) == [last.name]
-        wait_until(lambda: "warning rewinddb.server: nobody leads" in last.process.output, "a line in the log")
+        wait_until(
+            lambda: "warning rewinddb.server: the cluster has no leader" in last.process.output, "a line in the log"
+        )
         assert "the peer closed the connection or stopped" in last.process.output
         lost[0].start()
         assert wait_until(lambda: r.table("t").insert({}).run(conn), "a write")["inserted"] == 1

@@ -1,4 +1,4 @@
-"""A cluster whose members' clocks leap: one of them, and all at once."""
+"""A cluster whose members' clocks jump, singly and together."""
 
 import time
 from datetime import UTC, datetime, timedelta
@@ -41,7 +41,7 @@ def is_right(conn):
     return abs(r.now().run(conn) - datetime.now(UTC)) < timedelta(seconds=2)
 
 
-def test_leaps_of_one_member_and_of_all(cluster, clocks):
+def test_clock_jumps_on_one_member_and_on_all(cluster, clocks):
     leader = cluster.leader()
     with leader.connect() as conn:
         r.table_create("t").run(conn)

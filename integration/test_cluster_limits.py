@@ -1,4 +1,4 @@
-"""Who is let into a cluster and who is not; a member whose disk is full, lost or another one's."""
+"""Admission to a cluster, TLS between servers, and members whose disk is full, lost or copied."""
 
 import json
 import shutil
@@ -18,7 +18,7 @@ from tests.pem import authority, signed
 
 @pytest.fixture
 def cluster_of(tmp_path):
-    """Makes clusters; shows what their servers printed, and leaves none behind."""
+    """Creates clusters. Prints their output and stops them afterwards."""
     made = []
 
     def make(count, *flags, **options):
@@ -32,7 +32,7 @@ def cluster_of(tmp_path):
         cluster.close()
 
 
-def test_a_token_works_once_and_only_for_an_empty_folder(cluster_of, start, tmp_path):
+def test_token_works_once_and_needs_an_empty_directory(cluster_of, start, tmp_path):
     cluster = cluster_of(1)
     first = cluster.members[0]
     other = start(data_dir=tmp_path / "other")
@@ -48,7 +48,7 @@ def test_a_token_works_once_and_only_for_an_empty_folder(cluster_of, start, tmp_
     second = start("--join", token, data_dir=tmp_path / "new")
     with pytest.raises(StartupFailed, match="used by another server"):
         start("--join", token, data_dir=tmp_path / "newer")
-    # The token may stay where it is: a member that starts again does not ask again.
+    # The flag may stay: a member ignores its token on restart.
     second.stop()
     second = start("--join", token, data_dir=tmp_path / "new")
     wait_until(lambda: [row["role"] for row in cluster.rows()] == ["voter", "voter"], "two voters")
@@ -57,16 +57,16 @@ def test_a_token_works_once_and_only_for_an_empty_folder(cluster_of, start, tmp_
         assert token not in json.dumps(list(r.db("rethinkdb").table("server_status").run(conn, time_format="raw")))
 
 
-def test_a_member_that_lost_its_disk_is_no_member_any_more(cluster_of):
+def test_member_without_its_disk_is_refused(cluster_of):
     cluster = cluster_of(3)
     lost = cluster.followers()[0]
     lost.kill()
-    # Its log and rows are gone, its identity is there: it must not vote as if it had promised nothing.
+    # Its log and rows are gone, its identity is there: it must not vote, having lost its earlier votes.
     for name in ("log", "rows"):
         shutil.rmtree(lost.folder / name)
     with pytest.raises(StartupFailed, match="its disk or its log was lost"):
         lost.start()
-    # Everything is gone: it would begin a cluster of its own, but the others call it at its address.
+    # Everything is gone: it would found a new cluster, but the others connect to its address.
     shutil.rmtree(lost.folder)
     with pytest.raises(StartupFailed, match=f"to be its member {lost.id}"):
         lost.start()
@@ -74,7 +74,7 @@ def test_a_member_that_lost_its_disk_is_no_member_any_more(cluster_of):
     assert {row["health"] for row in cluster.rows(others[0].connect()) if row["id"] == lost.id} == {"unreachable"}
 
 
-def test_a_copy_of_a_member_cannot_take_its_place(cluster_of):
+def test_copy_cannot_replace_a_member(cluster_of):
     second = cluster_of(2).members[1]
     second.kill()
     identity = second.folder / "identity.json"
@@ -84,7 +84,7 @@ def test_a_copy_of_a_member_cannot_take_its_place(cluster_of):
         second.start()
 
 
-def test_servers_prove_themselves_by_certificates(cluster_of, start, tmp_path):
+def test_mutual_tls_authenticates_servers(cluster_of, start, tmp_path):
     folder = tmp_path / "tls"
     folder.mkdir()
     ca, ca_key = authority(folder)
@@ -96,7 +96,7 @@ def test_servers_prove_themselves_by_certificates(cluster_of, start, tmp_path):
     with cluster.members[1].connect() as conn:
         r.table_create("t").run(conn)
         assert r.table("t").insert({"id": 1}).run(conn)["inserted"] == 1
-    # Who has a token but no certificate of this CA does not get as far as to show it.
+    # A server without a certificate of this CA is refused before it can present its token.
     other_folder = tmp_path / "other-tls"
     other_folder.mkdir()
     other_ca, other_ca_key = authority(other_folder)
@@ -142,7 +142,7 @@ def small_disk(tmp_path):
     disk.close()
 
 
-def test_a_nearly_full_disk_moves_the_lead_to_another_server(cluster_of, small_disk, tmp_path):
+def test_leader_with_a_nearly_full_disk_steps_down(cluster_of, small_disk, tmp_path):
     config = tmp_path / "small.yaml"
     config.write_text("log: {segment_bytes: 2_097_152, retain_bytes: 0}\nstorage: {cache_bytes: 536_870_912}\n")
     cluster = cluster_of(2, "--config", str(config))
@@ -155,14 +155,14 @@ def test_a_nearly_full_disk_moves_the_lead_to_another_server(cluster_of, small_d
         r.table_create("t").run(conn)
         members = r.db("rethinkdb").table("members")
         assert members.get(on_disk.id).update({"is_leader": True}).run(conn)["errors"] == 0
-        wait_until(lambda: cluster.leader() is on_disk, "the lead on the small disk")
+        wait_until(lambda: cluster.leader() is on_disk, "leadership on the small disk")
         small_disk.fill(leave_bytes=4_000_000)
-        wait_until(lambda: cluster.leader() is not on_disk, "the lead elsewhere")
+        wait_until(lambda: cluster.leader() is not on_disk, "a leadership transfer")
         assert r.table("t").insert({"id": 1}).run(conn)["inserted"] == 1
         row = members.get(on_disk.id).run(conn)
         assert row["health"] in ("disk nearly full", "ok")
         wait_until(lambda: members.get(on_disk.id).run(conn)["health"] == "disk nearly full", "its health")
-        # Full to the brim: that server waits for space, and the others go on.
+        # Completely full: that server waits for space, and the others continue.
         small_disk.fill()
         for n in range(300):
             assert r.table("t").insert({"id": f"fill-{n}", "text": "x" * 20_000}).run(conn)["inserted"] == 1
@@ -173,7 +173,7 @@ def test_a_nearly_full_disk_moves_the_lead_to_another_server(cluster_of, small_d
         assert on_disk.process.is_running
 
 
-def test_a_minority_says_that_nobody_leads_and_answers_what_may_be_outdated(cluster_of):
+def test_minority_serves_only_outdated_reads(cluster_of):
     cluster = cluster_of(3)
     with cluster.leader().connect() as conn:
         r.table_create("t").run(conn)
@@ -192,7 +192,7 @@ def test_a_minority_says_that_nobody_leads_and_answers_what_may_be_outdated(clus
     assert last.process.stop(signal.SIGTERM) == 0
 
 
-def test_a_server_needs_the_ca_for_tls_between_servers(tmp_path):
+def test_cluster_tls_needs_a_ca(tmp_path):
     certificate, key = signed(tmp_path, *authority(tmp_path), "server")
     config = tmp_path / "half.yaml"
     config.write_text(f"cluster: {{tls: {{certificate_file: {certificate}, key_file: {key}}}}}\n")
@@ -210,27 +210,27 @@ def with_tls(tmp_path):
 
 
 @pytest.mark.parametrize("has_tls", [True, False], ids=["the cluster has TLS", "the new server has TLS"])
-def test_a_server_that_joins_learns_that_only_one_side_speaks_tls(cluster_of, start, tmp_path, with_tls, has_tls):
+def test_joining_server_reports_a_tls_mismatch(cluster_of, start, tmp_path, with_tls, has_tls):
     cluster = cluster_of(1, *(with_tls if has_tls else ()))
     flags = () if has_tls else with_tls
-    with pytest.raises(StartupFailed, match=r"speaks (no )?TLS, and this server has (no )?`cluster\.tls`"):
+    with pytest.raises(StartupFailed, match=r"uses? TLS, but this server has (no )?`cluster\.tls`"):
         start("--join", cluster.invite(), *flags, data_dir=tmp_path / "new")
 
 
-def test_members_of_which_one_speaks_tls_both_say_so(cluster_of, with_tls):
+def test_both_members_report_a_tls_mismatch(cluster_of, with_tls):
     cluster = cluster_of(2)
     first, second = cluster.members
     second.kill()
     try:
         second.start(*with_tls, deadline_s=20)
-        told = second.process.output
+        reported = second.process.output
     except StartupFailed as error:  # it waits for the other one
-        told = str(error)
-    wait_until(lambda: "the peer uses TLS" in first.process.output, "its word")
-    assert "this server uses TLS and the peer does not: set `cluster.tls`" in told
+        reported = str(error)
+    wait_until(lambda: "the peer uses TLS" in first.process.output, "its warning")
+    assert "this server uses TLS and the peer does not: set `cluster.tls`" in reported
 
 
-def test_users_end_everywhere_and_any_member_replaces_a_lost_password(cluster_of, tmp_path):
+def test_user_deletion_and_password_reset_work_on_any_member(cluster_of, tmp_path):
     cluster = cluster_of(3)
     leader, follower = cluster.leader(), next(iter(cluster.followers()))
     users = r.db("rethinkdb").table("users")

@@ -1,4 +1,4 @@
-"""The files in deploy/ speak of what a server has."""
+"""The files in deploy/ are valid, and refer to metrics and settings that exist."""
 
 import json
 import re
@@ -22,14 +22,14 @@ from rewinddb.conf.settings import Settings
 DEPLOY = ROOT / "deploy"
 
 
-def test_alerts_and_their_figures(start, tmp_path):
+def test_alert_rules_use_existing_metrics(start, tmp_path):
     server = start()
     conn = server.connect()
     add_vault(conn, f"file://{tmp_path}/vault", "main")
     r.db("rethinkdb").table("backups").insert({"wait": True}).run(conn)
     port = re.search(r"HTTP connections on port (\d+)", server.output)[1]
     with urlopen(f"http://127.0.0.1:{port}/metrics") as answer:
-        told = set(re.findall(r"^# TYPE (\w+)", answer.read().decode(), re.MULTILINE))
+        reported = set(re.findall(r"^# TYPE (\w+)", answer.read().decode(), re.MULTILINE))
     [group] = yaml.safe_load((DEPLOY / "alerts.yml").read_text())["groups"]
     alerts = [rule["expr"] for rule in group["rules"]]
     panels = json.loads((DEPLOY / "grafana.json").read_text())["panels"]
@@ -37,12 +37,12 @@ def test_alerts_and_their_figures(start, tmp_path):
     for queries in (alerts, shown):
         used = set(re.findall(r"\b(?:rewinddb|process)_\w+", " ".join(queries)))
         assert len(used) >= 8
-        assert {name.removesuffix("_bucket") for name in used} <= told
+        assert {name.removesuffix("_bucket") for name in used} <= reported
     assert yaml.safe_load((DEPLOY / "prometheus.yml").read_text())["rule_files"] == ["alerts.yml"]
 
 
 def test_the_dashboard_fits_its_grid():
-    """24 columns; no panel lies over another one, and each says what it shows."""
+    """It has 24 columns, no panels overlap, and each has a description."""
     dashboard = json.loads((DEPLOY / "grafana.json").read_text())
     taken = set()
     for panel in dashboard["panels"]:
@@ -78,7 +78,7 @@ def test_the_compose_file_is_valid():
         assert grace_s > Settings().server.shutdown_timeout_ms / 1000 + FLUSH_TIMEOUT_S
 
 
-def test_the_service_gives_the_server_its_time_to_end():
+def test_service_allows_enough_time_for_shutdown():
     unit = dict(re.findall(r"^(\w+)=(.*)$", (DEPLOY / "rewinddb.service").read_text(), re.MULTILINE))
     assert int(unit["TimeoutStopSec"]) > Settings().server.shutdown_timeout_ms / 1000 + FLUSH_TIMEOUT_S
     assert unit["ExecStart"].startswith("/opt/rewinddb/bin/rewinddb serve --config")
@@ -87,7 +87,7 @@ def test_the_service_gives_the_server_its_time_to_end():
         assert file.startswith(f"/var/log/{unit['LogsDirectory']}/")
 
 
-def test_the_default_image_has_the_client_for_the_vault_of_the_manifest():
+def test_default_image_has_the_client_for_the_manifest_vault():
     [config] = [one for one in yaml.safe_load_all(KUBERNETES.read_text()) if one["kind"] == "ConfigMap"]
     client = known_implementations[config["data"]["VAULT"].partition("://")[0]]["class"].partition(".")[0]
     extras = re.search(r"^ARG EXTRAS=(.*)$", (DEPLOY / "Dockerfile").read_text(), re.MULTILINE)[1].split(",")

@@ -1,4 +1,4 @@
-"""Starting and stopping: what a server says, whom it refuses, and that a stop loses nothing."""
+"""Startup and shutdown: output, refusals, and durability."""
 
 import json
 import os
@@ -29,7 +29,7 @@ def rewinddb(*arguments, environment=None):
     )
 
 
-def test_a_fresh_server_has_the_database_test_and_an_admin_without_password(start):
+def test_new_server_has_the_test_database_and_admin(start):
     server = start()
     conn = server.connect()
     assert r.db_list().run(conn) == ["rethinkdb", "test"]
@@ -38,7 +38,7 @@ def test_a_fresh_server_has_the_database_test_and_an_admin_without_password(star
         server.connect(password="guess")
 
 
-def test_a_taken_port_is_found_before_a_folder_is_made(tmp_path):
+def test_port_conflict_creates_no_directory(tmp_path):
     with socket.create_server(("127.0.0.1", 0)) as other:
         port = str(other.getsockname()[1])
         done = rewinddb("serve", "--data-dir", str(tmp_path / "new"), *FREE_PORTS, "--driver-port", port)
@@ -46,12 +46,12 @@ def test_a_taken_port_is_found_before_a_folder_is_made(tmp_path):
     assert f"Cannot listen for drivers on 127.0.0.1 port {port}: address already in use." in done.stderr
 
 
-def test_the_banner_says_version_port_folder_and_position(start):
+def test_banner_shows_version_port_directory_and_position(start):
     server = start()
     assert "Running rewinddb 0.1.0..." in server.lines
     assert f"Initializing directory {server.data_dir}" in server.lines
     assert f"Loading data from directory {server.data_dir}" in server.lines
-    # The leader's note of its own address is the last entry, and comes at about the same time.
+    # The last entry is the leader's update of its own address, which is written at about the same time.
     assert re.search(r"^Recovered to log position [23] \(0 entries applied from the log\)$", server.output, re.M)
     assert server.lines.count(f"Listening for client driver connections on port {server.port}") == 1
     status = r.db("rethinkdb").table("server_status").nth(0).run(server.connect())
@@ -63,12 +63,12 @@ def test_the_banner_says_version_port_folder_and_position(start):
     server.kill()
     again = start()
     assert f"Initializing directory {server.data_dir}" not in again.lines
-    # What was applied before a checkpoint, such as readers begin with, is on the disk and not applied again.
+    # Entries applied before a checkpoint, such as the one for readers, are durable and not replayed.
     assert re.search(r"^Recovered to log position [56] \([1-4] entries applied from the log\)$", again.output, re.M)
 
 
 @pytest.mark.parametrize("how", [signal.SIGTERM, signal.SIGINT])
-def test_told_to_stop_it_ends_with_0_and_keeps_everything(start, how):
+def test_signal_exits_with_0_and_keeps_all_data(start, how):
     server = start()
     conn = server.connect()
     r.table_create("t").run(conn)
@@ -80,8 +80,7 @@ def test_told_to_stop_it_ends_with_0_and_keeps_everything(start, how):
 
 
 @pytest.mark.parametrize("how", [signal.SIGTERM, signal.SIGINT])
-def test_told_to_stop_it_ends_although_nobody_reads_what_it_prints(tmp_path, how):
-    """It began to stop, could not say so, and neither served nor ended from then on."""
+def test_shutdown_completes_with_a_closed_stdout(tmp_path, how):
     command = [sys.executable, "-m", "rewinddb", "serve", "--data-dir", str(tmp_path / "data"), *FREE_PORTS]
     with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as server:
         try:
@@ -96,7 +95,7 @@ def test_told_to_stop_it_ends_although_nobody_reads_what_it_prints(tmp_path, how
             server.kill()
 
 
-def test_a_stop_waits_for_running_queries(start):
+def test_shutdown_waits_for_running_queries(start):
     server = start()
     conn = server.connect()
     r.table_create("t").run(conn)
@@ -106,8 +105,8 @@ def test_a_stop_waits_for_running_queries(start):
     assert r.table("t").count().run(start().connect()) == 20_000
 
 
-def test_an_open_changefeed_sees_its_connection_close(start):
-    """Clients that connect again by themselves do so for errors of the driver only."""
+def test_shutdown_closes_feed_connections(start):
+    """Clients that reconnect automatically do so only after driver errors."""
     server = start()
     with server.connect() as conn:
         r.table_create("t").run(conn)
@@ -122,7 +121,7 @@ def test_an_open_changefeed_sees_its_connection_close(start):
         assert driver.socket.recv(1000) == b""
 
 
-def test_a_second_server_on_the_same_folder_is_refused(start):
+def test_second_server_on_a_directory_is_refused(start):
     first = start()
     with pytest.raises(StartupFailed) as caught:
         start()
@@ -130,14 +129,14 @@ def test_a_second_server_on_the_same_folder_is_refused(start):
     assert r.db_list().run(first.connect()) == ["rethinkdb", "test"]
 
 
-def test_a_port_in_use_is_named(start):
+def test_port_conflict_names_the_port(start):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         with pytest.raises(StartupFailed, match=f"driver.*{port}.*in use"):
             start("--driver-port", str(port))
 
 
-def test_wrong_settings_end_with_2_and_all_mistakes(tmp_path):
+def test_invalid_settings_exit_with_2_and_list_all_errors(tmp_path):
     config = tmp_path / "wrong.yaml"
     config.write_text("driver: {prot: 1}\nlimits: {connections: none}\n")
     done = rewinddb("serve", "--config", str(config))
@@ -147,7 +146,7 @@ def test_wrong_settings_end_with_2_and_all_mistakes(tmp_path):
     assert not (tmp_path / "rewinddb_data").exists()
 
 
-def test_the_initial_password_does_not_replace_one(start, tmp_path):
+def test_initial_password_does_not_replace_a_password(start, tmp_path):
     secret = tmp_path / "secret"
     secret.write_text("correct horse\n")
     server = start("--initial-password-file", str(secret))
@@ -161,7 +160,7 @@ def test_the_initial_password_does_not_replace_one(start, tmp_path):
     assert "correct horse" not in server.output + again.output
 
 
-def test_the_initial_password_is_also_for_an_admin_who_never_had_one(start, tmp_path):
+def test_initial_password_applies_to_an_existing_admin_without_one(start, tmp_path):
     server = start()
     server.connect().close()
     assert server.stop() == 0, server.output
@@ -177,7 +176,7 @@ def test_the_initial_password_is_also_for_an_admin_who_never_had_one(start, tmp_
     assert "Wrong password. --user names the user, --password asks for the password" in done.stderr
 
 
-def test_listening_to_every_network_without_a_password_is_warned_about(start, tmp_path):
+def test_exposed_port_without_a_password_logs_a_warning(start, tmp_path):
     assert "has no password" in start("--bind", "all").output
     secret = tmp_path / "secret"
     secret.write_text("correct horse\n")
@@ -185,8 +184,8 @@ def test_listening_to_every_network_without_a_password_is_warned_about(start, tm
     assert "has no password" not in safe.output
 
 
-def test_a_server_that_requires_a_password_opens_no_port_to_others_without_one(start, tmp_path):
-    """With the image's environment: for a new folder, and for one whose admin never got a password."""
+def test_require_password_refuses_to_expose_a_port(start, tmp_path):
+    """With the container's environment: for a new directory, and for one whose admin has no password."""
     of_image = re.findall(r"(REWINDDB_\w+)=(\S+)", (ROOT / "deploy/Dockerfile").read_text())
     assert of_image
     required = {**os.environ, **dict(of_image)}
@@ -211,7 +210,7 @@ def test_a_server_that_requires_a_password_opens_no_port_to_others_without_one(s
     again.connect(password="correct horse").close()
 
 
-def test_json_logs_are_one_object_on_a_line(start):
+def test_json_log_has_one_object_per_line(start):
     server = start("--log-format", "json", "--log-level", "debug", "--bind", "all")
     logged = [json.loads(line) for line in server.lines if line.startswith("{")]
     assert any("has no password" in entry["message"] and entry["level"] == "warning" for entry in logged)
@@ -234,7 +233,7 @@ def test_the_log_can_be_shown_and_verified(start):
     assert (verified.returncode, verified.stderr) == (0, "")
 
 
-def test_a_hard_write_behind_soft_ones_is_seen_as_soon_as_it_is_answered(conn):
+def test_hard_write_after_soft_writes_is_visible_at_once(conn):
     r.table_create("t").run(conn)
     for n in range(50):
         r.table("t").insert({"id": n}, durability="soft").run(conn)

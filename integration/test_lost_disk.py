@@ -1,4 +1,4 @@
-"""A member whose disk is not mounted: it must not serve an empty database in the place of its data."""
+"""A member whose disk is not mounted must not serve an empty database."""
 
 import os
 import shutil
@@ -26,7 +26,7 @@ def unmount(member):
     member.folder.rename(member.folder.with_name("disk"))
 
 
-def test_a_member_without_its_disk_does_not_serve_before_it_is_told_to(cluster):
+def test_member_without_its_disk_waits_for_the_operator(cluster):
     member = cluster.followers()[0]
     unmount(member)
     for _ in range(2):  # a supervisor starts it again and again
@@ -42,7 +42,7 @@ def test_a_member_without_its_disk_does_not_serve_before_it_is_told_to(cluster):
     cluster.wait_for_voters(3)
 
 
-def test_it_stops_when_the_others_come_later(cluster):
+def test_new_cluster_stops_when_old_members_connect(cluster):
     founder = cluster.members[0]
     for member in cluster.members:
         member.kill()
@@ -53,7 +53,7 @@ def test_it_stops_when_the_others_come_later(cluster):
     assert "was empty at startup" in founder.process.output
 
 
-def test_an_empty_folder_is_refused_where_data_are_expected(start, tmp_path):
+def test_expect_data_refuses_an_empty_directory(start, tmp_path):
     with pytest.raises(StartupFailed, match="There are no data in"):
         start("--expect-data", data_dir=tmp_path / "empty")
     assert not (tmp_path / "empty").exists()
@@ -63,7 +63,7 @@ def test_an_empty_folder_is_refused_where_data_are_expected(start, tmp_path):
 
 @pytest.fixture(params=["file", pytest.param("s3", marks=pytest.mark.extended)])
 def vault_url(request, tmp_path):
-    """(URL, the environment of a server that reaches it). S3 is configured as in the manifest, by variables."""
+    """Returns the URL and the server's environment. S3 is configured by variables, as in the manifest."""
     if request.param == "file":
         (tmp_path / "vault").mkdir(mode=0o700)
         yield f"file://{tmp_path}/vault", os.environ
@@ -79,7 +79,7 @@ def vault_url(request, tmp_path):
     s3.stop()
 
 
-def test_a_single_server_with_an_empty_disk_restores_itself_from_its_vault(start, vault_url):
+def test_empty_server_restores_itself_from_its_vault(start, vault_url):
     url, environment = vault_url
     start = partial(start, "--readers", "0", "--bootstrap-vault", url, environment=environment)
     server = start()

@@ -22,18 +22,18 @@ def cluster(tmp_path):
     cluster.close()
 
 
-def test_a_removed_member_that_is_started_again_ends_with_the_reason(cluster):
+def test_removed_member_exits_on_restart(cluster):
     member = cluster.followers()[0]
     member.kill()
     with cluster.leader().connect() as conn:
         MEMBERS.get(member.id).delete().run(conn)
     with pytest.raises(StartupFailed, match=f"Member {member.id} was removed from the cluster"):
         member.start()
-        assert member.process.wait() == 1  # it was ready before it could ask anybody
+        assert member.process.wait() == 1  # it was ready before it reached another member
         raise StartupFailed(member.process.output)
 
 
-def test_a_member_is_renamed_by_the_name_it_is_started_with(cluster):
+def test_member_is_renamed_by_its_name_flag(cluster):
     member, other = cluster.followers()
     member.kill()
     member.name = "renamed"
@@ -51,13 +51,13 @@ def test_a_member_is_renamed_by_the_name_it_is_started_with(cluster):
     assert cluster.row_of("by-hand")["id"] == member.id
 
 
-def test_quietly_an_invitation_is_the_token_alone(server):
+def test_quiet_invite_prints_only_the_token(server):
     command = ("member", "invite", "-q", "-c", f"127.0.0.1:{server.port}")
     ran = subprocess.run([sys.executable, "-m", "rewinddb", *command], capture_output=True, text=True, check=True)
     assert ran.stdout.startswith("rdb1.") and len(ran.stdout.split()) == 1 and not ran.stderr
 
 
-def test_a_leader_that_stands_still_most_of_the_time_gives_the_lead_away(cluster):
+def test_stalling_leader_steps_down(cluster):
     slow = cluster.leader()
     is_over = threading.Event()
 

@@ -48,7 +48,7 @@ def test_any_read_query_accepts_at(start, tmp_path, from_vaults, has_vault):
         r.table("orders").insert({}).run(conn, at=at)
     with pytest.raises(ReqlQueryLogicError, match="do not change"):
         r.table("orders").changes().run(conn, at=at)
-    with pytest.raises(ReqlOpFailedError, match="are of now"):
+    with pytest.raises(ReqlOpFailedError, match="without `at`"):
         SYSTEM.table("users").run(conn, at=at)
     with pytest.raises(ReqlOpFailedError, match="names no moment"):
         r.table("orders").run(conn, at="yesterday")

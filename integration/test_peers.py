@@ -1,4 +1,4 @@
-"""Three servers with the same command find each other, on machines with names of their own (`named_hosts`)."""
+"""Peer discovery among three servers with the same command, on hosts with their own names (`named_hosts`)."""
 
 import json
 import os
@@ -28,7 +28,7 @@ QUERY = "import sys; from rethinkdb import r; print(eval(sys.argv[1]).run(r.conn
 
 
 class Server(ServerProcess):
-    """One that can be looked at while it starts."""
+    """A server whose output can be read during startup."""
 
     def __init__(self, servers, name, *arguments, **options):
         servers[name] = self
@@ -52,7 +52,7 @@ class Peers:
         self._pool = ThreadPoolExecutor(len(self.names))
 
     def begin(self, *names):
-        """Starts servers at the same time, with the same command; what to wait for."""
+        """Starts servers concurrently with the same command, without waiting for them."""
         return [self._pool.submit(self._start, name) for name in names]
 
     def start(self, *names):
@@ -67,10 +67,16 @@ class Peers:
         serve, *words = (self.here(word, name) for word in self.manifest.server)
         assert serve == "serve"
         ports = ("--driver-port", "28015", "--cluster-port", "29015", "--http-port", "8080", "--readers", "0")
-        told = {variable: self.here(value) for variable, value in self.manifest.environment.items()}
+        reported = {variable: self.here(value) for variable, value in self.manifest.environment.items()}
         command = (*self.hosts.machines[name].inside, *COMMAND)
         return Server(
-            self.servers, name, self.folder / name, *ports, *words, command=command, environment={**os.environ, **told}
+            self.servers,
+            name,
+            self.folder / name,
+            *ports,
+            *words,
+            command=command,
+            environment={**os.environ, **reported},
         )
 
     def lose_disk(self, name):
@@ -78,38 +84,38 @@ class Peers:
         shutil.rmtree(self.folder / name)
 
     def run(self, name, *words):
-        """What a command prints on one machine."""
+        """Returns the output of a command on one host."""
         command = (*self.hosts.machines[name].inside, *words)
         return subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip()
 
     def query(self, name, query):
-        """What a query gives there, as text."""
+        """Returns the result of a query on one host, as text."""
         return self.run(name, sys.executable, "-c", QUERY, query, PASSWORD)
 
     def probe(self, name, kind):
         return self.run(name, sys.executable, "-c", PROBE, f"http://127.0.0.1:8080/health/{kind}")
 
     def members(self, name):
-        """The members, as `rewinddb status` tells on one machine."""
-        told = self.run(name, *COMMAND, "status", "--json", "--password-file", str(self.secrets / "password"))
-        return json.loads(told or "{}").get("members", [])
+        """Returns the members from `rewinddb status` on one host."""
+        reported = self.run(name, *COMMAND, "status", "--json", "--password-file", str(self.secrets / "password"))
+        return json.loads(reported or "{}").get("members", [])
 
     def one_cluster(self):
-        """The members, once all three servers vote and are well in the same cluster."""
+        """Waits until all three servers are healthy voters of one cluster, and returns them."""
 
-        def look():
+        def check():
             seen = [sorted(self.members(name), key=lambda one: one["name"]) for name in self.names]
             names = [
                 [(one["name"], one["role"] in ("leader", "voter"), one["health"]) for one in rows] for rows in seen
             ]
             return names == [[(name.partition(".")[0], True, "ok") for name in self.names]] * 3 and seen[0]
 
-        members = wait_until(look, "one cluster of three voters")
+        members = wait_until(check, "one cluster of three voters")
         assert len({one["cluster_id"] for one in members}) == 1
         return members
 
     def arrange_backups(self, name):
-        """Runs the script that has the servers back up, twice: it changes nothing then."""
+        """Runs the backup setup script twice, since it must be idempotent."""
         script = self.here(self.manifest.backups).replace("--connect db1", f"--connect {name}")
         script = script.replace("--connect rewinddb-driver", f"--connect {name}")
         tools = f"PATH={Path(sys.executable).parent}:{os.environ['PATH']}"
@@ -117,8 +123,8 @@ class Peers:
             vault = f"VAULT=file://{self.folder}/vault"
             command = (*self.hosts.machines[name].inside, "env", tools, vault, "sh", "-ec", script)
             subprocess.run(command, check=True)
-        told = self.query(name, "r.db('rethinkdb').table('backups')['state'].coerce_to('array')")
-        assert told == "['successful']"
+        reported = self.query(name, "r.db('rethinkdb').table('backups')['state'].coerce_to('array')")
+        assert reported == "['successful']"
 
     def close(self):
         for server in self.servers.values():
@@ -151,7 +157,7 @@ def peers(peers_of):
 
 @pytest.mark.parametrize("manifest", [of_compose, of_kubernetes])
 def test_three_servers_with_the_same_command_found_one_cluster(peers_of, manifest):
-    """Their names are known late, and lead to other addresses at the next start."""
+    """Their names resolve late, and to other addresses at the next start."""
     peers = peers_of(manifest())
     names = first, second, third = peers.names
     begun = peers.begin(*names)
@@ -177,7 +183,7 @@ def test_three_servers_with_the_same_command_found_one_cluster(peers_of, manifes
     assert peers.query(first, "r.table('t').count()") == "1"
 
 
-def test_a_server_with_an_empty_disk_takes_its_own_place(peers):
+def test_server_with_an_empty_disk_replaces_its_member(peers):
     before = peers.one_cluster()
     peers.query("db2", "r.table_create('t')")
     peers.lose_disk("db1")
@@ -188,7 +194,7 @@ def test_a_server_with_an_empty_disk_takes_its_own_place(peers):
     assert peers.query("db1", "r.table_list()") == "['t']"
 
 
-def test_a_lost_majority_is_founded_anew_by_nobody(peers):
+def test_lost_majority_does_not_found_a_new_cluster(peers):
     peers.lose_disk("db1")
     peers.lose_disk("db2")
     peers.servers["db3"].kill()
@@ -205,8 +211,8 @@ def test_a_lost_majority_is_founded_anew_by_nobody(peers):
         begun[0].result()
 
 
-def test_many_starts_at_once_with_changed_addresses_are_one_cluster(peers_of, rounds, rng):
-    """Each time, the servers get other addresses, and the names are known one after the other. Some begin anew."""
+def test_many_starts_with_changing_addresses_keep_one_cluster(peers_of, rounds, rng):
+    """Each round changes the addresses and resolves the names one by one. Some rounds start with empty disks."""
     peers = peers_of(of_compose())
     known = ""
     for number in range(rounds):
@@ -231,7 +237,7 @@ def test_many_starts_at_once_with_changed_addresses_are_one_cluster(peers_of, ro
             peers.servers[name].kill()
 
 
-def test_servers_that_ran_alone_say_that_they_are_two_clusters(peers_of):
+def test_formerly_standalone_servers_report_two_clusters(peers_of):
     peers = peers_of(of_compose())
     peers.hosts.tell(*peers.names)
     for name in ("db1", "db2"):
@@ -239,5 +245,5 @@ def test_servers_that_ran_alone_say_that_they_are_two_clusters(peers_of):
             assert alone.stop() == 0
     peers.start("db1", "db2")
     issues = "r.db('rethinkdb').table('current_issues').filter({'type': 'peer_in_other_cluster'})['info']['address']"
-    told = lambda: peers.query("db1", f"{issues}.coerce_to('array')")  # noqa: E731
-    wait_until(lambda: told() == "['db2:29015']", "the alarm")
+    reported = lambda: peers.query("db1", f"{issues}.coerce_to('array')")  # noqa: E731
+    wait_until(lambda: reported() == "['db2:29015']", "the issue")

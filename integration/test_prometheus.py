@@ -24,7 +24,7 @@ from rewinddb.server.alerts.targets_table import parse_target
 
 @pytest.fixture
 def run():
-    """Starts one of the programs, or skips the test; gives its URL."""
+    """Starts one of the programs and returns its URL, or skips the test."""
     with ExitStack() as stack:
 
         def start(names, *flags):
@@ -48,7 +48,7 @@ def get(url):
         return answer.read()
 
 
-def test_alertmanager_has_one_alert_for_an_alarm_whatever_its_severity(run, tmp_path):
+def test_alertmanager_has_one_alert_across_severity_changes(run, tmp_path):
     (tmp_path / "am.yml").write_text("route: {receiver: nobody}\nreceivers: [{name: nobody}]\n")
     flags = f"--config.file={tmp_path}/am.yml", f"--storage.path={tmp_path}/am", "--cluster.listen-address="
     url = run(("prometheus-alertmanager", "alertmanager"), *flags)
@@ -82,7 +82,7 @@ def test_alertmanager_has_one_alert_for_an_alarm_whatever_its_severity(run, tmp_
     wait_for(service("recovered"), [])
 
 
-def test_prometheus_sees_a_server_that_it_scraped_before_the_cluster_began(run, tmp_path):
+def test_prometheus_recovers_from_scrapes_before_the_cluster_exists(run, tmp_path):
     servers = StatefulSet(tmp_path)
     first = servers.pods[0]
     config = yaml.safe_load((ROOT / "deploy/prometheus.yml").read_text())

@@ -3,7 +3,7 @@
 The driver and the commands block, so such a test runs in a thread while the reactor serves it:
 
     @in_thread
-    def test_rows_go_in(server):
+    def test_insert(server):
         server.ask(r.table("t").insert({}))
 """
 
@@ -34,7 +34,7 @@ class WholeServer:
         return self.assembly.listener.port
 
     def connect(self, **options: Any) -> Any:
-        """A connection of the official driver."""
+        """Opens a connection with the official driver."""
         return r.connect(host="127.0.0.1", port=self.port, **options)
 
     def ask(self, *queries: Any, **options: Any) -> Any:

@@ -98,7 +98,7 @@ class SystemTables:
 
     def source(self, env: Env, name: str, identifier_format: str) -> SystemTableSource | None:
         if "at" in env.options:
-            raise ReqlOpFailedError("The tables of database `rethinkdb` are of now: run this query without `at`.")
+            raise ReqlOpFailedError("The tables of database `rethinkdb` have no history: run this query without `at`.")
         table = self._tables.get(name)
         return None if table is None else WritableSystemTableSource(table, identifier_format)
 

@@ -125,7 +125,7 @@ def _limits(name: str, new: Row) -> dict[str, int]:
     """Validates and returns a user's limits. A null or missing field means no limit."""
     limits = {field: new[field] for field in LIMITS if new.get(field) is not None}
     if limits and name == ADMIN:
-        raise ReqlOpFailedError(f"The user `{name}` has no limits: it is who can set them.")
+        raise ReqlOpFailedError(f"The user `{name}` cannot have limits.")
     for field, value in limits.items():
         if not d.is_number(value) or value != int(value) or not 1 <= value <= MAX_LIMIT:
             raise ReqlOpFailedError(

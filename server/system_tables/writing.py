@@ -80,7 +80,7 @@ class SystemTableWriter:
         try:
             data.note(self._env.query, (change, self._source.name, str(name)))
         except (ReqlError, RewindError) as error:
-            log.warning("the log could not note who changed `%s` in `%s`: %s", name, self._source.name, error)
+            log.warning("could not record in the log who changed `%s` in `%s`: %s", name, self._source.name, error)
 
     def flush(self, is_last: bool = False) -> None:
         """Does nothing: changes are not buffered."""

@@ -1,4 +1,4 @@
-"""What recent changes replaced is known after a restart, too, but never believed of other rows."""
+"""The cache of recently replaced rows survives a restart, and is never used with other data."""
 
 import pytest
 
@@ -18,7 +18,7 @@ def opened(folder):
     return open_storage(folder, rocks_settings(folder, 8 << 20, "lz4"))
 
 
-def test_what_was_replaced_is_known_after_a_restart(folder):
+def test_replaced_rows_survive_a_restart(folder):
     machine = opened(folder)
     log = AppliedLog(machine)
     first = log.add(NEW_DATABASE, new_table(1), put(1, b"a", v=1))
@@ -32,7 +32,7 @@ def test_what_was_replaced_is_known_after_a_restart(folder):
     assert opened(folder).replaced.since(1, first) == (third + 1, {})
 
 
-def test_a_damaged_file_is_not_needed(folder, caplog):
+def test_corrupt_cache_file_is_ignored(folder, caplog):
     machine = opened(folder)
     AppliedLog(machine).add(NEW_DATABASE)
     close_storage(folder, machine)

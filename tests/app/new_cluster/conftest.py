@@ -1,4 +1,4 @@
-"""New clusters begin with the data of a small world with backups."""
+"""New clusters start from the data of a test server with backups."""
 
 from tests.backup.service.conftest import world
 

@@ -1,4 +1,4 @@
-"""A vault is restored as the successor of its cluster, found empty, or refused; never taken for empty by mistake."""
+"""A bootstrap vault is restored, found empty or refused. It is never mistaken for an empty one."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -71,7 +71,7 @@ def test_backups_without_a_label_are_not_an_empty_vault(world, bootstrap):
         bootstrap(access)
 
 
-def test_a_vault_whose_cluster_still_runs_is_refused(world, bootstrap, tmp_path):
+def test_vault_of_a_running_cluster_is_refused(world, bootstrap, tmp_path):
     def write(seconds):
         world.pass_time(1)
         world.ask(r.table("t").insert({"id": 2}))

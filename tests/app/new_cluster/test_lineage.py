@@ -45,7 +45,7 @@ def test_the_chain_of_successors_is_followed(others, expected):
         [archive(B, "", 200, 300)],  # restored by hand, or a copy
     ],
 )
-def test_doubt_is_left_to_the_operator(others):
+def test_ambiguous_lineage_is_refused(others):
     with pytest.raises(AmbiguousLineage):
         current_archive([FIRST, *others], URL)
     assert current_archive([FIRST, *others], URL, "aaaa") == FIRST

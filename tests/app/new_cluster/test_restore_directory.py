@@ -1,4 +1,4 @@
-"""A moment of a vault as the data folder of a new cluster: all of the data, and none of the old cluster's business."""
+"""A restore into the data directory of a new cluster keeps all data, but no state of the old cluster."""
 
 from pathlib import Path
 
@@ -24,12 +24,12 @@ from tests.backup.service.fake_server import SYSTEM, FakeServer
 
 
 def nothing(*_):
-    """Nobody wants to know how far it is."""
+    """Ignores progress."""
 
 
 @pytest.fixture
 def source(world):
-    """A server with a table, an index, a user, a schedule, jobs, and a restore that was broken off."""
+    """A server with a table, an index, a user, a schedule, jobs and an interrupted restore."""
     world.ask(r.table_create("t"))
     world.ask(r.table("t").index_create("n"))
     world.ask(r.table("t").insert([{"id": at, "n": -at} for at in range(5)]))
@@ -52,7 +52,7 @@ def plan_of(world):
     return plan_from_vault(Vault(world.url("main")), parse_recovery_target("latest", 0))
 
 
-def test_a_server_on_the_new_folder(source, tmp_path, monkeypatch):
+def test_server_starts_on_the_restored_directory(source, tmp_path, monkeypatch):
     plan = plan_of(source)
     made = restore_to_directory(plan, tmp_path / "new" / "data", nothing, lambda: 7_000_000_000_000)
     old = source.folder.identity
@@ -83,7 +83,7 @@ def test_a_server_on_the_new_folder(source, tmp_path, monkeypatch):
         new.stop()
 
 
-def test_where_something_is_nothing_is_restored(source, tmp_path):
+def test_non_empty_directory_is_refused(source, tmp_path):
     plan = plan_of(source)
     (tmp_path / "taken").mkdir()
     (tmp_path / "taken" / "precious").touch()
@@ -96,7 +96,7 @@ def test_where_something_is_nothing_is_restored(source, tmp_path):
     assert restore_to_directory(plan, tmp_path / "empty", nothing, lambda: 5).rebuilt.rows == 6
 
 
-def test_a_restore_that_fails_leaves_nothing_and_one_that_was_killed_is_begun_anew(source, tmp_path, monkeypatch):
+def test_failed_restore_is_cleaned_up_and_killed_one_restarts(source, tmp_path, monkeypatch):
     plan = plan_of(source)
     block = plan.plan.image.tables[0].blocks[0].name
     whole = (source.path / "main" / block).read_bytes()
@@ -118,8 +118,8 @@ def test_a_restore_that_fails_leaves_nothing_and_one_that_was_killed_is_begun_an
     assert [path.name for path in tmp_path.glob("new*")] == ["new"]
 
 
-def test_a_power_cut_right_after_it_takes_nothing_away_and_no_file_stays_open(source, tmp_path, monkeypatch):
-    """The names in the folder are on the disk before the folder gets its own name, and that is before it is told."""
+def test_restore_is_durable_and_closes_its_files(source, tmp_path, monkeypatch):
+    """The directory's entries are synced before it is renamed, and the rename before success is reported."""
     plan = plan_of(source)
     synced = []
 
@@ -140,7 +140,7 @@ def ids(world, table):
 
 
 def restored(world, tmp_path, monkeypatch, look_at):
-    """What is back in a new folder after the machine is lost, and what is not."""
+    """Restores into a new directory, and returns what was and was not restored."""
     vault = Vault(world.url("main"))
     planned = plan_full_restore(vault, parse_recovery_target("latest", 0), None, None, ())
     made = restore_to_directory(planned, tmp_path / "new" / "data", nothing, lambda: 7_000_000_000_000)
@@ -164,7 +164,7 @@ def several_databases(world):
     world.add_vault()
 
 
-def test_a_backup_of_one_database_brings_back_that_and_all_that_was_made_since(world, tmp_path, monkeypatch):
+def test_partial_backup_restores_its_database_and_later_tables(world, tmp_path, monkeypatch):
     several_databases(world)
     world.do("backups", database="test")
     world.ask(r.table("people").get(0).delete())
@@ -186,7 +186,7 @@ def test_a_backup_of_one_database_brings_back_that_and_all_that_was_made_since(w
     assert "shop.t" in " ".join(not_back.in_words())
 
 
-def test_backups_of_several_parts_are_put_together(world, tmp_path, monkeypatch):
+def test_partial_backups_are_combined(world, tmp_path, monkeypatch):
     several_databases(world)
     world.do("backups", table="shop.t")
     world.ask(r.db("shop").table("t").insert({"id": 2}))
@@ -200,7 +200,7 @@ def test_backups_of_several_parts_are_put_together(world, tmp_path, monkeypatch)
     assert not_back.tables == ("logs.t",)
 
 
-def test_a_backup_of_everything_is_better_than_one_of_a_part(world, tmp_path, monkeypatch):
+def test_full_backup_is_preferred(world, tmp_path, monkeypatch):
     several_databases(world)
     world.do("backups")
     world.do("backups", database="test")
@@ -209,7 +209,7 @@ def test_a_backup_of_everything_is_better_than_one_of_a_part(world, tmp_path, mo
     assert (found, not_back) == ([1], None)
 
 
-def test_a_vault_without_any_backup_says_so(world):
+def test_vault_without_a_backup_is_an_error(world):
     world.add_vault()
     with pytest.raises(NoBaseImage, match="no image"):
         plan_full_restore(Vault(world.url("main")), parse_recovery_target("latest", 0), None, None, ())

@@ -1,4 +1,4 @@
-"""A data folder becomes a cluster of its own: whatever its log says, all others leave, and nothing in it is lost."""
+"""`--as-new-cluster` removes all other members from any log, and loses no entry."""
 
 import pytest
 
@@ -40,14 +40,14 @@ CLUSTER = "0123456789"
         ConfState(voters=(2, 3), voters_outgoing=(1, 2), learners_next=(1,)),
     ],
 )
-def test_one_member_is_left_of_any_configuration(conf):
+def test_any_configuration_reduces_to_one_member(conf):
     assert state_after(conf, changes_to_single_member(1, conf)) == ConfState(voters=(1,))
 
 
-def test_a_log_with_entries_that_nobody_applied_yet(tmp_path):
-    """The last one added a member; the ones before may have been acknowledged, so they stay."""
-    folder = DataDirectory(tmp_path / "data")
-    store = LogStore(folder.log)
+def test_unapplied_entries_are_kept(tmp_path):
+    """The last one adds a member. The earlier ones may have been acknowledged."""
+    directory = DataDirectory(tmp_path / "data")
+    store = LogStore(directory.log)
     store.bootstrap(ConfState(voters=(1,)))
     added = ConfChange((MemberChange(ChangeKind.ADD_VOTER, 2),))
     entries = [
@@ -56,39 +56,39 @@ def test_a_log_with_entries_that_nobody_applied_yet(tmp_path):
     ]
     store.append(entries, HardState(1, 1, 1), None)
     store.close()
-    assert remove_other_members(folder) == (2, 5000, [2])
-    assert remove_other_members(folder) == (3, 5000, [])  # after a crash: there is nothing more to do
-    store = LogStore(folder.log)
+    assert remove_other_members(directory) == (2, 5000, [2])
+    assert remove_other_members(directory) == (3, 5000, [])  # after a crash: there is nothing more to do
+    store = LogStore(directory.log)
     hard_state, _ = store.initial_state()
     assert (store.last_index(), hard_state.commit, hard_state.vote, store.term(3)) == (3, 3, 1, 2)
     assert store.entries(1, 3, 1000) == entries
     store.close()
-    folder.close()
+    directory.close()
 
 
-def test_it_happens_once_in_each_folder(tmp_path):
-    said = []
-    folder = DataDirectory(tmp_path / "new")
-    separate(folder, said.append)  # a new folder is one already
-    ids = folder.identity.cluster_id
-    folder.close()
-    folder = DataDirectory(tmp_path / "new")
-    separate(folder, said.append)
-    assert folder.identity.cluster_id == ids and not said
-    folder.close()
+def test_directory_is_separated_only_once(tmp_path):
+    messages = []
+    directory = DataDirectory(tmp_path / "new")
+    separate(directory, messages.append)  # a new directory is already its own cluster
+    ids = directory.identity.cluster_id
+    directory.close()
+    directory = DataDirectory(tmp_path / "new")
+    separate(directory, messages.append)
+    assert directory.identity.cluster_id == ids and not messages
+    directory.close()
     (tmp_path / "copy").mkdir()
     (tmp_path / "copy" / "identity.json").write_text((tmp_path / "new" / "identity.json").read_text())
     copy = DataDirectory(tmp_path / "copy")
-    separate(copy, said.append)
-    assert copy.identity.cluster_id != ids and copy.identity.is_separating and said
+    separate(copy, messages.append)
+    assert copy.identity.cluster_id != ids and copy.identity.is_separating and messages
     copy.close()
 
 
-def test_vaults_get_a_place_of_their_own():
+def test_vaults_get_new_locations():
     catalog = Catalog()
     vault = {**vault_document("v", {"id": "v", "url": "s3://b/prod/", "pause": True}, 5), "claimed": True}
     catalog.apply((int(Kind.PUT_SYSTEM), VAULTS, "v", vault))
-    for _ in range(2):  # a crash may have come before it was noted that this was done
+    for _ in range(2):  # repeated after a crash
         for effect in separation_effects(catalog, CLUSTER, 40, 5000):
             catalog.apply(effect)
     changed = catalog.documents(VAULTS)["v"]
@@ -97,7 +97,7 @@ def test_vaults_get_a_place_of_their_own():
     assert cluster_location(changed["url"], "abcdefabcdef") == "s3://b/prod/clusters/abcdefab"  # a copy of the copy
 
 
-def test_a_copy_does_not_follow_what_its_original_follows():
+def test_copy_does_not_replicate_the_sources_of_the_original():
     catalog = Catalog()
     catalog.apply((int(Kind.PUT_SYSTEM), SOURCES, "main", {"id": "main"}))
     catalog.apply((int(Kind.PUT_SYSTEM), REPLICATED_TABLES, "table", {"source": "main"}))
@@ -107,7 +107,7 @@ def test_a_copy_does_not_follow_what_its_original_follows():
 
 
 @pytest.mark.parametrize("predecessor", ["", "fedcba9876"])
-def test_a_backup_is_queued_and_only_a_successor_resolves_open_alarms(predecessor):
+def test_backup_is_queued_and_only_a_successor_resolves_alerts(predecessor):
     catalog = Catalog()
     for name, is_paused in (("active", False), ("paused", True)):
         vault = vault_document(name, {"url": f"s3://b/{name}", "pause": is_paused}, 5)

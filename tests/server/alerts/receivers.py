@@ -1,4 +1,4 @@
-"""What alerts are sent to: a web server and a mail server of the test's own, on 127.0.0.1."""
+"""A web server and a mail server on 127.0.0.1 that receive alerts."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ ANSWER = b"because\n of this"
 
 
 class Web:
-    """Keeps the requests that it gets; `answers` are the statuses of the next ones, then 200."""
+    """Records requests. `answers` are the statuses of the next responses, after which it returns 200."""
 
     def __init__(self, context: ssl.SSLContext | None = None) -> None:
         self.requests: list[tuple[str, dict[str, str], Any]] = []  # path, header, document
@@ -39,7 +39,7 @@ class Web:
                 self.wfile.write(ANSWER)
 
             def log_message(self, *arguments: Any) -> None:
-                """Nobody reads it."""
+                """Suppresses the request log."""
 
         self._server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
         if context is not None:
@@ -73,7 +73,7 @@ class _Letter:
         return defer.succeed(b"taken")
 
     def connectionLost(self) -> None:
-        """Nothing was taken."""
+        """Discards the incomplete message."""
 
 
 class _Protocol(smtp.ESMTP):
@@ -86,7 +86,7 @@ class _Protocol(smtp.ESMTP):
 
 @implementer(smtp.IMessageDelivery, IRealm)
 class Post:
-    """A mail server for `listen`. With a password it wants the login of `ops`."""
+    """A mail server, started by `listen`. With a password it requires the login `ops`."""
 
     def __init__(self, password: bytes = b"", certificate: CertificateOptions | None = None) -> None:
         self.mails: list[EmailMessage] = []

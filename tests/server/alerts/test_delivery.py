@@ -1,4 +1,4 @@
-"""Alerts arrive at real servers, with TLS and a login; what they refuse is said in words."""
+"""Delivery of alerts to real HTTP and SMTP servers, with TLS and authentication."""
 
 import socket
 import ssl
@@ -92,7 +92,7 @@ def test_slack(web):
     assert web.documents[1]["text"].endswith("\nand 5 more: `rewinddb status` lists all issues")
 
 
-def test_pagerduty_hears_of_each_alarm_under_one_key(web):
+def test_pagerduty_uses_one_key_per_alert(web):
     notify("pagerduty", web.url, FIRING, RESOLVED, replace(RESOLVED, id="a3", is_new=True), routing_key="k")
     events = [(event["event_action"], event["dedup_key"]) for event in web.documents]
     assert events == [("trigger", "c1 a1"), ("resolve", "c1 a2"), ("trigger", "c1 a3"), ("resolve", "c1 a3")]
@@ -119,7 +119,7 @@ def test_alertmanager(web):
     assert (resolved["labels"]["severity"], resolved["endsAt"]) == ("warning", "2023-11-14T22:14:20.000Z")
 
 
-def test_a_web_server_with_a_certificate_of_its_own(tmp_path):
+def test_https_with_a_private_ca(tmp_path):
     certificate, key = pem.make(tmp_path)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate, key)
@@ -133,7 +133,7 @@ def test_a_web_server_with_a_certificate_of_its_own(tmp_path):
         web.close()
 
 
-def test_what_a_web_server_refuses(web):
+def test_http_errors_fail_without_revealing_the_url(web):
     web.answers = [404, 302]
     with pytest.raises(DeliveryFailed, match=r"status 404: because of this$"):
         notify("webhook", f"{web.url}/secret")
@@ -166,7 +166,7 @@ def test_mail(post):
 
 
 @in_thread
-def test_a_password_goes_over_an_encrypted_line_only(post, tmp_path):
+def test_smtp_password_requires_tls(post, tmp_path):
     certificate, key = pem.make(tmp_path)
     both = PrivateCertificate.loadPEM(certificate.read_bytes() + key.read_bytes())
     options = CertificateOptions(privateKey=both.privateKey.original, certificate=both.original)
@@ -191,13 +191,13 @@ def test_a_password_goes_over_an_encrypted_line_only(post, tmp_path):
 
 
 @in_thread
-def test_a_mail_server_that_says_nothing(monkeypatch):
+def test_silent_mail_server_times_out(monkeypatch):
     monkeypatch.setattr(delivery, "TIMEOUT_S", 0.2)
     with socket.create_server(("127.0.0.1", 0)) as silent, pytest.raises(DeliveryFailed, match="timed out"):
         notify("mail", f"smtp://127.0.0.1:{silent.getsockname()[1]}", to="a@example.com")
 
 
-def test_a_change_of_severity_ends_the_alert_with_the_other_one(web):
+def test_severity_change_resolves_the_previous_alert(web):
     escalated = replace(FIRING, is_new=False, replaces_severity=True, cluster_id="c0")
     notify("alertmanager", web.url, escalated)
     warning, critical = web.documents[0]
@@ -231,13 +231,13 @@ def test_requests_go_through_a_proxy(web, monkeypatch):
         ("https://alertmanager/", "socks5://other", "socks5://other"),
     ],
 )
-def test_which_proxy_is_used(monkeypatch, url, configured, expected):
+def test_proxy_selection(monkeypatch, url, configured, expected):
     monkeypatch.setattr("os.environ", {"https_proxy": "http://proxy:3128", "no_proxy": ".corp.example"})
     assert proxy_for(url, configured) == expected
 
 
 @in_thread
-def test_one_refused_recipient_is_an_error_and_the_others_need_no_repeat(post):
+def test_only_deferred_recipients_are_retried(post):
     box, port = post()
     with pytest.raises(DeliveryFailed, match=r"nobody@example\.com \(550") as failure:
         notify("mail", f"smtp://127.0.0.1:{port}", to=["a@example.com", "nobody@example.com"])
@@ -253,7 +253,7 @@ def tls_options(certificate, key):
 
 
 @in_thread
-def test_a_local_relay_with_a_self_signed_certificate(post, tmp_path):
+def test_local_relay_with_a_self_signed_certificate(post, tmp_path):
     certificate, key = pem.make(tmp_path)
     (tmp_path / "other").mkdir()
     other, _ = pem.make(tmp_path / "other")
@@ -268,7 +268,7 @@ def test_a_local_relay_with_a_self_signed_certificate(post, tmp_path):
 
 
 @in_thread
-def test_a_password_that_is_not_ascii(post, tmp_path):
+def test_non_ascii_password(post, tmp_path):
     certificate, key = pem.make(tmp_path)
     password = tmp_path / "password"
     fields = {"to": "a@example.com", "password_file": str(password), "tls_ca_file": str(certificate)}

@@ -1,4 +1,4 @@
-"""Alerts from end to end on two members: who is told what, also when another one leads, or nobody."""
+"""Alerting on a cluster of two, across leader changes and without a leader."""
 
 import socket
 
@@ -30,7 +30,7 @@ def web():
 
 @pytest.fixture
 def members(tmp_path, monkeypatch, web):
-    """Two members without alarms, and a webhook."""
+    """Two members without issues, and a webhook."""
     members = FakeCluster(tmp_path, monkeypatch, "alpha", "beta")
     members.leader.ask(r.table_create("t"))
     members.leader.ask(TARGETS.insert({"name": "hook", "url": web.url}))
@@ -43,7 +43,7 @@ def received(web):
 
 
 def until(members, ask):
-    """Lets time pass quickly until the answer is true: alerts take minutes."""
+    """Advances the clock until the condition holds."""
     for _ in range(300):
         if ask():
             return
@@ -53,14 +53,14 @@ def until(members, ask):
 
 
 def wait_for(members, web, *expected):
-    """Until exactly this was heard, and a while longer."""
+    """Waits until exactly these notifications were received, and checks that no more follow."""
     until(members, lambda: len(received(web)) >= len(expected))
     members.leader.pass_time(20)
     assert received(web) == list(expected)
 
 
 @pytest.mark.slow
-def test_once_for_the_cluster_also_when_another_member_leads(members, web):
+def test_alert_is_sent_once_across_leader_changes(members, web):
     firing, resolved = ("backup_too_old", "firing"), ("backup_too_old", "resolved")
     members.leader.add_vault()
     wait_for(members, web, firing)
@@ -77,7 +77,7 @@ def test_once_for_the_cluster_also_when_another_member_leads(members, web):
 
 
 @pytest.mark.slow
-def test_a_target_that_is_away_hears_of_it_later(members, web):
+def test_failed_delivery_is_retried(members, web):
     web.answers = [500] * 5
     members.leader.add_vault()
     until(members, lambda: members.leader.ask(TARGETS.get("hook")["state"]) == "failing")
@@ -91,7 +91,7 @@ def test_a_target_that_is_away_hears_of_it_later(members, web):
 
 
 @pytest.mark.slow
-def test_other_targets_hear_of_one_that_takes_nothing_for_long(members, web, monkeypatch):
+def test_failing_target_is_reported_to_the_others(members, web, monkeypatch):
     members.leader.add_vault()
     wait_for(members, web, ("backup_too_old", "firing"))
     with socket.create_server(("127.0.0.1", 0)) as gone:
@@ -104,8 +104,8 @@ def test_other_targets_hear_of_one_that_takes_nothing_for_long(members, web, mon
     assert {issue.kind for issue in on_beta} == {"backup_too_old", "alerts_undelivered"}
 
 
-def test_one_server_tells_that_nobody_leads(members, web):
-    """Of those that are left, the one with the lowest number."""
+def test_one_server_reports_a_missing_leader(members, web):
+    """The one with the lowest member ID."""
     for world in members.worlds.values():
         world.issues.add(lambda catalog, form, world=world: leaderless(world))
     members.retire()
@@ -117,14 +117,14 @@ def test_one_server_tells_that_nobody_leads(members, web):
 
 
 def leaderless(world):
-    """As `cluster_issues` says it."""
+    """Mirrors `cluster_issues`."""
     if world.cluster.leader_id is None:
         yield Issue("cluster_unavailable", "", True, "No server leads the cluster.", {})
 
 
 @pytest.mark.slow
-def test_alertmanager_is_told_every_minute_of_what_lasts(members, web):
-    """It forgets alarms when it is started anew."""
+def test_open_alerts_are_repeated_to_alertmanager(members, web):
+    """It loses its alerts on restart."""
     members.leader.ask(TARGETS.get("hook").update({"kind": "alertmanager"}))
     members.leader.add_vault()
     until(members, lambda: len(web.documents) == 1)
@@ -137,8 +137,8 @@ def test_alertmanager_is_told_every_minute_of_what_lasts(members, web):
     assert members.leader.log.applied_index == entries, "nothing is written for that"
 
 
-def test_what_the_log_does_not_take_is_not_told_twice(members, web, monkeypatch):
-    """As while the disk is full."""
+def test_failed_log_write_causes_no_duplicate(members, web, monkeypatch):
+    """As when the disk is full."""
     refused, documents = [], members.leader.service.records
     change = documents.change
 
@@ -158,7 +158,7 @@ def test_what_the_log_does_not_take_is_not_told_twice(members, web, monkeypatch)
     assert record["told"] == {"hook": "began"}
 
 
-def test_a_target_that_is_added_again_gets_the_open_alarms(members, web):
+def test_recreated_target_gets_the_open_alerts(members, web):
     members.leader.add_vault()
     wait_for(members, web, ("backup_too_old", "firing"))
     members.leader.ask(TARGETS.get("hook").delete())
@@ -167,7 +167,7 @@ def test_a_target_that_is_added_again_gets_the_open_alarms(members, web):
 
 
 class OneServer:
-    """The service with a book of its own and a clock that moves when it is asked to. Sending blocks."""
+    """The service with a local store and a manual clock. Sending blocks."""
 
     def __init__(self, target, deliver=send):
         self.targets = {"t": parse_target("t", target)}
@@ -206,7 +206,7 @@ def issue(about=""):
     return Issue("cluster_unavailable", about, True, "No server leads the cluster.", {})
 
 
-def test_an_alarm_is_resolved_after_a_restart_as_another_cluster(web):
+def test_alert_is_resolved_after_restart_as_another_cluster(web):
     server = OneServer({"kind": "pagerduty", "url": web.url, "routing_key": "k"})
     server.issues = [issue()]
     server.pass_time(3)
@@ -217,7 +217,7 @@ def test_an_alarm_is_resolved_after_a_restart_as_another_cluster(web):
     assert events == [("trigger", f"c1 {issue().id}"), ("resolve", f"c1 {issue().id}")]
 
 
-def test_a_batch_larger_than_the_rate_limit_is_delivered_once(web):
+def test_rate_limited_batch_is_delivered_once(web):
     server = OneServer({"kind": "pagerduty", "url": web.url, "routing_key": "k"})
     statuses = [202, 202, 429] * 2 + [202]
     web.answers = list(statuses)
@@ -228,7 +228,7 @@ def test_a_batch_larger_than_the_rate_limit_is_delivered_once(web):
 
 
 @pytest.mark.parametrize("change", ["remove", "pause", "correct"])
-def test_the_issue_of_a_failing_target_ends_with_it(web, change):
+def test_delivery_issue_ends_with_its_target(web, change):
     server = OneServer({"url": web.url})
     web.answers = [500] * 100
     server.issues = [issue()]
@@ -240,7 +240,7 @@ def test_the_issue_of_a_failing_target_ends_with_it(web, change):
     assert list(server.alerts.issues()) == []
 
 
-def test_mail_is_repeated_only_for_a_recipient_that_was_deferred():
+def test_mail_is_repeated_only_for_deferred_recipients():
     recipients = []
 
     def deliver(target, sender, records):

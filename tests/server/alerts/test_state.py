@@ -1,4 +1,4 @@
-"""When alarms begin and end, and what a target is still to be told."""
+"""When alerts fire and resolve, and which notifications a target still needs."""
 
 from dataclasses import replace
 
@@ -27,14 +27,14 @@ OLD = Issue("backup_too_old", "all", False, "The newest backup is old.", {})
 
 
 class Simulation:
-    """A watch whose changes are written down at once, and targets that take what they are told."""
+    """A debouncer with its stored alerts, and targets that accept every notification."""
 
     def __init__(self, *targets, critical_only=False):
         self.debouncer = AlertDebouncer(DELAYS)
         self.alerts = {}
         self.targets = dict.fromkeys(targets, critical_only)
         self.now_s = 1000.0
-        self.received = []  # (target, kind of alarm, whether it is over)
+        self.received = []  # (target, issue type, is resolved)
         self.sent = []  # (target, critical, whether it is over, whether it replaces the other severity)
 
     def pass_time(self, seconds, *issues, step_s=5.0):
@@ -56,7 +56,7 @@ class Simulation:
             self.alerts[alert.id] = with_delivery(alert, target, state_for(alert, critical_only))
 
 
-def test_an_alarm_is_told_once_when_it_begins_and_once_when_it_ends():
+def test_alert_fires_once_and_resolves_once():
     simulation = Simulation("a", "b")
     simulation.pass_time(BEGINS_AFTER_S, GAP)
     assert simulation.received == []
@@ -74,7 +74,7 @@ def test_an_alarm_is_told_once_when_it_begins_and_once_when_it_ends():
     assert simulation.alerts == {} and len(simulation.received) == 4
 
 
-def test_an_alarm_that_comes_and_goes_is_one():
+def test_flapping_issue_is_one_alert():
     simulation = Simulation("a")
     for _ in range(100):
         simulation.pass_time(40, GAP)
@@ -86,7 +86,7 @@ def test_an_alarm_that_comes_and_goes_is_one():
     assert "backup_too_old" not in [kind for _, kind, _ in simulation.received]
 
 
-def test_an_alarm_that_comes_back_again_and_again_is_told_of_ever_less():
+def test_recurring_alert_backs_off():
     simulation = Simulation("a")
     for _ in range(24 * 12):  # a day
         simulation.pass_time(150, GAP)
@@ -98,7 +98,7 @@ def test_an_alarm_that_comes_back_again_and_again_is_told_of_ever_less():
     assert resolve_delay_s(7) == resolve_delay_s(10**9) == MAX_RESOLVE_DELAY_S
 
 
-def test_who_was_away_hears_of_what_began_and_ended_meanwhile():
+def test_unreachable_target_gets_missed_alerts():
     simulation = Simulation("a")
     deliver, simulation.deliver_to = simulation.deliver_to, lambda target, critical_only: None
     simulation.pass_time(300, GAP)
@@ -117,7 +117,7 @@ def test_who_was_away_hears_of_what_began_and_ended_meanwhile():
     assert simulation.alerts == {}
 
 
-def test_a_target_that_wants_critical_alarms_only():
+def test_critical_only_target_skips_warnings():
     simulation = Simulation("a", critical_only=True)
     simulation.pass_time(60, GAP, OLD)
     assert simulation.received == [("a", "backup_gap", False)]
@@ -125,7 +125,7 @@ def test_a_target_that_wants_critical_alarms_only():
     assert simulation.received == [("a", "backup_gap", False), ("a", "backup_gap", True)] and simulation.alerts == {}
 
 
-def test_a_target_that_is_added_hears_of_the_alarms_that_there_are():
+def test_new_target_gets_the_open_alerts():
     simulation = Simulation("a")
     simulation.pass_time(60, GAP)
     simulation.targets["b"] = False
@@ -134,7 +134,7 @@ def test_a_target_that_is_added_hears_of_the_alarms_that_there_are():
 
 
 @pytest.mark.parametrize("count", [1, 700])
-def test_one_cause_for_many_tables_is_one_alarm(count):
+def test_per_table_issues_form_one_alert(count):
     tables = [Issue("table_availability", f"id{at}", at == 1, f"Table {at}.", {"table": at}) for at in range(count)]
     found = group_issues([*tables, GAP])
     assert len(found) == 2
@@ -147,7 +147,7 @@ def test_one_cause_for_many_tables_is_one_alarm(count):
 TOO_OLD = replace(OLD, is_critical=True, description="The newest backup is far too old.")
 
 
-def test_a_warning_that_turns_critical_reaches_every_target():
+def test_escalation_reaches_every_target():
     simulation = Simulation("team")
     simulation.targets["pager"] = True
     simulation.pass_time(60, OLD)
@@ -166,7 +166,7 @@ def test_a_warning_that_turns_critical_reaches_every_target():
     assert simulation.sent[7:] == [("team", True, True, False), ("pager", True, True, False)]
 
 
-def test_a_severity_that_flaps_is_not_reported():
+def test_flapping_severity_is_not_reported():
     simulation = Simulation("a")
     simulation.pass_time(60, TOO_OLD)
     for _ in range(20):
@@ -176,7 +176,7 @@ def test_a_severity_that_flaps_is_not_reported():
 
 
 @pytest.mark.parametrize("critical_only", [False, True])
-def test_a_target_that_missed_a_change_gets_the_end_of_the_severity_that_it_knows(critical_only):
+def test_resolution_has_the_severity_that_the_target_knows(critical_only):
     simulation = Simulation("a", critical_only=critical_only)
     simulation.pass_time(60, TOO_OLD)
     deliver, simulation.deliver_to = simulation.deliver_to, lambda target, critical_only: None
@@ -186,7 +186,7 @@ def test_a_target_that_missed_a_change_gets_the_end_of_the_severity_that_it_know
     assert simulation.sent == [("a", True, False, False), ("a", True, True, False)]
 
 
-def test_an_alarm_that_returns_as_critical_before_its_end_was_delivered():
+def test_alert_returns_as_critical_before_its_resolution_is_sent():
     simulation = Simulation("a")
     simulation.pass_time(60, OLD)
     deliver, simulation.deliver_to = simulation.deliver_to, lambda target, critical_only: None
@@ -196,7 +196,7 @@ def test_an_alarm_that_returns_as_critical_before_its_end_was_delivered():
     assert simulation.sent == [("a", False, False, False), ("a", True, False, True)]
 
 
-def test_a_target_that_becomes_critical_only_gets_the_end_of_its_warnings():
+def test_switch_to_critical_only_resolves_warnings():
     simulation = Simulation("a")
     simulation.pass_time(60, OLD)
     simulation.targets["a"] = True

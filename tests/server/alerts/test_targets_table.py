@@ -1,4 +1,4 @@
-"""What may be written into `alert_targets`, by whom, and what its test does."""
+"""The system table `alert_targets`: validation, permissions and test alerts."""
 
 import re
 
@@ -54,7 +54,7 @@ def world():
     return World()
 
 
-def test_rows_as_they_are_shown(world):
+def test_rows_and_defaults(world):
     assert world.run(TABLE.insert({"name": "hook", "url": "https://example.com/secret"}))["inserted"] == 1
     assert world.run(TABLE.get("hook")) == {
         "name": "hook",
@@ -110,13 +110,13 @@ def test_rows_as_they_are_shown(world):
         ({**MAIL, "routing_key": "k"}, "`routing_key`"),
     ],
 )
-def test_what_is_refused(world, row, named):
+def test_invalid_row_is_rejected(world, row, named):
     result = world.run(TABLE.insert(row))
     assert result["errors"] == 1 and re.search(re.escape(named), result["first_error"]), result
     assert "secret" not in result["first_error"]
 
 
-def test_only_admin_sees_and_writes_it(world):
+def test_only_admin_has_access(world):
     world.run(TABLE.insert(MAIL))
     world.run(r.db("rethinkdb").table("users").insert({"id": "ann", "password": False}))
     world.run(r.db("rethinkdb").grant("ann", {"read": True, "write": True}))
@@ -127,7 +127,7 @@ def test_only_admin_sees_and_writes_it(world):
     assert world.sent == []
 
 
-def test_a_test_says_whether_it_arrived(world):
+def test_test_alert_reports_its_outcome(world):
     world.run(TABLE.insert(MAIL))
     before = world.run(TABLE.get("m"))
     result = world.run(TABLE.get("m").update({"test": True}, return_changes=True))

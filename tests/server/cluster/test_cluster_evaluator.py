@@ -1,4 +1,4 @@
-"""Queries on a server that may not lead, or loses the lead while they run."""
+"""Queries on a server that is not the leader, or steps down while they run."""
 
 import pytest
 
@@ -7,8 +7,8 @@ from rewinddb.reql.responses import QueryContext
 from rewinddb.server.cluster.cluster_evaluator import ClusterEvaluator
 
 
-class Evaluator:
-    """An evaluator that counts, and fails as it is told."""
+class CountingEvaluator:
+    """Counts its calls and runs `during` in each."""
 
     def __init__(self):
         self.runs = 0
@@ -23,8 +23,8 @@ class Evaluator:
         return body
 
 
-class Here:
-    """The rest of a server: whether it leads, who has written, which fiber runs."""
+class FakeServer:
+    """Stands in for the node, the replica and the fiber pool."""
 
     can_serve = True
     current = "fiber"
@@ -37,46 +37,46 @@ class Here:
 
 
 @pytest.fixture
-def gate():
-    here, evaluator = Here(), Evaluator()
-    return ClusterEvaluator(evaluator, here, here, here), here, evaluator
+def wrapped():
+    server, evaluator = FakeServer(), CountingEvaluator()
+    return ClusterEvaluator(evaluator, server, server, server), server, evaluator
 
 
 CONTEXT = QueryContext("admin", ("", 0), 0, None)
 
 
-def test_a_server_that_does_not_lead_looks_at_nothing_unless_it_may_be_outdated(gate):
-    gate, here, evaluator = gate
-    here.can_serve = False
+def test_follower_evaluates_only_outdated_reads(wrapped):
+    wrapped, server, evaluator = wrapped
+    server.can_serve = False
     with pytest.raises(NotLeader):
-        gate.start(b'[1,[15,["t"]],{}]', CONTEXT)
+        wrapped.start(b'[1,[15,["t"]],{}]', CONTEXT)
     with pytest.raises(NotLeader):
-        gate.start(b'[1,[16,[[15,["t"]],"outdated"]],{}]', CONTEXT)
+        wrapped.start(b'[1,[16,[[15,["t"]],"outdated"]],{}]', CONTEXT)
     assert evaluator.runs == 0
-    assert gate.start(b'[1,[15,["t"],{"read_mode":"outdated"}],{}]', CONTEXT)
+    assert wrapped.start(b'[1,[15,["t"],{"read_mode":"outdated"}],{}]', CONTEXT)
     assert evaluator.runs == 1
 
 
-def test_a_query_that_wrote_and_lost_the_lead_is_not_run_again(gate):
-    gate, here, evaluator = gate
+def test_partly_applied_query_is_indeterminate_after_leader_change(wrapped):
+    wrapped, server, evaluator = wrapped
 
     def write_and_lose():
-        here.writers.add("fiber")
+        server.writers.add("fiber")
         raise NotLeader("lost")
 
     evaluator.during = write_and_lose
     with pytest.raises(ReqlOpIndeterminateError):
-        gate.start(b"", CONTEXT)
-    assert not here.writers, "the fiber may do something else next"
+        wrapped.start(b"", CONTEXT)
+    assert not server.writers, "the fiber may do something else next"
 
 
-def test_what_an_earlier_query_of_the_same_fiber_wrote_does_not_count(gate):
-    gate, here, evaluator = gate
-    here.writers.add("fiber")
+def test_writes_of_an_earlier_query_in_the_fiber_are_ignored(wrapped):
+    wrapped, server, evaluator = wrapped
+    server.writers.add("fiber")
 
     def lose():
         raise NotLeader("lost")
 
     evaluator.during = lose
     with pytest.raises(NotLeader):
-        gate.start(b"", CONTEXT)
+        wrapped.start(b"", CONTEXT)

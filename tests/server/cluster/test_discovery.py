@@ -1,4 +1,4 @@
-"""What a data folder and the secret's file say of the cluster that a server looks for."""
+"""The discovery secret, a server's own peer name, and the initial log of a founding member."""
 
 import msgspec
 import pytest
@@ -13,7 +13,7 @@ from rewinddb.server.cluster.initial_log import founding_member_effects, write_i
 from rewinddb.server.host.data_directory import DataDirectory
 
 
-def test_only_the_first_line_of_the_secrets_file_counts(tmp_path):
+def test_secret_is_the_first_line_of_its_file(tmp_path):
     file = tmp_path / "secret"
     file.write_text("sixteen letters!\n")
     key = read_peer_key(str(file))
@@ -31,14 +31,14 @@ def test_only_the_first_line_of_the_secrets_file_counts(tmp_path):
     ("host", "own"),
     [("db-1", "db-1.db:1"), ("db-1.db.example.org", "db-1.db:1"), ("twice", ""), ("3f2a", ""), ("server", "")],
 )
-def test_a_pod_has_one_of_the_names(monkeypatch, host, own):
+def test_peer_is_matched_by_hostname(monkeypatch, host, own):
     monkeypatch.setattr("socket.gethostname", lambda: host)
     assert peer_for_hostname(("db-0.db:1", "db-1.db:1", "twice.a:1", "twice.b:1", "10.0.0.1:1", "10.0.0.2:1")) == own
 
 
 @pytest.fixture
 def founded(tmp_path):
-    """The folder of the second of three servers that have founded a cluster."""
+    """The data directory of the second of three founding members."""
     directory = DataDirectory(tmp_path / "data")
     assert not directory.has_cluster
     ids = ("a", directory.identity.server_id, "c")
@@ -56,8 +56,8 @@ def founded(tmp_path):
 
 
 @pytest.mark.parametrize("entries", [0, 1, 2])
-def test_a_founders_log_begins_with_all_voters_wherever_it_was_interrupted(founded, entries):
-    """entries: how many were on disk when the server ended, without the hard state behind them."""
+def test_initial_log_is_completed_after_a_crash(founded, entries):
+    """`entries` were on disk at the crash, but not the hard state."""
     write_initial_entries(founded)
     whole = LogStore(founded.log)
     first = whole.entries(1, 3, 1 << 20)

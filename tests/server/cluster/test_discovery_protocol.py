@@ -1,4 +1,4 @@
-"""Exactly one cluster is founded, and only once all servers have said that they know of none."""
+"""Exactly one cluster is founded, and only after all servers report that they know of none."""
 
 import pytest
 from msgspec.structs import replace
@@ -27,7 +27,7 @@ CLUSTER = ClusterProposal(
 
 
 def peer_states(**changes):
-    """All three servers, without a cluster; `a={...}` changes what that one says, `a=None` silences it."""
+    """Three servers without a cluster. `a={...}` changes the state of one; `a=None` makes it unresponsive."""
     found = {}
     for server_id, name in zip("abc", NAMES, strict=True):
         change = changes.get(server_id, {})
@@ -35,25 +35,25 @@ def peer_states(**changes):
     return found
 
 
-def test_the_first_one_proposes_once_all_are_there():
+def test_first_peer_proposes_once_all_respond():
     assert next_step("a", NAMES, peer_states()) == Propose(BALLOT)
     assert next_step("b", NAMES, peer_states()).reason.count("db1:29015") == 1
 
 
 @pytest.mark.parametrize("silent", ["b", "c"])
-def test_nothing_begins_while_one_is_silent(silent):
+def test_unresponsive_peer_blocks_founding(silent):
     step = next_step("a", NAMES, peer_states(**{silent: None}))
     assert isinstance(step, Wait) and f"db{'abc'.index(silent) + 1}" in step.reason
 
 
-def test_who_has_accepted_does_not_begin_before_all_have():
+def test_founder_starts_only_after_all_accept():
     accepted = {"vote": AcceptorState(BALLOT, BALLOT, CLUSTER)}
     assert next_step("a", NAMES, peer_states(a=accepted, b=accepted)) == Propose(Ballot(2, "a"))
     assert next_step("a", NAMES, peer_states(a=accepted, b=accepted, c=accepted)) == StartAsFounder(CLUSTER)
     assert isinstance(next_step("a", NAMES, peer_states(a=accepted, b=accepted, c=None)), Wait)
 
 
-def test_a_cluster_that_is_there_is_entered():
+def test_existing_cluster_is_joined():
     member = {"cluster_id": "c"}
     assert next_step("a", NAMES, peer_states(b=member, c=None)) == RequestAdmission(("db2:29015",))
     own = {"vote": AcceptorState(BALLOT, BALLOT, CLUSTER)}
@@ -62,7 +62,7 @@ def test_a_cluster_that_is_there_is_entered():
     )  # it belongs to it already
 
 
-def test_mistakes_in_the_settings_are_told():
+def test_misconfiguration_names_the_peers():
     said = next_step("a", NAMES, peer_states(b={"cluster_id": "x"}, c={"cluster_id": "y"}))
     assert said.reason.endswith("db2:29015 to x, db3:29015 to y")
     assert ", ".join(NAMES) in next_step("z", NAMES, peer_states()).reason
@@ -70,7 +70,7 @@ def test_mistakes_in_the_settings_are_told():
     assert "db3:29015" in next_step("a", NAMES, peer_states(c={"names": NAMES[:2]})).reason
 
 
-def test_a_promise_excludes_earlier_ballots():
+def test_promise_excludes_earlier_ballots():
     vote = AcceptorState().promise(Ballot(2, "a"))
     assert vote.promise(Ballot(1, "z")) == vote == vote.accept(Ballot(1, "z"), CLUSTER)
     assert vote.accept(Ballot(2, "a"), CLUSTER) == AcceptorState(Ballot(2, "a"), Ballot(2, "a"), CLUSTER)
@@ -79,7 +79,7 @@ def test_a_promise_excludes_earlier_ballots():
     )  # without a promise: it may have lost its disk since
 
 
-def test_what_all_may_have_accepted_is_proposed_again():
+def test_accepted_proposal_is_proposed_again():
     later = Ballot(2, "z")
     old = {"vote": AcceptorState(later, BALLOT, CLUSTER)}
     none = {"vote": AcceptorState(later)}
@@ -89,12 +89,12 @@ def test_what_all_may_have_accepted_is_proposed_again():
 
 
 @pytest.mark.parametrize("other", [None, {}, {"cluster_id": "c"}, {"vote": AcceptorState(Ballot(3, "x"))}])
-def test_nothing_is_proposed_without_the_promise_of_each(other):
+def test_proposal_needs_all_promises(other):
     promised = {"vote": AcceptorState(BALLOT)}
     assert choose_proposal(BALLOT, peer_states(a=promised, b=promised, c=other), "new", b"") is None
 
 
-def test_names_become_addresses():
+def test_peers_are_normalized():
     given = ["db1", "db2.example.org:1", "10.0.0.1", "::1", "[::1]", "[::1]:2"]
     expected = ("db1:9", "db2.example.org:1", "10.0.0.1:9", "[::1]:9", "[::1]:9", "[::1]:2")
     assert normalize_peers(given, 9) == expected
@@ -102,10 +102,10 @@ def test_names_become_addresses():
     assert default_name("own", "db1:9") == "own"
 
 
-def test_no_cluster_begins_while_only_some_servers_have_a_bootstrap_vault():
+def test_inconsistent_bootstrap_vault_blocks_founding():
     assert isinstance(next_step("a", NAMES, peer_states(b={"bootstraps": True})), Wait)
 
 
-def test_an_empty_server_joins_the_successor_of_a_lost_cluster():
+def test_empty_server_joins_the_successor_cluster():
     found = peer_states(b={"cluster_id": "old"}, c={"cluster_id": "new", "predecessor": "old"})
     assert next_step("a", NAMES, found) == RequestAdmission((NAMES[2],))

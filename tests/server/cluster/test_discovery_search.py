@@ -1,4 +1,4 @@
-"""A server that looks for its cluster, and what it takes for its own name."""
+"""The discovery loop of a server with an empty data directory."""
 
 from collections import deque
 
@@ -12,12 +12,12 @@ CLUSTER = Admitted("k", 4, "db3", b"secret", {1: "db1:1"})
 
 
 class Network:
-    """Names lead to these servers; `rests` are pauses that last until they are ended."""
+    """Resolves names to these servers. `pauses` last until the test fires them."""
 
     def __init__(self, **servers):
         self.servers = servers
-        self.rests = deque()
-        self.said = []
+        self.pauses = deque()
+        self.messages = []
         self.admitted = []
 
     def send(self, name, request):
@@ -28,29 +28,31 @@ class Network:
         return succeed(server)
 
     def pause(self):
-        self.rests.append(Deferred())
-        return self.rests[-1]
+        self.pauses.append(Deferred())
+        return self.pauses[-1]
 
     def say(self, text):
-        self.said.append(text)
+        self.messages.append(text)
 
 
-def test_a_server_takes_no_other_ones_place_while_names_lead_where_they_led_before():
-    """db3 has an empty disk, and the address that db2 had. So the name db2 leads to it for a while."""
+def test_stale_dns_does_not_replace_another_member():
+    """db3 has an empty disk and db2's former address, so the name db2 resolves to it for a while."""
     member, own = PeerState("a", "", NAMES, "k"), PeerState("c", "", NAMES)
     network = Network(db1=member, db2=own, db3=None)
     search = PeerSearch(own, network, "1", (), "db3:1")
     found = []
     ensureDeferred(search.run()).addCallback(found.append)
-    [message] = network.said
+    [message] = network.messages
     assert (found, network.admitted) == ([], []) and "db3:1" in message
     network.servers.update(db2=None, db3=own)
-    network.rests.popleft().callback(None)
+    network.pauses.popleft().callback(None)
     assert found == [CLUSTER]
-    assert [(asked.server_id, asked.name, asked.address) for asked in network.admitted] == [("c", "db3", "db3:1")]
+    assert [(request.server_id, request.name, request.address) for request in network.admitted] == [
+        ("c", "db3", "db3:1")
+    ]
 
 
-def test_restored_data_found_a_cluster_only_if_there_is_still_none():
+def test_restored_data_are_used_only_if_no_cluster_appeared():
     empty = {name: PeerState(name, "", NAMES) for name in ("db1", "db2", "db3")}
     for meanwhile, expected in (({}, None), ({"db2": PeerState("db2", "", NAMES, "k")}, CLUSTER)):
         network, found, attempts = Network(**empty), [], deque([Deferred(), Deferred()])

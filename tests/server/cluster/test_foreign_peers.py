@@ -1,4 +1,4 @@
-"""Servers that should be one cluster and are two are told of, whoever is silent."""
+"""Peers that belong to another cluster are reported as issues."""
 
 from contextlib import suppress
 
@@ -6,8 +6,8 @@ from rewinddb.server.cluster.discovery_protocol import PeerState
 from rewinddb.server.cluster.peer_monitors import ForeignPeerMonitor
 
 
-class Caller:
-    """Gives these answers; None: nobody is there."""
+class FakeClient:
+    """Responds with these cluster IDs; None refuses the connection."""
 
     def __init__(self, responses):
         self.responses = responses
@@ -18,12 +18,12 @@ class Caller:
         return PeerState(name, "", (), self.responses[name])
 
 
-def test_a_server_of_another_cluster_is_told_of_until_it_is_in_this_one():
+def test_foreign_peer_is_reported_until_it_joins():
     responses = {"a": "own", "b": "other", "c": None, "d": ""}
-    others = ForeignPeerMonitor(tuple(responses), Caller(responses), "own")
+    others = ForeignPeerMonitor(tuple(responses), FakeClient(responses), "own")
     assert not [*others.issues()]
-    for change, told in (({}, ["b"]), ({"b": None}, ["b"]), ({"b": "own", "c": "third"}, ["c"])):
+    for change, reported in (({}, ["b"]), ({"b": None}, ["b"]), ({"b": "own", "c": "third"}, ["c"])):
         responses.update(change)
         with suppress(StopIteration):  # it waits for nothing
             others.poll().send(None)
-        assert [issue.about for issue in others.issues()] == told
+        assert [issue.about for issue in others.issues()] == reported

@@ -1,11 +1,11 @@
-"""What is told of how members are."""
+"""The lag that is reported for a member."""
 
 from rewinddb.consensus.tracker import Inflights, Progress
 from rewinddb.server.cluster.health import member_metrics
 from rewinddb.server.cluster.member_status import MemberStatus
 
 
-def test_a_leader_tells_how_far_behind_a_member_is_once_it_knows():
+def test_lag_is_reported_once_known():
     silent = Progress(11, Inflights(8))
     assert member_metrics(None, silent, 10, None)["lag_entries"] is None
     assert member_metrics(MemberStatus(applied_index=7), silent, 10, None)["lag_entries"] == 3

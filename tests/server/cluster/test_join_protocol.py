@@ -1,4 +1,4 @@
-"""Joining: who has the token gets in and learns the secret; who only listens or guesses gets nothing."""
+"""Only the holder of a token can join and learn the cluster's secret."""
 
 import pytest
 from hypothesis import example, given
@@ -42,18 +42,18 @@ def body(response):
     return response[LENGTH.size :]
 
 
-def test_a_token_holds_what_it_was_made_of():
+def test_token_round_trip():
     assert decode_token(encode_token(INVITATION)) == INVITATION
     assert decode_token(f"  {encode_token(INVITATION)}\n") == INVITATION
 
 
 @pytest.mark.parametrize("text", ["", "rdb1.", "rdb1.!!", "rdb2.abcd", "hello", encode_token(INVITATION)[:-6]])
-def test_what_is_no_token_is_said_to_be_none(text):
+def test_malformed_token_is_rejected(text):
     with pytest.raises(BadSetting, match="member invite"):
         decode_token(text)
 
 
-def test_the_secret_comes_across_sealed():
+def test_cluster_secret_is_encrypted():
     request = new_request()
     response = received(request.to_bytes()).grant(KeyExchange(KEY), MEMBERSHIP)
     assert MEMBERSHIP.secret not in response
@@ -61,7 +61,7 @@ def test_the_secret_comes_across_sealed():
     assert request.decode_response(body(response)) == MEMBERSHIP
 
 
-def test_an_answer_of_somebody_without_the_key_is_no_answer():
+def test_response_under_another_key_is_rejected():
     request = new_request()
     with pytest.raises(JoinRefused):
         request.decode_response(
@@ -69,7 +69,7 @@ def test_an_answer_of_somebody_without_the_key_is_no_answer():
         )
 
 
-def test_an_answer_fits_one_question_only():
+def test_replayed_response_is_rejected():
     first, second = new_request(), new_request()
     response = received(first.to_bytes()).grant(KeyExchange(KEY), MEMBERSHIP)
     with pytest.raises(JoinRefused):
@@ -77,7 +77,7 @@ def test_an_answer_fits_one_question_only():
 
 
 @given(st.integers(0, 10_000), st.integers(1, 255))
-def test_a_changed_answer_is_no_answer(at, flip):
+def test_modified_response_is_rejected(at, flip):
     request = new_request()
     response = bytearray(body(received(request.to_bytes()).grant(KeyExchange(KEY), MEMBERSHIP)))
     response[at % len(response)] ^= flip
@@ -85,7 +85,7 @@ def test_a_changed_answer_is_no_answer(at, flip):
         request.decode_response(bytes(response))
 
 
-def test_the_reason_of_a_refusal_is_told():
+def test_refusal_carries_its_reason():
     with pytest.raises(JoinRefused, match="too late"):
         new_request().decode_response(body(encode_refusal("too late")))
 
@@ -105,7 +105,7 @@ DOCUMENT = InvitationDocument(key=KEY.hex(), ends_ms=1000, learner=False)
         (replace(DOCUMENT, used_by="server"), INVITATION, "cluster", 0, ""),
     ],
 )
-def test_who_is_let_in(document, invitation, cluster_id, now_ms, reason):
+def test_invitation_is_validated(document, invitation, cluster_id, now_ms, reason):
     found = refusal_reason(document, received(new_request(invitation).to_bytes()), cluster_id, now_ms)
     assert reason in found if reason else found == ""
 

@@ -1,4 +1,4 @@
-"""The node as links see it: whom it lets them bring up slowly, and its courtesy while it is brought up itself."""
+"""When the catch-up of a lagging member is throttled, and when that member yields the CPU."""
 
 import os
 from types import SimpleNamespace
@@ -11,7 +11,7 @@ from rewinddb.server.cluster.links import BUSY_QUERIES_PER_S, COMMIT_STALL_S, RA
 
 
 class Leader:
-    """A leader of log entry 100, which is asked a lot."""
+    """A busy leader at log index 100."""
 
     def __init__(self):
         self.clock = Clock()
@@ -25,12 +25,12 @@ class Leader:
         self.serve(BUSY_QUERIES_PER_S)
 
     def serve(self, queries_per_s):
-        """A second goes by."""
+        """Advances the clock by one window at that query rate."""
         self.queries += int(RATE_WINDOW_S * queries_per_s)
         self.clock.advance(RATE_WINDOW_S)
 
 
-def test_a_member_that_is_behind_can_be_waited_for_while_clients_are_served():
+def test_catch_up_is_throttled_only_under_client_load():
     leader = Leader()
     assert leader.linked.can_wait_for(2)
     leader.serve(BUSY_QUERIES_PER_S - 1)
@@ -39,14 +39,14 @@ def test_a_member_that_is_behind_can_be_waited_for_while_clients_are_served():
     assert leader.linked.can_wait_for(2)
 
 
-def test_who_is_to_lead_is_not_waited_for():
+def test_transferee_is_not_throttled():
     leader = Leader()
     leader.core.transferee = 2
     assert not leader.linked.can_wait_for(2)
     assert leader.linked.can_wait_for(3)
 
 
-def test_nobody_is_waited_for_while_what_was_written_waits_for_a_quorum():
+def test_stalled_commit_disables_throttling():
     leader = Leader()
     leader.core.last_index = 101
     assert leader.linked.can_wait_for(2)
@@ -71,7 +71,7 @@ def entries(index, commit):
         (Message(Kind.APPEND, 1, 2, 5, commit=100), False),
     ],
 )
-def test_a_member_that_is_brought_up_lets_its_neighbours_go_first(message, is_courteous):
+def test_member_yields_the_cpu_while_catching_up(message, is_courteous):
     leader = Leader()
     for before in (None, os.sched_yield):
         leader.machine.between_steps = before

@@ -1,4 +1,4 @@
-"""The cluster port: members get their link, new servers an answer, and strangers little."""
+"""The cluster port dispatches links and join requests, and limits unidentified connections."""
 
 from itertools import pairwise
 
@@ -14,7 +14,7 @@ from rewinddb.server.cluster.listener import HANDSHAKE_TIMEOUT_S, MAX_UNIDENTIFI
 
 
 class Link(Protocol):
-    """A link that keeps what it hears."""
+    """A link that records what it receives."""
 
     def __init__(self):
         self.received = b""
@@ -36,87 +36,87 @@ class Links(Factory):
         return self.made[-1]
 
 
-class Visit:
-    """A listener of the cluster port, and connections to it."""
+class ClusterPort:
+    """The cluster port's factory with fake links and connections."""
 
     def __init__(self):
         self.clock = Clock()
         self.links = Links()
-        self.asked = []
+        self.requests = []
         self.answers = Deferred()
-        self.join_listener = ClusterPortFactory(self.links, self._answer, self.clock)
+        self.factory = ClusterPortFactory(self.links, self._answer, self.clock)
 
-    def _answer(self, asked):
-        self.asked.append(asked)
+    def _answer(self, requests):
+        self.requests.append(requests)
         return self.answers
 
-    def come(self):
+    def connect(self):
         transport = StringTransport()
-        visitor = self.join_listener.buildProtocol(None)
-        if visitor is not None:
-            visitor.makeConnection(transport)
-        return visitor, transport
+        connection = self.factory.buildProtocol(None)
+        if connection is not None:
+            connection.makeConnection(transport)
+        return connection, transport
 
 
-def test_a_member_goes_on_to_its_link_and_is_heard_there():
-    visit = Visit()
-    visitor, transport = visit.come()
+def test_member_connection_is_handed_to_a_link():
+    port = ClusterPort()
+    connection, transport = port.connect()
     for part in (b"\x10\x00", b"\x00\x00hel", b"lo"):
-        visitor.dataReceived(part)
-    visitor.dataReceived(b" again")
-    (link,) = visit.links.made
+        connection.dataReceived(part)
+    connection.dataReceived(b" again")
+    (link,) = port.links.made
     assert link.received == b"\x10\x00\x00\x00hello again"
     assert link.transport is transport
-    visitor.connectionLost()
+    connection.connectionLost()
     assert link.was_lost
-    assert not visit.clock.getDelayedCalls()
+    assert not port.clock.getDelayedCalls()
 
 
-QUESTION = JoinRequest(
+REQUEST = JoinRequest(
     Invitation((), "c", "i", b"s"), server_id="server", name="name", address="c:3", program="0.1.0", features=["x"]
 ).to_bytes()
 
 
-@given(st.lists(st.integers(1, len(QUESTION)), max_size=5))
-def test_a_question_is_taken_in_whatever_parts_it_comes(cuts):
-    visit = Visit()
-    visitor, transport = visit.come()
-    edges = [0, *sorted(cuts), len(QUESTION)]
+@given(st.lists(st.integers(1, len(REQUEST)), max_size=5))
+def test_fragmented_join_request_is_reassembled(cuts):
+    port = ClusterPort()
+    connection, transport = port.connect()
+    edges = [0, *sorted(cuts), len(REQUEST)]
     for low, high in pairwise(edges):
-        visitor.dataReceived(QUESTION[low:high])
-    assert [asked.payload.server_id for asked in visit.asked] == ["server"]
-    visit.answers.callback(b"answer")
+        connection.dataReceived(REQUEST[low:high])
+    assert [requests.payload.server_id for requests in port.requests] == ["server"]
+    port.answers.callback(b"answer")
     assert transport.value() == b"answer"
     assert transport.disconnecting
-    visitor.connectionLost()
+    connection.connectionLost()
 
 
-def test_who_says_nothing_or_too_much_is_cut_off():
-    visit = Visit()
-    silent, transport = visit.come()
+def test_silent_or_oversized_connection_is_closed():
+    port = ClusterPort()
+    silent, transport = port.connect()
     silent.dataReceived(MAGIC[:3])
-    visit.clock.advance(HANDSHAKE_TIMEOUT_S)
+    port.clock.advance(HANDSHAKE_TIMEOUT_S)
     assert transport.disconnected or transport.disconnecting
-    loud, transport = visit.come()
+    loud, transport = port.connect()
     loud.dataReceived(MAGIC + (MAX_BYTES + 1).to_bytes(4, "little"))
     assert transport.disconnected or transport.disconnecting
-    assert not visit.asked
+    assert not port.requests
 
 
 def test_garbage_is_refused_with_a_reason():
-    visit = Visit()
-    visitor, transport = visit.come()
-    visitor.dataReceived(MAGIC + (3).to_bytes(4, "little") + b"abc" + bytes(32))
+    port = ClusterPort()
+    connection, transport = port.connect()
+    connection.dataReceived(MAGIC + (3).to_bytes(4, "little") + b"abc" + bytes(32))
     assert b"cannot be read" in transport.value()
-    assert not visit.asked
+    assert not port.requests
 
 
-def test_strangers_are_counted_and_let_go():
-    visit = Visit()
-    come = [visit.come()[0] for _ in range(MAX_UNIDENTIFIED)]
-    assert visit.come()[0] is None
-    come[0].connectionLost()
-    assert visit.come()[0] is not None
-    come[1].dataReceived(b"link!")
-    assert visit.come()[0] is not None
-    assert visit.come()[0] is None
+def test_unidentified_connections_are_limited():
+    port = ClusterPort()
+    connect = [port.connect()[0] for _ in range(MAX_UNIDENTIFIED)]
+    assert port.connect()[0] is None
+    connect[0].connectionLost()
+    assert port.connect()[0] is not None
+    connect[1].dataReceived(b"link!")
+    assert port.connect()[0] is not None
+    assert port.connect()[0] is None

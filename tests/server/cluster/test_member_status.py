@@ -1,11 +1,11 @@
-"""What members tell of themselves counts for a while."""
+"""Status reports of other members."""
 
 from twisted.internet.task import Clock
 
 from rewinddb.server.cluster.member_status import STATUS_TTL_S, MemberStatus, MemberStatuses, encode_status
 
 
-def test_what_was_heard_counts_for_a_while():
+def test_status_expires():
     clock = Clock()
     member_statuses = MemberStatuses(clock.seconds, lambda: 10_000)
     status = MemberStatus(applied_index=5, address="a:1", connected=[1, 2], clock_ms=9_000)

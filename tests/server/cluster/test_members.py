@@ -1,4 +1,4 @@
-"""The leader's steps from the configuration there is to the one that is wanted."""
+"""Member documents, and the reconciliation of the Raft configuration with them."""
 
 from dataclasses import replace
 
@@ -45,7 +45,7 @@ FAR = FollowerProgress(10_000 - CAUGHT_UP_ENTRIES - 1, True)
 SILENT = FollowerProgress(10_000, False)
 
 
-def test_a_new_member_learns_first_and_votes_once_it_is_near():
+def test_new_member_is_promoted_once_caught_up():
     members = group(member(1), member(2))
     conf = ConfState(voters=(1,))
     assert next_conf_changes(members, conf, {}, 10_000, 1) == [MemberChange(ChangeKind.ADD_LEARNER, 2)]
@@ -55,7 +55,7 @@ def test_a_new_member_learns_first_and_votes_once_it_is_near():
     assert next_conf_changes(members, conf, {2: NEAR}, 10_000, 1) == [MemberChange(ChangeKind.ADD_VOTER, 2)]
 
 
-def test_a_member_that_is_to_learn_only_never_votes():
+def test_learner_is_never_promoted():
     members = group(member(1), member(2, LEARNER))
     assert next_conf_changes(members, ConfState(voters=(1,), learners=(2,)), {2: NEAR}, 10_000, 1) == []
     assert next_conf_changes(members, ConfState(voters=(1, 2)), {2: NEAR}, 10_000, 1) == [
@@ -63,14 +63,14 @@ def test_a_member_that_is_to_learn_only_never_votes():
     ]
 
 
-def test_one_leaves_and_one_comes_in_one_step():
+def test_removal_and_promotion_form_one_change():
     members = group(member(1), member(2), member(3, REMOVED), member(4))
     conf = ConfState(voters=(1, 2, 3), learners=(4,))
     changes = next_conf_changes(members, conf, {2: NEAR, 4: NEAR}, 10_000, 1)
     assert changes == [MemberChange(ChangeKind.REMOVE, 3), MemberChange(ChangeKind.ADD_VOTER, 4)]
 
 
-def test_the_leader_does_not_remove_itself_but_steps_aside():
+def test_leader_steps_down_instead_of_removing_itself():
     members = group(member(1, REMOVED), member(2), member(3))
     conf = ConfState(voters=(1, 2, 3))
     assert next_conf_changes(members, conf, {2: NEAR, 3: NEAR}, 10_000, 1) == []
@@ -79,7 +79,7 @@ def test_the_leader_does_not_remove_itself_but_steps_aside():
     assert next_conf_changes(members, conf, {1: NEAR, 3: NEAR}, 10_000, 2) == [MemberChange(ChangeKind.REMOVE, 1)]
 
 
-def test_nothing_is_changed_while_two_configurations_are_in_force():
+def test_no_change_during_joint_configuration():
     members = group(member(1), member(2))
     assert next_conf_changes(members, ConfState(voters=(1,), voters_outgoing=(1, 3)), {}, 10_000, 1) == []
 
@@ -89,7 +89,7 @@ def test_nothing_is_changed_while_two_configurations_are_in_force():
     st.sets(st.integers(2, 7)),
     st.sets(st.integers(2, 7)),
 )
-def test_the_steps_end_where_everything_is_as_wanted(wanted, voters, learners):
+def test_configuration_converges_to_the_documents(wanted, voters, learners):
     members = group(member(1), *(member(member_id, role) for member_id, role in wanted.items()))
     conf = ConfState(voters=tuple(sorted({1, *voters})), learners=tuple(sorted(learners - voters)))
     known = {*wanted, 1}
@@ -107,7 +107,7 @@ def test_the_steps_end_where_everything_is_as_wanted(wanted, voters, learners):
 
 
 def after(conf, changes):
-    """The configuration after changes, as Raft's own rules make it."""
+    """Applies changes by Raft's own rules."""
     from rewinddb.consensus.confchange import enter_joint, leave_joint, simple
     from rewinddb.consensus.tracker import Tracker
 
@@ -121,13 +121,13 @@ def after(conf, changes):
     return tracker.membership.conf_state()
 
 
-def test_ids_are_never_given_twice():
+def test_member_ids_are_never_reused():
     members = group(member(1), member(2), member(3, REMOVED))
     assert next_member_id(members, ConfState(voters=(1, 2))) == 4
     assert next_member_id({}, ConfState(voters=(1,), learners=(6,))) == 7
 
 
-def test_documents_come_back_as_they_went_and_those_of_another_cluster_do_not():
+def test_documents_of_another_cluster_are_ignored():
     catalog = Catalog()
     mine = member(2, features=("a",), version="1", joined_ms=5, about={"pid": 1})
     catalog.apply(mine.effect())
@@ -138,7 +138,7 @@ def test_documents_come_back_as_they_went_and_those_of_another_cluster_do_not():
     assert set(catalog.documents("members")) == {"2"}
 
 
-def test_a_member_has_the_name_that_server_config_gave_it():
+def test_name_comes_from_server_config():
     catalog = Catalog()
     for effect in (member(1).effect(), member(2).effect()):
         catalog.apply(effect)
@@ -148,14 +148,14 @@ def test_a_member_has_the_name_that_server_config_gave_it():
     assert unique_name("gamma", read_members(catalog, "c").values(), 3) == "gamma_3"
 
 
-def test_fields_of_a_newer_version_are_passed_over():
+def test_unknown_fields_are_ignored():
     catalog = Catalog()
     kind, collection, key, document = member(2).effect()
     catalog.apply((kind, collection, key, {**document, "from the future": 1}))
     assert read_members(catalog, "c")[2] == member(2)
 
 
-def test_nobody_leaves_whom_the_others_cannot_do_without():
+def test_removal_needs_a_remaining_quorum():
     conf = ConfState(voters=(1, 2, 3))
     assert removal_refusal(member(3), conf, [1, 2]) == ""
     assert "1 of the 2" in removal_refusal(member(3), conf, [1, 3])
@@ -163,7 +163,7 @@ def test_nobody_leaves_whom_the_others_cannot_do_without():
     assert removal_refusal(member(4), ConfState(voters=(1, 2), learners=(4,)), [1]) == ""
 
 
-def test_the_successor_is_heard_of_fit_and_far():
+def test_successor_is_the_healthy_voter_with_the_longest_log():
     conf = ConfState(voters=(1, 2, 3, 4), learners=(5,))
     reach = {
         2: FollowerProgress(10, True),
@@ -176,16 +176,16 @@ def test_the_successor_is_heard_of_fit_and_far():
     assert choose_successor(conf, reach, [2, 3], 1) is None
 
 
-def test_names_that_are_taken_get_the_id_behind_them():
+def test_duplicate_name_gets_the_member_id():
     members = [member(1), member(2, REMOVED)]
     assert unique_name("s1", members, 3) == "s1_3"
     assert unique_name("s2", members, 3) == "s2"
     assert unique_name("s1", members, 1) == "s1"
 
 
-def test_a_start_renews_what_a_member_told_and_nothing_else():
-    told = {"address": "new:1", "features": ["x"], "about": {"pid": 2}, "server_id": "stolen", "wanted": "removed"}
-    fresh = with_reported_fields(member(2, version="1"), told)
+def test_member_can_update_only_reported_fields():
+    reported = {"address": "new:1", "features": ["x"], "about": {"pid": 2}, "server_id": "stolen", "wanted": "removed"}
+    fresh = with_reported_fields(member(2, version="1"), reported)
     assert fresh == replace(member(2, version="1"), address="new:1", features=("x",), about={"pid": 2})
 
 
@@ -202,5 +202,5 @@ def test_a_start_renews_what_a_member_told_and_nothing_else():
         ("a:x", None),
     ],
 )
-def test_addresses(text, expected):
+def test_split_address(text, expected):
     assert split_address(text) == expected

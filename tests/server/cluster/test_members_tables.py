@@ -1,4 +1,4 @@
-"""The tables `members` and `invitations` in queries: what may be written, and what comes of it."""
+"""Queries on the system tables `members` and `invitations`."""
 
 from dataclasses import replace
 
@@ -16,8 +16,8 @@ from tests.reql.conftest import SmallWorld
 KEY = "ab" * 32
 
 
-class Group:
-    """A cluster that does at once what is wanted of it. Member 1 is asked and leads."""
+class FakeCluster:
+    """A cluster as seen by member 1, its leader. `reconcile` applies the desired roles."""
 
     cluster_id = "c"
     member_id = 1
@@ -51,7 +51,7 @@ class Group:
 @pytest.fixture
 def world():
     world = SmallWorld()
-    world.group = Group(world)
+    world.group = FakeCluster(world)
     world.system.add(members_table(world.group), invitations_table(world.group))
     for number in (1, 2, 3):
         world.apply(Member(number, "c", f"server-{number}", f"s{number}", f"h:{number}").effect())
@@ -66,7 +66,7 @@ def member(world, number):
     return read_members(world.machine.catalog, "c")[number]
 
 
-def test_all_members_are_shown_with_what_they_are(world):
+def test_rows_show_roles(world):
     world.apply(replace(member(world, 3), wanted=LEARNER).effect())
     world.group.reconcile()
     rows = world.run(MEMBERS.order_by("id").pluck("id", "name", "role", "wanted", "is_leader"))
@@ -78,14 +78,14 @@ def test_all_members_are_shown_with_what_they_are(world):
     assert world.run(r.db("rethinkdb").table_list().contains("members")) is False
 
 
-def test_a_deleted_row_is_a_removed_member(world):
+def test_delete_removes_the_member(world):
     assert world.run(MEMBERS.get(3).delete())["deleted"] == 1
     assert member(world, 3).is_removed
     assert not role_of(3, world.group.conf)
     assert world.run(MEMBERS.count()) == 2
 
 
-def test_whom_the_others_need_cannot_be_removed(world):
+def test_removal_that_loses_quorum_is_refused(world):
     world.group.silent = {2}
     refused = world.run(MEMBERS.get(3).delete())
     assert "cannot be removed now" in refused["first_error"]
@@ -93,21 +93,21 @@ def test_whom_the_others_need_cannot_be_removed(world):
     assert world.run(MEMBERS.get(2).delete())["deleted"] == 1
 
 
-def test_a_change_that_takes_long_is_said_to_go_on(world):
+def test_slow_change_is_reported_as_pending(world):
     world.group.is_stuck = True
     answer = world.run(MEMBERS.get(3).delete())
     assert "rewinddb status" in answer["first_error"]
     assert member(world, 3).is_removed
 
 
-def test_a_learner_is_promoted_and_a_voter_stops_voting(world):
+def test_promote_and_demote(world):
     assert world.run(MEMBERS.get(3).update({"wanted": "learner"}))["replaced"] == 1
     assert role_of(3, world.group.conf) == LEARNER
     assert world.run(MEMBERS.get(3).update({"wanted": "voter"}))["replaced"] == 1
     assert role_of(3, world.group.conf) == VOTER
 
 
-def test_another_member_leads_when_it_is_asked_for(world):
+def test_leadership_transfer(world):
     assert world.run(MEMBERS.get(2).update({"is_leader": True}))["errors"] == 0
     assert world.group.leader_id == 2
 
@@ -126,7 +126,7 @@ def test_other_changes_are_refused(world, change, reason):
     assert reason in world.run(MEMBERS.get(3).update(change))["first_error"]
 
 
-def test_who_cannot_be_reached_or_does_not_vote_cannot_lead(world):
+def test_unreachable_member_or_learner_cannot_lead(world):
     world.group.silent = {2}
     assert "cannot be reached" in world.run(MEMBERS.get(2).update({"is_leader": True}))["first_error"]
     world.group.silent = set()
@@ -134,9 +134,9 @@ def test_who_cannot_be_reached_or_does_not_vote_cannot_lead(world):
     assert "Member 3" in world.run(MEMBERS.get(3).update({"is_leader": True}))["first_error"]
 
 
-def test_a_member_tells_where_it_is(world):
-    told = {"address": "new:1", "version": "2", "features": ["f"], "about": {"pid": 1}}
-    assert world.run(MEMBERS.get(2).update(told))["replaced"] == 1
+def test_member_updates_its_address(world):
+    reported = {"address": "new:1", "version": "2", "features": ["f"], "about": {"pid": 1}}
+    assert world.run(MEMBERS.get(2).update(reported))["replaced"] == 1
     assert (member(world, 2).address, member(world, 2).features) == ("new:1", ("f",))
 
 
@@ -147,13 +147,13 @@ def invite(world, name="inv", **more):
 JOINING = {"invitation": "inv", "server_id": "server-4", "name": "s1", "address": "h:4", "version": "1", "features": []}
 
 
-def test_a_server_joins_once_with_an_invitation(world):
-    assert "Members join with an invitation" in world.run(MEMBERS.insert(JOINING))["first_error"]
+def test_invitation_is_single_use(world):
+    assert "member invite" in world.run(MEMBERS.insert(JOINING))["first_error"]
     assert invite(world)["inserted"] == 1
     answer = world.run(MEMBERS.insert(JOINING, return_changes=True))
     row = answer["changes"][0]["new_val"]
     assert (row["id"], row["name"], row["wanted"]) == (4, "s1_4", "voter")
-    # The same server may ask again; another one may not.
+    # The same server may retry; another one may not.
     again = world.run(MEMBERS.insert(JOINING, return_changes=True))
     assert again["changes"][0]["new_val"]["id"] == 4
     other = world.run(MEMBERS.insert({**JOINING, "server_id": "server-5"}))
@@ -161,7 +161,7 @@ def test_a_server_joins_once_with_an_invitation(world):
     assert world.run(INVITATIONS.get("inv")["used_by"]) == "server-4"
 
 
-def test_a_removed_server_does_not_join_again(world):
+def test_removed_server_cannot_rejoin(world):
     invite(world)
     world.run(MEMBERS.insert(JOINING))
     world.run(MEMBERS.get(4).delete())
@@ -171,19 +171,19 @@ def test_a_removed_server_does_not_join_again(world):
     assert member(world, 5).server_id == "server-6"
 
 
-def test_an_invitation_for_a_learner_makes_one(world):
+def test_learner_invitation_adds_a_learner(world):
     invite(world, learner=True)
     world.run(MEMBERS.insert(JOINING))
     assert role_of(4, world.group.conf) == LEARNER
 
 
-def test_the_key_of_an_invitation_is_never_shown(world):
+def test_invitation_key_is_never_shown(world):
     invite(world)
     assert KEY not in str(world.run(INVITATIONS))
     assert set(world.run(INVITATIONS.get("inv"))) == {"id", "ends", "learner", "used_by"}
 
 
-def test_without_a_key_the_answer_has_the_token(world):
+def test_invitation_without_a_key_returns_a_token(world):
     answer = world.run(INVITATIONS.insert({"hours": 2}, return_changes=True))
     [change] = answer["changes"]
     invitation = decode_token(change["new_val"]["token"])
@@ -200,11 +200,11 @@ def test_without_a_key_the_answer_has_the_token(world):
     "wrong",
     [{"key": "short"}, {"key": 5}, {"hours": 0}, {"hours": 1e9}, {"hours": "x"}, {"learner": 1}, {"more": 1}],
 )
-def test_a_wrong_invitation_is_refused(world, wrong):
+def test_invalid_invitation_is_refused(world, wrong):
     assert invite(world, **wrong)["errors"] == 1
 
 
-def test_there_are_not_too_many_invitations_and_ended_ones_go(world):
+def test_invitations_are_limited_and_expire(world):
     for number in range(MAX_INVITATIONS):
         assert invite(world, f"i{number}", hours=1)["inserted"] == 1
     assert str(MAX_INVITATIONS) in invite(world, "more")["first_error"]
@@ -222,7 +222,7 @@ def test_only_admin_sees_members_and_invitations(world):
             world.run(table)
 
 
-def test_a_member_is_renamed_unless_another_one_has_the_name(world):
+def test_rename_needs_a_unique_name(world):
     assert world.run(MEMBERS.get(2).update({"started_as": "new"}))["replaced"] == 1
     assert member(world, 2).name == "new" and member(world, 2).first_name == "s2"
     assert "already exists" in world.run(MEMBERS.get(2).update({"started_as": "s3"}))["first_error"]

@@ -22,7 +22,7 @@ def empty(name):
 
 
 def step(own=None, has_waited=False, is_flag_new=True, conf=CONF, **others):
-    """What `a` does. Servers that are not named have empty disks; None is a silent one."""
+    """Returns the step of server `a`. Omitted servers have empty disks; None is an unresponsive one."""
     own = own or survivor("a")
     seen = {name: others.get(name, empty(name)) for name in NAMES} | {"a": own}
     return recovery_step(own, conf, {name: one for name, one in seen.items() if one}, has_waited, is_flag_new)
@@ -31,7 +31,7 @@ def step(own=None, has_waited=False, is_flag_new=True, conf=CONF, **others):
 @given(
     st.dictionaries(st.sampled_from(NAMES), st.tuples(st.integers(1, 2), st.integers(1, 3)), min_size=1), st.booleans()
 )
-def test_the_survivors_agree(logs, is_flag_new):
+def test_survivors_agree_on_one_founder(logs, is_flag_new):
     seen = {name: survivor(name, *logs[name]) if name in logs else empty(name) for name in NAMES}
     steps = {name: recovery_step(seen[name], CONF, seen, False, is_flag_new) for name in logs}
     if len(logs) >= 3:
@@ -41,24 +41,24 @@ def test_the_survivors_agree(logs, is_flag_new):
         assert steps[founder] == FoundNewCluster() and logs[founder] == max(logs.values())
 
 
-def test_silent_servers_count_as_lost_only_after_the_wait_and_a_fresh_decision():
+def test_unresponsive_servers_are_lost_only_after_timeout_and_new_flag():
     assert isinstance(step(b=None), Wait)
     assert step(b=None, has_waited=True) == FoundNewCluster()
     assert isinstance(step(b=None, has_waited=True, is_flag_new=False), ResumeMembership)
 
 
-def test_a_running_cluster_is_joined_at_once():
+def test_running_cluster_is_resumed():
     assert isinstance(step(b=survivor("b", is_recovering=False, has_leader=True), c=None), ResumeMembership)
     assert isinstance(step(b=replace(survivor("b"), replica=None), c=None), ResumeMembership)  # an earlier version
     assert isinstance(step(b=survivor("b"), c=survivor("c"), d=None), ResumeMembership)
 
 
-def test_a_newer_log_is_never_discarded_for_lack_of_the_flag():
+def test_newer_log_without_the_flag_is_not_discarded():
     assert isinstance(step(b=survivor("b", 1, 11, is_recovering=False), has_waited=True), Wait)
     assert step(b=survivor("b", 1, 10, is_recovering=False)) == FoundNewCluster()
 
 
-def test_a_late_survivor_joins_the_successor_and_no_other_cluster():
+def test_late_survivor_joins_only_the_successor():
     successor = PeerState("x", "", NAMES, "new", predecessor="old")
     assert step(b=successor) == JoinNewCluster("b")
     assert step(b=successor, c=survivor("c"), d=survivor("d")) == JoinNewCluster("b")
@@ -66,6 +66,6 @@ def test_a_late_survivor_joins_the_successor_and_no_other_cluster():
     assert isinstance(step(b=replace(successor, predecessor="")), ResumeMembership)
 
 
-def test_learners_do_not_make_a_majority():
+def test_learners_do_not_count_toward_quorum():
     conf = ConfState(voters=(1, 4, 5), learners=(2, 3))
     assert step(survivor("a", 2), conf=conf, b=survivor("b"), c=survivor("c")) == FoundNewCluster()

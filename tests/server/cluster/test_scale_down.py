@@ -33,7 +33,7 @@ def cluster_of(*addresses):
     return SimpleNamespace(cluster_id="k", member_id=1, leader_id=2, members=members, status_of=lambda member: None)
 
 
-def test_a_member_that_was_never_listed_is_left_alone(directory):
+def test_never_listed_member_is_kept(directory):
     cluster = cluster_of(*NAMES, "dropped", "joined by token")
     dropped = ScaleDownMonitor(cluster, directory, NAMES, Caller())
     dropped.tick()
@@ -54,7 +54,7 @@ def test_a_member_that_was_never_listed_is_left_alone(directory):
         (None, False),
     ],
 )
-def test_every_listed_server_has_to_confirm(directory, answer, expected):
+def test_removal_needs_confirmation_by_all_peers(directory, answer, expected):
     client = Caller(a=PeerState("a", "", NAMES, "k"), b=answer)
     with pytest.raises(StopIteration) as ended:
         ScaleDownMonitor(cluster_of(*NAMES, "dropped"), directory, NAMES, client).is_dropped_by_all("dropped").send(

@@ -1,4 +1,4 @@
-"""Servers that know the same secret understand each other, and nobody else is told anything."""
+"""The encrypted exchange of peer discovery succeeds only with the shared secret."""
 
 from itertools import pairwise
 
@@ -14,7 +14,7 @@ KEY = peer_key("correct horse battery staple")
 
 
 def exchange(client, server, request=b"question", response=b"answer", tamper=lambda part, data: data):
-    """What the caller is told. spoil: changes what is on its way."""
+    """Returns the response that the client reads. `tamper` may change each message in transit."""
     hello = server.receive(tamper("greeting", client.hello))
     server.receive(tamper("question", client.encrypt_request(tamper("reply", hello), request)))
     assert server.request == request
@@ -22,11 +22,11 @@ def exchange(client, server, request=b"question", response=b"answer", tamper=lam
 
 
 @given(st.binary(), st.binary())
-def test_both_sides_read_what_the_other_one_said(request, response):
+def test_round_trip(request, response):
     assert exchange(ExchangeClient(KeyExchange(KEY)), ExchangeServer(KeyExchange(KEY)), request, response) == response
 
 
-def test_nothing_is_sent_in_clear_or_twice():
+def test_messages_are_encrypted_with_fresh_keys():
     seen = []
     for _ in range(2):
         exchange(
@@ -38,7 +38,7 @@ def test_nothing_is_sent_in_clear_or_twice():
     assert not any(word in data for data in seen for word in (b"question", b"answer"))
 
 
-def test_another_secret_is_noticed_by_both():
+def test_both_sides_reject_another_secret():
     with pytest.raises(AuthenticationFailed):
         ExchangeServer(KeyExchange(peer_key("another"))).receive(ExchangeClient(KeyExchange(KEY)).hello)
     hello = ExchangeServer(KeyExchange(KEY)).receive(ExchangeClient(KeyExchange(KEY)).hello)
@@ -47,7 +47,7 @@ def test_another_secret_is_noticed_by_both():
 
 
 @given(st.sampled_from(["greeting", "reply", "question", "answer"]), st.data())
-def test_a_changed_bit_is_noticed(part, data):
+def test_modified_message_is_rejected(part, data):
     def tamper(name, sent):
         if name != part:
             return sent
@@ -60,7 +60,7 @@ def test_a_changed_bit_is_noticed(part, data):
         exchange(ExchangeClient(KeyExchange(KEY)), ExchangeServer(KeyExchange(KEY)), tamper=tamper)
 
 
-def test_a_recorded_question_is_worth_nothing():
+def test_replayed_request_is_rejected():
     client, server = ExchangeClient(KeyExchange(KEY)), ExchangeServer(KeyExchange(KEY))
     request = client.encrypt_request(server.receive(client.hello), b"question")
     again = ExchangeServer(KeyExchange(KEY))
@@ -70,7 +70,7 @@ def test_a_recorded_question_is_worth_nothing():
 
 
 @given(st.lists(st.integers(1, 200), max_size=6))
-def test_a_question_is_taken_in_whatever_parts_it_comes(cuts):
+def test_fragmented_request_is_reassembled(cuts):
     client, server = ExchangeClient(KeyExchange(KEY)), ExchangeServer(KeyExchange(KEY))
     hello = b"".join(server.receive(client.hello[low:high]) for low, high in ((0, 5), (5, 40), (40, 99)))
     request = client.encrypt_request(hello, b"question" * 9)
@@ -79,7 +79,7 @@ def test_a_question_is_taken_in_whatever_parts_it_comes(cuts):
     assert server.request == b"question" * 9
 
 
-def test_what_is_too_long_is_refused_before_it_comes():
+def test_oversized_request_is_rejected_by_its_length():
     server = ExchangeServer(KeyExchange(KEY))
     server.receive(ExchangeClient(KeyExchange(KEY)).hello)
     with pytest.raises(AuthenticationFailed):

@@ -1,4 +1,4 @@
-"""From what members say of themselves to the servers that system tables show."""
+"""Converts member documents to the servers that system tables show."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ OTHER = ServerInfo("id-2", "two", "host2", "v", 8, ("b",), 1.5, 2.5, 6, 7, 8, ("
 
 
 class View:
-    """What member 1 knows."""
+    """The cluster as seen by member 1."""
 
     member_id = 1
     leader_id = 2
@@ -36,7 +36,7 @@ def member(member_id: int, **more: Any) -> Member:
     return Member(member_id, "c", f"id-{member_id}", f"name{member_id}", f"10.0.0.{member_id}:29015", **more)
 
 
-def test_all_that_is_known_of_each() -> None:
+def test_servers_have_the_reported_details() -> None:
     members = {
         1: member(1),
         2: member(2, about=server_details(OTHER)),
@@ -58,13 +58,13 @@ def test_all_that_is_known_of_each() -> None:
     assert third.site.addresses == ("10.0.0.3",)
 
 
-def test_a_name_that_was_given_later_counts() -> None:
+def test_configured_name_takes_precedence() -> None:
     catalog = Catalog()
     catalog.apply((Kind.PUT_SYSTEM, "servers", "id-1", {"name": "new", "tags": ["x"], "cache_size_mb": 5}))
     (server,) = cluster_servers(View({1: member(1)}, ConfState(voters=(1,)), {}), SITE, catalog)
     assert (server.name, server.site.name, server.tags, server.cache_size_mb) == ("new", "new", ("x",), 5)
 
 
-def test_before_there_are_any_documents() -> None:
+def test_single_server_without_documents() -> None:
     (server,) = cluster_servers(View({}, ConfState(voters=(1,)), {}), SITE, Catalog())
     assert (server.server_id, server.is_leader) == ("id-1", True)

@@ -1,4 +1,4 @@
-"""How much is on its way to a member at once."""
+"""The Raft configuration of a server."""
 
 from rewinddb.conf.settings import Settings
 from rewinddb.consensus.messages import Entry, Kind
@@ -6,7 +6,7 @@ from rewinddb.server.cluster.service import MAX_INFLIGHT_BYTES, MAX_MESSAGE_BYTE
 from tests.consensus.single_member import SingleMember
 
 
-def test_a_member_far_behind_is_sent_so_little_at_once_that_the_leader_goes_on_serving():
+def test_inflight_bytes_to_a_lagging_member_are_bounded():
     config, _ = raft_config(Settings(), 1)
     leader = SingleMember(config=config, pre_vote=False)
     leader.storage.append([Entry(index, 1, data=bytes(1000)) for index in range(1, 5001)])

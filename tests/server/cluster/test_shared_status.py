@@ -1,4 +1,4 @@
-"""What members tell each other every second: only what is new counts, and only for a while."""
+"""Monitoring data that members broadcast every second."""
 
 from types import SimpleNamespace
 
@@ -7,7 +7,7 @@ from rewinddb.server.cluster.shared_status import SharedStatus
 
 
 class Net:
-    """Members that hear each other."""
+    """Members that deliver messages to each other."""
 
     def __init__(self):
         self.now_s = 10.0
@@ -25,7 +25,7 @@ class Net:
         )
 
 
-def test_news_are_heard_by_all_until_they_are_old():
+def test_values_reach_all_members_and_expire():
     net = Net()
     one, two = net.join(1), net.join(2)
     news = {"full": ["disk"]}

@@ -1,4 +1,4 @@
-"""A leader that is slow for long gives the lead away, where another member is better."""
+"""A persistently slow leader steps down if another member is healthy."""
 
 from types import SimpleNamespace
 
@@ -31,7 +31,7 @@ def cluster():
     return Cluster()
 
 
-def test_stalls_most_of_the_time_move_the_lead(cluster):
+def test_frequent_stalls_cause_step_down(cluster):
     slowness = SlowLeaderDetector(cluster, lambda: 0.005)
     for second in range(40):
         cluster.stall_ms = 400.0 if second % 3 else 0.0
@@ -41,7 +41,7 @@ def test_stalls_most_of_the_time_move_the_lead(cluster):
     assert "slow" in cluster.reasons[0] and second >= MAX_SLOW_S
 
 
-def test_a_disk_that_needs_a_second_for_each_sync_moves_it_too(cluster):
+def test_slow_fsync_causes_step_down(cluster):
     now = [0.0]
     syncs = SyncTimer(lambda: now[0])
     slowness = SlowLeaderDetector(cluster, syncs.longest_s)
@@ -55,7 +55,7 @@ def test_a_disk_that_needs_a_second_for_each_sync_moves_it_too(cluster):
     assert slowness.longest_sync_ms() >= 900
 
 
-def test_a_disk_that_does_not_answer_moves_it_too(cluster):
+def test_hung_fsync_causes_step_down(cluster):
     now = [0.0]
     syncs = SyncTimer(lambda: now[0])
     slowness = SlowLeaderDetector(cluster, syncs.longest_s)
@@ -69,8 +69,8 @@ def test_a_disk_that_does_not_answer_moves_it_too(cluster):
 @pytest.mark.parametrize(
     "change", [{"other_ms": 400.0}, {"other_sync_ms": 400.0}, {"leader_id": 2}, {"stall_ms": 60.0}]
 )
-def test_else_it_stays(cluster, change):
-    """Where all are slow, where another one leads, and where it is a little slow."""
+def test_no_step_down_otherwise(cluster, change):
+    """All members are slow, this one is a follower, or it is only slightly slow."""
     cluster.stall_ms = 400.0
     vars(cluster).update(change)
     slowness = SlowLeaderDetector(cluster, lambda: 0.005)

@@ -1,4 +1,4 @@
-"""Snapshots between two real stores: whole or not at all, however often the way in between breaks."""
+"""Snapshot transfer between two real stores is atomic, however often the link breaks."""
 
 import errno
 import os
@@ -35,7 +35,7 @@ SMALL = RocksSettings(cache_bytes=8 << 20, memtable_bytes=1 << 20)
 
 
 class Log:
-    """The part of a log that snapshots look at."""
+    """The part of a log store that snapshots use."""
 
     def __init__(self):
         self.first = 1
@@ -48,7 +48,7 @@ class Log:
 
 
 class Server:
-    """A store with its folder and its snapshots; threads run at once."""
+    """A store with its data directory and snapshot manager. Work for threads runs inline."""
 
     def __init__(self, path):
         self.directory = DataDirectory(path)
@@ -68,7 +68,7 @@ class Server:
         )
 
     def fill(self, rows, width=1000, table_id=1):
-        dice = random.Random(rows)
+        rng = random.Random(rows)
         index = self.machine.applied_index
         if not index:
             made = [
@@ -79,7 +79,7 @@ class Server:
             index = 1
         for start in range(0, rows, 500):
             effects = [
-                (PUT_ROW, table_id, b"%08d" % n, dice.randbytes(width)) for n in range(start, min(start + 500, rows))
+                (PUT_ROW, table_id, b"%08d" % n, rng.randbytes(width)) for n in range(start, min(start + 500, rows))
             ]
             index += 1
             while self.machine.applied_index < index:
@@ -87,7 +87,7 @@ class Server:
                     self.machine.apply([(index, encode(effects, 0))])
 
     def newest(self):
-        """The snapshot that is there once it has been asked for."""
+        """Requests a snapshot and returns it."""
         with pytest.raises(SnapshotUnavailable):
             self.snapshots.newest()
         return self.snapshots.newest()
@@ -105,30 +105,30 @@ def pair(tmp_path):
         server.close()
 
 
-def ship(leader, follower, snapshot, words=10**9, chunk_bytes=64 << 10, told=None):
-    """Sends a snapshot over a link that breaks after that many words; (delivered message or None, words).
+def ship(leader, follower, snapshot, limit=10**9, chunk_bytes=64 << 10, reports=None):
+    """Sends a snapshot over a link that breaks after `limit` messages.
 
-    told: gets what the sender hears of its fate before the link breaks.
+    Returns the delivered Raft message or None, and the number of messages. `reports` receives the sender's outcome.
     """
     wire, delivered, reports = [], [], []
-    shipper = SnapshotSender(
+    sender = SnapshotSender(
         leader.snapshots, lambda data: wire.append((0, data)), reports.append, chunk_bytes=chunk_bytes
     )
     receiver = SnapshotReceiver(follower.snapshots, lambda data: wire.append((1, data)), delivered.append, 1 << 40)
-    shipper.link_up()
-    shipper.start(Message(Kind.SNAPSHOT, 2, 1, 1, snapshot=snapshot), 0.0)
-    said = 0
-    while wire and said < words:
+    sender.link_up()
+    sender.start(Message(Kind.SNAPSHOT, 2, 1, 1, snapshot=snapshot), 0.0)
+    sent = 0
+    while wire and sent < limit:
         side, data = wire.pop(0)
-        said += 1
-        receiver.on_transfer_message(decode_transfer_message(data)) if side == 0 else shipper.on_reply(
+        sent += 1
+        receiver.on_transfer_message(decode_transfer_message(data)) if side == 0 else sender.on_reply(
             decode_transfer_message(data), 0.0
         )
-    if told is not None:
-        told += reports
+    if reports is not None:
+        reports += reports
     receiver.close()
-    shipper._end(False)
-    return (delivered or [None])[0], said
+    sender.close()
+    return (delivered or [None])[0], sent
 
 
 def install(server, snapshot):
@@ -137,7 +137,7 @@ def install(server, snapshot):
     assert outcome == [None]
 
 
-def test_what_arrives_is_the_same_state(pair):
+def test_installed_state_equals_the_source(pair):
     leader, follower = pair
     leader.fill(3000)
     snapshot = leader.newest()
@@ -151,7 +151,7 @@ def test_what_arrives_is_the_same_state(pair):
     assert follower.machine.store.count(1) == 3500
 
 
-def test_the_rows_are_the_new_ones_after_a_restart_too_and_say_what_they_came_with(pair, tmp_path):
+def test_installed_snapshot_survives_a_restart(pair, tmp_path):
     leader, follower = pair
     leader.fill(500)
     snapshot = leader.newest()
@@ -166,24 +166,24 @@ def test_the_rows_are_the_new_ones_after_a_restart_too_and_say_what_they_came_wi
 
 
 @pytest.mark.parametrize("words", [1, 2, 3, 5, 8])
-def test_a_link_that_breaks_again_and_again_brings_it_in_the_end(pair, words):
+def test_transfer_completes_over_a_flaky_link(pair, limit):
     leader, follower = pair
     leader.fill(1500)
     snapshot = leader.newest()
     message, attempts, most = None, 0, 3000
     while message is None and attempts < most:
-        message, _ = ship(leader, follower, snapshot, words=words + attempts % 4, chunk_bytes=4096 + attempts)
+        message, _ = ship(leader, follower, snapshot, limit=limit + attempts % 4, chunk_bytes=4096 + attempts)
         attempts += 1
     assert message is not None
     install(follower, snapshot)
     assert state_hash(follower.machine.store) == state_hash(leader.machine.store)
 
 
-def test_an_attempt_goes_on_where_the_last_one_ended(pair, tmp_path):
+def test_transfer_resumes_at_its_offset(pair, tmp_path):
     leader, follower = pair
     leader.fill(2000)
     snapshot = leader.newest()
-    ship(leader, follower, snapshot, words=20)
+    ship(leader, follower, snapshot, limit=20)
     follower.close()
     follower = pair[1] = Server(tmp_path / "follower")
     size = leader.snapshots.open(snapshot).size
@@ -197,23 +197,23 @@ def test_an_attempt_goes_on_where_the_last_one_ended(pair, tmp_path):
 
 
 @pytest.mark.parametrize("step", ["__init__", "write", "seal"])
-def test_a_member_without_room_says_so_at_once(pair, monkeypatch, step):
+def test_full_disk_fails_the_transfer_at_once(pair, monkeypatch, step):
     leader, follower = pair
     leader.fill(100)
-    snapshot, told = leader.newest(), []
+    snapshot, reports = leader.newest(), []
 
     def fails(*_):
         raise OSError(errno.ENOSPC, "No space left on device")
 
     with monkeypatch.context() as patches:
         patches.setattr(IncomingSnapshot, step, fails)
-        assert ship(leader, follower, snapshot, told=told)[0] is None
-    assert told == [False]
-    assert ship(leader, follower, snapshot, told=told)[0] is not None
-    assert told == [False, True]
+        assert ship(leader, follower, snapshot, reports=reports)[0] is None
+    assert reports == [False]
+    assert ship(leader, follower, snapshot, reports=reports)[0] is not None
+    assert reports == [False, True]
 
 
-def test_damage_on_the_way_is_found_and_nothing_of_it_is_used(pair):
+def test_corrupted_snapshot_is_discarded(pair):
     leader, follower = pair
     leader.fill(1000)
     snapshot = leader.newest()
@@ -234,7 +234,7 @@ def test_damage_on_the_way_is_found_and_nothing_of_it_is_used(pair):
 
 
 @pytest.mark.parametrize("name", ["../../evil", "a/b", "", ".hidden", "x" * 200, "installed.snapshot", "files.list"])
-def test_names_that_lead_elsewhere_are_refused(tmp_path, name):
+def test_unsafe_file_names_are_rejected(tmp_path, name):
     directory = tmp_path / "source"
     directory.mkdir()
     (directory / "one").write_bytes(b"1234")
@@ -246,7 +246,7 @@ def test_names_that_lead_elsewhere_are_refused(tmp_path, name):
     assert not (tmp_path / "in" / "here").exists()
 
 
-def test_empty_files_come_too(tmp_path):
+def test_empty_files_are_transferred(tmp_path):
     directory = tmp_path / "source"
     directory.mkdir()
     (directory / "full").write_bytes(b"1234")
@@ -261,7 +261,7 @@ def test_empty_files_come_too(tmp_path):
     assert {path.name for path in (tmp_path / "whole").iterdir()} == {"full", "none", "nothing", "installed.snapshot"}
 
 
-def test_another_format_is_refused_with_the_reason(pair):
+def test_unknown_format_is_rejected(pair):
     import msgspec
 
     data = msgspec.msgpack.encode(SnapshotHeader("tape 3", 10, b"h"))
@@ -269,19 +269,19 @@ def test_another_format_is_refused_with_the_reason(pair):
         pair[1].snapshots.create_sink(Snapshot(5, 1, data=data), 100)
 
 
-def test_a_snapshot_older_than_the_log_is_made_anew(pair):
+def test_snapshot_older_than_the_log_is_recreated(pair):
     leader, _ = pair
     leader.fill(100)
     first = leader.newest()
     assert leader.snapshots.newest() == first
     leader.log.first = first.index + 1
-    assert leader.snapshots.newest() == first  # the log goes on right behind it
+    assert leader.snapshots.newest() == first  # the log continues right after it
     leader.fill(200)
     leader.log.first = first.index + 2
     assert leader.newest().index == leader.machine.applied_index
 
 
-def test_a_change_of_the_membership_meanwhile_makes_the_snapshot_void(pair):
+def test_concurrent_membership_change_discards_the_snapshot(pair):
     leader, _ = pair
     leader.fill(100)
     checkpoint = leader.machine.checkpoint
@@ -299,7 +299,7 @@ def test_a_change_of_the_membership_meanwhile_makes_the_snapshot_void(pair):
     assert leader.snapshots.newest().conf == leader.conf
 
 
-def test_the_log_behind_a_snapshot_is_kept_while_somebody_reads_it_and_a_while_longer(pair):
+def test_log_is_retained_until_the_snapshot_expires(pair):
     leader, _ = pair
     assert leader.snapshots.keep_from() is None
     leader.fill(100)
@@ -317,8 +317,8 @@ def test_the_log_behind_a_snapshot_is_kept_while_somebody_reads_it_and_a_while_l
         leader.snapshots.open(snapshot)
 
 
-def test_a_file_that_could_not_be_synced_has_to_come_again(tmp_path, monkeypatch):
-    """A second sync would pass over what the first one did not write."""
+def test_failed_fsync_discards_the_snapshot(tmp_path, monkeypatch):
+    """A retried fsync would skip the lost pages."""
     (tmp_path / "out").mkdir()
     (tmp_path / "out" / "rows").write_bytes(b"rows" * 1000)
     outgoing = OutgoingSnapshot(tmp_path / "out", list_files(tmp_path / "out"))
@@ -342,7 +342,7 @@ def test_a_file_that_could_not_be_synced_has_to_come_again(tmp_path, monkeypatch
     assert (tmp_path / "whole" / "rows").read_bytes() == b"rows" * 1000
 
 
-def test_work_is_done_where_the_priority_of_a_thread_cannot_be_lowered(monkeypatch):
+def test_failure_to_lower_priority_is_ignored(monkeypatch):
     def refuse(*_):
         raise ProcessLookupError
 

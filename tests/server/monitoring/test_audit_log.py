@@ -1,4 +1,4 @@
-"""The audit log has a line for each change that a user made to something else than rows, once, and no secrets."""
+"""The audit log has exactly one line for each catalog change by a user, and no secrets."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ USERS = r.db("rethinkdb").table("users")
 
 
 class Audited:
-    """A small world whose machine tells an audit log."""
+    """A test server with an audit log."""
 
     def __init__(self, file: Path, cluster_id: str = CLUSTER) -> None:
         self.file = file
@@ -53,7 +53,7 @@ def audited(tmp_path: Path) -> Any:
     audited.audit.close()
 
 
-def test_a_line_tells_who_changed_what_from_where_and_when(audited: Audited) -> None:
+def test_line_has_user_change_address_and_time(audited: Audited) -> None:
     audited.run(r.table_create("t"))
     audited.run(r.table("t").insert({"id": 1}))
     audited.run(r.table_drop("t"))
@@ -72,14 +72,14 @@ def test_a_line_tells_who_changed_what_from_where_and_when(audited: Audited) -> 
     assert second["log_index"] == first["log_index"] + 2
 
 
-def test_secrets_are_not_in_it(audited: Audited) -> None:
+def test_secrets_are_omitted(audited: Audited) -> None:
     audited.run(USERS.insert({"id": "eve", "password": "hunter2"}))
     audited.run(USERS.get("eve").update({"password": "sesame"}))
     assert [line["changes"][0]["change"] for line in audited.lines()] == ["created", "changed"]
     assert not [secret for secret in ("hunter2", "sesame") if secret in audited.file.read_text()]
 
 
-def test_what_is_not_in_the_catalog_is_noted_all_the_same(audited: Audited) -> None:
+def test_changes_outside_the_catalog_are_audited(audited: Audited) -> None:
     rows: dict[str, Any] = {}
 
     def write(change: Any) -> Any:
@@ -101,7 +101,7 @@ def test_what_is_not_in_the_catalog_is_noted_all_the_same(audited: Audited) -> N
     ]
 
 
-def test_what_is_applied_again_after_a_crash_is_written_once(audited: Audited) -> None:
+def test_replayed_entries_are_not_duplicated(audited: Audited) -> None:
     for name in "ab":
         audited.run(r.table_create(name))
     before = audited.lines()
@@ -119,7 +119,7 @@ def test_what_is_applied_again_after_a_crash_is_written_once(audited: Audited) -
     assert other.lines()[-1]["changes"][0]["name"] == "test.d"
 
 
-def test_a_line_that_a_crash_cut_off_does_no_harm(tmp_path: Path) -> None:
+def test_truncated_line_is_tolerated(tmp_path: Path) -> None:
     (tmp_path / "audit.log").write_text('{"time": "2026-')
     audited = Audited(tmp_path / "audit.log")
     audited.run(r.table_create("t"))
@@ -128,7 +128,7 @@ def test_a_line_that_a_crash_cut_off_does_no_harm(tmp_path: Path) -> None:
     assert cut == '{"time": "2026-' and json.loads(whole)["user"] == "admin"
 
 
-def test_it_goes_on_in_a_new_file_after_a_rotation(audited: Audited) -> None:
+def test_file_is_reopened_after_rotation(audited: Audited) -> None:
     audited.run(r.table_create("a"))
     audited.file.rename(audited.file.with_suffix(".1"))
     reopen()
@@ -136,12 +136,12 @@ def test_it_goes_on_in_a_new_file_after_a_rotation(audited: Audited) -> None:
     assert [line["changes"][0]["name"] for line in audited.lines()] == ["test.b"]
 
 
-def test_a_file_that_cannot_be_written_is_a_wrong_setting(tmp_path: Path) -> None:
+def test_unwritable_file_is_a_bad_setting(tmp_path: Path) -> None:
     with pytest.raises(BadSetting, match=r"logging\.audit_file"):
         Audited(tmp_path / "absent" / "audit.log")
 
 
-def test_a_line_that_cannot_be_written_is_in_the_usual_log(
+def test_failed_write_goes_to_the_server_log(
     audited: Audited, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     class Full:
@@ -149,10 +149,10 @@ def test_a_line_that_cannot_be_written_is_in_the_usual_log(
             raise OSError("No space left on device")
 
         def flush(self) -> None:
-            """Nothing came."""
+            """Nothing is buffered."""
 
         def close(self) -> None:
-            """The test has the real file."""
+            """The test closes the real file."""
 
     handler = next(one for one in logging.getLogger("rewinddb.audit").handlers if isinstance(one, AuditFile))
     monkeypatch.setattr(handler, "stream", Full())

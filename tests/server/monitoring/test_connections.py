@@ -1,4 +1,4 @@
-"""Who is connected, as rows; deleting a row closes the connection."""
+"""The system table `connections`."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def processes(world: SmallWorld) -> list[Process]:
     return made
 
 
-def test_a_connection_is_a_row(world: SmallWorld, processes: list[Process]) -> None:
+def test_row_describes_a_connection(world: SmallWorld, processes: list[Process]) -> None:
     assert world.run(CONNECTIONS.get("id-ann")) == {
         "id": "id-ann",
         "user": "ann",
@@ -57,13 +57,13 @@ def test_a_connection_is_a_row(world: SmallWorld, processes: list[Process]) -> N
     assert "connections" not in world.run(r.db("rethinkdb").table_list())
 
 
-def test_deleting_rows_closes_connections_in_all_processes(world: SmallWorld, processes: list[Process]) -> None:
+def test_delete_closes_connections_in_all_processes(world: SmallWorld, processes: list[Process]) -> None:
     assert world.run(CONNECTIONS.filter({"user": "bob"}).delete())["deleted"] == 1
     assert [list(process.open) for process in processes] == [["admin", "ann"], []]
     assert world.run(CONNECTIONS.get("id-ann").update({"user": "x"}))["errors"] == 1
 
 
-def test_users_see_and_close_their_own(world: SmallWorld, processes: list[Process]) -> None:
+def test_users_see_and_close_only_their_own(world: SmallWorld, processes: list[Process]) -> None:
     world.user = "ann"
     assert world.run(CONNECTIONS["user"]) == ["ann"]
     assert world.run(CONNECTIONS.get("id-bob").delete())["skipped"] == 1

@@ -1,4 +1,4 @@
-"""What runs, as rows; deleting the row of a query ends it."""
+"""The system table `jobs`."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ IDS = [f"00000000-0000-4000-8000-00000000000{at}" for at in range(3)]
 
 
 class Queries:
-    """Two queries under way, of two users."""
+    """Two running queries of two users."""
 
     def __init__(self) -> None:
         self.killed: list[str] = []
@@ -37,8 +37,8 @@ class Queries:
         return True
 
 
-class Workshop(SmallWorld):
-    """A world with jobs."""
+class JobsWorld(SmallWorld):
+    """A test server with the table `jobs`."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -49,7 +49,7 @@ class Workshop(SmallWorld):
         self.system.add(self.jobs.definition())
 
     def start(self, query: Any, **optargs: Any) -> Any:
-        """As always, but indexes are built only when a test says so."""
+        """Leaves index builds to the test."""
         from rethinkdb.ast import ReQLEncoder
 
         from rewinddb.reql.responses import QueryContext
@@ -60,11 +60,11 @@ class Workshop(SmallWorld):
 
 
 @pytest.fixture
-def world() -> Workshop:
-    return Workshop()
+def world() -> JobsWorld:
+    return JobsWorld()
 
 
-def test_a_query_is_a_row(world: Workshop) -> None:
+def test_row_describes_a_query(world: JobsWorld) -> None:
     assert world.run(JOBS.get(["query", IDS[1]])) == {
         "duration_sec": 2.5,
         "id": ["query", IDS[1]],
@@ -79,7 +79,7 @@ def test_a_query_is_a_row(world: Workshop) -> None:
     }
 
 
-def test_deleting_a_row_ends_the_query(world: Workshop) -> None:
+def test_delete_kills_the_query(world: JobsWorld) -> None:
     assert world.run(JOBS.get(["query", IDS[1]]).delete())["deleted"] == 1
     assert world.queries.killed == [IDS[1]]
     assert world.run(JOBS.get(["query", IDS[2]]).delete())["skipped"] == 1
@@ -87,7 +87,7 @@ def test_deleting_a_row_ends_the_query(world: Workshop) -> None:
     assert world.queries.killed == [IDS[1]]
 
 
-def test_only_queries_can_be_ended(world: Workshop) -> None:
+def test_only_queries_can_be_killed(world: JobsWorld) -> None:
     refused = world.run(JOBS.get(["index_construction", IDS[0]]).delete())
     assert refused["first_error"] == "Jobs of type `index_construction` cannot be interrupted."
     refused = world.run(JOBS.get(["query", IDS[0]]).update({"duration_sec": 0}))
@@ -96,7 +96,7 @@ def test_only_queries_can_be_ended(world: Workshop) -> None:
     )
 
 
-def test_others_see_and_end_their_own_queries_only(world: Workshop) -> None:
+def test_users_see_and_kill_only_their_own_queries(world: JobsWorld) -> None:
     world.run(r.db("rethinkdb").table("users").insert({"id": "ann", "password": False}))
     world.user = "ann"
     with pytest.raises(ReqlPermissionError):
@@ -110,7 +110,7 @@ def test_others_see_and_end_their_own_queries_only(world: Workshop) -> None:
     assert world.queries.killed == [IDS[1]]
 
 
-def test_an_index_under_construction_is_a_job_until_it_is_ready(world: Workshop) -> None:
+def test_index_build_is_listed_until_ready(world: JobsWorld) -> None:
     world.make_table("t", [{"id": at, "a": at} for at in range(10)])
     world.machine.on_catalog = lambda effect: world.jobs.index_build_started(effect[2]) if effect[0] == 30 else None
     world.run(r.table("t").index_create("a"))
@@ -123,7 +123,7 @@ def test_an_index_under_construction_is_a_job_until_it_is_ready(world: Workshop)
     assert world.run(JOBS.filter({"type": "index_construction"}).count()) == 0
 
 
-def test_compaction_is_a_job_without_a_duration(world: Workshop) -> None:
+def test_compaction_has_no_duration(world: JobsWorld) -> None:
     world.sizes["running_compactions"] = 1
     assert world.run(JOBS.filter({"type": "disk_compaction"}).pluck("duration_sec", "info", "servers")) == [
         {"duration_sec": None, "info": {}, "servers": ["small"]}
@@ -137,7 +137,7 @@ def test_compaction_is_a_job_without_a_duration(world: Workshop) -> None:
         (r.expr(1), "r.expr(1)"),
     ],
 )
-def test_the_text_of_a_query(query: Any, text: str) -> None:
+def test_query_text(query: Any, text: str) -> None:
     from rethinkdb.ast import ReQLEncoder
 
     body = ReQLEncoder().encode([1, query, {}]).encode()
@@ -145,7 +145,7 @@ def test_the_text_of_a_query(query: Any, text: str) -> None:
     assert printed.startswith(text[:20])
 
 
-def test_texts_of_what_is_no_query_or_too_long() -> None:
+def test_text_of_invalid_or_oversized_query() -> None:
     assert query_text(b"[1]") == "[1]"
     assert query_text(b"\xff") == "�"
     assert query_text(b"[1,[99999,[]]]") == "[1,[99999,[]]]"

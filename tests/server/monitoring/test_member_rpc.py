@@ -1,4 +1,4 @@
-"""Three servers that ask each other for what each knows only of itself."""
+"""Requests for the statistics of other members."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ class Item:
     fiber: Any = None
 
 
-class Three:
-    """Members 1 to 3, on the servers a to c; what they send waits until it is delivered. Member 1 asks."""
+class ThreeMembers:
+    """Members 1 to 3 on the servers a to c. Messages wait until they are delivered; member 1 is the caller."""
 
     def __init__(self) -> None:
         self.clock = Clock()
         self.pool = FiberPool(self.clock, self.clock.seconds)
         self.wire: list[tuple[int, int, bytes]] = []
         self.unlinked: set[int] = set()
-        self.ends = {me: End(self, me) for me in (1, 2, 3)}
+        self.ends = {me: MemberLinks(self, me) for me in (1, 2, 3)}
         self.inquiries = {me: MemberRpc(end) for me, end in self.ends.items()}
         for me in (1, 2, 3):
             self.inquiries[me].publish("names", lambda about, me=me: {about: f"of {me}"})
@@ -36,7 +36,7 @@ class Three:
                 self.ends[receiver].hearers[message[:2]](sender, message)
 
     def call(self, subject: str, *server_ids: str) -> list[Any]:
-        """The list gets what they told."""
+        """Returns a list that receives the results."""
         out: list[Any] = []
         env = SimpleNamespace(fibers=self.pool)
 
@@ -47,10 +47,10 @@ class Three:
         return out
 
 
-class End:
+class MemberLinks:
     """One member's links."""
 
-    def __init__(self, three: Three, me: int) -> None:
+    def __init__(self, three: ThreeMembers, me: int) -> None:
         self._three = three
         self._me = me
         self.members = {member: SimpleNamespace(server_id=name) for member, name in ((1, "a"), (2, "b"), (3, "c"))}
@@ -66,8 +66,8 @@ class End:
         self.hearers[kind] = hear
 
 
-def test_all_that_are_asked_tell() -> None:
-    three = Three()
+def test_all_called_members_respond() -> None:
+    three = ThreeMembers()
     out = three.call("names", "b", "c")
     assert not out
     three.deliver()
@@ -76,27 +76,27 @@ def test_all_that_are_asked_tell() -> None:
     assert not three.wire
 
 
-def test_who_is_silent_is_left_out_after_a_while() -> None:
-    three = Three()
+def test_silent_member_is_omitted_after_timeout() -> None:
+    three = ThreeMembers()
     out = three.call("names", "b", "c")
     three.deliver(silent=3)
     assert not out
     three.clock.advance(RPC_TIMEOUT_S)
     assert out == [{"b": {"x": "of 2"}}]
     late = three.call("names", "b")
-    three.inquiries[3]._cluster.send(1, b"\xc1T\x92\x01\xa1x")  # an answer to the first question
+    MemberLinks(three, 3).send(1, b"\xc1T\x92\x01\xa1x")  # a late response to the first request
     three.deliver()
     assert late == [{"b": {"x": "of 2"}}]
 
 
-def test_who_cannot_be_reached_is_not_waited_for() -> None:
-    three = Three()
+def test_unreachable_member_is_not_awaited() -> None:
+    three = ThreeMembers()
     three.unlinked = {2, 3}
     assert three.call("names", "b", "c") == [{}]
 
 
-def test_a_subject_of_a_newer_version_is_not_answered() -> None:
-    three = Three()
+def test_unknown_subject_gets_no_response() -> None:
+    three = ThreeMembers()
     out = three.call("weather", "b")
     three.deliver()
     three.clock.advance(RPC_TIMEOUT_S)

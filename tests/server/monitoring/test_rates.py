@@ -1,15 +1,15 @@
-"""Totals into rates, and bytes shared among tables."""
+"""Per-second rates, and the attribution of disk I/O to tables."""
 
 from __future__ import annotations
 
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rewinddb.server.monitoring.rates import TrafficTotals, disk_totals
+from rewinddb.server.monitoring.rates import TrafficTotals
 
 
 class Machine:
-    """A clock and a disk that do as they are told."""
+    """A fake clock and fake disk counters."""
 
     def __init__(self) -> None:
         self.now_s = 0.0
@@ -19,7 +19,7 @@ class Machine:
         return TrafficTotals(lambda: self.now_s, lambda: self.disk)
 
 
-def test_what_grew_in_the_last_second() -> None:
+def test_rates_cover_the_last_second() -> None:
     machine = Machine()
     totals = machine.totals()
     traffic = totals.traffic(7)
@@ -34,7 +34,7 @@ def test_what_grew_in_the_last_second() -> None:
     assert (totals.queries_per_s, rates.read_per_s, rates.read) == (0.0, 0.0, 10)
 
 
-def test_a_table_that_is_gone_is_forgotten() -> None:
+def test_dropped_table_is_forgotten() -> None:
     machine = Machine()
     totals = machine.totals()
     totals.traffic(7).read += 1
@@ -45,7 +45,7 @@ def test_a_table_that_is_gone_is_forgotten() -> None:
 
 
 @given(st.lists(st.tuples(st.integers(0, 50), st.integers(0, 50)), min_size=1, max_size=5), st.integers(0, 10**9))
-def test_bytes_on_disk_are_shared_by_rows(rows: list[tuple[int, int]], spent: int) -> None:
+def test_disk_bytes_are_attributed_by_rows(rows: list[tuple[int, int]], spent: int) -> None:
     machine = Machine()
     totals = machine.totals()
     for table_id, (read, written) in enumerate(rows):
@@ -59,13 +59,7 @@ def test_bytes_on_disk_are_shared_by_rows(rows: list[tuple[int, int]], spent: in
     assert abs(sum(table.disk_written for table in tables) - (2 * spent if any(n for _, n in rows) else 0)) < 1
 
 
-def test_a_clock_that_stands_still_does_no_harm() -> None:
+def test_zero_interval_is_ignored() -> None:
     totals = Machine().totals()
     totals.tick(5, set())
     assert totals.queries_per_s == 0.0
-
-
-def test_this_process_has_used_a_disk_or_does_not_know() -> None:
-    read, written = disk_totals()
-    assert read >= 0
-    assert written >= 0

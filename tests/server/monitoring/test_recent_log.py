@@ -1,4 +1,4 @@
-"""The newest log lines: bounded, each with a time of its own, and told when a log cannot be written."""
+"""The system table `logs`, and the issue for a log that cannot be written."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ LOGS = r.db("rethinkdb").table("logs")
 ISSUES = r.db("rethinkdb").table("current_issues")
 
 
-class Tape(io.StringIO):
+class FakeLogFile(io.StringIO):
     """A log file whose disk may be full."""
 
     is_full = False
@@ -40,12 +40,12 @@ class Tape(io.StringIO):
 
 
 @pytest.fixture
-def tape() -> Tape:
-    return Tape()
+def tape() -> FakeLogFile:
+    return FakeLogFile()
 
 
 @pytest.fixture
-def recent(tape: Tape) -> Iterator[RecentLog]:
+def recent(tape: FakeLogFile) -> Iterator[RecentLog]:
     handler = logging.StreamHandler(tape)
     logger = logging.getLogger("rewinddb")
     before = logger.level
@@ -69,7 +69,7 @@ def world(recent: RecentLog) -> SmallWorld:
     return world
 
 
-def test_a_line_is_a_row(world: SmallWorld) -> None:
+def test_row_describes_a_line(world: SmallWorld) -> None:
     logging.getLogger("rewinddb.test").warning("disk %s", "slow", extra={"took_ms": 5})
     assert world.run(LOGS, time_format="raw") == [
         {
@@ -83,7 +83,7 @@ def test_a_line_is_a_row(world: SmallWorld) -> None:
     ]
 
 
-def test_lines_at_one_moment_have_times_of_their_own(world: SmallWorld, recent: RecentLog) -> None:
+def test_simultaneous_lines_get_distinct_timestamps(world: SmallWorld, recent: RecentLog) -> None:
     for number in range(MAX_LINES + 5):
         logging.getLogger("rewinddb.test").info("line %d", number)
     assert len(recent.lines) == MAX_LINES
@@ -91,12 +91,12 @@ def test_lines_at_one_moment_have_times_of_their_own(world: SmallWorld, recent: 
     assert world.run(LOGS.order_by(index=r.desc("id")).limit(1)["message"]) == [f"line {MAX_LINES + 4}"]
 
 
-def test_what_is_printed_is_a_notice(world: SmallWorld, recent: RecentLog) -> None:
+def test_printed_line_is_a_notice(world: SmallWorld, recent: RecentLog) -> None:
     recent.note('Server ready, "small" 1')
     assert world.run(LOGS.pluck("level", "message")) == [{"level": "notice", "message": 'Server ready, "small" 1'}]
 
 
-def test_a_new_name_of_a_server_is_logged(world: SmallWorld) -> None:
+def test_server_rename_is_logged(world: SmallWorld) -> None:
     answer = world.run(r.db("rethinkdb").table("server_config").update({"name": "xyz"}, return_changes=True))
     assert (answer["replaced"], answer["changes"][0]["new_val"]["name"]) == (1, "xyz")
     line = world.run(LOGS.order_by("timestamp").nth(-1).pluck("level", "message", "server"))
@@ -105,7 +105,7 @@ def test_a_new_name_of_a_server_is_logged(world: SmallWorld) -> None:
     assert world.run(LOGS.count()) == 1
 
 
-def test_lines_of_other_servers_are_there_too() -> None:
+def test_lines_of_other_servers_are_included() -> None:
     world = SmallWorld()
     own, other = world.system.site, replace(world.system.site, server_id=str(UUID(int=5)), name="beta")
     world.system = SystemTables(
@@ -123,12 +123,12 @@ def test_lines_of_other_servers_are_there_too() -> None:
     ]
 
 
-def test_a_long_line_is_cut(recent: RecentLog) -> None:
+def test_long_line_is_truncated(recent: RecentLog) -> None:
     logging.getLogger("rewinddb.test").error("x" * 100_000)
     assert len(recent.lines[-1].message) == MAX_LINE_CHARACTERS
 
 
-def test_an_issue_as_long_as_the_log_cannot_be_written(world: SmallWorld, tape: Tape) -> None:
+def test_write_error_is_an_issue_until_a_write_succeeds(world: SmallWorld, tape: FakeLogFile) -> None:
     logger = logging.getLogger("rewinddb.test")
     logger.info("fine")
     assert world.run(ISSUES.count()) == 0
@@ -144,11 +144,11 @@ def test_an_issue_as_long_as_the_log_cannot_be_written(world: SmallWorld, tape: 
     assert world.run(LOGS["message"]) == ["fine", "lost", "fine again"]
 
 
-def test_time_as_an_id() -> None:
+def test_timestamp_format() -> None:
     assert format_timestamp(0) == "1970-01-01T00:00:00.000000000"
 
 
-def test_a_clock_that_is_set_back_changes_the_time_of_lines_but_not_the_uptime():
+def test_clock_step_does_not_affect_uptime():
     clock = {"system": 5_000 * 1_000_000_000, "seconds": 50.0}
     recent = RecentLog(lambda: clock["system"], 4_900, lambda: clock["seconds"])
     recent.note("before")

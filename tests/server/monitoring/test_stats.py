@@ -1,7 +1,6 @@
-"""The queries of monitoring tools, and what they do with the answers.
+"""The queries of Datadog's check, Telegraf's plugin and the Prometheus exporters.
 
-Datadog's check, Telegraf's plugin and the Prometheus exporters ask system tables in their own ways; a field that is
-missing or of another type makes them fail. The queries are theirs in meaning, asked as their drivers ask them.
+Each reads system tables in its own way, and fails if a field is missing or has another type.
 """
 
 from __future__ import annotations
@@ -37,8 +36,8 @@ class Connections:
     active = 1
 
 
-class Watched(SmallWorld):
-    """A world with all tables that monitors read, two user tables, an index, and some traffic."""
+class MonitoredWorld(SmallWorld):
+    """A test server with the monitoring tables, two user tables, an index and some traffic."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -76,11 +75,11 @@ class Watched(SmallWorld):
 
 
 @pytest.fixture(scope="module")
-def world() -> Watched:
-    return Watched()
+def world() -> MonitoredWorld:
+    return MonitoredWorld()
 
 
-def test_datadog_versions_and_configuration(world: Watched) -> None:
+def test_datadog_versions_and_configuration(world: MonitoredWorld) -> None:
     version = world.run(SYSTEM.table("server_status").get(world.server_uuid))["process"]["version"]
     assert re.match(r"rethinkdb \d+\.\d+\.\d+", version)
     summary = {"servers": SYSTEM.table("server_config").count(), "databases": SYSTEM.table("db_config").count()}
@@ -97,7 +96,7 @@ def test_datadog_versions_and_configuration(world: Watched) -> None:
     assert world.run(indexes)["data"] == [["t", 1]]
 
 
-def test_datadog_servers_and_tables(world: Watched) -> None:
+def test_datadog_servers_and_tables(world: MonitoredWorld) -> None:
     kind, key = r.row["id"].nth(0), r.row["id"].nth(1)
     servers = world.run(STATS.filter(kind == "server").eq_join(key, SYSTEM.table("server_config")))
     assert [row["right"]["tags"] for row in servers] == [["default"]]
@@ -119,7 +118,7 @@ def test_datadog_servers_and_tables(world: Watched) -> None:
     }
 
 
-def test_datadog_replicas(world: Watched) -> None:
+def test_datadog_replicas(world: MonitoredWorld) -> None:
     server_config, table_config = SYSTEM.table("server_config"), SYSTEM.table("table_config")
     query = (
         SYSTEM.table("table_status", identifier_format="uuid")
@@ -152,7 +151,7 @@ def test_datadog_replicas(world: Watched) -> None:
     assert all({"query_engine", "storage_engine"} == row["stats"].keys() for row in rows)
 
 
-def test_datadog_jobs_and_issues(world: Watched) -> None:
+def test_datadog_jobs_and_issues(world: MonitoredWorld) -> None:
     known = {"query", "disk_compaction", "index_construction", "backfill"}
     assert {job["type"] for job in world.run(SYSTEM.table("jobs"))} <= known
     issues = SYSTEM.table("current_issues").pluck("type", "critical")
@@ -161,7 +160,7 @@ def test_datadog_jobs_and_issues(world: Watched) -> None:
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "small.example"])
-def test_telegraf_finds_the_server_it_is_connected_to(world: Watched, host: str) -> None:
+def test_telegraf_finds_the_server_it_is_connected_to(world: MonitoredWorld, host: str) -> None:
     found = [
         status
         for status in world.run(SYSTEM.table("server_status"))
@@ -174,14 +173,14 @@ def test_telegraf_finds_the_server_it_is_connected_to(world: Watched, host: str)
 
 
 def whole(row: Any, *path: str) -> int:
-    """A figure that a Go program reads into an integer."""
+    """Checks a metric that a Go program reads into an integer."""
     for name in path:
         row = row[name]
     assert isinstance(row, int), path
     return row
 
 
-def test_telegraf_reads_figures(world: Watched) -> None:
+def test_telegraf_reads_metrics(world: MonitoredWorld) -> None:
     server_id = world.server_uuid
     engine = world.run(STATS.get(["server", server_id]))["query_engine"]
     for name in ("client_connections", "clients_active", "queries_total", "read_docs_total", "written_docs_total"):
@@ -197,7 +196,7 @@ def test_telegraf_reads_figures(world: Watched) -> None:
             whole(storage, "disk", "space_usage", name)
 
 
-def test_bytes_are_told_in_shares(world: Watched) -> None:
+def test_sizes_are_divided_among_tables(world: MonitoredWorld) -> None:
     rows = {
         row["table"]: row["storage_engine"] for row in world.run(STATS.filter(r.row["id"].nth(0) == "table_server"))
     }
@@ -207,7 +206,7 @@ def test_bytes_are_told_in_shares(world: Watched) -> None:
     assert sum(row["disk"]["space_usage"]["garbage_bytes"] for row in rows.values()) == 2000
 
 
-def test_the_prometheus_exporter_reads_all_rows(world: Watched) -> None:
+def test_the_prometheus_exporter_reads_all_rows(world: MonitoredWorld) -> None:
     rows = world.run(STATS)
     assert len(rows) == 6
     for row in rows:
@@ -227,11 +226,11 @@ def test_the_prometheus_exporter_reads_all_rows(world: Watched) -> None:
     "key",
     ["x", [], ["cluster", "x"], ["server", "x"], ["table", "00000000-0000-4000-8000-0000000000ff"], ["bogus"], 5],
 )
-def test_rows_that_there_are_not(world: Watched, key: Any) -> None:
+def test_unknown_keys_have_no_row(world: MonitoredWorld, key: Any) -> None:
     assert world.run(STATS.get(key)) is None
 
 
-def test_stalls_of_the_reactor_are_told(world: Watched) -> None:
+def test_reactor_stalls_are_reported(world: MonitoredWorld) -> None:
     stats = SYSTEM.table("stats")
     row = world.run(stats.get(["reactor", world.server_uuid]))
     assert row == {

@@ -1,4 +1,4 @@
-"""The small world of the terms' tests, for tests of system tables."""
+"""Fixtures for tests of system tables."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def run(world: SmallWorld) -> Callable[..., Any]:
 
 @pytest.fixture
 def complaint(world: SmallWorld) -> Callable[[Any], str]:
-    """complaint(write) -> the first error of a write that must fail, which must not change anything."""
+    """Runs a write that must fail without changing anything, and returns its first error."""
 
     def find(write: Any) -> str:
         before = world.machine.catalog.revision

@@ -1,4 +1,4 @@
-"""System tables as tables: found by name, read by every term, written through their own rules."""
+"""Behaviour common to all system tables: lookup, reads, writes and changefeeds."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ LETTERS = SYSTEM.table("letters")
 
 
 def letters(written: list[Any]) -> SystemTable:
-    """A table of three rows that notes what is written."""
+    """A table of three rows that records its writes."""
 
     def write(change: RowChange) -> Row | None:
         assert change.catalog is change.env.data.catalog
@@ -55,12 +55,12 @@ def letters(written: list[Any]) -> SystemTable:
         (r.expr([{"l": "a"}]).eq_join("l", LETTERS).zip()["at"], [1]),
     ],
 )
-def test_every_term_reads_them(world: SmallWorld, query: Any, value: Any) -> None:
+def test_read_terms_work_on_system_tables(world: SmallWorld, query: Any, value: Any) -> None:
     world.system.add(letters([]))
     assert world.run(query) == value
 
 
-def test_the_list_has_the_tables_of_rethinkdb_alone(world: SmallWorld) -> None:
+def test_table_list_has_only_rethinkdb_tables(world: SmallWorld) -> None:
     """Tools compare it."""
     world.system.add(letters([]))
     listed = ["cluster_config", "db_config", "permissions", "server_config", "server_status"]
@@ -68,10 +68,8 @@ def test_the_list_has_the_tables_of_rethinkdb_alone(world: SmallWorld) -> None:
 
 
 @pytest.mark.parametrize("query", [LETTERS, LETTERS.count(), LETTERS.get("a"), LETTERS.get_all("a")])
-def test_a_server_that_may_not_read_its_tables_gives_out_no_system_table(
-    world: SmallWorld, query: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """One that was cut off may not know of the newest users and rights."""
+def test_stale_server_refuses_system_tables(world: SmallWorld, query: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A partitioned server may not know the latest users and permissions."""
 
     def prepare_read(mode: str) -> None:
         raise NotLeader("Another server may lead.")
@@ -82,7 +80,7 @@ def test_a_server_that_may_not_read_its_tables_gives_out_no_system_table(
         world.run(query)
 
 
-def test_a_write_says_what_is_there_and_whether_the_key_was_made(world: SmallWorld) -> None:
+def test_write_receives_the_old_row_and_key_origin(world: SmallWorld) -> None:
     written: list[Any] = []
     world.system.add(letters(written))
     table = LETTERS
@@ -102,7 +100,7 @@ def test_a_write_says_what_is_there_and_whether_the_key_was_made(world: SmallWor
     ]
 
 
-def test_only_who_asks_for_all_rows_is_shown_one_that_did_not_change(world: SmallWorld) -> None:
+def test_unchanged_row_is_returned_only_with_always(world: SmallWorld) -> None:
     world.system.add(letters([]))
     same = {"id": "a", "at": 1}
     for asked, shown in ((True, []), ("always", [{"old_val": same, "new_val": same}])):
@@ -114,7 +112,7 @@ def test_only_who_asks_for_all_rows_is_shown_one_that_did_not_change(world: Smal
     assert "changes" not in world.run(LETTERS.get("a").update({"at": 2}))
 
 
-def test_who_changes_a_table_outside_the_catalog_is_noted_where_that_can_be(
+def test_audited_table_records_its_writer(
     world: SmallWorld, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     noted: list[Any] = []
@@ -130,22 +128,22 @@ def test_who_changes_a_table_outside_the_catalog_is_noted_where_that_can_be(
 
     monkeypatch.setattr(world.data, "note", refuse)
     assert [world.run(write)["errors"] for write in writes] == [0, 0, 0]
-    assert "could not note who changed `z` in `letters`: the log is full" in caplog.text
+    assert "`z` in `letters`: the log is full" in caplog.text
 
 
-def test_what_a_table_refuses_is_counted(world: SmallWorld) -> None:
+def test_rejected_write_is_counted_as_an_error(world: SmallWorld) -> None:
     world.system.add(letters([]))
     result = world.run(LETTERS.insert([{"id": "y", "bad": True}, {"id": "z"}], return_changes="always"))
     assert (result["errors"], result["inserted"], result["first_error"]) == (1, 1, "That is bad.")
     assert result["changes"][0]["error"] == "That is bad."
 
 
-def test_a_table_without_a_rule_takes_nothing(complaint: Callable[..., str]) -> None:
+def test_table_without_write_is_read_only(complaint: Callable[..., str]) -> None:
     table = SYSTEM.table("table_status")
     assert complaint(table.insert({"name": "x"})) == "It's illegal to write to the `rethinkdb.table_status` table."
 
 
-def test_scratch_takes_everything(world: SmallWorld) -> None:
+def test_scratch_accepts_any_row(world: SmallWorld) -> None:
     table = SYSTEM.table("_debug_scratch")
     world.run(table.insert([{"id": 1}, {"id": [1, "x"]}]))
     world.run(table.get(1).update({"a": {"b": 1}}))
@@ -154,7 +152,7 @@ def test_scratch_takes_everything(world: SmallWorld) -> None:
     assert world.run(table.delete())["deleted"] == 2
 
 
-def test_scratch_does_not_grow_for_ever(world: SmallWorld, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_scratch_is_bounded(world: SmallWorld, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("rewinddb.server.system_tables.collection.MAX_SCRATCH_ROWS", 2)
     table = SYSTEM.table("_debug_scratch")
     filled = world.run(table.insert([{"id": number} for number in range(3)]))
@@ -162,8 +160,8 @@ def test_scratch_does_not_grow_for_ever(world: SmallWorld, monkeypatch: pytest.M
     assert world.run(table.get(1).update({"a": 1}))["replaced"] == 1
 
 
-class Fed(SmallWorld):
-    """A world with changefeeds."""
+class FeedWorld(SmallWorld):
+    """A test server with changefeeds."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -174,8 +172,8 @@ class Fed(SmallWorld):
         return [orjson.loads(item) for item in answer.cursor.first_batch().items]
 
 
-def test_feeds_keep_to_what_was_asked_for() -> None:
-    world = Fed()
+def test_feeds_respect_their_selection() -> None:
+    world = FeedWorld()
     table = SYSTEM.table("_debug_scratch")
     low = world.start(table.between(1, 5).filter(lambda row: row["a"] > 0).changes())
     point = world.start(table.get(2).changes(include_initial=True))
@@ -189,8 +187,8 @@ def test_feeds_keep_to_what_was_asked_for() -> None:
     assert world.news(low) == [{"old_val": {"id": 2, "a": 1}, "new_val": None}]
 
 
-def test_each_step_is_told_however_late_it_is_read() -> None:
-    world = Fed()
+def test_slow_feed_gets_every_change() -> None:
+    world = FeedWorld()
     table = SYSTEM.table("_debug_scratch")
     answer = world.start(table.changes())
     for change in (table.insert({"id": 1}), table.get(1).update({"a": 1}), table.get(1).delete()):
@@ -201,8 +199,8 @@ def test_each_step_is_told_however_late_it_is_read() -> None:
     assert world.news(answer) == []
 
 
-def test_a_job_that_its_insert_waits_for_is_told_when_it_begins_and_when_it_has_ended() -> None:
-    world, held = Fed(), dict[str, Row]()
+def test_feed_gets_start_and_end_of_an_awaited_job() -> None:
+    world, held = FeedWorld(), dict[str, Row]()
 
     def write(change: RowChange) -> Row | None:
         held[change.key] = {"id": change.key, "state": "runs"}
@@ -216,8 +214,8 @@ def test_a_job_that_its_insert_waits_for_is_told_when_it_begins_and_when_it_has_
     assert world.news(answer) == ["runs", "done"]
 
 
-def test_each_step_of_the_catalog_is_told_however_late_it_is_read() -> None:
-    world = Fed()
+def test_slow_feed_gets_every_catalog_change() -> None:
+    world = FeedWorld()
     world.data.on_catalog_changed = world.feeds.written
     world.machine.on_catalog = lambda effect: world.feeds.poll()
     answer = world.start(SYSTEM.table("db_config").changes().pluck({"new_val": "name", "old_val": "name"}))
@@ -232,8 +230,8 @@ def test_each_step_of_the_catalog_is_told_however_late_it_is_read() -> None:
     assert world.news(answer) == steps
 
 
-def test_steps_that_nobody_reads_are_given_up() -> None:
-    world = Fed()
+def test_unread_changes_are_dropped() -> None:
+    world = FeedWorld()
     table = SYSTEM.table("_debug_scratch")
     answer = world.start(table.changes(changefeed_queue_size=3))
     for number in range(5):
@@ -261,7 +259,7 @@ def test_steps_that_nobody_reads_are_given_up() -> None:
         (LETTERS.between("a", "b", index="x"), "Index `x` was not found on table `rethinkdb.letters`"),
     ],
 )
-def test_feeds_that_there_are_not(query: Any, message: str) -> None:
+def test_unsupported_feeds_are_rejected(query: Any, message: str) -> None:
     with pytest.raises(ReqlError) as caught:
-        Fed().start(query.changes())
+        FeedWorld().start(query.changes())
     assert caught.value.message == message

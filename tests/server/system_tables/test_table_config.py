@@ -1,4 +1,4 @@
-"""db_config, table_config, server_config, cluster_config: what is taken, and RethinkDB's words for what is not."""
+"""Writes to db_config, table_config, server_config and cluster_config, with RethinkDB's error messages."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def _table(world: SmallWorld) -> None:
     world.make_table("t", [{"id": 1}])
 
 
-def test_databases_are_made_renamed_and_dropped(run: Callable[..., Any]) -> None:
+def test_create_rename_and_drop_a_database(run: Callable[..., Any]) -> None:
     made = run(DATABASES.insert({"name": "new"}))["generated_keys"][0]
     assert run(r.db("new").info()["id"]) == made
     run(r.db("new").table_create("x"))
@@ -59,11 +59,11 @@ def test_databases_are_made_renamed_and_dropped(run: Callable[..., Any]) -> None
         (DATABASES.nth(0).update({"b": 1, "a": 1}), WRONG_DATABASE + "Unexpected key(s): a b"),
     ],
 )
-def test_wrong_databases(complaint: Callable[..., str], write: Any, message: str) -> None:
+def test_invalid_database_rows(complaint: Callable[..., str], write: Any, message: str) -> None:
     assert complaint(write) == message
 
 
-def test_tables_are_made_moved_changed_and_dropped(run: Callable[..., Any]) -> None:
+def test_create_move_alter_and_drop_a_table(run: Callable[..., Any]) -> None:
     made = run(TABLES.insert({"name": "x", "db": "test", "primary_key": "k"}, return_changes=True))
     row = made["changes"][0]["new_val"]
     assert row == run(r.db("test").table("x").config())
@@ -127,13 +127,13 @@ def test_tables_are_made_moved_changed_and_dropped(run: Callable[..., Any]) -> N
         ({"bogus": 1}, "Unexpected key(s): bogus"),
     ],
 )
-def test_wrong_tables(complaint: Callable[..., str], change: Any, message: str) -> None:
+def test_invalid_table_rows(complaint: Callable[..., str], change: Any, message: str) -> None:
     assert complaint(T.config().update({**change, **{key: r.literal(value) for key, value in change.items()}})) == (
         WRONG_TABLE + message
     )
 
 
-def test_tables_that_cannot_be_changed_or_made_so(run: Callable[..., Any], complaint: Callable[..., str]) -> None:
+def test_illegal_table_changes(run: Callable[..., Any], complaint: Callable[..., str]) -> None:
     run(r.db("test").table_create("u"))
     assert complaint(T.config().update({"primary_key": "k"})) == "It's illegal to change a table's primary key"
     assert complaint(T.config().update({"name": "u"})) == (
@@ -154,7 +154,7 @@ def test_tables_that_cannot_be_changed_or_made_so(run: Callable[..., Any], compl
 
 
 @pytest.mark.parametrize("change", [{"durability": "soft"}, {"write_acks": "single"}, {"shards": [SHARD, SHARD]}])
-def test_a_table_that_was_made_without_options_takes_each(run: Callable[..., Any], change: dict[str, Any]) -> None:
+def test_options_can_be_set_on_a_table_without_any(run: Callable[..., Any], change: dict[str, Any]) -> None:
     before = run(T.config())
     assert (before["durability"], before["write_acks"], before["shards"]) == ("hard", "majority", [SHARD])
     assert run(T.config().update(change))["replaced"] == 1
@@ -163,13 +163,13 @@ def test_a_table_that_was_made_without_options_takes_each(run: Callable[..., Any
     assert run(T.config()) == before
 
 
-def test_a_write_hook_is_shown_as_get_write_hook_shows_it(run: Callable[..., Any]) -> None:
+def test_write_hook_matches_get_write_hook(run: Callable[..., Any]) -> None:
     run(T.set_write_hook(lambda context, old, new: new))
     assert run(T.config()["write_hook"] == T.get_write_hook())
     assert run(T.config().update({"durability": "soft"}))["replaced"] == 1
 
 
-def test_ids_instead_of_names(run: Callable[..., Any], world: SmallWorld) -> None:
+def test_uuid_identifier_format(run: Callable[..., Any], world: SmallWorld) -> None:
     by_id = SYSTEM.table("table_config", identifier_format="uuid")
     nobody = "00000000-0000-4000-8000-0000000000aa"
     for change, message in (
@@ -190,7 +190,7 @@ def test_ids_instead_of_names(run: Callable[..., Any], world: SmallWorld) -> Non
     )
 
 
-def test_a_server_is_renamed_and_tagged(run: Callable[..., Any]) -> None:
+def test_rename_and_tag_a_server(run: Callable[..., Any]) -> None:
     assert run(SERVERS.nth(0)) == {
         "id": "51000000-0000-4000-8000-000000000000",
         "name": "small",
@@ -231,26 +231,24 @@ def test_a_server_is_renamed_and_tagged(run: Callable[..., Any]) -> None:
         (CLUSTER.get("nosuch").delete(), "It's illegal to delete rows from the `rethinkdb.cluster_config` table."),
     ],
 )
-def test_wrong_servers_and_clusters(complaint: Callable[..., str], write: Any, message: str) -> None:
+def test_invalid_server_and_cluster_rows(complaint: Callable[..., str], write: Any, message: str) -> None:
     assert complaint(write) == message
 
 
-def test_the_heartbeat_is_kept(run: Callable[..., Any]) -> None:
+def test_heartbeat_timeout_is_stored(run: Callable[..., Any]) -> None:
     assert run(CLUSTER.get("heartbeat").update({"heartbeat_timeout_secs": 20}))["replaced"] == 1
     assert run(CLUSTER) == [{"id": "heartbeat", "heartbeat_timeout_secs": 20}]
     assert run(CLUSTER.update({"heartbeat_timeout_secs": 2}))["replaced"] == 1
 
 
 @pytest.mark.parametrize("table", [DATABASES, TABLES, SERVERS, CLUSTER])
-def test_a_row_that_is_written_as_it_is_changes_nothing(world: SmallWorld, table: Any) -> None:
+def test_unchanged_row_writes_nothing(world: SmallWorld, table: Any) -> None:
     before = world.machine.catalog.revision
     assert world.run(table.replace(lambda row: row))["unchanged"] == 1
     assert world.machine.catalog.revision == before
 
 
-def test_no_name_that_is_taken_is_given_by_a_rename_or_a_move(
-    run: Callable[..., Any], complaint: Callable[..., str]
-) -> None:
+def test_rename_or_move_to_an_existing_name_is_rejected(run: Callable[..., Any], complaint: Callable[..., str]) -> None:
     run(r.db_create("other"))
     run(r.db("other").table_create("t"))
     assert complaint(r.db("other").config().update({"name": "test"})) == (
@@ -261,14 +259,14 @@ def test_no_name_that_is_taken_is_given_by_a_rename_or_a_move(
     )
 
 
-def test_a_table_is_made_from_the_row_of_another_one(run: Callable[..., Any]) -> None:
+def test_create_a_table_from_the_row_of_another(run: Callable[..., Any]) -> None:
     row = run(T.config().without("id").merge({"name": "u", "shards": [SHARD] * MAX_SHARDS}))
     assert run(TABLES.insert(row))["inserted"] == 1
     assert run(r.table("u").config().without("id")) == row
     assert len(run(r.table("u").status()["shards"])) == MAX_SHARDS
 
 
-def test_a_table_with_indexes_is_changed_and_keeps_them(run: Callable[..., Any], complaint: Callable[..., str]) -> None:
+def test_altered_table_keeps_its_indexes(run: Callable[..., Any], complaint: Callable[..., str]) -> None:
     for name in ("b", "a"):
         run(T.index_create(name))
     assert run(T.config().update({"durability": "soft"}))["replaced"] == 1
@@ -276,9 +274,7 @@ def test_a_table_with_indexes_is_changed_and_keeps_them(run: Callable[..., Any],
     assert "can't be used to create or drop indexes" in complaint(T.config().update({"indexes": ["a"]}))
 
 
-def test_a_servers_new_name_is_logged_and_its_other_changes_are_not(
-    run: Callable[..., Any], caplog: pytest.LogCaptureFixture
-) -> None:
+def test_only_a_server_rename_is_logged(run: Callable[..., Any], caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level("INFO", "rewinddb.server")
     run(SERVERS.update({"tags": ["new"]}))
     assert run(SERVERS.update({"name": "big"}, return_changes=True))["changes"][0]["new_val"]["name"] == "big"

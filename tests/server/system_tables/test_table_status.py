@@ -1,4 +1,4 @@
-"""RethinkDB's tables on a cluster of three, one of which is away and one of which does not vote."""
+"""RethinkDB's system tables on a cluster of three, with one unreachable member and one learner."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ IDS = [f"5100000{at}-0000-4000-8000-000000000000" for at in range(3)]
 
 
 class Cluster(SmallWorld):
-    """The servers alpha (which leads and answers), beta and gamma."""
+    """The servers alpha (the leader, which is queried), beta and gamma."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -65,13 +65,13 @@ def cluster() -> Cluster:
     return Cluster()
 
 
-def test_servers_that_answer_have_rows(cluster: Cluster) -> None:
+def test_only_reachable_servers_have_rows(cluster: Cluster) -> None:
     assert cluster.run(SYSTEM.table("server_config")["name"]) == ["alpha", "gamma"]
     status = {row["name"]: row["network"]["connected_to"] for row in cluster.run(SYSTEM.table("server_status"))}
     assert status == {"alpha": {"beta": False, "gamma": True}, "gamma": {"alpha": True, "beta": False}}
 
 
-def test_a_server_shows_where_it_is_and_how_it_was_started(cluster: Cluster) -> None:
+def test_server_status_shows_addresses_and_process(cluster: Cluster) -> None:
     known = replace(cluster.system.site, pid=7, argv=("rewinddb", "serve"), started=12.5, cache_mb=100.0)
     cluster.system.site = replace(known, driver_port=28015, cluster_port=29015)
     started = {"$reql_type$": "TIME", "epoch_time": 12.5, "timezone": "+00:00"}
@@ -127,7 +127,7 @@ def test_every_table_is_on_every_server(cluster: Cluster) -> None:
     assert by_id["shards"][0]["replicas"] == IDS
 
 
-def test_the_primary_replica_is_the_leader_also_where_another_server_is_asked(cluster: Cluster) -> None:
+def test_primary_replica_is_the_leader_on_any_server(cluster: Cluster) -> None:
     cluster.away.clear()
     cluster.leader = IDS[1]
     assert cluster.run(T.config()["shards"][0]["primary_replica"]) == "beta"
@@ -138,7 +138,7 @@ def test_the_primary_replica_is_the_leader_also_where_another_server_is_asked(cl
     assert not cluster.run(T.status())["status"]["all_replicas_ready"]
 
 
-def test_a_configuration_may_be_written_back(cluster: Cluster) -> None:
+def test_configuration_can_be_written_back(cluster: Cluster) -> None:
     for form in ("name", "uuid"):
         table = SYSTEM.table("table_config", identifier_format=form)
         assert cluster.run(table.update({"durability": "hard"}))["unchanged"] == 1
@@ -157,12 +157,12 @@ def test_a_configuration_may_be_written_back(cluster: Cluster) -> None:
         ),
     ],
 )
-def test_a_shard_has_its_servers_among_its_replicas(cluster: Cluster, shard: dict[str, Any], message: str) -> None:
+def test_primary_must_be_a_replica(cluster: Cluster, shard: dict[str, Any], message: str) -> None:
     refused = cluster.run(T.config().update({"shards": [r.literal(shard)]}))
     assert refused["first_error"].endswith(f"In `shards`: {message}")
 
 
-def test_a_server_that_is_away_is_an_issue(cluster: Cluster) -> None:
+def test_unreachable_server_is_an_issue(cluster: Cluster) -> None:
     issue = cluster.run(SYSTEM.table("current_issues").nth(0))
     assert (issue["type"], issue["critical"], issue["info"]["table"]) == ("table_availability", False, "t")
     assert issue["description"] == (
@@ -173,7 +173,7 @@ def test_a_server_that_is_away_is_an_issue(cluster: Cluster) -> None:
     assert cluster.run(SYSTEM.table("current_issues").count()) == 0
 
 
-def test_without_a_leader_tables_give_outdated_reads_alone(cluster: Cluster) -> None:
+def test_only_outdated_reads_without_a_leader(cluster: Cluster) -> None:
     cluster.leader = None
     issue, status = cluster.run(SYSTEM.table("current_issues").nth(0)), cluster.run(T.status())
     assert issue["critical"]
@@ -189,34 +189,34 @@ def test_without_a_leader_tables_give_outdated_reads_alone(cluster: Cluster) -> 
     ]
 
 
-def test_wait_waits_for_all_of_them(cluster: Cluster) -> None:
+def test_wait_needs_all_replicas(cluster: Cluster) -> None:
     assert cluster.run(T.wait(wait_for="ready_for_writes")) == {"ready": 1}
     assert cluster.paused == 0
     assert cluster.run(T.wait()) == {"ready": 1}
     assert cluster.paused == 3
 
 
-def test_wait_gives_up(cluster: Cluster) -> None:
+def test_wait_times_out(cluster: Cluster) -> None:
     cluster.paused = 10
     with pytest.raises(ReqlOpFailedError, match="Timed out while waiting for tables"):
         cluster.run(T.wait(timeout=1))
 
 
-def test_as_many_replicas_as_servers_that_answer(cluster: Cluster) -> None:
+def test_replica_count_is_limited_to_reachable_servers(cluster: Cluster) -> None:
     assert cluster.run(T.reconfigure(shards=1, replicas=2))["reconfigured"] == 1
     with pytest.raises(ReqlOpFailedError, match="there are only 2 servers with the tag `default`"):
         cluster.run(T.reconfigure(shards=1, replicas=3))
 
 
-def test_names_stay_apart(cluster: Cluster) -> None:
+def test_server_names_are_unique(cluster: Cluster) -> None:
     renamed = cluster.run(SYSTEM.table("server_config").get(IDS[0]).update({"name": "beta"}))
     assert renamed["first_error"] == ("Cannot rename server `alpha` to `beta` because server `beta` already exists.")
     assert cluster.run(SYSTEM.table("server_config").get(IDS[2]).update({"name": "delta"}))["replaced"] == 1
     assert cluster.run(T.config()["shards"][0]["nonvoting_replicas"]) == ["delta"]
 
 
-class Driven:
-    """The drivers of a server."""
+class FakeClients:
+    """The client connections of a server."""
 
     query_count = 9
     connection_count = 3
@@ -224,11 +224,11 @@ class Driven:
 
 
 def with_stats(cluster: Cluster, answers: Callable[[str], Any]) -> Any:
-    """The table `stats` of alpha. answers: whether gamma answers, asked about something."""
+    """Adds the table `stats` to alpha. `answers` decides whether gamma responds about a subject."""
     traffic = TrafficTotals(lambda: 0.0, lambda: (0, 0))
 
     def stats_of(ask: Any) -> StatsTable:
-        return StatsTable(cluster.system, cluster.data, traffic, Driven(), dict, dict, LoopLag(Clock()), ask)
+        return StatsTable(cluster.system, cluster.data, traffic, FakeClients(), dict, dict, LoopLag(Clock()), ask)
 
     gamma = stats_of(None)
 
@@ -240,7 +240,7 @@ def with_stats(cluster: Cluster, answers: Callable[[str], Any]) -> Any:
     return SYSTEM.table("stats")
 
 
-def test_each_server_has_figures_of_its_own_and_together_they_are_the_clusters(cluster: Cluster) -> None:
+def test_cluster_stats_are_the_sum_of_server_stats(cluster: Cluster) -> None:
     stats = with_stats(cluster, lambda about: True)
     rows = {tuple(row["id"]): row for row in cluster.run(stats)}
     assert sorted(kind for kind, *_ in rows) == ["cluster", "server", "server", "table", "table_server", "table_server"]
@@ -253,7 +253,7 @@ def test_each_server_has_figures_of_its_own_and_together_they_are_the_clusters(c
     assert cluster.run(stats.get(["server", IDS[1]])) is None  # beta is away
 
 
-def test_a_server_that_does_not_answer_has_no_figures(cluster: Cluster) -> None:
+def test_unresponsive_server_has_no_stats(cluster: Cluster) -> None:
     stats = with_stats(cluster, lambda about: False)
     silent = {"id": ["server", IDS[2]], "server": "gamma", "error": "Timed out. Unable to retrieve stats."}
     assert cluster.run(stats.get(["server", IDS[2]])) == silent

@@ -1,4 +1,4 @@
-"""users, user_credentials and permissions: who may log in, and what they were granted."""
+"""The system tables users, user_credentials and permissions."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def credential(world: SmallWorld, user: str) -> Credential:
     return Credential.from_document(world.machine.catalog.documents("users")[user])
 
 
-def test_a_password_is_set_kept_and_unset(world: SmallWorld) -> None:
+def test_set_keep_and_unset_a_password(world: SmallWorld) -> None:
     assert world.run(USERS.insert({"id": "bob", "password": "secret"}))["inserted"] == 1
     assert credential(world, "bob").fits("secret")
     assert world.run(USERS.get("bob")) == {"id": "bob", "password": True}
@@ -54,7 +54,7 @@ def test_a_password_is_set_kept_and_unset(world: SmallWorld) -> None:
     assert world.run(USERS.order_by("id")["id"]) == ["admin", "ann"]
 
 
-def test_a_user_whom_no_password_lets_in_is_shown_as_such_until_it_gets_one(world: SmallWorld) -> None:
+def test_locked_user_has_a_null_password_until_set(world: SmallWorld) -> None:
     locked = {**make_credential("nobody knows").to_document(), "has_password": True, LOCKED: True}
     world.apply((Kind.PUT_SYSTEM, "users", "bob", locked))
     bob = USERS.get("bob")
@@ -70,7 +70,7 @@ def test_a_user_whom_no_password_lets_in_is_shown_as_such_until_it_gets_one(worl
 
 
 @pytest.mark.parametrize("iterations", [None, CHEAP_ITERATIONS, CHEAP_ITERATIONS + 1])
-def test_what_takes_long_is_made_in_a_thread(iterations: int | None, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_expensive_derivation_runs_in_a_thread(iterations: int | None, monkeypatch: pytest.MonkeyPatch) -> None:
     waited: list[Any] = []
 
     def wait(made: Any) -> Any:
@@ -83,14 +83,14 @@ def test_what_takes_long_is_made_in_a_thread(iterations: int | None, monkeypatch
     assert len(waited) == ((iterations or 0) > CHEAP_ITERATIONS)
 
 
-def test_no_answer_and_no_document_shows_a_password(world: SmallWorld) -> None:
+def test_password_is_never_stored_or_returned(world: SmallWorld) -> None:
     result = world.run(USERS.insert({"id": "bob", "password": "s3cr3t"}, return_changes=True))
     again = world.run(USERS.get("bob").update({"password": "s3cr3t2"}, return_changes=True))
     assert "s3cr3t" not in repr((result, again, world.machine.catalog.system))
     assert again["replaced"] == 1
 
 
-def test_a_new_password_keeps_what_was_granted(world: SmallWorld) -> None:
+def test_password_change_keeps_permissions(world: SmallWorld) -> None:
     world.run(r.grant("ann", {"read": True}))
     world.run(USERS.get("ann").update({"password": "x"}))
     assert world.run(PERMISSIONS.get(["ann"])["permissions"]) == {"read": True}
@@ -116,11 +116,11 @@ def test_a_new_password_keeps_what_was_granted(world: SmallWorld) -> None:
         ({"iterations": 1, "password": "x", "y": 1}, "Unexpected key(s) `y`."),
     ],
 )
-def test_wrong_passwords(complaint: Callable[..., str], password: Any, message: str) -> None:
+def test_invalid_passwords(complaint: Callable[..., str], password: Any, message: str) -> None:
     assert complaint(USERS.insert({"id": "bob", "password": password})) == message
 
 
-def test_wrong_users(complaint: Callable[..., str]) -> None:
+def test_invalid_users(complaint: Callable[..., str]) -> None:
     assert complaint(USERS.insert({"id": "bob"})) == "Expected a field named `password`."
     assert complaint(USERS.insert({"id": "", "password": False})) == "Empty username"
     assert complaint(USERS.insert({"id": "bob", "password": False, "x": 1})) == "Unexpected key(s) `x`."
@@ -130,13 +130,13 @@ def test_wrong_users(complaint: Callable[..., str]) -> None:
     assert complaint(USERS.get("nobody").delete()) == "User `nobody` not found."
 
 
-def test_a_row_stays_under_its_key(complaint: Callable[..., str]) -> None:
+def test_primary_key_cannot_change(complaint: Callable[..., str]) -> None:
     for write in (USERS.get("ann").update({"id": "bob"}), USERS.get("ann").replace({"id": "bob", "password": False})):
         assert complaint(write).startswith("Primary key `id` cannot be changed")
     assert complaint(USERS.get("ann").replace(5)) == "Inserted value must be an OBJECT (got NUMBER):\n5"
 
 
-def test_users_can_have_limits(world: SmallWorld, complaint: Callable[..., str]) -> None:
+def test_user_limits(world: SmallWorld, complaint: Callable[..., str]) -> None:
     row = {"id": "bob", "password": True, "max_connections": 10, "max_query_seconds": 30}
     world.run(USERS.insert({**row, "password": "x"}))
     assert world.run(USERS.get("bob")) == row
@@ -152,11 +152,11 @@ def test_users_can_have_limits(world: SmallWorld, complaint: Callable[..., str])
         assert "Expected `max_connections` to be an integer from 1" in complaint(
             USERS.get("bob").update({"max_connections": wrong})
         )
-    assert "has no limits" in complaint(USERS.get("admin").update({"max_connections": 1}))
+    assert "`admin`" in complaint(USERS.get("admin").update({"max_connections": 1}))
 
 
 @pytest.mark.parametrize("password", ["secret", "Schlüssel"])
-def test_credentials_go_from_one_server_to_another(world: SmallWorld, password: str) -> None:
+def test_credentials_can_be_copied_between_servers(world: SmallWorld, password: str) -> None:
     world.run(USERS.insert({"id": "bob", "password": password}))
     rows = world.run(CREDENTIALS)
     assert [row["id"] for row in rows] == ["bob"]  # ann has no password
@@ -166,7 +166,7 @@ def test_credentials_go_from_one_server_to_another(world: SmallWorld, password: 
     assert credential(other, "bob") == credential(world, "bob")
 
 
-def test_credentials_with_a_part_of_an_older_password_let_only_the_newer_one_in(world: SmallWorld) -> None:
+def test_stale_latin1_keys_are_dropped(world: SmallWorld) -> None:
     older, newer = make_credential("Schlüssel", 1).to_document(), make_credential("secret", 1).to_document()
     world.run(CREDENTIALS.insert({"id": "ann", **newer, "latin1": older["latin1"]}, conflict="replace"))
     assert credential(world, "ann").fits("secret")
@@ -191,23 +191,23 @@ def test_credentials_with_a_part_of_an_older_password_let_only_the_newer_one_in(
         ({"latin1": {**LATIN1, "more": 1}}, "In `latin1`: Unexpected key(s): more"),
     ],
 )
-def test_wrong_credentials(complaint: Callable[..., str], change: dict[str, Any], message: str) -> None:
+def test_invalid_credentials(complaint: Callable[..., str], change: dict[str, Any], message: str) -> None:
     row = {"id": "ann", **make_credential("x", 1).to_document(), **change}
     assert complaint(CREDENTIALS.insert(row, conflict="replace")) == message
 
 
-def test_credentials_belong_to_a_user(complaint: Callable[..., str]) -> None:
+def test_credentials_need_an_existing_user(complaint: Callable[..., str]) -> None:
     row = {"id": "nobody", **make_credential("x", 1).to_document()}
     assert complaint(CREDENTIALS.insert(row)) == "User `nobody` not found."
 
 
-def test_a_users_password_is_not_deleted_alone(world: SmallWorld, complaint: Callable[..., str]) -> None:
+def test_credentials_cannot_be_deleted(world: SmallWorld, complaint: Callable[..., str]) -> None:
     world.run(USERS.insert({"id": "bob", "password": "secret"}))
     assert "deleted with their user" in complaint(CREDENTIALS.get("bob").delete())
     assert credential(world, "bob").fits("secret")
 
 
-def test_permissions_are_rows_too(world: SmallWorld) -> None:
+def test_permissions_as_rows(world: SmallWorld) -> None:
     table = next(iter(world.machine.catalog.tables.values())).uuid
     key = ["ann", DATABASE, table]
     row = {"id": key, "permissions": {"read": True}, "user": "ann", "database": "test", "table": "t"}
@@ -225,7 +225,7 @@ def test_permissions_are_rows_too(world: SmallWorld) -> None:
     assert world.run(PERMISSIONS.count()) == 2  # admin's
 
 
-def test_admin_is_shown_to_have_all_rights(world: SmallWorld) -> None:
+def test_admin_has_all_permissions(world: SmallWorld) -> None:
     local = {"config": True, "read": True, "write": True}
     assert world.run(PERMISSIONS) == [
         {"id": ["admin"], "permissions": {**local, "connect": True}, "user": "admin"},
@@ -233,7 +233,7 @@ def test_admin_is_shown_to_have_all_rights(world: SmallWorld) -> None:
     ]
 
 
-def test_grants_on_system_tables_are_shown_and_can_be_written(world: SmallWorld) -> None:
+def test_grants_on_system_tables(world: SmallWorld) -> None:
     status = system_table_uuid("table_status")
     key = ["ann", SYSTEM_DB_UUID, status]
     world.run(SYSTEM.table("table_status").grant("ann", {"read": True}))
@@ -281,13 +281,11 @@ def test_grants_on_system_tables_are_shown_and_can_be_written(world: SmallWorld)
         ({"id": ["ann", DATABASE, DATABASE]}, f"No table with UUID `{DATABASE}` exists."),
     ],
 )
-def test_wrong_permissions(complaint: Callable[..., str], row: dict[str, Any], message: str) -> None:
+def test_invalid_permissions(complaint: Callable[..., str], row: dict[str, Any], message: str) -> None:
     assert complaint(PERMISSIONS.insert(row, conflict="replace")) == message
 
 
-def test_a_user_without_a_password_stays_as_it_is_and_gets_none_by_true(
-    world: SmallWorld, complaint: Callable[..., str]
-) -> None:
+def test_true_does_not_set_a_password(world: SmallWorld, complaint: Callable[..., str]) -> None:
     before = world.machine.catalog.revision
     assert world.run(USERS.get("ann").update({"password": False}))["unchanged"] == 1
     assert world.machine.catalog.revision == before
@@ -299,7 +297,7 @@ def test_a_user_without_a_password_stays_as_it_is_and_gets_none_by_true(
     assert complaint(USERS.insert({"id": "bob", "password": None})).endswith("got null.")
 
 
-def test_admin_gets_a_password_and_others_lose_their_limits_with_a_new_one(world: SmallWorld) -> None:
+def test_replacing_a_row_sets_the_password_and_drops_limits(world: SmallWorld) -> None:
     assert world.run(USERS.get("admin").update({"password": "secret", "max_connections": None}))["replaced"] == 1
     assert credential(world, "admin").fits("secret")
     for limit in (1, MAX_LIMIT):
@@ -308,7 +306,7 @@ def test_admin_gets_a_password_and_others_lose_their_limits_with_a_new_one(world
     assert world.run(USERS.get("ann")) == {"id": "ann", "password": True}
 
 
-def test_credentials_that_are_put_give_a_password_and_keep_what_was_granted(world: SmallWorld) -> None:
+def test_writing_credentials_keeps_permissions(world: SmallWorld) -> None:
     world.run(r.grant("ann", {"read": True}))
     row = {"id": "ann", **make_credential("secret", 1).to_document()}
     assert world.run(CREDENTIALS.insert(row))["inserted"] == 1
@@ -317,14 +315,14 @@ def test_credentials_that_are_put_give_a_password_and_keep_what_was_granted(worl
 
 
 @pytest.mark.parametrize("name", ["users", "db_config", "table_config", "table_status", "server_config"])
-def test_a_key_that_is_no_text_is_that_of_no_row(world: SmallWorld, name: str) -> None:
+def test_non_string_key_matches_no_row(world: SmallWorld, name: str) -> None:
     row = SYSTEM.table(name).get(["ann"])
     assert world.run(row) is None
     deleted = world.run(row.delete())
     assert (deleted["deleted"], deleted["skipped"]) == (0, 0 if name in ("users", "table_status") else 1)
 
 
-def test_grants_on_what_was_dropped_or_taken_back_are_not_shown_as_if_they_held(world: SmallWorld) -> None:
+def test_dropped_or_revoked_grants_are_not_shown_as_active(world: SmallWorld) -> None:
     gone = {"0de00000-0000-4000-8000-000000000000": {"read": True}}
     world.apply((Kind.PUT_SYSTEM, "users", "ann", {"permissions": {"global": {}, "databases": gone, "tables": gone}}))
     assert world.run(PERMISSIONS.filter({"user": "ann"}).without("id")) == [
@@ -332,9 +330,7 @@ def test_grants_on_what_was_dropped_or_taken_back_are_not_shown_as_if_they_held(
     ]
 
 
-def test_a_row_of_permissions_changes_its_own_scope_and_only_if_it_differs(
-    world: SmallWorld, complaint: Callable[..., str]
-) -> None:
+def test_permissions_row_changes_only_its_scope(world: SmallWorld, complaint: Callable[..., str]) -> None:
     table = world.run(r.table("t").info()["id"])
     for place in (r, r.db("test"), r.table("t")):
         world.run(place.grant("ann", {"read": True}))
@@ -363,13 +359,13 @@ def test_a_row_of_permissions_changes_its_own_scope_and_only_if_it_differs(
 
 
 @pytest.mark.parametrize("place", [r, r.db("test"), r.db("test").table("t")])
-def test_grant_tells_what_its_scope_said_before_and_says_now(world: SmallWorld, place: Any) -> None:
-    told = [
+def test_grant_returns_old_and_new_scope(world: SmallWorld, place: Any) -> None:
+    reported = [
         world.run(place.grant("ann", change))
         for change in ({"read": True}, {"write": False}, {"read": None, "write": None})
     ]
     scopes = [None, {"read": True}, {"read": True, "write": False}, None]
-    assert told == [
+    assert reported == [
         {"granted": 1, "permissions_changes": [{"old_val": old, "new_val": new}]} for old, new in pairwise(scopes)
     ]
     assert world.run(PERMISSIONS.filter({"user": "ann"})) == []

@@ -1,4 +1,4 @@
-"""What the members of a cluster tell of it: all the same, wherever one looks, and nothing that is not so."""
+"""All members report the same issues in every interface, and no false ones."""
 
 import re
 import subprocess
@@ -30,12 +30,12 @@ def web(member, path):
         return answer.read().decode()
 
 
-def told(member):
-    """What a member itself says of what is wrong: (types in its table, which the console shows, and in its figures)."""
+def reported_issues(member):
+    """Returns the issue types that a member reports in `current_issues` and in its metrics."""
     with member.connect() as conn:
         rows = list(SYSTEM.table("current_issues", read_mode="outdated").run(conn))
-    figures = re.findall(r'rewinddb_issues{critical="\w+",type="(\w+)"}', web(member, "/metrics"))
-    return sorted({row["type"] for row in rows}), sorted(set(figures))
+    metrics = re.findall(r'rewinddb_issues{critical="\w+",type="(\w+)"}', web(member, "/metrics"))
+    return sorted({row["type"] for row in rows}), sorted(set(metrics))
 
 
 def status(member):
@@ -47,7 +47,7 @@ def issues(conn):
     return list(SYSTEM.table("current_issues").run(conn))
 
 
-def test_a_change_of_leader_makes_no_false_alarm(cluster, tmp_path):
+def test_leader_change_raises_no_false_issue(cluster, tmp_path):
     cluster.grow(3)
     leader = cluster.leader()
     with leader.connect() as conn:
@@ -69,7 +69,7 @@ def test_a_change_of_leader_makes_no_false_alarm(cluster, tmp_path):
         until(has_taken_over)
 
 
-def test_a_cluster_that_cannot_write_says_so_everywhere_and_at_once(cluster):
+def test_quorum_loss_is_reported_everywhere_at_once(cluster):
     cluster.grow(3)
     with cluster.leader().connect() as conn:
         r.table_create("t").run(conn)
@@ -78,7 +78,11 @@ def test_a_cluster_that_cannot_write_says_so_everywhere_and_at_once(cluster):
         if member is not last:
             member.kill()
     until(lambda: "rewinddb_has_leader 0.0" in web(last, "/metrics"))
-    until(lambda: "cluster_unavailable" in told(last)[0] and told(last)[0] == told(last)[1])
+    until(
+        lambda: (
+            "cluster_unavailable" in reported_issues(last)[0] and reported_issues(last)[0] == reported_issues(last)[1]
+        )
+    )
     ended = status(last)
     assert ended.returncode == 1 and "has no leader" in ended.stdout
     with last.connect() as conn:
@@ -91,7 +95,7 @@ def test_a_cluster_that_cannot_write_says_so_everywhere_and_at_once(cluster):
         assert time.monotonic() - asked_s < LEADER_WAIT_S  # which is what a single one of them would wait
 
 
-def test_each_members_own_disk_is_told_of_by_all(tmp_path):
+def test_local_disk_issues_are_reported_by_all_members(tmp_path):
     """A vault on one member's disk, and a disk that is nearly full."""
     settings = tmp_path / "settings.yaml"
     settings.write_text("log: {segment_bytes: 1_048_576}\nstorage: {cache_bytes: 67_108_864}\n")
@@ -105,7 +109,7 @@ def test_each_members_own_disk_is_told_of_by_all(tmp_path):
             until(lambda: all("another place" in seen for seen in vault(conn)["servers"].values()))
             follower.disk.fill(leave_bytes=3_000_000)
             for member in cluster.members:
-                until(lambda member=member: {"backup_vault_not_shared", "disk_full"} <= set(told(member)[0]))
+                until(lambda member=member: {"backup_vault_not_shared", "disk_full"} <= set(reported_issues(member)[0]))
             unseen = [row for row in issues(conn) if row["type"] == "backup_vault_not_shared"]
             assert {row["info"]["server"] for row in unseen} == {follower.name, other.name}
             assert all("the same place on all servers" in row["description"] for row in unseen)

@@ -1,6 +1,6 @@
-"""Which rights each write through a system table needs: with all of them it is done, with any one less it is refused.
+"""Each write to a system table succeeds with all of its permissions, and fails if any one is missing.
 
-One rule: a new way to write through a system table gets a line in WRITES.
+Add every new kind of write to WRITES.
 """
 
 from __future__ import annotations
@@ -29,15 +29,15 @@ IN_TEST, IN_OTHER, IN_T, IN_U, ANYWHERE = (
 )
 T_ROW, TEST_ROW = TABLES.filter({"name": "t"}), DATABASES.filter({"name": "test"})
 
-Right = tuple[Any, str]
+Grant = tuple[Any, str]
 
 
-def on(table: Any, *more: Right) -> tuple[Right, ...]:
+def on(table: Any, *more: Grant) -> tuple[Grant, ...]:
     """Reading and writing a system table, and what the change itself needs."""
     return (table, "read"), (table, "write"), *more
 
 
-WRITES: dict[str, tuple[Any, tuple[Right, ...]]] = {
+WRITES: dict[str, tuple[Any, tuple[Grant, ...]]] = {
     "a new user": (USERS.insert({"id": "bob", "password": False}), on(USERS)),
     "another's password": (USERS.get("eve").update({"password": "mine"}), on(USERS)),
     "a user is deleted": (USERS.get("eve").delete(), on(USERS)),
@@ -66,18 +66,18 @@ WRITES: dict[str, tuple[Any, tuple[Right, ...]]] = {
 }
 
 
-class Town(SmallWorld):
-    """A world with two users, two tables and another database; `as_ann` runs a query as one of the users."""
+class TwoUserWorld(SmallWorld):
+    """A test server with two users, two tables and another database. `as_ann` runs a query as one of the users."""
 
-    def __init__(self, rights: tuple[Right, ...]) -> None:
+    def __init__(self, grants: tuple[Grant, ...]) -> None:
         super().__init__()
         self.make_table("t", [{"id": 1}])
         self.make_table("u", [])
         self.run(r.db_create("other"))
         self.run(USERS.insert([{"id": name, "password": False} for name in ("ann", "eve")]))
         self.run(r.grant("eve", {"read": False}))
-        for place, permission in rights:
-            self.run(place.grant("ann", {permission: True}))
+        for scope, permission in grants:
+            self.run(scope.grant("ann", {permission: True}))
 
     def as_ann(self, query: Any) -> Any:
         self.user = "ann"
@@ -88,26 +88,26 @@ class Town(SmallWorld):
 
 
 @pytest.mark.parametrize("name", WRITES)
-def test_a_write_needs_each_of_its_rights(name: str) -> None:
-    query, rights = WRITES[name]
-    for place, permission in rights:
-        town = Town(rights)
-        town.run(place.grant("ann", {permission: False}))
-        before = town.machine.catalog.revision
+def test_write_needs_each_permission(name: str) -> None:
+    query, grants = WRITES[name]
+    for scope, permission in grants:
+        world = TwoUserWorld(grants)
+        world.run(scope.grant("ann", {permission: False}))
+        before = world.machine.catalog.revision
         with pytest.raises(ReqlPermissionError, match=f"`ann` does not have the required `{permission}`"):
-            town.as_ann(query)
-        assert town.machine.catalog.revision == before
-    town = Town(rights)
-    before = town.machine.catalog.revision
-    assert not town.as_ann(query).get("errors")
-    assert town.machine.catalog.revision > before
+            world.as_ann(query)
+        assert world.machine.catalog.revision == before
+    world = TwoUserWorld(grants)
+    before = world.machine.catalog.revision
+    assert not world.as_ann(query).get("errors")
+    assert world.machine.catalog.revision > before
 
 
 @pytest.mark.parametrize("name", ["user_credentials", "_debug_scratch"])
-def test_some_tables_are_for_admin_alone_whatever_is_granted(name: str) -> None:
+def test_admin_only_tables_ignore_grants(name: str) -> None:
     table = SYSTEM.table(name)
-    town = Town(on(table, (SYSTEM, "read"), (SYSTEM, "write"), (SYSTEM, "config"), ANYWHERE))
+    world = TwoUserWorld(on(table, (SYSTEM, "read"), (SYSTEM, "write"), (SYSTEM, "config"), ANYWHERE))
     queries: list[Callable[[], Any]] = [lambda: table.insert({"id": "eve"}), lambda: table, lambda: table.delete()]
     for query in queries:
         with pytest.raises(ReqlPermissionError, match="`admin`"):
-            town.as_ann(query())
+            world.as_ann(query())
