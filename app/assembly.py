@@ -458,13 +458,13 @@ class Assembly:
         )
 
         self.jobs_table = self._add_monitoring(context)
-        self._tick_alerts = start_alerting(context, self.backups.records)
+        self._tick_alerts = start_alerting(context)
 
         self.log_retention.needs += [self.backups.keep_from, self.cutover.service.write_back.keep_from]
         self.log_time.connect(
             self.node,
             self.machine.catalog.documents,
-            self.backups.records.commit,
+            context.documents.change,
             context.shared_status,
             (lambda offset: None) if self.publisher is None else self.publisher.publish_time,
             self.backups.scheduler.clock_step_effects,

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from rewinddb.app.new_cluster.lineage import cluster_location
-from rewinddb.backup.service.untyped_rows import BACKUPS, VAULTS, backup_document
+from rewinddb.backup.service.documents import BACKUPS, VAULTS, parse_backup
 from rewinddb.consensus.confchange import state_after
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import (
@@ -43,7 +43,7 @@ from rewinddb.server.cluster.members import delete_foreign_members
 from rewinddb.server.cluster.new_log import CLUSTER_LOCAL_COLLECTIONS
 from rewinddb.server.cluster.snapshot_files import installed_snapshot
 from rewinddb.server.host.data_directory import DataDirectory
-from rewinddb.server.jobs.documents import replace
+from rewinddb.server.jobs.documents import put_effect, replace, to_datum
 from rewinddb.server.system_tables.db_config import drop_effects
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
@@ -168,22 +168,19 @@ def separation_effects(
                 effects.append(ALERTS.put(catalog, key, resolved))
         else:
             effects += [(int(Kind.DELETE_SYSTEM), collection, key) for key in catalog.documents(collection)]
-    vaults = catalog.documents(VAULTS)
+    vaults = VAULTS.all(catalog)
     for key, vault in vaults.items():
-        location = cluster_location(vault["url"], cluster_id, predecessor)
-        if location != vault["url"]:
-            new = {
-                "url": location,
-                "claimed": False,
-                "missing": None,
-                "since_index": log_index,
-                "noted_index": log_index,
-            }
-            effects.append((int(Kind.PUT_SYSTEM), VAULTS, key, {**vault, **new, "label": None}))
-    if active := sorted(vault["name"] for vault in vaults.values() if not vault["pause"]):
-        job, _ = backup_document(cluster_id, {"vaults": active}, catalog, now_ms, FIRST_BACKUP)
-        # As the job of a schedule, it is repeated if a change of leader interrupts it.
-        effects.append((int(Kind.PUT_SYSTEM), BACKUPS, cluster_id, {**job, "schedule": FIRST_BACKUP}))
+        url = cluster_location(vault.url, cluster_id, predecessor)
+        if url != vault.url:
+            moved = replace(
+                vault, url=url, claimed=False, label=None, missing=None, since_index=log_index, noted_index=log_index
+            )
+            effects.append(VAULTS.put(catalog, key, moved))
+    if active := sorted(vault.name for vault in vaults.values() if not vault.pause):
+        job, _ = parse_backup(cluster_id, {"vaults": active}, catalog, now_ms, FIRST_BACKUP)
+        # As the job of a schedule, it is repeated if a change of leader interrupts it. It is stored whole, not with
+        # `BACKUPS.put`, because the effects above delete any job that an earlier attempt stored under this key.
+        effects.append(put_effect(BACKUPS.name, cluster_id, to_datum(replace(job, schedule=FIRST_BACKUP))))
     return effects
 
 

@@ -64,11 +64,10 @@ Modify = Callable[[Mapping[str, Alert]], Mapping[str, Alert | None]]
 """Given all alerts, returns those to store, with None for those to delete."""
 
 
-def start_alerting(
-    context: ServerContext, documents: SystemDocuments, seconds: MonotonicClock = monotonic_seconds
-) -> Callable[[], None]:
+def start_alerting(context: ServerContext, seconds: MonotonicClock = monotonic_seconds) -> Callable[[], None]:
     """Adds the table `alert_targets` and returns a function to call once per second."""
     cluster, directory, settings = context.cluster, context.directory, context.settings.alerts
+    documents = context.documents
 
     def current_issues() -> Iterable[Issue]:
         return context.issues.current(context.machine.catalog)

@@ -17,6 +17,7 @@ from twisted.internet.defer import Deferred
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import EntryKind
 from rewinddb.consensus.node import Node
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.clock_steps import CLOCK_STEPS, ClockStep, parse_steps, step_effects
 from rewinddb.model.clocks import WallSeconds
 from rewinddb.model.effect import Effect, time_of
@@ -36,7 +37,7 @@ MAX_CLOCK_SETTINGS: Final = 50  # boots remembered
 
 
 class Statuses(Protocol):
-    """The required subset of `server.membership.shared_status.SharedStatus`."""
+    """The required subset of `server.cluster.shared_status.SharedStatus`."""
 
     def publish(self, subject: str, values: Callable[[], Any]) -> None: ...
     def all_of(self, subject: str) -> Mapping[int, tuple[float, Any]]: ...
@@ -106,7 +107,7 @@ class LogTime:
         self,
         node: Node,
         documents: Callable[[str], Mapping[str, Mapping[str, Any]]],
-        propose: Callable[[list[Effect]], Deferred[None]],
+        change: Callable[[Callable[[Catalog], list[Effect]]], Deferred[None]],
         statuses: Statuses,
         publish: Callable[[int], object] = lambda offset: None,
         on_step: Callable[[int], list[Effect]] = lambda by_ms: [],
@@ -115,10 +116,11 @@ class LogTime:
 
         Args:
             documents: Returns the applied documents of a system collection.
+            change: Commits effects that it computes under the catalog lock (`SystemDocuments.change`).
             publish: Sends the offset to the reader processes.
             on_step: Returns further effects to log for a step of the given milliseconds.
         """
-        self._node, self._documents, self._propose, self._statuses = node, documents, propose, statuses
+        self._node, self._documents, self._change, self._statuses = node, documents, change, statuses
         self._publish, self._on_step = publish, on_step
         self._persist()
         publish(self.clock.offset)
@@ -203,7 +205,9 @@ class LogTime:
         if not self._unrecorded_steps or self._is_proposing or not self._node.can_serve:
             return
         step = self._unrecorded_steps[0]
-        effects = [*step_effects(self._documents(CLOCK_STEPS), step), *self._on_step(step.by_ms)]
+
+        def effects(catalog: Catalog) -> list[Effect]:
+            return [*step_effects(catalog.documents(CLOCK_STEPS), step), *self._on_step(step.by_ms)]
 
         def on_result(result: object) -> None:
             self._is_proposing = False
@@ -214,7 +218,7 @@ class LogTime:
 
         self._is_proposing = True
         try:
-            self._propose(effects).addBoth(on_result)
+            self._change(effects).addBoth(on_result)
         except RewindError as error:
             on_result(error)
 

@@ -83,7 +83,12 @@ class Member:
             lambda: f"boot {self.boots}",
             write_file=Memory.write_bytes,
         )
-        self.time.connect(self, self.cluster.catalog.documents, self.cluster.propose, self)
+        self.time.connect(
+            self,
+            self.cluster.catalog.documents,
+            lambda effects: self.cluster.propose(effects(self.cluster.catalog)),
+            self,
+        )
 
     def boot(self) -> None:
         """Reboots the machine and restarts the server."""

@@ -279,7 +279,12 @@ class SimServer:
         file: Any = Memory()
         uptime = lambda: int(self.clock.seconds() * SECOND)  # noqa: E731
         self.time = LogTime(file, self.store, uptime, self.system, lambda: "", write_file=Memory.write_bytes)
-        self.time.connect(self.node, lambda kind: self.machine.catalog.documents(kind), self._propose_step, self)
+        self.time.connect(
+            self.node,
+            lambda kind: self.machine.catalog.documents(kind),
+            lambda effects: self._propose_step(effects(self.machine.catalog)),
+            self,
+        )
         self._tick(self.clock)
 
     def system(self) -> int:

@@ -9,7 +9,7 @@ from rewinddb.app.new_cluster.separation import (
     separate,
     separation_effects,
 )
-from rewinddb.backup.service.untyped_rows import VAULTS, vault_document
+from rewinddb.backup.service.documents import VAULTS, parse_vault
 from rewinddb.consensus.confchange import state_after
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import (
@@ -26,6 +26,7 @@ from rewinddb.migration.replication.schema import REPLICATED_TABLES, SOURCES
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind, encode
 from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.server.jobs.documents import to_datum
 
 CLUSTER = "0123456789"
 
@@ -86,12 +87,12 @@ def test_directory_is_separated_only_once(tmp_path):
 
 def test_vaults_get_new_locations():
     catalog = Catalog()
-    vault = {**vault_document("v", {"id": "v", "url": "s3://b/prod/", "pause": True}, 5), "claimed": True}
-    catalog.apply((int(Kind.PUT_SYSTEM), VAULTS, "v", vault))
+    vault = {**to_datum(parse_vault("v", {"id": "v", "url": "s3://b/prod/", "pause": True}, 5)), "claimed": True}
+    catalog.apply((int(Kind.PUT_SYSTEM), VAULTS.name, "v", vault))
     for _ in range(2):  # repeated after a crash
         for effect in separation_effects(catalog, CLUSTER, 40, 5000):
             catalog.apply(effect)
-    changed = catalog.documents(VAULTS)["v"]
+    changed = catalog.documents(VAULTS.name)["v"]
     assert (changed["url"], changed["claimed"], changed["since_index"]) == ("s3://b/prod/clusters/01234567", False, 40)
     assert changed["pause"]
     assert cluster_location(changed["url"], "abcdefabcdef") == "s3://b/prod/clusters/abcdefab"  # a copy of the copy
@@ -110,8 +111,8 @@ def test_copy_does_not_replicate_the_sources_of_the_original():
 def test_backup_is_queued_and_only_a_successor_resolves_alerts(predecessor):
     catalog = Catalog()
     for name, is_paused in (("active", False), ("paused", True)):
-        vault = vault_document(name, {"url": f"s3://b/{name}", "pause": is_paused}, 5)
-        catalog.apply((int(Kind.PUT_SYSTEM), VAULTS, name, vault))
+        vault = to_datum(parse_vault(name, {"url": f"s3://b/{name}", "pause": is_paused}, 5))
+        catalog.apply((int(Kind.PUT_SYSTEM), VAULTS.name, name, vault))
     alert = {"id": "a", "type": "t", "critical": True, "description": "", "info": {}, "since": 1, "until": None}
     alert |= {"times": 1, "told": {}}
     catalog.apply((int(Kind.PUT_SYSTEM), "alerts", "a", alert))

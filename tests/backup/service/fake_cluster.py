@@ -129,8 +129,9 @@ class FakeMember(FakeServer):
             shared_status=self.shared_status,
             system_tables=self.system,
             issues=self.issues,
+            documents=self.service.records,
         )
-        self.tell_alarms = start_alerting(context, self.service.records, self.clock.seconds)  # type: ignore[arg-type]
+        self.tell_alarms = start_alerting(context, self.clock.seconds)  # type: ignore[arg-type]
 
     def turn(self, wait_s: float = THREAD_WAIT_S, step_s: float = STEP_S) -> None:
         self._members.turn(wait_s, step_s)

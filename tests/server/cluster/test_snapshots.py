@@ -110,9 +110,9 @@ def ship(leader, follower, snapshot, limit=10**9, chunk_bytes=64 << 10, reports=
 
     Returns the delivered Raft message or None, and the number of messages. `reports` receives the sender's outcome.
     """
-    wire, delivered, reports = [], [], []
+    wire, delivered, outcomes = [], [], []
     sender = SnapshotSender(
-        leader.snapshots, lambda data: wire.append((0, data)), reports.append, chunk_bytes=chunk_bytes
+        leader.snapshots, lambda data: wire.append((0, data)), outcomes.append, chunk_bytes=chunk_bytes
     )
     receiver = SnapshotReceiver(follower.snapshots, lambda data: wire.append((1, data)), delivered.append, 1 << 40)
     sender.link_up()
@@ -125,7 +125,7 @@ def ship(leader, follower, snapshot, limit=10**9, chunk_bytes=64 << 10, reports=
             decode_transfer_message(data), 0.0
         )
     if reports is not None:
-        reports += reports
+        reports += outcomes
     receiver.close()
     sender.close()
     return (delivered or [None])[0], sent
@@ -165,7 +165,7 @@ def test_installed_snapshot_survives_a_restart(pair, tmp_path):
     assert not (again.directory.path / "rows").exists()
 
 
-@pytest.mark.parametrize("words", [1, 2, 3, 5, 8])
+@pytest.mark.parametrize("limit", [1, 2, 3, 5, 8])
 def test_transfer_completes_over_a_flaky_link(pair, limit):
     leader, follower = pair
     leader.fill(1500)
