@@ -1,5 +1,5 @@
-# The first of three servers on one machine; `make cluster` starts all three. On machines of their own, the three files would be
-# alike but for names and addresses: see docs/cluster.md. What is not here is as in conf/single.yaml.
+# Server 1 of three on one machine; `make cluster` starts all three. On separate machines, the files would differ only
+# in names and addresses (docs/cluster.md). Other settings have the defaults shown in conf/single.yaml.
 
 server:
   name: server-1
@@ -10,10 +10,10 @@ driver:
   port: 28015
 
 cluster:
-  # What the other servers connect to. Between machines: 0.0.0.0, an `advertise` that the others can reach, and TLS.
+  # Across machines, use 0.0.0.0, an `advertise` address that the others can reach, and TLS.
   address: 127.0.0.1
   port: 29015
-  # The first server needs no token: it begins the cluster, and the others are invited by it.
+  # The first server needs no token: it creates the cluster and invites the others.
 
 http:
   address: 127.0.0.1

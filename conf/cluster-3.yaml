@@ -1,5 +1,5 @@
-# Server 3 of three on one machine; `make cluster` starts all three. On machines of their own, the three files would be
-# alike but for names and addresses: see docs/cluster.md. What is not here is as in conf/single.yaml.
+# Server 3 of three on one machine; `make cluster` starts all three. On separate machines, the files would differ only
+# in names and addresses (docs/cluster.md). Other settings have the defaults shown in conf/single.yaml.
 
 server:
   name: server-3
@@ -10,11 +10,11 @@ driver:
   port: 28017
 
 cluster:
-  # What the other servers connect to. Between machines: 0.0.0.0, an `advertise` that the others can reach, and TLS.
+  # Across machines, use 0.0.0.0, an `advertise` address that the others can reach, and TLS.
   address: 127.0.0.1
   port: 29017
   # Joins with a token of `rewinddb member invite`: `rewinddb serve --config conf/cluster-3.yaml --join TOKEN`,
-  # or the setting `join`. Needed once; later starts find the others by themselves.
+  # or the setting `join`. The token is needed only at the first start.
 
 http:
   address: 127.0.0.1

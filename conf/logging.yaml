@@ -1,5 +1,5 @@
-# More than `logging.level`, `format` and `file`, in the form of Python's logging.config.
-# Use it with `logging: {config_file: conf/logging.yaml}`. Loggers are named after the folders of the code:
+# A logging configuration in the format of Python's logging.config, for more control than `logging.level`, `format` and
+# `file` give. Use it with `logging: {config_file: conf/logging.yaml}`. The main loggers are:
 # rewinddb.server, rewinddb.proxy, rewinddb.consensus, rewinddb.storage, rewinddb.wal, rewinddb.backup.
 version: 1
 disable_existing_loggers: false

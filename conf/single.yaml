@@ -1,86 +1,88 @@
-# One server that keeps its data on this machine. Start it with
+# A single server with local storage. Start it with
 #
 #     rewinddb serve --config conf/single.yaml
 #
-# Every setting is here with its default: an empty file gives the same server. Flags of `rewinddb serve`
+# Every setting is listed with its default, so an empty file is equivalent. Flags of `rewinddb serve`
 # override the file. Sizes are in bytes, times in milliseconds; 1_000 is the same as 1000. A wrong key, type
-# or value is refused at the start; `rewinddb serve --config FILE --check-config` only looks.
+# or value is rejected at startup. `rewinddb serve --config FILE --check-config` validates a file without starting.
 
 server:
-  # The server's name in system tables. Empty: the machine's name.
+  # The server's name in system tables. Empty: the host name.
   name: ""
-  # Where everything is kept. Made if it does not exist; a second server on the same folder is refused.
+  # The data directory. It is created if missing, and only one server can use it at a time.
   data_dir: rewinddb_data
-  # Refuse to start where there is no data folder yet: once a server has data, an empty folder means that its disk is not
+  # Refuse to start if the data directory is missing or empty, which for an existing server means that its disk is not
   # mounted.
   expect_data: false
-  # On SIGTERM: how long running queries may take to finish before they are ended.
+  # How long running queries may continue after SIGTERM before they are cancelled.
   shutdown_timeout_ms: 10_000
-  # Processes beside the server that answer reads of drivers, at the same port (docs/operations.md#more-cores). `auto`: one for
-  # each further core that there is memory for, once reads have kept the server busy for some seconds.
+  # The number of reader processes, which serve reads on the driver port (docs/operations.md#more-cores). `auto`: one
+  # per additional core, as far as memory allows, started once reads have kept the server busy for a few seconds.
   readers: auto
 
-# What drivers connect to. Port 0 takes any free port.
+# The port for client drivers. Port 0 selects any free port.
 driver:
-  # 127.0.0.1 serves this machine only, 0.0.0.0 every network (set a password for `admin` first).
+  # 127.0.0.1 accepts only local connections. 0.0.0.0 listens on all interfaces: set a password for `admin` first.
   address: 127.0.0.1
   port: 28015
-  # TLS is on as soon as a certificate and its key are given (PEM files). With ca_file, drivers have to show
-  # a certificate that this CA signed.
+  # A certificate and its key (PEM files) enable TLS. With ca_file, clients must present a certificate signed by that
+  # CA.
   tls:
     certificate_file: ""
     key_file: ""
     ca_file: ""
-  # A RethinkDB cluster behind this port (docs/in-front-of-rethinkdb.md): clients are passed on to one of its servers. This server
-  # answers only queries on its own system tables, such as `backups`, and those of the past.
+  # Proxy mode (docs/in-front-of-rethinkdb.md): client connections are relayed to a RethinkDB cluster. This server
+  # answers only time-travel queries and queries on its own system tables, such as `backups`.
   upstream:
-    # host or host:port of as many of its servers as you like, separated by commas. Empty: this server answers everything.
+    # The cluster's servers as host or host:port, separated by commas. Empty: proxy mode is off.
     servers: ""
-    # Certificates to trust, where the cluster's driver ports speak TLS.
+    # The CA certificates to trust, if the cluster's driver ports use TLS.
     ca_file: ""
 
-# What other servers connect to.
+# The port for connections between servers.
 cluster:
-  # false: there is no such port, so this server stays alone.
+  # false: the port stays closed, and the server runs standalone.
   enabled: true
   address: 127.0.0.1
   port: 29015
-  # Where the other servers find this one: host or host:port. Empty: `address`, or the machine's name if that is
-  # every network.
+  # The address at which other servers reach this one, as host or host:port. Empty: `address`, or the host name if the
+  # server listens on all interfaces.
   advertise: ""
-  # Further addresses of this server, host or host:port, that `server_status` lists for clients.
+  # Additional addresses of this server, as host or host:port, which `server_status` lists for clients.
   aliases: []
-  # The token that `rewinddb member invite` printed: an empty data folder becomes that of a new member. A folder that
-  # belongs to the cluster already is left as it is, so the token may stay here.
+  # A token from `rewinddb member invite`, with which a server with an empty data directory joins the cluster. It is
+  # ignored once the server is a member, so it can stay in the file.
   join: ""
-  # Servers that find each other (docs/cluster.md): the names of all, host or host:port, and a file whose first line is a
-  # secret that all know. Both are the same on all servers. With the file alone, a server lets others in that know it.
+  # Automatic discovery (docs/cluster.md): the names of all servers, as host or host:port, and a file whose first line
+  # is a shared secret. Both must be the same on all servers. With only the file, a server admits others that have the
+  # secret.
   peers: []
   secret_file: ""
-  # Makes the data folder that of a new cluster with this server alone: for a copy of another server's folder, and for
-  # the last member of a cluster that lost its majority for good. It is done once for each folder, so it may stay here.
-  # With `peers`, it may be set on all servers: it acts only if the majority is lost (docs/disaster-recovery.md).
+  # Turns the data directory into a new single-member cluster. Use it for a copy of another server's directory, or for
+  # the last member of a cluster that has permanently lost its quorum. It takes effect once per directory, so it can
+  # stay in the file. With `peers`, it can be set on all servers and takes effect only if the quorum is lost
+  # (docs/disaster-recovery.md).
   as_new_cluster: false
-  # How long a server with both settings waits for silent peers before it regards them as lost.
+  # With both `peers` and `as_new_cluster`: how long to wait for unresponsive peers before regarding them as lost.
   recovery_wait_ms: 20_000
-  # A follower that hears nothing of the leader for one to two times this long has another one elected. Links
-  # between servers should be ten times as fast, pauses of the processes shorter.
+  # A follower starts an election after one to two times this long without a message from the leader. Network latency
+  # should be below a tenth of it, and process pauses shorter than it.
   election_timeout_ms: 600
   tls:
     certificate_file: ""
     key_file: ""
     ca_file: ""
 
-# The web port.
+# The HTTP port, which serves the web console and metrics.
 http:
   enabled: true
   address: 127.0.0.1
   port: 8080
-  # Host names of a reverse proxy before the console, such as db.example.org (docs/reverse-proxy.md).
+  # The host names of a reverse proxy in front of the console, such as db.example.org (docs/reverse-proxy.md).
   hosts: []
-  # What the proxy has before all paths of the console, such as /db.
+  # The path prefix under which the reverse proxy serves the console, such as /db.
   path: ""
-  # What this server is for, such as production or staging. The console shows it on every page, in a colour of its own.
+  # A label such as production or staging. The console shows it on every page, with its own colour.
   environment: ""
   tls:
     certificate_file: ""
@@ -88,152 +90,155 @@ http:
     ca_file: ""
 
 storage:
-  # Memory for cached rows, at most. 8 MiB to 64 TiB, or auto: half of what is available when the server starts, less
-  # 1 GiB for the server and its queries, and at least 100 MiB. Where several servers share a machine, set it.
+  # The size of the row cache, from 8 MiB to 64 TiB. auto: half of the memory available at startup, less 1 GiB for the
+  # server and its queries, but at least 100 MiB. Set it explicitly if several servers share a machine.
   cache_bytes: auto
-  # How rows are packed in the storage engine's files: lz4 or zstd. With zstd the files are a quarter smaller; loads
-  # cost a twentieth more, and rows that are not in the cache twice as much to scan. For files written from now on.
+  # The compression of new storage files: lz4 or zstd. With zstd, files are a quarter smaller, loads cost 5% more, and
+  # scans of uncached rows cost twice as much.
   compression: lz4
-  # How often applied rows go from memory to the storage engine's files. It bounds the log to replay after a
-  # crash; nothing is lost in between, the log has it.
+  # How often applied rows are flushed to the storage engine's files. This bounds the log replay after a crash;
+  # unflushed rows are safe in the log.
   flush_interval_ms: 60_000
 
 log:
-  # Size of one file of the log.
+  # The size of one WAL segment file.
   segment_bytes: 67_108_864
-  # Log that is kept although the stored rows already cover it. 0: none.
+  # How much log is retained after its rows have been flushed. 0: none.
   retain_bytes: 268_435_456
-  # Log that the leader keeps for members that lag behind. A member that lags more gets a snapshot of all rows.
+  # How much log the leader retains for lagging members. A member that lags further gets a snapshot.
   catch_up_bytes: 1_073_741_824
-  # Writes that wait to be on disk, at most. Beyond it a write is refused and may be tried again.
+  # The limit on writes that are waiting to become durable. Beyond it, writes are rejected and can be retried.
   uncommitted_bytes: 268_435_456
 
-# Moments that the server keeps by itself, to go back in time without a vault (docs/time-travel.md#without-a-vault). They share
-# files with the rows, and take space for what has changed since.
+# Local checkpoints, for point-in-time recovery without a vault (docs/time-travel.md#without-a-vault). They share files
+# with the live data, so they take space only for what has changed since.
 checkpoints:
-  # How much of the disk they may take, in per cent, with the log behind them. Less, where others need it. 0: none are kept.
+  # The percentage of the disk that checkpoints and their log may use. They shrink when the disk runs low. 0: disabled.
   disk_percent: 20
-  # How far back they lead at most. What was deleted is in them for so long.
+  # The maximum retention. Deleted data stays in checkpoints for this long.
   keep_ms: 604_800_000
 
 writes:
-  # Of tables that do not say when they are made: hard = a write is on disk before it is acknowledged, soft = soon after.
+  # The default for new tables. hard: a write is on disk before it is acknowledged. soft: it is synced shortly
+  # afterwards.
   durability: hard
   # false: write hooks do not run.
   hooks: true
 
 limits:
-  # The longest query that a driver may send.
+  # The maximum size of a query.
   query_bytes: 134_217_727
-  # The longest array, unless a query says array_limit.
+  # The maximum array length, unless a query sets array_limit.
   array_limit: 100_000
-  # Memory that the server may take, cache and all. Beyond it the query that took most of it is ended with an error.
-  # 64 MiB to 64 TiB, or auto: seven eighths of what the machine, the container or `ulimit` allows at the start.
+  # The server's memory limit, including the cache. Beyond it, the query that uses the most memory fails. From 64 MiB to
+  # 64 TiB, or auto: seven eighths of what the machine, the container or `ulimit` allows at startup.
   memory_bytes: auto
-  # Drivers connected at the same time.
+  # The maximum number of client connections.
   connections: 10_000
-  # Queries running at the same time on one connection.
+  # The maximum number of concurrent queries per connection.
   queries_in_flight: 1024
-  # How long a new connection may take to log in.
+  # How long a new connection may take to authenticate.
   handshake_timeout_ms: 10_000
 
-# The password that the user `admin` gets at a start, unless there is one already. Empty: none, as in RethinkDB. The
-# file holds the password on its first line, and is the better place for it. In containers the variables
-# REWINDDB_PASSWORD and REWINDDB_PASSWORD_FILE take the place of both.
+# The password that `admin` gets at startup if it has none. Empty: no password, as in RethinkDB. Prefer the file, whose
+# first line is the password. In containers, use the variables REWINDDB_PASSWORD or REWINDDB_PASSWORD_FILE instead.
 admin:
   initial_password: ""
   initial_password_file: ""
-  # Refuse to start if other machines could log in and `admin` has no password. REWINDDB_REQUIRE_PASSWORD sets it, too.
+  # Refuse to start if remote clients could log in and `admin` has no password. REWINDDB_REQUIRE_PASSWORD also sets
+  # this.
   require_password: false
-  # For a password that was lost: its first line becomes admin's password at each start, whatever there is.
+  # For a lost password: the first line of this file replaces the password of `admin` at every start.
   reset_password_file: ""
 
-# Terms that reach out of the database.
+# ReQL terms that access resources outside the database.
 reql:
-  # r.http: queries may make the server fetch URLs, with private_addresses also from loopback and private nets.
+  # r.http: lets queries make the server fetch URLs. http_private_addresses also allows loopback and private networks.
   http_enabled: false
   http_private_addresses: false
-  # The longest response that r.http takes, unpacked.
+  # The maximum size of an r.http response after decompression.
   http_max_bytes: 67_108_864
-  # r.js: queries may run JavaScript, in processes of their own that reach neither files nor the network.
+  # r.js: lets queries run JavaScript, in sandboxed processes without file or network access.
   js_enabled: true
 
-# What concerns all vaults; vaults and schedules themselves are rows of system tables (docs/backup.md).
+# Settings for all vaults. The vaults and schedules themselves are rows of system tables (docs/backup.md).
 backup:
-  # false: this server takes neither vaults nor schedules.
+  # false: this server accepts no vaults or schedules.
   enabled: true
-  # Log that is kept at most for vaults that are required but do not take it, and never more than half of what the
-  # disk has free without the log. Beyond it the log is released, and the vault needs a new image.
+  # The most log retained for required vaults that are not archiving it, and never more than half of the disk space that
+  # is free without the log. Beyond it, the log is released and the vault needs a new base backup.
   max_log_bytes: 8_589_934_592
-  # How fast a base image may be read. 0: as fast as it goes.
+  # The rate limit for reading a base backup. 0: no limit.
   max_bytes_per_second: 0
-  # A vault that does nothing for so long counts as hanging.
+  # A vault operation that makes no progress for this long counts as stalled.
   stall_timeout_ms: 600_000
-  # Alarms in current_issues: changes that a vault lacks for longer, a newest backup that is older. 0: no such alarm.
+  # The archive lag, and the age of the newest backup, above which current_issues reports an issue. An age of 0 disables
+  # that check.
   alarm_gap_ms: 60_000
   alarm_age_ms: 172_800_000
 
 # The vault to restore from when no server has data (docs/disaster-recovery.md). A server with an empty data directory
 # restores the newest state in it, or stays unready and logs why. If the vault is empty, the cluster starts empty.
 bootstrap:
-  # Its URL. Empty: a server without data starts an empty database.
+  # The vault's URL. Empty: a server without data starts an empty database.
   vault: ""
-  # The beginning of a cluster's ID, if the vault holds several and does not show which one is current.
+  # A prefix of the cluster ID, needed if the vault holds several clusters and does not show which one is current.
   cluster: ""
-  # As the fields of a vault with these names (docs/backup.md#vaults).
+  # The same as a vault's fields of these names (docs/backup.md#vaults).
   key_file: ""
   passphrase_file: ""
   options_file: ""
 
-# When the targets of alerts are notified (docs/operations.md#alerts).
+# When alert targets are notified (docs/operations.md#alerts).
 alerts:
-  # An issue has to last this long. A new leader needs some seconds to learn the state of the cluster.
+  # How long an issue must last before it is sent. A new leader needs a few seconds to learn the state of the cluster.
   begin_after_ms: 30_000
-  # An issue has to be absent this long. The time doubles, up to an hour, each time that it returns within an hour.
+  # How long an issue must be absent to count as resolved. This doubles, up to an hour, each time it recurs within an
+  # hour.
   end_after_ms: 60_000
 
-# Writable copies of the whole database beside this server (docs/branches.md).
+# Writable copies of the whole database, served alongside this server (docs/branches.md).
 branches:
-  # How many there may be. 0: none.
+  # The maximum number of branches. 0: disabled.
   limit: 50
-  # Each has a port of its own: the first free one from here on, at the address of `driver`.
+  # Each branch gets the first free port from this one on, at the address of `driver`.
   first_port: 28100
-  # Disk space for all of them, beside what they share with this server. Beyond it they cannot be written to. 1 MiB to
-  # 64 TiB, or auto: a quarter of the disk.
+  # The disk quota of all branches, excluding files shared with this server. Beyond it, they become read-only. From 1
+  # MiB to 64 TiB, or auto: a quarter of the disk.
   max_bytes: auto
-  # When one is dropped that does not say otherwise. 0: never.
+  # The default lifetime of a branch. 0: unlimited.
   keep_ms: 604_800_000
-  # The process of a branch ends when no driver was connected for so long. The next connection starts it again.
+  # A branch's process stops after this long without a connection. The next connection restarts it.
   idle_ms: 600_000
-  # The cache of each process.
+  # The cache size of each branch.
   cache_bytes: 67_108_864
 
-# Another server whose tables are here as a live copy that can only be read (docs/from-rethinkdb.md). It is followed
-# once this server has started with it here, until `rewinddb replicate --stop`. What is changed here counts from the next
-# start. There can be one:
+# The source of live replication, whose tables are copied here and are read-only (docs/from-rethinkdb.md). Replication
+# begins when the server starts with this setting, and continues until `rewinddb replicate --stop`. Changes take effect
+# at the next start. At most one source is allowed:
 #
 #   - url: rethinkdb://admin@db1:28015,db2:28015
-#     password_file: /etc/rewinddb/source-password   # its first line; the user needs to read the tables to be followed
+#     password_file: /etc/rewinddb/source-password   # its first line; the user needs read permission on the tables
 #     tls_ca_file: ""                                # a CA in PEM format: connects with TLS
 #     only: shop, users.accounts                     # databases and tables. Empty: all
 #     max_bytes_per_second: 0                        # of rows, while tables are copied or compared. 0: no limit
-#     full_speed: false                              # true: do so even if the source's other clients have to wait
+#     full_speed: false                              # true: do not slow down for the source's other clients
 sources: []
 
 logging:
   # debug, info, warning or error.
   level: info
-  # text for people, json (one object on a line) for machines.
+  # text, or json for one object per line.
   format: text
   # Empty: standard error.
   file: ""
-  # A file in the form of conf/logging.yaml, in place of the three settings above.
+  # A file like conf/logging.yaml, which replaces the three settings above.
   config_file: ""
-  # Queries that take so long are logged when they end. 0: none.
+  # Queries that take at least this long are logged when they end. 0: disabled.
   slow_query_ms: 0
-  # Whether queries are logged with the data in them. Else they are shown as `r.table("users").get(...)`, as those
-  # always are that may hold a secret.
+  # Whether logged queries include their data. If not, they appear as `r.table("users").get(...)`. Queries that may
+  # contain a secret always appear that way.
   slow_query_data: false
-  # A file that gets a line for every change of users, rights, tables, settings and the like: who did it, from where.
-  # Empty: none.
+  # The audit log: one line for every change of users, permissions, tables, settings and the like, with its user and
+  # address. Empty: disabled.
   audit_file: ""

@@ -536,7 +536,7 @@ class TestMembership:
         member.core.propose_conf_change(self.add(2))
         sent = member.take()
         assert member.core.tracker.membership.voters == {1, 2}
-        assert {message.to for message in of(sent, Kind.APPEND)} == {2}, "it is told at once"
+        assert {message.to for message in of(sent, Kind.APPEND)} == {2}, "it is notified immediately"
         member.tick(1)
         assert member.core.role is Role.LEADER
 
@@ -614,7 +614,7 @@ class TestSnapshots:
     def test_entries_follow_snapshot_ack_immediately(self) -> None:
         member = self.far_behind()
         member.deliver(Kind.APPEND_REPLY, 3, 2, reject=True, index=10, hint=0)
-        assert not member.deliver(Kind.APPEND_REPLY, 3, 2, index=5), "an old answer says nothing of it"
+        assert not member.deliver(Kind.APPEND_REPLY, 3, 2, index=5), "a stale reply changes nothing"
         assert member.core.tracker.progress[3].flow is Flow.SNAPSHOT
         sent = of(member.deliver(Kind.APPEND_REPLY, 3, 2, index=10), Kind.APPEND)
         assert [entry.index for message in sent for entry in message.entries] == [11]
@@ -712,7 +712,7 @@ class TestSnapshots:
         member = SingleMember(voters=(1, 2, 3), terms=[1, 1])
         other = SingleMember(voters=(2, 3)).core.tracker.membership.conf_state()
         (reply,) = member.deliver(Kind.SNAPSHOT, 2, 3, snapshot=Snapshot(20, 2, other))
-        assert reply.index == 0, "only what is committed is surely the same at the leader"
+        assert reply.index == 0, "only committed entries are known to match the leader's"
         assert member.log_terms() == [1, 1]
 
 

@@ -281,7 +281,7 @@ class TestLeadershipTransfer:
         leader = leading()
         propose(leader, 2)
         leader.core.transfer_leadership(3)
-        assert appends(leader.take()) == [[]], "it is asked at once what it has"
+        assert appends(leader.take()) == [[]], "it is probed immediately"
         answers = [(2, 3), (3, 2), (3, 3), (3, 3)]
         sent = [leader.deliver(Kind.APPEND_REPLY, member, TERM, index=index) for member, index in answers]
         assert [[message.to for message in of(each, Kind.TIMEOUT_NOW)] for each in sent] == [[], [], [3], []]
@@ -342,7 +342,7 @@ class TestLease:
         else:
             leader.core.apply_conf_change(change(ChangeKind.ADD_LEARNER, 1))
         assert (leader.core.has_lease, leader.core.is_leader) == (False, end == "hand over")
-        assert leader.core.lease_until < 0, "readers in other processes go by it"
+        assert leader.core.lease_until < 0, "readers in other processes depend on it"
 
     def test_single_member_lease_ends_with_second_voter(self) -> None:
         leader, _ = self.leased((1,))

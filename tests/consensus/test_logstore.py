@@ -452,7 +452,7 @@ def test_applied_entries_are_evicted_above_threshold(opened):
     opened.store.release_cache(40)
     assert opened.store._cache == entries(41, 10, size=2000)
     opened.store.release_cache(50)
-    assert opened.store._cache == entries(41, 10, size=2000), "these are few"
+    assert opened.store._cache == entries(41, 10, size=2000), "the cache is below the threshold"
     assert contents(opened.store) + opened.store.entries(41, 51, ALL) == entries(1, 50, size=2000)
     opened.store.close()
 

@@ -791,7 +791,7 @@ def test_node_works_with_defaults_and_calls_listeners(reactor):
     reactor.advance(0)
     node.fail(error)
     assert received[-5:] == [Role.LEADER, 1, (change, ConfState((1,), (2,))), 2, error]
-    assert member.machine.payloads == [], "a change of the members is not for the state machine"
+    assert member.machine.payloads == [], "a conf change is not passed to the state machine"
 
 
 def test_snapshot_report_reaches_core(reactor):

@@ -303,7 +303,7 @@ def test_lost_connection_is_reopened_and_reported() -> None:
     servers.wires.pipes[0][0].abortConnection()
     servers.wires.let_pass()
     assert servers.ears[1].unreachable == [2]
-    assert servers.links[1]._links[2].connection is None, "else it still counts as linked"
+    assert servers.links[1]._links[2].connection is None, "otherwise it still counts as connected"
     servers.wires.let_pass(2)
     assert servers.status(1, 2)[0]
 

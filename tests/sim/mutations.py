@@ -97,13 +97,13 @@ def rule_mutation(text: str, *places: tuple[Role, Kind]) -> Callable[[Callable[.
 # -- elections
 
 
-@rule_mutation("a member votes as often as it is asked", (Role.FOLLOWER, Kind.VOTE))
+@rule_mutation("a member grants every vote request", (Role.FOLLOWER, Kind.VOTE))
 def votes_twice(raft: RaftState, message: Message) -> None:
     raft.vote = raft.leader_id = NO_MEMBER
     candidate.on_vote_request(raft, message)
 
 
-@mutation("a vote is given whatever the candidate's log lacks", (RaftLog, "is_up_to_date"))
+@mutation("a vote is granted to an outdated log", (RaftLog, "is_up_to_date"))
 def votes_for_any_log(_log: RaftLog, _index: int, _raft_term: int) -> bool:
     return True
 
@@ -118,7 +118,7 @@ _changed_hard_state = core.RaftCore._changed_hard_state
 _send = RaftState.send
 
 
-@mutation("a vote leaves before it is on disk", (RaftState, "send"))
+@mutation("a vote is sent before it is on disk", (RaftState, "send"))
 def votes_before_sync(raft: RaftState, message: Message) -> None:
     _send(raft, message)
     if message.kind is Kind.VOTE_REPLY and message.to != raft.id:
@@ -179,7 +179,7 @@ def ignores_outgoing_voters(self: Tracker) -> int:
     return quorum.majority_of([self.progress[voter].match for voter in self.membership.voters])
 
 
-@mutation("entries are taken whatever stands before them", (RaftLog, "try_append"))
+@mutation("entries are appended without the log matching check", (RaftLog, "try_append"))
 def skips_log_matching(
     log: RaftLog, previous: int, _previous_term: int, entries: list[Entry], committed: int
 ) -> int | None:
@@ -207,7 +207,7 @@ def keeps_conflicting_entries(
 
 
 @mutation(
-    "a heartbeat tells the commit index to a member that may not have the entries",
+    "a heartbeat's commit index is not capped at the match index",
     (leader, "broadcast_heartbeat"),
     (replication, "broadcast_heartbeat"),
 )
@@ -217,7 +217,7 @@ def heartbeats_commit_anything(raft: RaftState) -> None:
         raft.send(Message(Kind.HEARTBEAT, member, commit=raft.log.committed, context=context, stamp=stamp))
 
 
-@mutation("a leader stays one though it hears of a newer term", (core.RaftCore, "_on_higher_term"))
+@mutation("a leader ignores a newer term", (core.RaftCore, "_on_higher_term"))
 def ignores_newer_terms(raft: core.RaftCore, message: Message) -> bool:
     if raft.role is Role.LEADER:
         return False
@@ -230,7 +230,7 @@ _on_higher_term = core.RaftCore._on_higher_term
 # -- membership
 
 
-@mutation("a configuration change is proposed while another one waits", (leader, "_conf_change_problem"))
+@mutation("a configuration change is proposed while another one is pending", (leader, "_conf_change_problem"))
 def changes_members_at_will(_raft: RaftState, _change: Any) -> str:
     return ""
 
@@ -248,7 +248,7 @@ def never_ending_lease(raft: RaftState) -> None:
     raft.lease_until = replication.UNLIMITED
 
 
-@mutation("reads are answered without asking the others", (leader, "_confirm_read"))
+@mutation("reads are answered without a quorum", (leader, "_confirm_read"))
 def reads_without_quorum(raft: RaftState, message: Message) -> None:
     leader.respond_to_read(raft, message, raft.log.committed)
 
@@ -269,12 +269,12 @@ MUTATIONS.append(
 # -- the log
 
 
-@mutation("a sync that the kernel could not make counts as made", (LogWriter, "_short_synced"))
+@mutation("a failed asynchronous sync counts as successful", (LogWriter, "_short_synced"))
 def trusts_a_failed_sync(writer: LogWriter, group: WrittenGroup, _error: OSError | None) -> None:
     _short_synced(writer, group, None)
 
 
-@mutation("a short group is told as synced once it is written", (LogWriter, "_write_short"))
+@mutation("a short group is acknowledged before its sync", (LogWriter, "_write_short"))
 def acknowledges_before_async_sync(writer: LogWriter, items: Any) -> bool:
     is_written = _write_short(writer, items)
     group = writer._in_flight
@@ -285,7 +285,7 @@ def acknowledges_before_async_sync(writer: LogWriter, items: Any) -> bool:
     return is_written
 
 
-@mutation("the end of the log is believed as it is read after a failed sync", (log_reader, "_read_last"))
+@mutation("the last group is not rewritten after a failed sync", (log_reader, "_read_last"))
 def believes_the_page_cache(*segment: Any) -> DecodedSegment:
     return log_reader.decode_file(*segment)
 
@@ -304,18 +304,18 @@ class _HiddenRows(dict[Any, Any]):
         return False
 
 
-@mutation("a write does not see those that are gathered before it", (PendingWrites, "__init__"))
+@mutation("a write does not see earlier writes of its batch", (PendingWrites, "__init__"))
 def hides_gathered_rows(pending: PendingWrites, store: Any) -> None:
     _begin_pending(pending, store)
     pending.batched = _HiddenRows()
 
 
-@mutation("gathered writes that were refused are told as done", (Replica, "_refuse"))
+@mutation("rejected batched writes are acknowledged", (Replica, "_refuse"))
 def confirms_refused_writes(replica: Replica, batch: WriteBatch, _error: Exception) -> None:
     _refuse(replica, batch, None)
 
 
-@mutation("what is gathered is proposed after what came later", (Replica, "_close_batch"))
+@mutation("a batch is proposed after later writes", (Replica, "_close_batch"))
 def proposes_gathered_writes_late(_replica: Replica) -> None: ...
 
 

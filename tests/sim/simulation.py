@@ -211,7 +211,7 @@ class Simulation:
         for entry in store.entries(store.first_index(), store.last_index() + 1, 1 << 30):
             time_ms = time_of(entry.data) if entry.kind is EntryKind.NORMAL and entry.data else 0
             if 0 < time_ms < newest_ms and entry.index - 1 not in results:
-                raise Violation(f"the log's time goes back by {newest_ms - time_ms} ms at entry {entry.index}")
+                raise Violation(f"log time decreases by {newest_ms - time_ms} ms at entry {entry.index}")
             newest_ms = time_ms or newest_ms
 
     def _try_set_up(self) -> bool:

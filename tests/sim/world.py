@@ -86,7 +86,7 @@ class World:
                 self.events += 1
                 self.after_event(planned.owner)
                 if self.events > MAX_EVENTS:
-                    raise Violation(f"more than {MAX_EVENTS} events: the servers talk without end")
+                    raise Violation(f"more than {MAX_EVENTS} events: the servers exchange messages endlessly")
                 if self._violation is not None:
                     raise self._violation
         self.now = until

@@ -316,7 +316,7 @@ def test_between_steps_hook_is_called(log: AppliedLog) -> None:
     steps: list[int] = []
     log.machine.between_steps = lambda: steps.append(log.machine.applied_index)
     log_index = log.add(*(put(1, b"%04d" % n, id=n) for n in range(2000)))
-    assert len(steps) >= 6, "before it is decoded, read for, worked out, and before each of three writes"
+    assert len(steps) >= 6, "before decoding, prefetching, staging, and each of three writes"
     assert set(steps) == {log_index - 1}
     assert log.machine.store.count(1) == 2000
 

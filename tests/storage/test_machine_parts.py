@@ -205,7 +205,7 @@ def test_only_changes_are_written_and_large_entry_first(
     log.machine.apply(log.entries)
     log.add(put(1, b"a", n=2))
     log.add(put(2, b"b", n=2))
-    assert written == [(3, 1), (4, 2)], "a count only where it is another"
+    assert written == [(3, 1), (4, 2)], "a count is written only if it changed"
     large, small = [put(1, key, n=1) for key in KEYS[:5]], [put(1, b"a", n=3)]
     log.machine.apply([(index, encode(effects, 0)) for index, effects in enumerate([large, small, small], 5)])
     assert written[2:] == [(4, 5), (5, 2), (7, 1)]
@@ -229,7 +229,7 @@ def test_only_packed_rows_are_time_sliced() -> None:
         with suppress(Unfinished):
             machine.apply([(2, encode([packed(1, KEYS)], 0))])
         counts.append(machine.store.count(1))
-    assert counts == [0, 12, 24, 24], "to unpack them is a turn of its own"
+    assert counts == [0, 12, 24, 24], "unpacking takes its own time slice"
 
 
 def test_close_during_partial_entry_unblocks_checkpoints() -> None:

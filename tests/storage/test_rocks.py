@@ -351,7 +351,9 @@ def test_scan_cost_depends_on_rows_not_limit(
             assert len(reader.scan_values(low, high, limit, reverse)[0]) == 2
             assert len(calls) < 20
     calls.clear()
-    assert len(engine.scan_chunk(b"r", b"s", 1000, reverse)[0]) == 1000 and len(calls) < 20, "long ones are made in C"
+    assert len(engine.scan_chunk(b"r", b"s", 1000, reverse)[0]) == 1000 and len(calls) < 20, (
+        "long chunks are built in C"
+    )
 
 
 def test_directory_has_one_writer(tmp_path: Path, engine: RocksEngine) -> None:

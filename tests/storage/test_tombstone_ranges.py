@@ -237,7 +237,7 @@ def test_only_unwritten_empty_ranges_are_skipped(seed: int) -> None:
         low, high = sorted(rng.sample(range(len(keys)), 2))
         subranges = [*gaps.subranges(keys[low], keys[high])]
         assert [key for key in keys if inside(subranges, key)] == [key for key in keys[low:high] if key not in empty]
-        assert all(before[1] < after[0] for before, after in pairwise(subranges)), "no scan begins again for nothing"
+        assert all(before[1] < after[0] for before, after in pairwise(subranges)), "no scan is restarted needlessly"
         assert [*gaps.subranges(keys[low], keys[high], reverse=True)] == subranges[::-1]
 
 

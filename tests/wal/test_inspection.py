@@ -179,7 +179,7 @@ class Moved(OsFiles):
         self.error = error
 
     def open(self, path, *, writable, create=False):
-        assert not writable, "who only looks may have no right to write"
+        assert not writable, "a reader may lack write permission"
         if path.suffix == ".wal" and self.gone:
             self.gone -= 1
             raise self.error(str(path))
