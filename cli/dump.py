@@ -178,7 +178,7 @@ def export(
         if destination.exists():
             raise BadSetting(f"--directory value already exists: {destination}")
         selection = Selection.parse(selected)
-        if fields and (len(selection.wanted) != 1 or selection.wanted[0].table is None):
+        if fields and (len(selection.names) != 1 or selection.names[0].table is None):
             raise BadSetting("The --fields option can only be used when exporting a single table")
         if file_format == "csv" and not fields:
             raise BadSetting("CSV files require the '--fields' option to be specified.")

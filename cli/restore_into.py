@@ -67,7 +67,7 @@ def _open_past_tables(
     vault = vault_args.open_for(parse_recovery_target(target_text, now_ms()), server)
     planned = plan_from_vault(vault, parse_target_in_vault(vault, target_text), None, names)
     bar = output.progress_bar("loading rows")
-    with bar, rebuilt_tables(planned, selection.wanted, RestoreProgressBar(bar)) as tables:
+    with bar, rebuilt_tables(planned, selection.names, RestoreProgressBar(bar)) as tables:
         bar.stop()
         yield tables
 

@@ -110,7 +110,7 @@ def _find_files(options: ImportOptions, warn: Callable[[str], None]) -> list[Tab
         if file.info is None:
             warn(f"Not imported, because there is no {file.table.table}.info beside it: {file.path}")
     files = [file for file in found if file.info is not None]
-    for selected in options.selection.wanted:
+    for selected in options.selection.names:
         if not any(selected in (file.table, TableName(file.table.database)) for file in files):
             raise ToolFailed(f"{options.directory} does not have {selected}.")
     if not files:

@@ -314,7 +314,7 @@ class _ArchiveRestore:
 
     def _check_selection(self) -> None:
         """Raises ToolFailed or BadSetting if a selected or renamed table is not in the archive."""
-        for selected in self._options.selection.wanted:
+        for selected in self._options.selection.names:
             if not any(selected in (name, TableName(name.database)) for name in self._infos):
                 known = {str(name if selected.table else name.database) for name in self._infos}
                 raise ToolFailed(f"The archive does not have {selected}.", did_you_mean(str(selected), known))

@@ -39,9 +39,9 @@ def parse_name(text: str) -> TableName:
 
 @dataclass(frozen=True)
 class Selection:
-    """The selected databases and tables; everything if `wanted` is empty."""
+    """The selected databases and tables; everything if `names` is empty."""
 
-    wanted: tuple[TableName, ...] = ()
+    names: tuple[TableName, ...] = ()
 
     @classmethod
     def parse(cls, texts: Iterable[str]) -> Selection:
@@ -49,15 +49,15 @@ class Selection:
 
     @property
     def is_everything(self) -> bool:
-        return not self.wanted
+        return not self.names
 
     def holds(self, database: str, table: str) -> bool:
-        return not self.wanted or any(name in self.wanted for name in ((database, table), (database, None)))
+        return not self.names or any(name in self.names for name in ((database, table), (database, None)))
 
     def choose(self, present: Sequence[TableName], databases: Iterable[str]) -> list[TableName]:
         """Returns the selected tables among `present`, sorted. Raises ToolFailed if a selected name is missing."""
         known = set(databases)
-        for name in self.wanted:
+        for name in self.names:
             if name.database not in known:
                 raise ToolFailed(f"Database '{name.database}' not found.", did_you_mean(name.database, known))
             if name.table is not None and name not in present:

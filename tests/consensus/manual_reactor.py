@@ -111,6 +111,17 @@ class ManualReactor:
         self.now = end
 
 
+def cached_indexes(store, disk):
+    """The log indexes that `store` serves without reading from `disk`."""
+    cached = []
+    for index in range(store.first_index(), store.last_index() + 1):
+        read_calls = disk.read_calls
+        store.entries(index, index + 1, 1)
+        if disk.read_calls == read_calls:
+            cached.append(index)
+    return cached
+
+
 class Machine:
     """A state machine that records its payloads. `durable` is the state that survives a crash."""
 

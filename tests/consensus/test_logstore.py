@@ -27,6 +27,7 @@ from rewinddb.consensus.raftlog import Compacted, SnapshotUnavailable, Unavailab
 from rewinddb.model.errors import Corrupt, DiskFull, RewindError
 from rewinddb.wal import disk_full
 from rewinddb.wal.synced_end import NAME as SYNCED_NAME
+from tests.consensus.manual_reactor import cached_indexes
 from tests.example_counts import examples
 from tests.wal.lossy_disk import FOLDER, LossyDisk
 
@@ -122,7 +123,7 @@ def test_matches_reference_storage(steps, cache_bytes):
             written |= {entry.index: entry for entry in fresh}
             opened.append(fresh, HardState(raft_term, 1, 0))
         store, last = opened.store, gone + len(log)
-        assert store._cache_bytes == entries_bytes(store._cache) <= cache_bytes
+        assert entries_bytes([written[index] for index in cached_indexes(store, opened.disk)]) <= cache_bytes
         assert (store.first_index(), store.last_index(), store.synced_index) == (gone + 1, last, last)
         assert store.initial_state()[0].raft_term == (raft_term if last else 0)
         got = [] if not log else contents(store)
@@ -182,10 +183,10 @@ def test_size_limit_returns_at_least_one_entry(opened):
 
 def test_commit_index_is_deferred_until_close(opened):
     opened.append(entries(1, 3), HardState(1, 1, 0))
-    groups = opened.store._writer.synced_groups
+    groups = opened.disk.sync_calls
     assert not opened.store.append([], HardState(1, 1, 3), None)
     assert opened.store.initial_state()[0].commit == 3
-    assert opened.store._writer.synced_groups == groups
+    assert opened.disk.sync_calls == groups
     assert opened.reopened().store.initial_state()[0] == HardState(1, 1, 3)
 
 
@@ -450,9 +451,9 @@ def test_unsynced_entries_are_never_evicted(synced):
 def test_applied_entries_are_evicted_above_threshold(opened):
     opened.append(entries(1, 50, size=2000))
     opened.store.release_cache(40)
-    assert opened.store._cache == entries(41, 10, size=2000)
+    assert cached_indexes(opened.store, opened.disk) == list(range(41, 51))
     opened.store.release_cache(50)
-    assert opened.store._cache == entries(41, 10, size=2000), "the cache is below the threshold"
+    assert cached_indexes(opened.store, opened.disk) == list(range(41, 51)), "the cache is below the threshold"
     assert contents(opened.store) + opened.store.entries(41, 51, ALL) == entries(1, 50, size=2000)
     opened.store.close()
 
@@ -496,11 +497,13 @@ def test_full_cache_keeps_unsynced_and_newest_entries():
     opened = Opened(LossyDisk(), cache_bytes=entries_bytes(entries(1, 4)))
     store = opened.store
     opened.append(entries(1, 5))
-    assert store._cache == entries(3, 3)
-    for fresh in (entries(6, 1), entries(7, 9)):
-        store.append(fresh, None, None)
-    store.mark_synced()
-    assert store._cache == entries(7, 9)
+    assert cached_indexes(store, opened.disk) == [3, 4, 5]
+    written = threading.Event()
+    store.append(entries(6, 1), None, None)
+    store.append(entries(7, 9), None, written.set)
+    assert written.wait(60)
+    store.mark_synced()  # only the first of the two
+    assert cached_indexes(store, opened.disk) == list(range(7, 16))
     store.close()
 
 

@@ -39,7 +39,7 @@ from rewinddb.model.errors import (
     SyncFailed,
     Unfinished,
 )
-from tests.consensus.manual_reactor import Links, ManualReactor, Member
+from tests.consensus.manual_reactor import Links, ManualReactor, Member, cached_indexes
 from tests.wal.lossy_disk import LossyDisk
 
 
@@ -59,9 +59,9 @@ def alone(reactor):
 
 def propose(member, payload, results):
     """Proposes an entry. The result list gets (payload, None or error) once the outcome is known."""
-    place = member.node.propose(payload)
-    member.node.when_applied(*place, lambda error: results.append((payload, error)))
-    return place
+    position = member.node.propose(payload)
+    member.node.when_applied(*position, lambda error: results.append((payload, error)))
+    return position
 
 
 class GatedDisk(LossyDisk):
@@ -82,8 +82,8 @@ class GatedDisk(LossyDisk):
 
 def test_single_member_elects_itself_and_applies_proposals(reactor, alone):
     results = []
-    places = [propose(alone, payload, results) for payload in (b"a", b"b", b"c")]
-    assert places == [(2, 1), (3, 1), (4, 1)]
+    positions = [propose(alone, payload, results) for payload in (b"a", b"b", b"c")]
+    assert positions == [(2, 1), (3, 1), (4, 1)]
     assert (alone.node.applied_index, alone.node.last_index) == (1, 4)
     reactor.until(lambda: len(results) == 3)
     assert results == [(b"a", None), (b"b", None), (b"c", None)]
@@ -93,21 +93,21 @@ def test_single_member_elects_itself_and_applies_proposals(reactor, alone):
 
 def test_proposals_of_one_iteration_share_write_and_apply(reactor, alone):
     results = []
-    groups, calls = alone.store._writer.synced_groups, alone.machine.calls
+    groups, calls = alone.disk.sync_calls, alone.machine.calls
     for number in range(20):
         propose(alone, b"%d" % number, results)
     reactor.until(lambda: len(results) == 20)
-    assert alone.store._writer.synced_groups == groups + 1
+    assert alone.disk.sync_calls == groups + 1
     assert alone.machine.calls == calls + 1
 
 
 def test_before_iteration_proposal_joins_that_iteration(reactor, alone):
-    results, groups = [], alone.store._writer.synced_groups
+    results, groups = [], alone.disk.sync_calls
     propose(alone, b"a", results)
     alone.node.before_iteration(lambda: propose(alone, b"b", results))
     reactor.until(lambda: len(results) == 2)
     assert alone.machine.payloads == [b"a", b"b"]
-    assert alone.store._writer.synced_groups == groups + 1
+    assert alone.disk.sync_calls == groups + 1
     alone.node.before_iteration(lambda: propose(alone, b"c", results))
     reactor.until(lambda: len(results) == 3)
     assert results == [(b"a", None), (b"b", None), (b"c", None)]
@@ -239,10 +239,10 @@ def test_disk_failure_before_start_is_reported(reactor):
 
 def test_when_applied_checks_term_of_applied_entry(reactor, alone):
     results = []
-    place = propose(alone, b"a", results)
+    position = propose(alone, b"a", results)
     reactor.until(lambda: results)
-    alone.node.when_applied(*place, results.append)
-    alone.node.when_applied(place[0], place[1] + 1, results.append)
+    alone.node.when_applied(*position, results.append)
+    alone.node.when_applied(position[0], position[1] + 1, results.append)
     reactor.settle()
     assert results[1] is None
     assert isinstance(results[2], LeadershipLost)
@@ -369,9 +369,9 @@ def test_failing_waiter_does_not_block_others(reactor, alone):
     def broken(error):
         raise ValueError("a mistake of the caller")
 
-    place = propose(alone, b"a", results)
-    alone.node.when_applied(*place, broken)
-    alone.node.when_applied(*place, lambda error: results.append("third"))
+    position = propose(alone, b"a", results)
+    alone.node.when_applied(*position, broken)
+    alone.node.when_applied(*position, lambda error: results.append("third"))
     reactor.until(lambda: len(results) == 2)
     assert alone.fatal == []
 
@@ -392,10 +392,10 @@ def test_a_waiter_may_propose(reactor, alone):
 def test_on_applied_runs_before_waiters(reactor, alone):
     order = []
     alone.node.on_applied = lambda index: order.append(("applied", index))
-    place = alone.node.propose(b"a")
-    alone.node.when_applied(*place, lambda error: order.append(("told", place[0])))
+    position = alone.node.propose(b"a")
+    alone.node.when_applied(*position, lambda error: order.append(("waiter", position[0])))
     reactor.until(lambda: len(order) == 2)
-    assert order == [("applied", 2), ("told", 2)]
+    assert order == [("applied", 2), ("waiter", 2)]
 
 
 # -- flushing and log release
@@ -884,14 +884,15 @@ def test_single_member_caches_no_applied_entries(reactor, group, alone, monkeypa
         for number in range(20):
             propose(member, b"%d" % number, results)
     reactor.until(lambda: len(results) == 40)
-    assert alone.store._cache == [] and len(group.members[0].store._cache) >= 20
+    assert cached_indexes(alone.store, alone.disk) == []
+    assert len(cached_indexes(group.members[0].store, group.members[0].disk)) >= 20
     alone.node.when_applied(
         *alone.node.propose_conf_change(ConfChange((MemberChange(ChangeKind.ADD_LEARNER, 2),))), results.append
     )
     reactor.until(lambda: len(results) == 41)
     propose(alone, b"more", results)
     reactor.until(lambda: len(results) == 42)
-    assert [entry.data for entry in alone.store._cache][-1:] == [b"more"]
+    assert cached_indexes(alone.store, alone.disk)[-1:] == [alone.store.last_index()]
 
 
 def test_entry_is_acknowledged_after_quorum(reactor, group):
@@ -929,11 +930,11 @@ def test_partitioned_leader_reports_indeterminate_outcome(reactor, group):
 def test_waiters_of_lost_term_can_be_failed(reactor, group):
     first, results = group.members[0], []
     group.links.cut = {1}
-    place = propose(first, b"lost", results)
+    position = propose(first, b"lost", results)
     reactor.advance(5.0)
-    first.node.fail_waiters(place[1] - 1)
+    first.node.fail_waiters(position[1] - 1)
     assert results == []
-    first.node.fail_waiters(place[1])
+    first.node.fail_waiters(position[1])
     assert [(payload, str(error)) for payload, error in results] == [(b"lost", LEADERSHIP_LOST)]
 
 

@@ -46,7 +46,7 @@ def test_correction_in_two_steps():
     assert skewed_ranges(steps) == [SkewedRange(51, 70, HOUR), SkewedRange(1, 50, DAY + HOUR)]
     apart = [ClockStep(1, 40, 50, -DAY), ClockStep(55, 60, 70, -HOUR)]
     assert skewed_ranges(apart) == [SkewedRange(55, 70, HOUR), SkewedRange(1, 50, DAY)], (
-        "the machine started anew in between"
+        "the machine restarted in between"
     )
 
 

@@ -176,7 +176,7 @@ CASES = {
     "inserted": (None, {"a": 1}, {"a": 1}, None, []),
     "inserted, then changed": (None, {"a": 1}, {"a": 2}, {"a": 2}, [""]),
     "deleted": ({"a": 1}, None, None, {"a": 1}, []),
-    "deleted, then made anew": ({"a": 1}, None, {"a": 2}, {"a": 2}, [""]),
+    "deleted, then recreated": ({"a": 1}, None, {"a": 2}, {"a": 2}, [""]),
     "changed, then deleted": ({"a": 1}, {"a": 2}, None, None, [""]),
     "appended later": ({"t": ["a"]}, {"t": ["b"]}, {"t": ["b", "c"]}, {"t": ["a", "c"]}, []),
     "put in front later": ({"t": ["a"]}, {"t": ["b"]}, {"t": ["c", "b"]}, {"t": ["c", "a"]}, []),

@@ -24,9 +24,9 @@ from tests.mutants.trials import Trials, trials
 
 TOP = Path(__file__).parents[2]
 KEPT = TOP / ".mutants"
-RIGHTS = ("proxy/auth.py", "proxy/handshake.py", "reql/permissions.py", "reql/terms/grant.py")
-GROUPS = {"rights": (*RIGHTS, "server/system_tables")}
-CRITICAL = ("wal", "consensus", "storage", "backup", "backup/service", "rights")
+PERMISSIONS = ("proxy/auth.py", "proxy/handshake.py", "reql/permissions.py", "reql/terms/grant.py")
+GROUPS = {"permissions": (*PERMISSIONS, "server/system_tables")}
+CRITICAL = ("wal", "consensus", "storage", "backup", "backup/service", "permissions")
 """Code in which a bug loses data or exposes it to the wrong user."""
 
 

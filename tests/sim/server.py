@@ -132,9 +132,9 @@ class EndingPool(FiberPool):
         super().__init__(clock, clock.seconds)
         self._waiting: list[Any] = []
 
-    def run(self, work: Any, item: Any, done: Any, deadline_s: float | None = None) -> None:
+    def run(self, work: Any, item: Any, done: Any) -> None:
         """Runs an item, and tracks its fiber if it blocks."""
-        super().run(work, item, done, deadline_s)
+        super().run(work, item, done)
         if item.fiber is not None:
             self._waiting.append(item)
 

@@ -2,7 +2,7 @@
 
     [data block, its trailer]... [metaindex block, trailer] [footer]        trailer: packing (1 byte), checksum (4)
 
-Format 6 (rocksdb/table/format.cc). One rule: a file that is not understood fails the test.
+Format 6 (rocksdb/table/format.cc). A file that is not understood fails the test.
 """
 
 from __future__ import annotations

@@ -27,11 +27,11 @@ def test_unreported_fields_are_equal(old: dict, new: dict, fields: set[str]) -> 
 
 def test_equal_numbers_of_different_types_differ() -> None:
     """True and 1 are equal in Python, but are different keys."""
-    look = field_comparer(frozenset(["n"]))
-    assert list(look(b'{"n":1}', b'{"n":true}')) == ["n"]
-    assert list(look(b'{"n":1}', b'{"n":1.0}')) == ["n"]
-    assert list(look(b'{"n":1}', b'{"n":1,"m":2}')) == []
-    assert list(look(b'{"n":1}', b"{}")) == ["n"]
+    compare = field_comparer(frozenset(["n"]))
+    assert list(compare(b'{"n":1}', b'{"n":true}')) == ["n"]
+    assert list(compare(b'{"n":1}', b'{"n":1.0}')) == ["n"]
+    assert list(compare(b'{"n":1}', b'{"n":1,"m":2}')) == []
+    assert list(compare(b'{"n":1}', b"{}")) == ["n"]
 
 
 @pytest.mark.parametrize("text", [b"", b"[1]", b"{", b'{"n":\xff}'])

@@ -86,12 +86,12 @@ def test_pending_packed_rows_lifecycle() -> None:
 
 def test_any_read_unpacks_packed_rows() -> None:
     rows = (PUT_ROWS, 1, pack_rows([b"a", b"b"], [row(id=1), row(id=2)]))
-    for look in ("many", "index", "write"):
+    for access in ("many", "index", "write"):
         pending = PendingWrites(machine_with_table().store)
         pending.stage(2, [rows])
-        if look == "many":
+        if access == "many":
             assert pending.get_many(1, [b"b", b"a", b"c"]) == [row(id=2), row(id=1), None]
-        elif look == "index":
+        elif access == "index":
             assert [pending.staged_at(1, key) for key in (b"a", b"b", b"c")] == [2, 2, 0]
         else:
             pending.stage(3, [delete(1, b"a")])
@@ -174,7 +174,7 @@ def test_overlay_equals_fully_applied_state(
     late, early = machine_with_table(), machine_with_table()
     pending = PendingWrites(late.store)
     waiting: list[tuple[int, bytes]] = []
-    for index, (is_applied_now, is_packed, looked_at, writes) in enumerate(steps, 2):
+    for index, (is_applied_now, is_packed, accessed, writes) in enumerate(steps, 2):
         effects = [put(1, b"%c" % key, id=value) if value else delete(1, b"%c" % key) for key, value in writes]
         if is_packed:
             effects = [(PUT_ROWS, 1, pack_rows([b"%c" % key for key, _ in writes], [row(id=n) for _, n in writes]))]
@@ -186,7 +186,7 @@ def test_overlay_equals_fully_applied_state(
             late.apply(waiting)
             waiting = []
             pending.settle(index)
-        for key in looked_at:
+        for key in accessed:
             assert pending.get(1, key.encode()) == early.store.get(1, key.encode())
             assert pending.get_many(1, [key.encode()]) == [early.store.get(1, key.encode())]
             assert pending.get(1, key.encode()) == late.store.get(1, key.encode()) or pending.staged_at(1, key.encode())

@@ -15,7 +15,7 @@ from rewinddb.storage.tombstone_ranges import TombstoneRanges
 
 PREFIX = b"i0001"
 KEYS = st.text("abc", min_size=1, max_size=3).map(lambda tail: PREFIX + tail.encode())
-STEPS = st.lists(st.one_of(st.tuples(st.just("put"), KEYS), st.tuples(st.just("look"), KEYS, KEYS)), max_size=60)
+STEPS = st.lists(st.one_of(st.tuples(st.just("put"), KEYS), st.tuples(st.just("scan"), KEYS, KEYS)), max_size=60)
 
 
 def inside(subranges: list[tuple[bytes, bytes]], key: bytes) -> bool:

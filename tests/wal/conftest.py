@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.wal.log_session import LogSession
-from tests.wal.lossy_disk import SESSIONS
+from tests.wal.lossy_disk import DISKS
 
 
 def open_files(directory):
@@ -21,11 +21,11 @@ def open_files(directory):
 @pytest.fixture(autouse=True)
 def no_file_stays_open(tmp_path):
     """A leaked file keeps its disk space after removal and uses up a descriptor."""
-    SESSIONS.clear()
+    DISKS.clear()
     yield
     assert open_files(tmp_path) == []
-    left = [len(disk.handles) for disk in SESSIONS]
-    SESSIONS.clear()
+    left = [len(disk.handles) for disk in DISKS]
+    DISKS.clear()
     assert not any(left), f"files of the disks that are still open: {left}"
 
 

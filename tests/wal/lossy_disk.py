@@ -9,7 +9,7 @@ from itertools import count
 from pathlib import Path
 
 PAGE = 4096
-SESSIONS = []
+DISKS = []
 """The disks of the current test, which the fixture `no_file_stays_open` checks for open files."""
 
 
@@ -60,7 +60,7 @@ class LossyDisk:
     """
 
     def __init__(self, short_writes=None):
-        SESSIONS.append(self)
+        DISKS.append(self)
         self.files = {}  # name -> inode, as readers see it
         self.durable_files = {}
         self.unsynced_names = []  # directory operations since the last sync, each a function of a dict
@@ -68,6 +68,7 @@ class LossyDisk:
         self.writable = set()
         self._next_handle = count(3)  # several threads open files
         self.operations = 0
+        self.read_calls = self.sync_calls = 0
         self.fail_at = None
         self.fail_with = errno.EIO
         self.only = None  # the kind of operation that fails; None for any that modifies the disk
@@ -125,6 +126,7 @@ class LossyDisk:
         return 0
 
     def pread(self, handle, size, offset):
+        self.read_calls += 1
         return bytes(self.handles[handle].now[offset : offset + size])
 
     def pwrite(self, handle, data, offset):
@@ -149,6 +151,7 @@ class LossyDisk:
         inode.lost.difference_update(pages)
 
     def datasync(self, handle):
+        self.sync_calls += 1
         inode = self.handles[handle]
         try:
             self._count("sync")
@@ -179,8 +182,8 @@ class LossyDisk:
 
     def after_power_loss(self, rng):
         """The disk after a power loss. The RNG decides which unsynced data survives."""
-        if self in SESSIONS:  # the process is gone, and its open files with it
-            SESSIONS.remove(self)
+        if self in DISKS:  # the process is gone, and its open files with it
+            DISKS.remove(self)
         found = LossyDisk(self.short_writes)
         share = rng.choice([0.0, 0.3, 0.5, 0.9, 1.0])
         names = dict(self.durable_files)

@@ -25,23 +25,23 @@ from tests.wal.test_writer import entries
 class Log:
     """An idle writer whose thread has already opened a segment."""
 
-    def __init__(self, disk=None):
+    def __init__(self, disk=None, on_failure=None):
         self.disk = disk or LossyDisk()
         self.kernel = ManualSyncer(self.disk)
         self.results = []
-        self.writer = LogWriter(open_log(FOLDER, self.disk), files=self.disk, syncs=self.kernel)
+        self.writer = LogWriter(open_log(FOLDER, self.disk), files=self.disk, syncs=self.kernel, on_failure=on_failure)
         self.writer.start()
         self.append(1)
-        self.thread_rests()
+        self.wait_until_idle()
 
     def append(self, index, size=100):
         self.writer.append(entries(index, 1, size=size), lambda: self.results.append((index, threading.get_ident())))
 
-    def thread_rests(self):
+    def wait_until_idle(self):
         """Waits for the thread by queueing another command."""
-        rested = threading.Event()
-        self.writer._enqueue(([], rested.set))
-        assert rested.wait(60)
+        idle = threading.Event()
+        self.writer._enqueue(([], idle.set))
+        assert idle.wait(60)
         while self.writer._enqueued != self.writer._finished or self.writer._held or self.kernel.in_flight:
             if self.kernel.in_flight:
                 self.kernel.wait()
@@ -50,17 +50,17 @@ class Log:
 
     def slow_thread(self):
         """Makes the thread's syncs set the first event and wait for the second."""
-        started, goes_on = threading.Event(), threading.Event()
+        started, proceed = threading.Event(), threading.Event()
         datasync = self.disk.datasync
 
         def slow(handle):
             if threading.current_thread() is self.writer._thread:
                 started.set()
-                assert goes_on.wait(60)
+                assert proceed.wait(60)
             datasync(handle)
 
         self.disk.datasync = slow
-        return started, goes_on
+        return started, proceed
 
     def on_disk(self):
         found = open_log(FOLDER, LossyDisk.after_power_loss(self.disk, NeverKept()))
@@ -68,16 +68,16 @@ class Log:
 
 
 def test_new_segment_waits_for_async_sync():
-    log, rested = Log(), threading.Event()
+    log, idle = Log(), threading.Event()
     log.append(2)
     assert log.kernel.in_flight
     log.writer.roll()
-    log.writer._enqueue(([], rested.set))
-    assert rested.wait(60)
+    log.writer._enqueue(([], idle.set))
+    assert idle.wait(60)
     log.kernel.wait()
-    log.thread_rests()
+    log.wait_until_idle()
     log.append(3)
-    log.thread_rests()
+    log.wait_until_idle()
     assert (log.writer.failed, len(log.writer.segments), log.on_disk()) == (None, 2, 3)
     log.writer.close()
 
@@ -130,7 +130,7 @@ def test_thread_handles_long_group_and_followers_until_idle(size):
     log.append(2, size=size)
     assert log.kernel.in_flight is None
     log.append(3)
-    log.thread_rests()
+    log.wait_until_idle()
     assert [index for index, _ in log.results] == [1, 2, 3]
     assert log.results[1][1] != threading.get_ident()
     log.append(4)
@@ -142,17 +142,17 @@ def test_thread_handles_long_group_and_followers_until_idle(size):
 def test_short_appends_do_not_keep_thread_busy():
     """Otherwise a steady load would never return to asynchronous syncs."""
     log = Log()
-    thread_writes, goes_on = log.slow_thread()
+    thread_writes, proceed = log.slow_thread()
     log.append(2, size=SHORT_BYTES)
     assert thread_writes.wait(60)
     for index in (3, 4):
         log.append(index)
     log.append(5, size=SHORT_BYTES)  # nor may it overtake them
     log.append(6)
-    goes_on.set()
+    proceed.set()
     log.kernel.calls.get(timeout=60)()
     assert log.kernel.started == 0  # if one of the held items is long, the thread writes them all in order
-    log.thread_rests()
+    log.wait_until_idle()
     assert [index for index, _ in log.results] == [1, 2, 3, 4, 5, 6]
     log.append(7)
     assert log.kernel.started >= 1
@@ -162,12 +162,12 @@ def test_short_appends_do_not_keep_thread_busy():
 
 def test_held_appends_become_one_short_group():
     log = Log()
-    thread_writes, goes_on = log.slow_thread()
+    thread_writes, proceed = log.slow_thread()
     log.writer._enqueue((entries(2, 1), None))
     assert thread_writes.wait(60)
     for index in (3, 4, 5):
         log.append(index)
-    goes_on.set()
+    proceed.set()
     log.kernel.calls.get(timeout=60)()
     assert log.kernel.started == 1
     log.kernel.wait()
@@ -177,23 +177,23 @@ def test_held_appends_become_one_short_group():
 
 def test_long_group_is_queued_directly_while_thread_writes():
     log, written = Log(), threading.Event()
-    thread_writes, goes_on = log.slow_thread()
+    thread_writes, proceed = log.slow_thread()
     log.append(2, size=SHORT_BYTES)
     assert thread_writes.wait(60)
     log.writer.append(entries(3, 1, size=SHORT_BYTES), written.set)
-    goes_on.set()
+    proceed.set()
     assert written.wait(60)
     log.writer.close()
 
 
 def test_command_does_not_overtake_held_appends():
     log = Log()
-    thread_writes, goes_on = log.slow_thread()
+    thread_writes, proceed = log.slow_thread()
     log.append(2, size=SHORT_BYTES)
     assert thread_writes.wait(60)
     log.append(3)
     log.writer.roll()
-    goes_on.set()
+    proceed.set()
     log.writer.close()
     assert [segment.first_index for segment in log.writer.segments] == [1, 4]
 
@@ -201,41 +201,41 @@ def test_command_does_not_overtake_held_appends():
 def test_stale_idle_notification_is_ignored():
     """The event loop may receive it late."""
     log = Log()
-    thread_writes, goes_on = log.slow_thread()
+    thread_writes, proceed = log.slow_thread()
     log.append(2, size=SHORT_BYTES)
     assert thread_writes.wait(60)
     log.append(3)
-    goes_on.set()
-    thread_rests = log.kernel.calls.get(timeout=60)
-    thread_rests()
+    proceed.set()
+    wait_until_idle = log.kernel.calls.get(timeout=60)
+    wait_until_idle()
     log.append(4)
-    thread_rests()
+    wait_until_idle()
     assert (log.kernel.started, log.writer.failed) == (1, None)
     log.kernel.wait()
-    thread_rests()
+    wait_until_idle()
     assert (log.kernel.started, log.on_disk()) == (2, 4)
     log.writer.close()
 
 
 def test_append_racing_with_idle_thread_is_not_lost():
     log = Log()
-    thread_writes, goes_on = log.slow_thread()
+    thread_writes, proceed = log.slow_thread()
     log.append(2, size=SHORT_BYTES)
     assert thread_writes.wait(60)
 
     class HeldLate(list):
         def append(self, item):
-            goes_on.set()
-            assert looked.wait(60)
+            proceed.set()
+            assert checked.wait(60)
             super().append(item)
 
         def __bool__(self):
             is_held = len(self) > 0
             if threading.current_thread() is log.writer._thread:
-                looked.set()
+                checked.set()
             return is_held
 
-    looked, log.writer._held = threading.Event(), HeldLate()
+    checked, log.writer._held = threading.Event(), HeldLate()
     log.append(3)
     log.kernel.wait()
     assert [index for index, _ in log.results] == [1, 2, 3]
@@ -272,7 +272,7 @@ def test_rejected_async_sync_falls_back_to_thread():
     log.kernel.has_room = False
     log.append(2)
     log.append(3)
-    log.thread_rests()
+    log.wait_until_idle()
     assert [index for index, _ in log.results] == [1, 2, 3]
     assert log.on_disk() == 3
     log.writer.close()
@@ -286,7 +286,7 @@ def test_a_short_group_that_finds_no_space_waits_for_it_in_the_thread(monkeypatc
     log.writer.space._free_space = lambda: (requested.append(threading.get_ident()), setattr(log.disk, "fail_at", None))
     log.disk.fail_with, log.disk.only, log.disk.fail_at = errno.ENOSPC, "write", log.disk.operations + 1
     log.append(2)
-    log.thread_rests()
+    log.wait_until_idle()
     assert [index for index, _ in log.results] == [1, 2]
     assert len(requested) == 1 and requested[0] != threading.get_ident()
     assert (log.writer.failed, log.on_disk()) == (None, 2)
@@ -301,11 +301,11 @@ def test_truncate_roll_and_release_wait_for_sync():
     log.writer.roll()
     assert len(log.writer.segments) == 1
     log.kernel.wait()
-    log.thread_rests()
+    log.wait_until_idle()
     assert len(log.writer.segments) == 2
     assert [(r.log_index, r.raft_term) for r in log.writer.reader().read(1, 3, 1 << 20)] == [(1, 1), (2, 2)]
     log.writer.release_before(3)
-    log.thread_rests()
+    log.wait_until_idle()
     assert len(log.writer.segments) == 1
     log.writer.close()
 
@@ -321,11 +321,11 @@ def test_close_waits_for_sync_and_held_items():
 
 def test_close_while_thread_writes_loses_nothing():
     log = Log()
-    thread_writes, goes_on = log.slow_thread()
+    thread_writes, proceed = log.slow_thread()
     log.append(2, size=SHORT_BYTES)
     assert thread_writes.wait(60)
     log.append(3)
-    goes_on.set()
+    proceed.set()
     log.writer.close()
     assert [index for index, _ in log.results] == [1, 2, 3]
     assert open_log(FOLDER, log.disk).log_state.last_index == 3
@@ -333,8 +333,7 @@ def test_close_while_thread_writes_loses_nothing():
 
 def test_error_in_held_item_fails_log():
     failures = []
-    log = Log()
-    log.writer._on_failure = failures.append
+    log = Log(on_failure=failures.append)
     log.append(2)
     log.writer.append([Record(Kind.ENTRY, 1, -5)])
     log.kernel.wait()
@@ -347,8 +346,7 @@ def test_error_in_held_item_fails_log():
 
 def test_first_failure_is_reported_and_stops_writes():
     failures = []
-    log = Log()
-    log.writer._on_failure = failures.append
+    log = Log(on_failure=failures.append)
     log.writer.append(entries(2, 1), lambda: 1 / 0)
     log.append(3)
     log.disk.only, log.disk.fail_at = "write", log.disk.operations + 2  # the `synced` file, then the held items
@@ -512,8 +510,7 @@ def fake_aio_syncer(answer, monkeypatch):
 def test_any_aio_result_but_success_fails_log(answer, fragment, monkeypatch):
     syncs, poll = fake_aio_syncer(answer, monkeypatch)
     failures, results = [], []
-    log = Log()
-    log.writer._on_failure = failures.append
+    log = Log(on_failure=failures.append)
     log.writer._syncs = syncs
     log.writer.append(entries(2, 1), lambda: results.append(2))
     poll()
@@ -582,8 +579,7 @@ def test_missing_aio_falls_back_to_thread(tmp_path, monkeypatch):
 
 def test_failure_is_final_even_if_callback_raises(monkeypatch, caplog):
     syncs, poll = fake_aio_syncer(-errno.EIO, monkeypatch)
-    log = Log()
-    log.writer._on_failure = lambda error: 1 / 0
+    log = Log(on_failure=lambda error: 1 / 0)
     log.writer._syncs = syncs
     log.writer.append(entries(2, 1))
     log.writer.append(entries(3, 1))
@@ -595,14 +591,13 @@ def test_failure_is_final_even_if_callback_raises(monkeypatch, caplog):
 
 def test_error_while_resuming_held_items_fails_log():
     failures = []
-    log = Log()
-    thread_writes, goes_on = log.slow_thread()
-    log.writer._on_failure = failures.append
+    log = Log(on_failure=failures.append)
+    thread_writes, proceed = log.slow_thread()
     log.writer._enqueue((entries(2, 1), None))
     assert thread_writes.wait(60)
     log.append(3)
     log.kernel.begin = lambda handle, ended: 1 / 0
-    goes_on.set()
+    proceed.set()
     log.kernel.calls.get(timeout=60)()
     assert "division by zero" in str(failures[0])
     log.writer.close()

@@ -146,7 +146,7 @@ class CatalogReader:
 
     def _missing(self, databases: Iterable[Row], configs: Iterable[Row]) -> list[Row]:
         present = [*(database["name"] for database in databases), *(f"{row['db']}.{row['name']}" for row in configs)]
-        wanted = [str(name) for name in self._selection.wanted]
+        wanted = [str(name) for name in self._selection.names]
         return [{"name": name, "hint": did_you_mean(name, present)} for name in wanted if name not in present]
 
     def _check_source(self) -> None:
