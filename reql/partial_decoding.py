@@ -64,7 +64,7 @@ def _walk(raw: Any, variable: Any, found: set[str]) -> None:
     if (
         has_trait(term, NAMES_FIELDS)
         and arguments.__class__ is list
-        and _is_row(arguments[0], variable)
+        and is_row(arguments[0], variable)
         and len(raw) == 2
     ):
         names = arguments[1:]
@@ -77,7 +77,8 @@ def _walk(raw: Any, variable: Any, found: set[str]) -> None:
             _walk(value, variable, found)
 
 
-def _is_row(raw: Any, variable: Any) -> bool:
+def is_row(raw: Any, variable: Any) -> bool:
+    """Whether a raw term is the function's row: `r.row`, or the variable with this ID."""
     if raw.__class__ is not list or raw[0] not in _ROW:
         return False
     return bool(raw[0] == Term.IMPLICIT_VAR or raw[1][0] == variable)

@@ -1,4 +1,4 @@
-"""Changefeed buffers: a linked list of changes for each table or row (a channel), with each feed's position in it.
+"""Changefeed buffers: a linked list of changes for each selection of rows (a channel), with each feed's position.
 
 Invariant: a change is stored once, however many feeds have yet to read it, and only while one of them may still read
 it. Its serialized form is computed for the first reader and cached for the others.
@@ -10,7 +10,7 @@ it. Its serialized form is computed for the first reader and cached for the othe
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from typing import Any, Final, Protocol
 
 from rewinddb.model import datum as d
@@ -111,7 +111,7 @@ class ChangeLink:
 
 
 class FeedChannel:
-    """The changes of one table or row, and the feeds that subscribe to them.
+    """The changes of a table, a row or a route, and the feeds that subscribe to them.
 
     Attributes:
         bodies: Cached responses from some link to the tail, for other readers at the same position.
@@ -194,19 +194,19 @@ class Subscription:
         "limit",
         "on_half_full",
         "poll_source",
-        "row_key",
+        "selector",
         "source",
         "table_id",
         "wake",
     )
 
     def __init__(
-        self, hub: Hub, channel: FeedChannel, limit: int, table_id: int = 0, row_key: bytes | None = None
+        self, hub: Hub, channel: FeedChannel, limit: int, table_id: int = 0, selector: Hashable = None
     ) -> None:
         self._hub = hub
         self.channel = channel
         self.table_id = table_id
-        self.row_key = row_key  # None: all rows of the table
+        self.selector = selector  # see `hub.Selector`
         self.limit = limit
         self.at = channel.tail  # the last link that was read
         self._last: ChangeLink | None = None  # where the feed ends, once it has failed

@@ -1,7 +1,7 @@
 """The changefeed hub: dispatches applied changes to feeds and schedules the wakeups of their readers.
 
-Invariant: feeds receive changes in log order, and only after they are readable. The cost of applying a change does not
-depend on the number of feeds: decoding, transformations and serialization happen on demand, once for all readers.
+Invariant: feeds receive changes in log order, and only after they are readable. A change is appended only to the
+channels that it concerns (`routing`). Transformations and serialization happen on demand, once for all readers.
 
 A range feed subscribes and pins a view at the same instant. It reads its initial rows from that view and continues with
 the changes, so no change is missed or duplicated.
@@ -19,11 +19,12 @@ their clients have nothing else in flight.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Hashable, Iterable
 from typing import Any, Final
 
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.reql.feeds.channel import FeedChannel, RowChange, SharedChange, Subscription
+from rewinddb.reql.feeds.routing import KeySpace, Route, Router
 from rewinddb.reql.responses import IsBusy
 
 UNAVAILABLE: Final = "Changefeed aborted (unavailable)."
@@ -32,18 +33,50 @@ ROUND_S: Final = 0.002  # time slice for waking readers
 PAUSE_PER_READER_S: Final = 40e-6
 MAX_PAUSE_S: Final = 0.004
 
+Selector = bytes | Route | None
+"""The rows whose changes a feed receives: the row with this key, the rows of a route, or all rows."""
+
 
 class _TableChannels:
-    """The channels of one table: of all rows, and of single ones."""
+    """The channels of one table: of all rows, of single rows, and of routes."""
 
-    __slots__ = ("all_rows", "rows")
+    __slots__ = ("all_rows", "routers", "rows")
 
     def __init__(self) -> None:
         self.all_rows: FeedChannel | None = None
         self.rows: dict[bytes, FeedChannel] = {}
+        self.routers: dict[KeySpace, Router] = {}
+
+    @property
+    def is_empty(self) -> bool:
+        return self.all_rows is None and not self.rows and not self.routers
 
     def channels(self) -> list[FeedChannel]:
-        return [*self.rows.values()] if self.all_rows is None else [self.all_rows, *self.rows.values()]
+        routed = [channel for router in self.routers.values() for channel in router.channels.values()]
+        return [*([] if self.all_rows is None else [self.all_rows]), *self.rows.values(), *routed]
+
+    def channel(self, selector: Selector) -> FeedChannel:
+        """Returns the channel of a selector, creating it if necessary."""
+        if isinstance(selector, Route):
+            router = self.routers[selector.space] = self.routers.get(selector.space) or Router(selector)
+            return router.channel(selector)
+        if selector is None:
+            channel = self.all_rows = self.all_rows or FeedChannel()
+        else:
+            channel = self.rows[selector] = self.rows.get(selector) or FeedChannel()
+        return channel
+
+    def remove(self, selector: Hashable) -> None:
+        """Removes the channel of a selector."""
+        if isinstance(selector, Route):
+            router = self.routers[selector.space]
+            router.remove(selector)
+            if not router.channels:
+                del self.routers[selector.space]
+        elif isinstance(selector, bytes):
+            del self.rows[selector]
+        else:
+            self.all_rows = None
 
 
 class FeedHub:
@@ -91,17 +124,14 @@ class FeedHub:
 
     # -- for queries
 
-    def subscribe(self, table_id: int, limit: int, row_key: bytes | None = None) -> Subscription:
-        """A feed of a table's changes from now on, or of those of one of its rows."""
+    def subscribe(self, table_id: int, limit: int, selector: Selector = None) -> Subscription:
+        """Subscribes to the changes of a table's selected rows from now on."""
         table = self._tables.get(table_id)
         if table is None:
             self._tables[table_id] = table = _TableChannels()
             self._watch(table_id)
-        if row_key is None:
-            channel = table.all_rows = table.all_rows or FeedChannel()
-        else:
-            channel = table.rows[row_key] = table.rows.get(row_key) or FeedChannel()
-        feed = Subscription(self, channel, limit, table_id, row_key)
+        channel = table.channel(selector)
+        feed = Subscription(self, channel, limit, table_id, selector)
         channel.enter(feed)
         return feed
 
@@ -120,11 +150,8 @@ class FeedHub:
         table = self._tables.get(feed.table_id)
         if channel.feeds or table is None or channel is self._polled:
             return
-        if channel is table.all_rows:
-            table.all_rows = None
-        elif feed.row_key is not None and table.rows.get(feed.row_key) is channel:
-            del table.rows[feed.row_key]
-        if table.all_rows is None and not table.rows:
+        table.remove(feed.selector)
+        if table.is_empty:
             del self._tables[feed.table_id]
             self._unwatch(feed.table_id)
 
@@ -172,6 +199,9 @@ class FeedHub:
                     channel = table.rows.get(shared.key)
                     if channel is not None:
                         is_awaited |= self._publish(channel, [shared])
+            for router in table.routers.values():
+                for channel, routed in router.distribute(table_changes).items():
+                    is_awaited |= self._publish(channel, routed)
         if self._pause is not None and not self._is_check_scheduled:
             self._is_check_scheduled = True
             self._soon(self._end_pause_if_writers_wait)

@@ -4,16 +4,21 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.errors import Path, ReqlOpFailedError, ReqlQueryLogicError, ReqlResourceLimitError
+from rewinddb.model.key_splits import Range
 from rewinddb.model.keys import bound_key, key_range, prefix_range, primary_key_bytes
 from rewinddb.reql.env import Env
+from rewinddb.reql.equalities import Equalities
 from rewinddb.reql.feeds.channel import Subscription
+from rewinddb.reql.feeds.hub import Selector
 from rewinddb.reql.feeds.limit import LimitFeed, SliceOrder
 from rewinddb.reql.feeds.resume import check_retained, parse_position
+from rewinddb.reql.feeds.routing import Route, make_route
 from rewinddb.reql.feeds.row_feeds import PointFeed, RangeFeed
 from rewinddb.reql.feeds.streams import FeedOptions, FeedStream, PolledFeed, apply_to_row
 from rewinddb.reql.geo.lookups import IntersectingRows
@@ -32,6 +37,7 @@ from rewinddb.reql.stored_tables import (
     TableScan,
 )
 from rewinddb.reql.terms.http import HttpPages
+from rewinddb.reql.terms.sequences import Filter
 from rewinddb.reql.terms.slices import SliceStream
 from rewinddb.reql.terms.union import FeedUnion, UnionStream
 from rewinddb.reql.traits import RETURNS_ROWS
@@ -217,12 +223,12 @@ def _range_feed(env: Env, stream: Any, options: FeedOptions) -> FeedStream:
     source: StoredTable = stream.source
     _prepare(env, source)
     check_resumption(env, options)
-    feed = _subscribe(env, source, options)
+    feed = _subscribe(env, source, options, route_of(stream, operations))
     # No yield between subscribing and taking the view, so the view holds exactly what the feed will not report.
     view = env.data.view() if options.include_initial else None
     initial = stream if view is not None else None
-    # Index feeds are not shared: the index may be redefined before the next query.
-    projection = env.projection if isinstance(stream, (TableScan, PrimaryKeyLookup)) else None
+    # An index may be redefined before the next query. Routes include its ID, so those feeds use another channel.
+    projection = None if isinstance(stream, IntersectingRows) else env.projection
     return RangeFeed(
         env,
         feed,
@@ -235,16 +241,39 @@ def _range_feed(env: Env, stream: Any, options: FeedOptions) -> FeedStream:
     )
 
 
+def route_of(stream: Any, operations: list[Any]) -> Route | None:
+    """Returns the route of a feed on a stored stream, or None if any change of the table may concern it."""
+    equalities: Equalities = {}
+    for operation in operations:
+        if not isinstance(operation, Filter):
+            break
+        equalities |= operation.equalities()
+    if isinstance(stream, (IndexScan, IndexLookup)):
+        compile_index = partial(index_function, stream.source.table, stream.index)
+        return make_route(equalities, _key_ranges(stream), stream.index.index_id, compile_index)
+    if isinstance(stream, PrimaryKeyLookup) or (isinstance(stream, TableScan) and stream.part.bounded):
+        return make_route(equalities, _key_ranges(stream))
+    return make_route(equalities, [key_range(d.MINVAL, d.MAXVAL)]) if equalities else None
+
+
+def _key_ranges(stream: TableScan | IndexScan | PrimaryKeyLookup | IndexLookup) -> list[Range]:
+    """Returns the ranges that a stream reads from its index. A key that is given twice has two."""
+    is_primary = isinstance(stream, (TableScan, PrimaryKeyLookup))
+    if isinstance(stream, (PrimaryKeyLookup, IndexLookup)):
+        return [prefix_range(bound_key(key, is_primary)) for key in stream.keys]
+    part = stream.part
+    return [key_range(part.low, part.high, part.low_open, part.high_open, is_primary)]
+
+
 def _copies(stream: Any) -> Callable[[bytes, bytes | None], int] | None:
     """Returns a function that counts how often the stream contains a row (encoded key, JSON text).
 
     None means that it contains every row once.
     """
     if isinstance(stream, TableScan):
-        part = stream.part
-        if not part.bounded:
+        if not stream.part.bounded:
             return None
-        low, high = key_range(part.low, part.high, part.low_open, part.high_open, primary=True)
+        [(low, high)] = _key_ranges(stream)
         return lambda key, text: low <= key < high
     if isinstance(stream, PrimaryKeyLookup):
         key_counts = Counter(primary_key_bytes(key) for key in stream.keys)
@@ -254,11 +283,7 @@ def _copies(stream: Any) -> Callable[[bytes, bytes | None], int] | None:
         return lambda key, text: 0 if text is None else copies_of(d.loads(text))
     function = index_function(stream.source.table, stream.index)
     decode = function.decoder(function.fields)
-    if isinstance(stream, IndexLookup):
-        ranges = [prefix_range(bound_key(key, primary=False)) for key in stream.keys]
-    else:
-        part = stream.part
-        ranges = [key_range(part.low, part.high, part.low_open, part.high_open)]
+    ranges = _key_ranges(stream)
 
     def copies(key: bytes, text: bytes | None) -> int:
         if text is None:
@@ -286,7 +311,7 @@ def _limit_feed(env: Env, stream: Any, operations: list[Any], count: int, option
     _reject_positions(options)
     source: StoredTable = stream.source
     _prepare(env, source)
-    feed = _subscribe(env, source, options)
+    feed = _subscribe(env, source, options, route_of(stream, operations))
     return LimitFeed(env, feed, options, SliceOrder(stream, operations, count), env.projection)
 
 
@@ -301,9 +326,9 @@ def _prepare(env: Env, source: StoredTable) -> None:
     source.prepare_read(env)
 
 
-def _subscribe(env: Env, source: StoredTable, options: FeedOptions, key: bytes | None = None) -> Subscription:
-    """Subscribes to a stored table or one of its rows. The feed fails if its user loses read permission."""
-    feed: Subscription = env.world.feeds.subscribe(source.table.table_id, options.queue_size, key)
+def _subscribe(env: Env, source: StoredTable, options: FeedOptions, selector: Selector) -> Subscription:
+    """Subscribes to rows of a stored table. The feed fails if its user loses read permission."""
+    feed: Subscription = env.world.feeds.subscribe(source.table.table_id, options.queue_size, selector)
     permissions = env.permissions
     if permissions is not None:
         feed.guard = lambda: permissions.require("read", source.table.database, source.uuid)

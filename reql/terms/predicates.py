@@ -12,6 +12,7 @@ from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.errors import Path, ReqlEmptyUserError, ReqlError, ReqlNonExistenceError
 from rewinddb.model.index_function import Fields
+from rewinddb.reql.equalities import Equalities, function_equalities, pattern_equalities
 from rewinddb.reql.partial_decoding import fields_read
 from rewinddb.reql.row_code import USE_FALLBACK
 from rewinddb.reql.values import DATUM_TYPES, Func, NativeFunc, yielding_rows
@@ -87,6 +88,12 @@ class Predicate:
             body = self.func.raw[1][1]
             return read | body.keys() if body.__class__ is dict else None
         return read
+
+    def equalities(self) -> Equalities:
+        """Returns field values that every matching row has."""
+        if self._default is not None:
+            return {}  # a row that lacks the field may match
+        return pattern_equalities(self._pattern) if self.func.matches_object else function_equalities(self.func)
 
     def holds(self, row: Any) -> bool:
         """Whether it holds for one row."""

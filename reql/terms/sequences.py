@@ -12,6 +12,7 @@ from rewinddb.model.index_function import Fields
 from rewinddb.reql.chunk_size import ChunkSize
 from rewinddb.reql.compiler import Compiler
 from rewinddb.reql.env import Env
+from rewinddb.reql.equalities import Equalities
 from rewinddb.reql.ids import Term
 from rewinddb.reql.literals import is_func
 from rewinddb.reql.nodes import Node, combined_determinism, convert_at_path, convert_value, producer_path
@@ -224,6 +225,10 @@ class Filter(Operation):
         if self.default is None or self._predicate.keeps_missing:
             return self._predicate.reads()
         return None  # an error from the default prints the whole row
+
+    def equalities(self) -> Equalities:
+        """Returns field values that every row that passes has."""
+        return self._predicate.equalities()
 
 
 @special(
