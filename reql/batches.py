@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlQueryLogicError
-from rewinddb.reql.chunk_size import FULL_CHUNKS
+from rewinddb.reql.chunk_size import FULL_CHUNKS, fitting_rows
 from rewinddb.reql.env import NO_ENV, Env
 from rewinddb.reql.row_sources import Stream
 from rewinddb.reql.values import as_integer, as_number
@@ -72,6 +72,21 @@ def batch_limits(env: Env) -> BatchLimits:
     return BatchLimits(env, env.options) if env.options else _DEFAULTS
 
 
+def split_batch(
+    items: list[bytes], size: int, min_rows: int, max_rows: int, max_bytes: int
+) -> tuple[list[bytes], list[bytes]]:
+    """Splits rows of `size` bytes in total into one response and the rest.
+
+    As in RethinkDB, a response ends with the row that reaches `max_bytes`, but not before it has `min_rows`.
+    """
+    count = len(items)
+    if count > max_rows:
+        count, size = max_rows, sum(map(len, items[:max_rows]))
+    while count > min_rows and (size := size - len(items[count - 1])) >= max_bytes:
+        count -= 1
+    return (items, []) if count == len(items) else (items[:count], items[count:])
+
+
 class ResponseBatch:
     """The rows of one response, as JSON texts; a `StreamConsumer`. `items` are left over from the previous batch."""
 
@@ -117,20 +132,25 @@ class ResponseBatch:
                 self._is_read = True
                 return
             items += texts
+            size = sum(map(len, texts))
+            self._size += size
             if stream.is_over():
                 return
-            self._size += sum(map(len, texts))
             if stream.ends_batch and len(items) >= min_rows:
                 self._ended_early = True
                 return
             after_s = now_s()
             if stream.chunk_size is not FULL_CHUNKS:
-                stream.chunk_size.adapt(after_s - step_s, max_seconds)
+                stream.chunk_size.adapt(after_s - step_s, max_seconds, fitting_rows(len(texts), size))
             if items and self._is_expired(after_s):
                 self._ended_early = True
                 return
             env.fibers.maybe_yield()
             step_s = after_s if stream.chunk_size is FULL_CHUNKS else now_s()
+
+    def split(self) -> tuple[list[bytes], list[bytes]]:
+        """Returns the rows of the response, and those that are left for the next one."""
+        return split_batch(self.items, self._size, self._min_rows, *self._limits[:2])
 
     def is_last(self, stream: Stream) -> bool:
         """Whether this is known to be the last batch. A scan may have stopped early."""

@@ -1,7 +1,7 @@
-"""Adapts a stream's chunk size, so that a response batch meets its time limit.
+"""Adapts a stream's chunk size, so that a response batch meets its time limit and a chunk of large rows stays small.
 
 Queries whose terms may be slow for a single row start with one row per chunk. All others start with full chunks, and
-shrink them if they take too long.
+shrink them if they take too long. The size of the next rows is estimated from the last ones.
 """
 
 from __future__ import annotations
@@ -13,9 +13,15 @@ from rewinddb.reql.registry import has_trait
 from rewinddb.reql.traits import FINDS_ROWS, MAY_BE_SLOW
 
 MAX_ROWS: Final = 256  # see `stream_base.MAX_CHUNK`
+MAX_BYTES: Final = 1 << 20  # target size of a chunk's rows
 FIRST_ROWS: Final = 16  # the first chunk size of most streams
 CHUNKS_PER_BATCH: Final = 16  # target number of chunks per batch time limit
 GROWTH: Final = 4
+
+
+def fitting_rows(count: int, size: int) -> int:
+    """Returns how many rows a chunk may have, given that the last `count` rows had `size` bytes."""
+    return MAX_ROWS if size * MAX_ROWS <= count * MAX_BYTES else max(1, count * MAX_BYTES // size)
 
 
 class ChunkSize:
@@ -27,13 +33,13 @@ class ChunkSize:
         self.rows = rows
         self._row_s = 0.0  # recent time per row
 
-    def adapt(self, took_s: float, response_s: float) -> None:
-        """Adjusts the size after a chunk took `took_s`. `response_s` is the batch time limit."""
+    def adapt(self, took_s: float, response_s: float, max_rows: int = MAX_ROWS) -> None:
+        """Adjusts the size, up to `max_rows`, after a chunk took `took_s`. `response_s` is the batch time limit."""
         target_s = response_s / CHUNKS_PER_BATCH
         rows = self.rows if took_s <= target_s else min(self.rows, FIRST_ROWS)  # the chunk may have been smaller
         self._row_s = row_s = max(took_s / rows, self._row_s / 2)
         fitting = MAX_ROWS if row_s * MAX_ROWS <= target_s else max(1, int(target_s / row_s))
-        self.rows = min(fitting, self.rows * GROWTH)
+        self.rows = min(fitting, self.rows * GROWTH, max_rows)
 
 
 FULL_CHUNKS: Final = ChunkSize()  # for consumers without a time limit; never adapted

@@ -117,11 +117,10 @@ class StreamCursor:
         CHECK_JSON_SIZE.set(env.checks_text_size)
         batch = ResponseBatch(self._left, self._limits.min_rows, limits, env.world.seconds)
         read_all(env, stream, batch)
-        items, max_rows = batch.items, limits[0]
-        if len(items) <= max_rows and batch.is_last(stream):
+        items, self._left = batch.split()
+        if not self._left and batch.is_last(stream):
             return Response(SEQUENCE, items, stream.notes())
-        self._left = items[max_rows:]
-        return Response(PARTIAL, items[:max_rows], stream.notes(), cursor=self)
+        return Response(PARTIAL, items, stream.notes(), cursor=self)
 
 
 class CompiledQuery:

@@ -54,8 +54,14 @@ class StoredTable:
     def get_many(self, env: Env, keys: Sequence[Any]) -> list[bytes | None]:
         encoded = [primary_key_bytes(key) for key in keys]
         self.prepare_read(env)
-        self.traffic.read += len(encoded)
-        rows: list[bytes | None] = env.data.get_many(self.table.table_id, encoded)
+        return self.read_rows(env, encoded)
+
+    def read_rows(self, env: Env, keys: list[bytes]) -> list[bytes | None]:
+        """Reads and counts the rows of encoded keys. The read must be prepared."""
+        rows: list[bytes | None] = env.data.get_many(self.table.table_id, keys)
+        found = list(filter(None, rows))
+        self.traffic.add_chunk(found)
+        self.traffic.read += len(keys) - len(found)
         return rows
 
     def count(self, env: Env) -> int:
@@ -187,7 +193,6 @@ class RangeScan(Stream):
 
     def _advance(self, count: int, last: bytes) -> None:
         """Advances past `count` rows, the last of which had the key `last`."""
-        self.source.traffic.read += count
         limit = self._limit
         if count < limit:
             self._done = True
@@ -223,8 +228,10 @@ class TableScan(RangeScan):
     def source_texts(self, env: Env) -> list[bytes] | None:
         if not self._may_read(env):
             return None
-        table_id = self.source.table.table_id
+        table_id, traffic = self.source.table.table_id, self.source.traffic
+        self._limit = min(self._limit, traffic.chunk_rows)
         rows, last = env.data.scan_rows(table_id, self._low, self._high, self._limit, self.is_reverse)
+        traffic.add_chunk(rows)
         self._advance(len(rows), last)
         return rows
 
@@ -253,6 +260,7 @@ class IndexScan(RangeScan):
         index_keys, keys = env.data.scan_index_chunk(
             self.index.index_id, self._low, self._high, self._limit, self.is_reverse
         )
+        self.source.traffic.read += len(keys)
         self._advance(len(keys), index_keys[-1] if index_keys else b"")
         return index_keys, keys
 
@@ -263,9 +271,12 @@ class IndexScan(RangeScan):
     def source_texts(self, env: Env) -> list[bytes] | None:
         if not self._may_read(env):
             return None
+        traffic = self.source.traffic
+        self._limit = min(self._limit, traffic.chunk_rows)
         rows, count, last = env.data.scan_index_rows(
             self.index.index_id, self.source.table.table_id, self._low, self._high, self._limit, self.is_reverse
         )
+        traffic.add_chunk(rows)
         self._advance(count, last)
         return rows
 
@@ -295,11 +306,9 @@ class PrimaryKeyLookup(Stream):
         if at >= len(self._encoded):
             return None
         self.source.prepare_read(env)
-        keys = self._encoded[at : at + self.chunk_size.rows]
+        keys = self._encoded[at : at + min(self.chunk_size.rows, self.source.traffic.chunk_rows)]
         self._at = at + len(keys)
-        self.source.traffic.read += len(keys)
-        rows = env.data.get_many(self.source.table.table_id, keys)
-        return [row for row in rows if row is not None]
+        return list(filter(None, self.source.read_rows(env, keys)))
 
     def is_over(self) -> bool:
         return self._at >= len(self._encoded) and not self._expanding
@@ -373,22 +382,23 @@ class IndexLookup(Stream):
         source.prepare_read(env)
         table_id, index_id = source.table.table_id, self.index.index_id
         rows: list[bytes] = []
-        target_rows = min(self._target_rows, self.chunk_size.rows)
+        max_rows = min(self.chunk_size.rows, source.traffic.chunk_rows)
+        target_rows = min(self._target_rows, max_rows)
         for _ in range(RANGES_PER_YIELD):
             if not self._low:
                 if not self._ranges:
                     break
                 self._low, self._high = self._ranges.pop()
                 self._limit = target_rows
-            limit = min(self._limit, self.chunk_size.rows)
-            more, count, last = env.data.scan_index_rows(index_id, table_id, self._low, self._high, limit)
-            source.traffic.read += count
+            limit = min(self._limit, max_rows)
+            more, _, last = env.data.scan_index_rows(index_id, table_id, self._low, self._high, limit)
             rows += more
             self._low = last and last + b"\x00"
             if last:
                 self._limit = min(limit * 4, MAX_CHUNK)
             if len(rows) >= target_rows:
                 break
+        source.traffic.add_chunk(rows)
         return rows
 
     def source_count(self, env: Env) -> int | None:

@@ -13,7 +13,7 @@ from __future__ import annotations
 from typing import Any
 
 from rewinddb.model.json_size import CHECK_JSON_SIZE
-from rewinddb.reql.batches import batch_limits
+from rewinddb.reql.batches import batch_limits, split_batch
 from rewinddb.reql.env import Env
 from rewinddb.reql.feeds.limit import LimitFeed
 from rewinddb.reql.feeds.row_feeds import RowChangeFeed
@@ -114,12 +114,12 @@ class FeedCursor:
             env.fibers.maybe_yield()
             if not texts and not any(feed.is_ready for feed in env.feeds):
                 break
-        self._left = items[max_rows:]
         self._was_full = len(items) >= max_rows or size >= max_bytes
+        items, self._left = split_batch(items, size, 1, max_rows, max_bytes)
         now_s = env.world.now_s()
         for feed in env.feeds:
             feed.last_sent_s = now_s
-        return Response(PARTIAL, items[:max_rows], self._notes(), cursor=self)
+        return Response(PARTIAL, items, self._notes(), cursor=self)
 
     def _wait(self, began_s: float) -> bool:
         """Waits until a feed has changes and the squash interval is over. False means: send an empty batch."""

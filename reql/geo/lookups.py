@@ -18,7 +18,7 @@ from rewinddb.reql.geo import geodesy, shapes
 from rewinddb.reql.geo import geometry as geo
 from rewinddb.reql.geo.index import KeyRange, is_single_cell, ranges_of, shapes_of
 from rewinddb.reql.index_functions import compile_function, index_values
-from rewinddb.reql.row_sources import MAX_CHUNK, Rows, Stream
+from rewinddb.reql.row_sources import Rows, Stream
 from rewinddb.reql.stored_tables import StoredTable
 
 FIRST_RADIUS: Final = 10.0 / 6378137.0  # of get_nearest, in equatorial radii: 10 m on Earth
@@ -55,11 +55,11 @@ class _Candidates:
         for low, high in ranges:
             while True:
                 self._source.prepare_read(env)
-                entries, keys = env.data.scan_index_chunk(self._index_id, low, high, MAX_CHUNK)
+                limit = self._source.traffic.chunk_rows
+                entries, keys = env.data.scan_index_chunk(self._index_id, low, high, limit)
                 fresh = self._fresh(entries, keys)
-                rows = env.data.get_many(self._source.table.table_id, fresh) if fresh else []
-                yield [row for row in rows if row is not None]
-                if len(entries) < MAX_CHUNK:
+                yield list(filter(None, self._source.read_rows(env, fresh))) if fresh else []
+                if len(entries) < limit:
                     break
                 low = entries[-1] + b"\x00"
 

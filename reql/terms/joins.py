@@ -275,8 +275,10 @@ class EqJoin(Stream):
         rows = self._waiting or more(env)
         if rows is None:
             return None
-        self._waiting = rows[JOIN_CHUNK_ROWS:]
-        return rows[:JOIN_CHUNK_ROWS]
+        source = self._table.source
+        count = min(JOIN_CHUNK_ROWS, source.traffic.chunk_rows) if isinstance(source, StoredTable) else JOIN_CHUNK_ROWS
+        self._waiting = rows[count:]
+        return rows[:count]
 
     def _keys_in(self, lefts: list[bytes]) -> list[Any]:
         """Returns the join key of each row, decoding only the fields that it needs."""
