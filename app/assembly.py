@@ -37,12 +37,11 @@ from rewinddb.consensus.core import SoftState
 from rewinddb.consensus.flush_policy import FlushPolicy
 from rewinddb.consensus.node import Node, NodeListeners
 from rewinddb.consensus.ports import StateMachine, Transport
-from rewinddb.migration.cutover.wiring import CutoverComponents
-from rewinddb.migration.replication.issues import share_replication_issues
+from rewinddb.migration.cutover.service import CutoverService
+from rewinddb.migration.replication.documents import REPLICATED_TABLES, SOURCES
 from rewinddb.migration.replication.logins import SourceLogins
 from rewinddb.migration.replication.ownership import OWNERSHIP
-from rewinddb.migration.replication.schema import REPLICATED_TABLES, SOURCES
-from rewinddb.migration.replication.wiring import wire_replication
+from rewinddb.migration.replication.service import create_replication
 from rewinddb.model.effect import Effect, Kind, encode
 from rewinddb.model.issue import Issue
 from rewinddb.os_calls import monotonic_seconds
@@ -426,41 +425,13 @@ class Assembly:
         )
         context.system_tables.add(branches_table(self.branches, context))
 
-        self.replication = wire_replication(
-            self.settings.sources,
-            self.replica,
-            self.machine.store.scan_chunk,
-            self.fibers,
-            self.backups,
-            self.system_tables,
-            lambda: [server.server_id for server in self.system_tables.all_servers(self.machine.catalog)],
-            lambda: self.cutover.service.replaced(),
-        )
-        self.cutover: CutoverComponents = CutoverComponents(
-            self.settings.driver.upstream,
-            self.clients,
-            self.replica,
-            self.fibers,
-            context.cluster,
-            self.backups,
-            self.replication,
-            self.system_tables,
-            self.timers,
-            self.log_time.now_ms,
-            lambda: self.node.applied_index,
-        )
-        context.issues.add(
-            share_replication_issues(
-                lambda: [*self.replication.rows(), *self.cutover.service.replaced()],
-                context.cluster,
-                context.shared_status,
-            )
-        )
+        self.replication = create_replication(context)
+        self.cutover = CutoverService(context, backups=self.backups, replication=self.replication)
 
         self.jobs_table = self._add_monitoring(context)
         self._tick_alerts = start_alerting(context)
 
-        self.log_retention.needs += [self.backups.keep_from, self.cutover.service.write_back.keep_from]
+        self.log_retention.needs += [self.backups.keep_from, self.cutover.reverse_replication.keep_from]
         self.log_time.connect(
             self.node,
             self.machine.catalog.documents,
@@ -502,7 +473,7 @@ class Assembly:
             self.context.shared_status.tick,
             self.replication.tick,
             self._tick_alerts,
-            self.cutover.service.tick,
+            self.cutover.tick,
             self.time_travel.tick,
             self.branches.tick,
             self.feeds.poll,
@@ -517,7 +488,7 @@ class Assembly:
         tls = load_certificate(driver.tls.certificate_file, driver.tls.key_file, driver.tls.ca_file)
         hand_off = None if self.readers is None else self.readers.hand_off
         return DriverListener(
-            self.cutover.connection,
+            self.cutover.new_connection,
             self.reactor,
             driver.address,
             driver.port,
@@ -590,11 +561,11 @@ class Assembly:
 
     def _document_changed(self, collection: str) -> None:
         """Called after a system document in `collection` was written or deleted."""
-        if collection == REPLICATED_TABLES:
+        if collection == REPLICATED_TABLES.name:
             self.replication.protect()
-        elif collection == SOURCES:
+        elif collection == SOURCES.name:
             self.reactor.callLater(0, self.replication.sources_changed)
-        elif collection == OWNERSHIP:
+        elif collection == OWNERSHIP.name:
             self.replication.protect()
             self.timers.callLater(0, self.cutover.client_hold.sync)
 

@@ -206,7 +206,7 @@ class Lifecycle:
 
     def _stop_tasks(self) -> None:
         server = self._server
-        server.cutover.service.stop()
+        server.cutover.stop()
         server.replication.stop()
         server.backups.stop()
         server.checkpoints.stop()

@@ -93,9 +93,8 @@ def kill_at(order: Path) -> None:
     """Kills processes at the cutover phase or `ownership` state named in the file `order`, which is then deleted."""
     import psutil
 
-    from rewinddb.migration.cutover.steps import CutoverContext
+    from rewinddb.migration.cutover.steps import CutoverContext, Handover
     from rewinddb.migration.replication.ownership import ownership
-    from rewinddb.server.jobs.untyped_queue import Job
 
     def kill(here: Any) -> None:
         if not order.exists():
@@ -108,18 +107,18 @@ def kill_at(order: Path) -> None:
         for pid in children or [os.getpid() if victim == "server" else int(victim)]:
             os.kill(pid, signal.SIGKILL)
 
-    update, change = Job.update, CutoverContext.change
+    set_phase, change = Handover.set_phase, CutoverContext.change
 
-    def updated(job: Job, **fields: Any) -> None:
-        update(job, **fields)
-        kill(fields.get("phase"))
+    def phase_set(handover: Handover, phase: str) -> None:
+        set_phase(handover, phase)
+        kill(phase)
 
     def changed(ports: CutoverContext, make: Callable[..., Any]) -> None:
         change(ports, make)
         document = ownership(ports.data.catalog)
-        kill(None if document is None else document["state"])
+        kill(None if document is None else document.state)
 
-    Job.update = updated  # type: ignore[method-assign]
+    Handover.set_phase = phase_set  # type: ignore[method-assign]
     CutoverContext.change = changed  # type: ignore[method-assign]
 
 

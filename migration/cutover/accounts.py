@@ -1,4 +1,4 @@
-"""The users of this cluster after a cutover: whoever the source refused is still refused. Pure.
+"""The users of this cluster after a cutover: whoever the source refused is still refused. No I/O.
 
 Replicated users get exactly the source's grants. Since this cluster has tables that the source lacks, such as its own
 system tables, a grant on a database or on everything is complemented by denials on those.
@@ -7,29 +7,21 @@ system tables, a grant on a database or on everything is complemented by denials
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from rewinddb.migration.cutover.inventory import SHARED_SYSTEM_NAMES, scope_names
 from rewinddb.migration.cutover.worker.inventory import EVERYTHING, Grants, Inventory, is_granted
-from rewinddb.migration.replication.schema import REPLICATED_USERS
+from rewinddb.migration.cutover.worker.messages import SourceAdmin
+from rewinddb.migration.replication.documents import REPLICATED_USERS
 from rewinddb.migration.replication.users import locked_user
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.proxy.auth import LOCKED, Credential, make_credential
 from rewinddb.reql.permissions import ADMIN, LOCAL, SYSTEM_DB, USERS
-from rewinddb.server.jobs.documents import delete_effect, put_effect
+from rewinddb.server.jobs.documents import Row, delete_effect, put_effect
 from rewinddb.server.system_tables.table import system_table_uuid
 
 COPIED_SALT: Final = "copied_salt"  # in the document of `admin`: the salt of a password that a cutover has set
-
-Row = dict[str, Any]
-
-
-class SourceAdmin(NamedTuple):
-    """The user `admin` at the source. `password` is None unless replication logs in as `admin`."""
-
-    salt: str
-    password: str | None
 
 
 class Accounts(NamedTuple):
@@ -55,12 +47,12 @@ def accounts_after_cutover(
     catalog: Catalog, source: Inventory, admin: SourceAdmin, system_tables: Iterable[str]
 ) -> Accounts:
     """`system_tables` are the names of all local system tables."""
-    present, followed = catalog.documents(USERS), catalog.documents(REPLICATED_USERS)
+    present, replicated_before = catalog.documents(USERS), REPLICATED_USERS.all(catalog)
     names = {**scope_names(catalog), **{system_table_uuid(name): f"{SYSTEM_DB}.{name}" for name in system_tables}}
     shared = {*source.tables, *SHARED_SYSTEM_NAMES.values()}
     local_tables = {uuid: name for uuid, name in names.items() if "." in name and name not in shared}
     uuids = {name: uuid for uuid, name in names.items()}
-    documents = {name: user for name, user in present.items() if name not in followed}
+    documents = {name: user for name, user in present.items() if name not in replicated_before}
     replicated = sorted(source.users.keys() - documents.keys())
     for name in replicated:
         permissions = _permissions(source.users[name].grants, uuids, local_tables)

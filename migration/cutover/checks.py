@@ -1,32 +1,46 @@
-"""The preconditions of a cutover other than equal data (`differences`), each with its remedy. Pure.
+"""The preconditions of a cutover other than equal data (see `differences`), each with its remedy. No I/O.
 
-What is unknown counts as a problem.
+An unknown state counts as a problem.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from rewinddb.backup.service.summary import BackupSummary
 from rewinddb.migration.cutover.worker.inventory import EVERYTHING, Inventory, is_granted
+from rewinddb.migration.cutover.worker.messages import SurveyResult
 from rewinddb.migration.replication.logins import delegated_users
-from rewinddb.migration.replication.schema import REPLICATED_TABLES
-from rewinddb.migration.replication.service import IN_SYNC
+from rewinddb.migration.replication.status import IN_SYNC, SourceStatus
 from rewinddb.migration.replication.worker.address import parse_address
 from rewinddb.model.catalog import Catalog
 from rewinddb.reql.permissions import ADMIN, LOCAL, SYSTEM_DB
+from rewinddb.server.cluster import members
+from rewinddb.server.jobs.documents import Document
 
 DAY_S: Final = 86_400
 MAX_LISTED_NAMES: Final = 10
 WRITTEN_SYSTEM_TABLES: Final = ("db_config", "table_config", "users", "permissions")
+SET_PASSWORD: Final = 'Set one for each: r.db("rethinkdb").table("users").get(NAME).update({password: "..."}).'
 
-Row = dict[str, Any]
+
+class ProblemRow(Document, frozen=True, kw_only=True):
+    """A problem as the row of a job shows it."""
+
+    fatal: bool
+    message: str
+    remedy: str
 
 
 class Problem(NamedTuple):
-    """is_fatal: it cannot be accepted. is_transient: it may pass by itself within seconds. key: identifies it where
-    the message does not."""
+    """A reason not to change the owner.
+
+    Attributes:
+        is_fatal: It cannot be accepted.
+        is_transient: It may pass by itself within seconds.
+        key: Identifies it if the message can vary.
+    """
 
     is_fatal: bool
     message: str
@@ -39,52 +53,54 @@ class Problem(NamedTuple):
         """Equal for a problem that is found again."""
         return self.key or self.message
 
-    def as_plain(self) -> Row:
-        return {"fatal": self.is_fatal, "message": self.message, "remedy": self.remedy}
+    def as_row(self) -> ProblemRow:
+        return ProblemRow(fatal=self.is_fatal, message=self.message, remedy=self.remedy)
+
+
+NO_PROXY: Final = Problem(
+    False,
+    "This cluster is not a proxy for the source, so no clients will be switched over.",
+    "Set `driver.upstream.servers` and point the clients here first; otherwise their writes will fail.",
+)
 
 
 def blocking_message(problems: Iterable[Problem], are_accepted: bool) -> str:
-    """Why a cut-over is not begun; "" if it may be. are_accepted: those that are not fatal."""
-    telling = [problem for problem in problems if problem.is_fatal or not are_accepted]
-    return " ".join(f"{problem.message} {problem.remedy}" for problem in telling)
+    """Returns why a job must not proceed, or "". `are_accepted` applies to the problems that are not fatal."""
+    return " ".join(f"{one.message} {one.remedy}" for one in problems if one.is_fatal or not are_accepted)
 
 
-def replication_problems(source: Row, now_s: float) -> Iterator[Problem]:
-    """Of the copy. source: its row in `sources`."""
-    late = [table["table"] for table in source["tables"] if table["state"] != IN_SYNC]
-    if late or not source["tables"]:
+def replication_problems(source: SourceStatus, now_s: float) -> Iterator[Problem]:
+    lagging = [table.table for table in source.tables if table.state != IN_SYNC]
+    if lagging or not source.tables:
         yield Problem(
             True,
-            f"Not in step: {format_names(late)}." if late else "No table is in step.",
-            "Wait until `rewinddb follow --status` says that every table is; it says what is in the way.",
+            f"These tables are not in sync: {format_names(lagging)}." if lagging else "No table is in sync.",
+            "Wait until `rewinddb replicate --status` shows every table in sync; it also shows their errors.",
         )
-    for table in source["tables"]:
-        if table["state"] == IN_SYNC and table["error"]:
-            yield Problem(True, f"{table['table']} is not as at the source: {table['error']}", "Change it there.")
-    if source["users_error"]:
+    for table in source.tables:
+        if table.state == IN_SYNC and table.error:
+            yield Problem(True, f"{table.table} differs from the source: {table.error}", "Change it there.")
+    if source.users_error:
         yield Problem(
             True,
-            f"Users and permissions are not copied: {source['users_error']}",
-            "Let the user of the source's address read `users` and `permissions` there.",
+            f"Users and permissions are not replicated: {source.users_error}",
+            "Allow the user in the source's URL to read `users` and `permissions` there.",
         )
-    old = [table["table"] for table in source["tables"] if not _was_compared(table, now_s)]
-    if old:
+    unverified = [
+        table.table
+        for table in source.tables
+        if (last := table.compared) is None or last.different or now_s - last.time.epoch_time >= DAY_S
+    ]
+    if unverified:
         yield Problem(
             True,
-            f"Not found equal to the source within the last day: {format_names(old)}.",
-            "`rewinddb follow --compare` compares all rows, while both sides go on.",
+            f"These tables were not found equal to the source within the last day: {format_names(unverified)}.",
+            "`rewinddb replicate --compare` compares all rows without blocking either side.",
         )
-
-
-def _was_compared(table: Row, now_s: float) -> bool:
-    compared = table["compared"]
-    if compared is None or compared["different"]:
-        return False
-    return bool(now_s - compared["time"]["epoch_time"] < DAY_S)
 
 
 def permission_problems(source: Inventory, url: str) -> Iterator[Problem]:
-    """Of the user that replication logs in as at the source."""
+    """Checks the user that replication logs in as."""
     user = parse_address(url).user
     if user == ADMIN:
         return
@@ -96,89 +112,69 @@ def permission_problems(source: Inventory, url: str) -> Iterator[Problem]:
     if lacking:
         yield Problem(
             True,
-            f"User {user}, who replicates, lacks permissions at the source: {format_names(lacking)}.",
-            "Follow it as `admin`, or `grant` them: changes are written back, and write hooks refuse other writes.",
+            f"The replication user {user} lacks permissions at the source: {format_names(lacking)}.",
+            "Replicate as `admin`, or `grant` them: the fence and reverse replication need them.",
         )
     unwritable = [name for name in WRITTEN_SYSTEM_TABLES if not is_granted(grants, "write", f"{SYSTEM_DB}.{name}")]
     if unwritable:
         yield Problem(
             False,
-            f"User {user}, who replicates, may not write to these system tables of the source: {format_names(unwritable)}. "
-            "A rename there will copy the whole table; changes of users, permissions and table settings will not be "
-            "written back.",
+            f"The replication user {user} may not write to these system tables of the source: "
+            f"{format_names(unwritable)}. A rename there will copy the whole table, and changes of users, permissions "
+            "and table settings will not be replicated back.",
             f'Grant it there: r.db("rethinkdb").grant("{user}", {{read: true, write: true}}).',
         )
 
 
-def source_problems(survey: Row) -> Iterator[Problem]:
-    """Of the source. survey: see `backup.cut_over.survey`."""
-    if not survey["can_fence"]:
+def source_problems(survey: SurveyResult) -> Iterator[Problem]:
+    if not survey.can_fence:
         yield Problem(
             False,
-            f"The source ({survey['version']}) has no write hooks, so it cannot refuse writes.",
-            "See to it that nobody can reach it but RewindDB.",
+            f"The source ({survey.version}) has no write hooks, so it cannot be made to refuse writes.",
+            "Make sure that only RewindDB can reach it.",
         )
-    if survey["clients"]:
-        clients = [f"{client['address']} ({client['user']})" for client in survey["clients"]]
+    if survey.clients:
+        clients = [f"{client.address} ({client.user})" for client in survey.clients]
         yield Problem(
             False,
             f"Clients are connected to the source directly: {format_names(clients)}.",
-            "Point them to RewindDB's port first. Their writes will get an error that says so.",
+            "Point them to RewindDB's port first; otherwise their writes will fail with an error that names it.",
         )
-    elif survey["connections"]:
+    elif survey.connections:
         yield Problem(
             False,
-            f"{survey['connections']} connections to the source are not this server's, and ask nothing at the moment.",
-            "They may be of other members, or of clients that will get an error when they write.",
+            f"{survey.connections} connections to the source are idle and do not come from this server.",
+            "They may belong to other members, or to clients whose writes will fail.",
         )
 
 
 def user_problems(catalog: Catalog) -> Iterator[Problem]:
-    """Of users whose logins the source cannot check."""
-    odd = [name for name in delegated_users(catalog) if "," in name or "=" in name]
-    if odd:
-        yield Problem(
-            True,
-            f"Users whose names have a comma or an equals sign need a password here: {format_names(odd)}.",
-            'Set it: r.db("rethinkdb").table("users").get(NAME).update({password: "..."}).',
-        )
+    """Reports the users whom the source cannot authenticate on this server's behalf."""
+    if names := [name for name in delegated_users(catalog) if "," in name or "=" in name]:
+        message = f"Users whose names have a comma or an equals sign need a password here: {format_names(names)}."
+        yield Problem(True, message, SET_PASSWORD)
 
 
 def backup_problems(backups: BackupSummary) -> Iterator[Problem]:
-    """Of backups, without which there is no way back after a loss."""
     if not backups.vaults:
         yield Problem(True, "There is no vault, so there are no backups.", "`rewinddb vault add NAME URL` adds one.")
         return
     for issue in backups.issues:
         if issue.is_critical:
-            yield Problem(True, issue.description, "`rewinddb status` shows all alarms.")
+            yield Problem(True, issue.description, "`rewinddb status` shows all issues.")
     if backups.age_s is None or backups.age_s > DAY_S:
-        yield Problem(True, "There is no backup of the last day.", "`rewinddb backup` makes one.")
+        yield Problem(True, "There is no backup from the last day.", "`rewinddb backup` takes one.")
 
 
-def cluster_problems(members: Iterable[Row], feature: str, is_in_front: bool) -> Iterator[Problem]:
-    """Of this cluster. members: `name`, `features` and `is_silent` of each."""
-    for member in members:
-        if member["is_silent"]:
-            yield Problem(True, f"Server {member['name']} does not answer.", "Start it, or remove it from the cluster.")
-        elif feature not in member["features"]:
-            yield Problem(True, f"Server {member['name']} is too old to take part.", "Update it.")
-    if not is_in_front:
-        yield Problem(
-            False,
-            "No clients come through this cluster's port: it is not in front of the source.",
-            "Set `driver.upstream.servers` and point them here first; else each of them will get errors until it is.",
-        )
+def member_problems(name: str, features: Collection[str], is_silent: bool) -> Iterator[Problem]:
+    if is_silent:
+        yield Problem(True, f"Server {name} does not respond.", "Start it, or remove it from the cluster.")
+    elif members.CUT_OVERS not in features:
+        yield Problem(True, f"Server {name} runs a version that does not support cutovers.", "Upgrade it.")
 
 
 def format_names(names: Collection[str]) -> str:
-    """Some names, and how many more."""
+    """Joins the first few names, and counts the rest."""
     shown = list(names)[:MAX_LISTED_NAMES]
     more = len(names) - len(shown)
     return ", ".join(shown) + (f" and {more} more" if more else "")
-
-
-def replica_uuids(catalog: Catalog, source_id: str) -> dict[str, str]:
-    """The UUIDs of the copies here, by the tables' ids at the source."""
-    rows = catalog.documents(REPLICATED_TABLES).items()
-    return {key: row["table"] for key, row in rows if row["source"] == source_id}

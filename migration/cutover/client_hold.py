@@ -10,7 +10,7 @@ import logging
 from collections.abc import Callable
 from typing import Any, Final
 
-from rewinddb.migration.replication.ownership import hold_id, is_held, is_owner, ownership
+from rewinddb.migration.replication.ownership import is_held, is_owner, ownership
 from rewinddb.migration.upstream.switch import UpstreamSwitch
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
@@ -69,17 +69,16 @@ class ClientHold:
     def sync(self) -> None:
         """Holds or releases clients according to the ownership document. Call it when that may have changed."""
         document = ownership(self._catalog())
-        if not is_held(document):
+        if document is None or not is_held(self._catalog()):
             job_id, self._attempt, self._job_id = self._job_id, "", ""
             self._release()
             if job_id:
                 self._confirm_release(job_id, self._seconds(), CONFIRMATIONS)
             return
-        assert document is not None
-        attempt = hold_id(document)
+        attempt = document.hold_id
         if attempt != self._attempt:
-            if document["attempt"] != self._job_id:
-                self._job_id, self._since_s = document["attempt"], self._seconds()
+            if document.attempt != self._job_id:
+                self._job_id, self._since_s = document.attempt, self._seconds()
             self._attempt, self._reported_s = attempt, 0.0
             if self._switch is not None and not self._switch.is_held:
                 log.info(HOLDING_CLIENTS)
@@ -87,7 +86,7 @@ class ClientHold:
             self._poll_writes(attempt)
 
     def _release(self) -> None:
-        switch, is_local = self._switch, is_owner(ownership(self._catalog()))
+        switch, is_local = self._switch, is_owner(self._catalog())
         if switch is not None and (switch.is_held or switch.is_local is not is_local):
             switch.release(is_local)
 

@@ -1,213 +1,168 @@
-"""The cutover: this cluster takes the place of the source.
+"""The cutover: this cluster replaces the source. `steps` describes the sequence.
 
-1. Both sides are compared.
-2. All clients are held, the schemas are compared again, and the source is fenced.
-3. Its last change arrives, and both sides are compared once more.
-4. One log entry makes this cluster the owner.
-5. All clients are released.
-
-Any failure before the entry reverts all steps. After it, this cluster owns the data whatever fails.
+While clients are held, the source is fenced, and a barrier on every feed proves that its last change has arrived.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
-from contextlib import suppress
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
 
-from msgspec.structs import replace
-
-from rewinddb.backup.service.untyped_rows import SUCCESSFUL
-from rewinddb.migration.cutover.accounts import Accounts, SourceAdmin, accounts_after_cutover
-from rewinddb.migration.cutover.checks import Problem, permission_problems, replica_uuids
+from rewinddb.migration.cutover.accounts import Accounts, accounts_after_cutover
+from rewinddb.migration.cutover.checks import Problem, permission_problems
 from rewinddb.migration.cutover.differences import CUTOVER, ROW_COUNT, compare
 from rewinddb.migration.cutover.inventory import local_inventory
-from rewinddb.migration.cutover.reverse_state import begin_reverse_replication
+from rewinddb.migration.cutover.reverse_replication import begin_reverse_replication
 from rewinddb.migration.cutover.steps import (
-    COUNT_TIMEOUT_S,
     RECHECK_S,
-    RELEASE_TIMEOUT_S,
-    REQUEST_TIMEOUT_S,
     CutoverContext,
+    CutoverJob,
     Deadline,
-    as_inventory,
-    await_release,
-    pause_deadline,
-    require_accepted,
-    settled_differences,
-    tables_to_recount,
+    Handover,
+    release_to_source,
 )
-from rewinddb.migration.cutover.worker.inventory import Inventory
-from rewinddb.migration.replication.ownership import (
-    CUTOVERS,
-    HOLDING,
-    OWNED,
-    Row,
-    begin_cutover,
-    begin_unfencing,
-    clear_ownership,
-    hold_id,
-    is_attempt_in,
-    ownership,
-    put_ownership,
+from rewinddb.migration.cutover.worker.messages import (
+    Connect,
+    Fence,
+    Flush,
+    Hooks,
+    ReadAdmin,
+    ReadInventory,
+    SourceAdmin,
 )
+from rewinddb.migration.replication.documents import REPLICATED_TABLES, SOURCES, replicas, stop_replication_effects
+from rewinddb.migration.replication.ownership import HOLDING, OWNED, Ownership, ownership
 from rewinddb.migration.replication.replicator import Replicator
-from rewinddb.migration.replication.schema import REPLICATED_TABLES, SOURCES
-from rewinddb.migration.replication.service import stop_replication_effects
-from rewinddb.migration.replication.source_requests import SourceRequests
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
-from rewinddb.model.errors import ReqlError, RewindError
+from rewinddb.model.errors import RewindError
 from rewinddb.reql.permissions import ADMIN
-from rewinddb.server.jobs.documents import put_effect
-from rewinddb.server.jobs.untyped_queue import Job
+from rewinddb.server.jobs.queue import Job
 
-CATCH_UP_TIMEOUT_S: Final = 10.0  # a copy whose changes take longer is not in sync
+CATCH_UP_TIMEOUT_S: Final = 10.0  # a table whose changes take longer is not in sync
 
 
-class Cutover:
-    """One attempt, to be used in a fiber: `check`, then `run`."""
+class Cutover(Handover):
+    """One attempt.
 
-    def __init__(self, ports: CutoverContext, job: Job, replicator: Replicator) -> None:
-        self._ports = ports
-        self._job = job
+    Args:
+        can_fence: Whether the source has write hooks.
+        replication_problems: Returns why the replicas are not known to equal the source.
+    """
+
+    owner, successor, committed_state = "The source", "This cluster", OWNED
+
+    def __init__(
+        self,
+        context: CutoverContext,
+        job: Job[CutoverJob],
+        replicator: Replicator,
+        *,
+        can_fence: bool,
+        replication_problems: Callable[[], list[Problem]],
+    ) -> None:
+        super().__init__(context, job)
         self._replicator = replicator
-        self._ask = replicator.requests.ask
-        self._source = Inventory()  # as it was last read
+        self._run = replicator.requests.run
+        self._can_fence = can_fence
+        self._replication_problems = replication_problems
+        self._admin: SourceAdmin
+        self._may_be_fenced = False
 
-    def check(self, is_in_sync: bool) -> list[Problem]:
-        """The differences between both sides, while clients run. Rows are counted if all copies are in sync."""
-        deadline = Deadline(self._ports, REQUEST_TIMEOUT_S, self._job)
-        deadline.result(self._ask("connect"))
-        admin = SourceAdmin(**deadline.result(self._ask("admin")))
-        if not is_in_sync:
-            return self._differences_now(admin, are_rows_counted=False)
-        return settled_differences(self._ports, self._job, partial(self._differences_now, admin))
+    def check(self) -> list[Problem]:
+        """Rows are counted unless replication has a problem, which is then fatal even if it passes meanwhile."""
+        deadline = self._deadline()
+        deadline.result(self._run(Connect()))
+        self._admin = deadline.result(self._run(ReadAdmin()))
+        if problems := self._replication_problems():
+            return problems + self._compare_now(counts_rows=False)
+        differences = self._settled_differences()
+        return self._replication_problems() + differences
 
-    def _differences_now(self, admin: SourceAdmin, are_rows_counted: bool) -> list[Problem]:
-        replicator = self._replicator
-        Deadline(self._ports, REQUEST_TIMEOUT_S, self._job).wait(
-            replicator.refresh(), "The source's catalog was not read"
-        )
-        changes = {key: table.changes for key, table in replicator.tables.items()}
-        deadline = Deadline(self._ports, COUNT_TIMEOUT_S if are_rows_counted else REQUEST_TIMEOUT_S, self._job)
-        self._source = as_inventory(deadline.result(self._ask("inventory", counted=None if are_rows_counted else [])))
-        until_s = self._ports.seconds() + CATCH_UP_TIMEOUT_S
+    def _compare_now(self, counts_rows: bool) -> list[Problem]:
+        context, replicator = self._context, self._replicator
+        self._deadline().wait(replicator.refresh(), "The source's catalog was not read")
+        before = {key: table.inserts_and_deletes for key, table in replicator.tables.items()}
+        self._source = self._deadline(counts_rows).result(self._run(ReadInventory(counts_rows)))
+        until_s = context.seconds() + CATCH_UP_TIMEOUT_S
         while True:
-            slack = {table.name: table.changes - changes.get(key, 0) for key, table in replicator.tables.items()}
-            found = self._differences(self._accounts(admin), slack)
-            if not any(problem.key == ROW_COUNT for problem in found) or self._ports.seconds() > until_s:
-                return found
-            self._ports.fibers.sleep(RECHECK_S)  # the source has counted rows that are still on their way
+            tables = replicator.tables.items()
+            slack = {table.name: table.inserts_and_deletes - before.get(key, 0) for key, table in tables}
+            found = self._differences(self._accounts(), slack)
+            if not any(problem.key == ROW_COUNT for problem in found) or context.seconds() > until_s:
+                break
+            context.fibers.sleep(RECHECK_S)  # the source may have counted rows that are still in flight
+        if counts_rows:
+            self._plan_recount(slack)
+        return found
 
-    def _accounts(self, admin: SourceAdmin) -> Accounts:
-        return accounts_after_cutover(self._ports.data.catalog, self._source, admin, self._ports.system_tables())
-
-    def _source_ids(self) -> dict[int, str]:
-        catalog = self._ports.data.catalog
-        copies = replica_uuids(catalog, self._replicator.source["id"]).items()
-        return {catalog.tables_by_uuid[uuid].table_id: key for key, uuid in copies if uuid in catalog.tables_by_uuid}
+    def _accounts(self) -> Accounts:
+        context = self._context
+        return accounts_after_cutover(context.data.catalog, self._source, self._admin, context.system_tables())
 
     def _differences(self, accounts: Accounts, row_slack: Mapping[str, int] | None = None) -> list[Problem]:
-        here = local_inventory(self._ports.data, self._source_ids(), accounts.documents, self._ports.server_count())
+        data = self._context.data
+        source_ids = {table.table_id: key for key, table in replicas(data.catalog).items()}
+        local = local_inventory(data, source_ids, accounts.documents, self._context.server_count())
         for name in accounts.unshared:
-            here.users[name].is_password_shared = False
+            local.users[name].is_password_shared = False
         return [
-            *permission_problems(self._source, self._replicator.source["url"]),
-            *compare(self._source, here, CUTOVER, row_slack),
+            *permission_problems(self._source, self._replicator.source.url),
+            *compare(self._source, local, CUTOVER, row_slack),
         ]
 
-    def run(self, accepted: Collection[Problem], can_fence: bool) -> Row:
-        """The fields for the job's row. Raises RewindError, whose message says who owns the data."""
-        ports, job = self._ports, self._job
+    def _transfer(self, pause: Deadline) -> None:
+        context = self._context
         hooks = {table.id: table.write_hook for table in self._source.tables.values()}
-        counted = tables_to_recount(self._source)
-        document: Row = {"state": HOLDING, "attempt": job.id, "hooks": hooks}
-        pause, is_fenced = pause_deadline(ports, job), False
-        try:
-            job.update(phase="clients wait")
-            ports.change(partial(begin_cutover, document=document))
-            pause.wait(lambda: not ports.clients.missing(hold_id(document)), "Writes that had begun did not end")
-            admin = SourceAdmin(**pause.result(self._ask("admin")))
-            self._source = as_inventory(pause.result(self._ask("inventory", counted=[])))
-            require_accepted(job, self._differences(self._accounts(admin)), accepted)  # a renamed table cannot prove
-            job.update(phase="the source refuses writes")
-            if can_fence:
-                ports.data.prepare_read("single")  # a deposed leader must not fence after its successor has aborted
-                if ownership(ports.data.catalog) != document:
-                    raise RewindError("Another server has ended the cut-over.")
-                is_fenced = True
-                pause.result(self._ask("fence", former=hooks, where=ports.where()))
-            job.update(phase="the last changes arrive")
-            proof = self._replicator.request_barrier()
-            pause.wait(
-                lambda: self._replicator.has_passed_barrier(proof), "The last changes of the source did not arrive"
-            )
-            job.update(phase="comparing both sides")
-            pause.result(self._ask("flush", tables=list(hooks)))
-            self._source = as_inventory(pause.result(self._ask("inventory", counted=counted)))
-            self._unmask_hooks(hooks, can_fence)
-            ports.change(lambda catalog: self._owning(catalog, document, admin, accepted, pause))
-        except Exception as error:
-            if not is_attempt_in(
-                ownership(ports.data.catalog), job.id, OWNED
-            ):  # else the log has it, whatever failed then
-                with suppress(ReqlError, RewindError):  # the service retries it
-                    if is_fenced:
-                        unfence_source(ports, document, self._replicator.requests)
-                    ports.change(partial(clear_ownership, attempt=job.id))
-                if not isinstance(error, ReqlError | RewindError):
-                    raise
-                raise RewindError(f"{error} The source owns the data as before.") from error
-        await_release(ports, job, "This cluster")
-        return {"held_ms": pause.elapsed_ms}
+        holding = Ownership(state=HOLDING, attempt=self._job.id, hooks=hooks)
+        self._hold_clients(pause, None, holding)
+        self._admin = pause.result(self._run(ReadAdmin()))
+        self._source = pause.result(self._run(ReadInventory(counts_rows=False)))
+        self._require_accepted(self._differences(self._accounts()))  # a renamed table could not pass the barrier
+        self.set_phase("the source refuses writes")
+        if self._can_fence:
+            context.data.prepare_read("single")  # a deposed leader must not fence after its successor has aborted
+            if ownership(context.data.catalog) != holding:
+                raise RewindError("Another server has aborted the cutover.")
+            self._may_be_fenced = True
+            pause.result(self._run(Fence(hooks, context.address())))
+        self.set_phase("the last changes arrive")
+        pause.wait(self._replicator.request_barrier(), "The source's last changes did not arrive")
+        self.set_phase("comparing both sides")
+        pause.result(self._run(Flush(list(hooks))))
+        self._source = pause.result(self._run(self._recount))
+        if self._can_fence:
+            self._unmask_hooks(hooks)
+        self._commit(pause, holding, partial(self._decide, hooks))
 
-    def _unmask_hooks(self, hooks: Mapping[str, str | None], can_fence: bool) -> None:
-        """Puts the tables' own hooks in place of the fence. Raises RewindError if one has lost it."""
+    def _unmask_hooks(self, hooks: Hooks) -> None:
+        """Replaces the fences in the inventory with the tables' own hooks. Raises RewindError if a fence is missing."""
         for name, table in self._source.tables.items():
-            if can_fence and table.id in hooks and not table.error:
+            if table.id in hooks and not table.error:
                 if not table.is_fenced:
-                    raise RewindError(f"The write hook of {name} was changed just now.")
-                self._source.tables[name] = replace(table, write_hook=hooks[table.id])
+                    raise RewindError(f"The write hook of {name} was changed during the cutover.")
+                table.write_hook = hooks[table.id]
 
-    def _owning(
-        self, catalog: Catalog, holding: Row, admin: SourceAdmin, accepted: Collection[Problem], pause: Deadline
-    ) -> list[Effect]:
-        """The effects that make this cluster the owner. The comparison runs under the catalog's lock with them."""
-        job, source_id, source_ids = self._job, self._replicator.source["id"], self._source_ids()
-        if ownership(catalog) != holding:
-            raise RewindError("Another server has ended the cut-over.")
-        accounts = self._accounts(admin)
-        require_accepted(job, self._differences(accounts), accepted)
-        if {*source_ids.values()} != holding["hooks"].keys():
-            raise RewindError("The tables of the source have changed just now.")
-        pause.check("The cut-over did not end")
-        job.disable_cancel()
-        document = {
-            "state": OWNED,
-            "attempt": job.id,
-            "source": dict(catalog.documents(SOURCES)[source_id]),
-            "copies": {key: dict(catalog.documents(REPLICATED_TABLES)[key]) for key in source_ids.values()},
-            "users": accounts.replicated,
-            "salts": {name: user["salt"] for name, user in accounts.documents.items()},
-            "admin_salt": accounts.documents[ADMIN]["salt"],
-            "source_admin_salt": admin.salt,
-            "since_ms": self._ports.now_ms(),
-        }
-        return [
-            *accounts.effects(catalog),
-            *stop_replication_effects(catalog, source_id),
-            begin_reverse_replication(
-                catalog, source_ids, self._source, document["salts"], self._ports.applied_index()
-            ),
-            put_effect(CUTOVERS, job.id, {**job.row, "state": SUCCESSFUL, "percent": 100}),
-            put_ownership(document),
-        ]
+    def _decide(self, hooks: Hooks, catalog: Catalog) -> tuple[Ownership, list[Effect]]:
+        accounts, tables = self._accounts(), replicas(catalog)
+        self._require_accepted(self._differences(accounts))
+        if tables.keys() != hooks.keys():
+            raise RewindError("The source's tables were changed during the cutover.")
+        salts = {name: user["salt"] for name, user in accounts.documents.items()}
+        owned = Ownership(
+            state=OWNED,
+            attempt=self._job.id,
+            source=SOURCES.all(catalog)[self._replicator.source.id],
+            copies={key: link for key, link in REPLICATED_TABLES.all(catalog).items() if key in tables},
+            users=accounts.replicated,
+            salts=salts,
+            admin_salt=salts[ADMIN],
+            source_admin_salt=self._admin.salt,
+            since_ms=self._context.now_ms(),
+        )
+        reverse = begin_reverse_replication(catalog, self._source, salts, self._context.applied_index())
+        return owned, [*accounts.effects(catalog), *stop_replication_effects(catalog), reverse]
 
-
-def unfence_source(ports: CutoverContext, document: Row, questions: SourceRequests) -> None:
-    """Removes the fence, after the log says that the source owns the data. Raises RewindError."""
-    ports.change(partial(begin_unfencing, attempt=document["attempt"]))
-    request = questions.ask("remove fence", former=document["hooks"], restores_missing="is_rollback" in document)
-    Deadline(ports, RELEASE_TIMEOUT_S).result(request)
+    def _abort(self) -> None:
+        release_to_source(self._context, self._job.id, self._run if self._may_be_fenced else None)

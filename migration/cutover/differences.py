@@ -1,4 +1,4 @@
-"""Compares both sides of a cutover or a rollback. Pure.
+"""Compares both sides of a cutover or a rollback. No I/O.
 
 `compare` is the only comparison: the dry run shows its result, and both directions run it again while clients are held.
 A difference is fatal if clients would lose data or get errors after the change of owner. Others can be accepted.
@@ -34,13 +34,13 @@ class Direction(NamedTuple):
 CUTOVER: Final = Direction(
     "at the source",
     "here",
-    "Wait until `rewinddb follow --status` shows that it is replicated; `rewinddb follow URL` without -e follows all.",
-    "`rewinddb follow --compare` finds and repairs the rows that differ.",
+    "Wait until `rewinddb replicate --status` shows it in sync; `rewinddb replicate URL` without -e selects all.",
+    "`rewinddb replicate --compare` finds and repairs the rows that differ.",
 )
 ROLLBACK: Final = Direction(
     "here",
     "at the source",
-    "Check `rewinddb follow --status`. Make the same change directly at the source if it was not replicated.",
+    "Check `rewinddb replicate --status`. Make the same change directly at the source if it was not replicated.",
     "Restore the table in place here, which writes all of its rows to the source again.",
 )
 
@@ -50,7 +50,7 @@ def compare(
 ) -> list[Problem]:
     """Returns every difference between the side that owns the data and its successor.
 
-    `row_slack` has, by table, the number of rows that were written while it was counted.
+    `row_slack` has, by table, the number of rows that were inserted or deleted while it was counted.
     """
     found = [*_databases(owner, successor, direction)]
     for name in sorted({*owner.tables, *successor.tables}):
@@ -104,7 +104,7 @@ def _unpaired_table(name: str, old: TableEntry | None, new: TableEntry | None, d
         return Problem(False, message, "Restore it in place here, which writes it to the source.")
     if direction is CUTOVER and new is not None and new.id:
         message = f"The source does not list {name} any more."
-        return Problem(True, message, "If it was dropped there, its copy is dropped within a minute.")
+        return Problem(True, message, "If it was dropped there, its replica is dropped within a minute.")
     return Problem(False, f"Table {name} exists only {direction.successor}.", "Clients will see it; or drop it.")
 
 

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from rewinddb.dump.stored_functions import hook_blob, index_blob
 from rewinddb.migration.cutover.worker.inventory import EVERYTHING, Grants, IndexEntry, Inventory, TableEntry, UserEntry
 from rewinddb.migration.upstream.local_queries import RETHINKDB_SYSTEM_TABLES
 from rewinddb.model.catalog import Catalog
 from rewinddb.reql.permissions import SYSTEM_DB, SYSTEM_DB_UUID
+from rewinddb.server.jobs.documents import Row
 from rewinddb.server.system_tables.table import system_table_uuid
 
 SHARED_SYSTEM_NAMES: Final = {
@@ -17,8 +18,6 @@ SHARED_SYSTEM_NAMES: Final = {
     **{system_table_uuid(name): f"{SYSTEM_DB}.{name}" for name in sorted(RETHINKDB_SYSTEM_TABLES)},
 }
 """By UUID: the system database, and those of its tables that RethinkDB has too."""
-
-Row = dict[str, Any]
 
 
 class LocalData(Protocol):

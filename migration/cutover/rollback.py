@@ -1,60 +1,53 @@
-"""The rollback: the source owns the data again.
+"""The rollback, which makes the source the owner again, and `finish`, which gives up that possibility.
 
-    1. Both sides are compared.
-2. All clients are held, and the last changes are written to the source's disks.
-3. Both sides are compared again.
-4. One log entry makes the source the owner.
-5. The fence is removed and all clients are released; whoever leads retries this until it succeeds.
-
-Any failure before the entry leaves this cluster the owner. The source accepts no writes before it.
+`steps` describes the sequence. While clients are held, reverse replication writes the last changes to the source's
+disks. The fence is removed only after the log entry that changes the owner; every later leader retries that.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
-from contextlib import suppress
+from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
-from rewinddb.backup.service.untyped_rows import SUCCESSFUL
-from rewinddb.backup.vaults.replication_gaps import COPY_STATES
 from rewinddb.migration.cutover.accounts import COPIED_SALT
-from rewinddb.migration.cutover.checks import Problem, format_names
+from rewinddb.migration.cutover.checks import SET_PASSWORD, Problem, format_names
 from rewinddb.migration.cutover.differences import ROLLBACK, compare
 from rewinddb.migration.cutover.inventory import local_inventory
 from rewinddb.migration.cutover.reverse_replication import ReverseReplicationService
 from rewinddb.migration.cutover.steps import (
-    COUNT_TIMEOUT_S,
+    RECHECK_S,
     RELEASE_TIMEOUT_S,
     REQUEST_TIMEOUT_S,
     CutoverContext,
+    CutoverJob,
     Deadline,
-    as_inventory,
-    await_release,
-    pause_deadline,
-    require_accepted,
-    settled_differences,
-    tables_to_recount,
+    Handover,
+    release_to_source,
 )
-from rewinddb.migration.cutover.worker.inventory import Inventory
+from rewinddb.migration.cutover.worker.messages import Connect, Flush, ReadInventory, ResultT, SourceRequest
+from rewinddb.migration.replication.documents import (
+    NEVER_IN_SYNC,
+    REPLICATED_TABLES,
+    REPLICATED_USERS,
+    SOURCES,
+    SYNC_STATES,
+    ReplicaDocument,
+    ReplicatedUser,
+)
 from rewinddb.migration.replication.logins import delegated_users
 from rewinddb.migration.replication.ownership import (
-    CUTOVERS,
     FINISHED,
     OWNED,
-    OWNERSHIP,
-    REVERSE_STATE,
+    REVERSE_STATE_KEY,
+    REVERSE_STATES,
     ROLLING_BACK,
     UNFENCING,
-    Row,
-    clear_ownership,
-    hold_id,
-    is_attempt_in,
+    Ownership,
+    change_ownership,
     ownership,
-    put_ownership,
 )
-from rewinddb.migration.replication.schema import REPLICATED_TABLES, REPLICATED_USERS, SOURCES, function_digest
-from rewinddb.migration.replication.sync_states import NEVER_IN_SYNC
+from rewinddb.migration.replication.schema import function_digest
 from rewinddb.migration.replication.users import locked_user
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
@@ -62,207 +55,207 @@ from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.scratch_databases import scratch_databases
 from rewinddb.proxy.auth import LOCKED
 from rewinddb.reql.permissions import ADMIN, USERS
-from rewinddb.server.jobs.documents import delete_effect, put_effect
-from rewinddb.server.jobs.untyped_queue import Job
+from rewinddb.server.jobs.documents import put_effect, replace
+from rewinddb.server.jobs.queue import Job
 
-MAX_LAG_ENTRIES: Final = 20_000  # entries of the log, which take some seconds
-
-
-def require_owned(catalog: Catalog) -> Row:
-    """The document of the present state. Raises RewindError unless this cluster has taken another one's place."""
-    document = ownership(catalog)
-    if document is None or document["state"] != OWNED:
-        raise RewindError("This cluster has not taken the place of another one that could take over again.")
-    return document
+MAX_LAG_ENTRIES: Final = 20_000  # a few seconds of work
+MAX_CATCH_UP_ROUNDS: Final = 5
 
 
-class Rollback:
-    """One attempt, to be used in a fiber: `check`, then `run`."""
+class Rollback(Handover):
+    owner, successor, committed_state = "This cluster", "The source", UNFENCING
 
-    def __init__(self, ports: CutoverContext, job: Job, written: ReverseReplicationService) -> None:
-        self._ports = ports
-        self._job = job
-        self._written = written
-        self._source = Inventory()  # as it was last read
+    def __init__(self, context: CutoverContext, job: Job[CutoverJob], reverse: ReverseReplicationService) -> None:
+        super().__init__(context, job)
+        self._reverse = reverse
+        self._fenced_at_count: set[str] = set()  # IDs of the tables that had never lost their fence at the full count
 
     def check(self) -> list[Problem]:
-        """What would be lost or would fail, while clients run."""
-        written = self._written
-        require_owned(self._ports.data.catalog)
-        found = [Problem(False, f"The source refused a change. {why}", "It is lost there.") for why in written.problems]
-        if written.behind > MAX_LAG_ENTRIES:
-            why = written.error or "Wait a moment."
-            return [*found, Problem(True, f"{written.behind} entries of the log are not written back yet.", why)]
+        reverse = self._reverse
+        require_owned(self._context.data.catalog)
+        found = [Problem(False, f"The source refused a change. {why}", "It is lost there.") for why in reverse.problems]
+        if reverse.behind > MAX_LAG_ENTRIES:
+            message = f"Reverse replication is {reverse.behind} log entries behind."
+            return [*found, Problem(True, message, reverse.error or "Try again in a moment.")]
         try:
-            Deadline(self._ports, REQUEST_TIMEOUT_S, self._job).result(written.ask("connect"))
-            return found + settled_differences(self._ports, self._job, self._differences_now)
+            self._deadline().result(reverse.run(Connect()))
+            found += self._settled_differences()
+            if not self._job.row.dry_run:
+                self._catch_up()
         except RewindError as error:
-            remedy = "They are retried until the source accepts them."
-            return [*found, Problem(True, f"Changes cannot be written back: {error}", remedy)]
-
-    def _differences_now(self, are_rows_counted: bool) -> list[Problem]:
-        here = _LocalState(self._ports)
-        deadline = Deadline(self._ports, COUNT_TIMEOUT_S if are_rows_counted else REQUEST_TIMEOUT_S, self._job)
-        self._read_source(deadline, None if are_rows_counted else [])
-        return self._differences(here)
-
-    def _read_source(self, deadline: Deadline, counted: list[str] | None) -> None:
-        """Reads the source as of the log entry that is applied here now."""
-        request = self._written.ask_at(self._ports.applied_index(), deadline, "inventory", counted=counted)
-        self._source = as_inventory(deadline.result(request, "The last changes were not written back"))
-
-    def _differences(self, snapshot: _LocalState) -> list[Problem]:
-        state, here = self._written.state, snapshot.inventory
-        for table in here.tables.values():
-            table.id = state["tables"].get(table.id, "")
-            table.shards, table.replicas = state.get("shapes", {}).get(table.id, (1, 1))
-        for table in self._source.tables.values():
-            if table.is_fenced:
-                table.write_hook = state["hooks"].get(table.id)  # which replaces the fence
-        for name, user in here.users.items():
-            document = snapshot.users[name]
-            user.is_password_shared = state["passwords"].get(name) == document["salt"]
-            if name in self._source.users and (document.get(LOCKED) or (name == ADMIN and user.is_password_shared)):
-                user.has_password = self._source.users[name].has_password  # the source checks it
-        found = compare(here, self._source, ROLLBACK)
-        if snapshot.is_restoring:
-            found.append(Problem(True, "A restore is running.", "Wait for its end.", is_transient=True))
+            message = f"Changes cannot be replicated to the source: {error}"
+            found.append(Problem(True, message, "They are retried until the source accepts them."))
         return found
 
-    def run(self, accepted: Collection[Problem]) -> Row:
-        """The fields for the job's row. Raises RewindError, whose message says who owns the data."""
-        ports, job = self._ports, self._job
-        before = require_owned(ports.data.catalog)
-        returning = {**before, "state": ROLLING_BACK, "attempt": job.id}
-        pause = pause_deadline(ports, job)
+    def _catch_up(self) -> None:
+        """Reverse replication pauses while rows are counted. Its backlog must not be written while clients are held."""
+        for _ in range(MAX_CATCH_UP_ROUNDS):
+            deadline = self._deadline(counts_rows=True)
+            self._run_in_sync(deadline, Flush([]))
+            if deadline.elapsed_s < RECHECK_S:
+                return
+
+    def _run_in_sync(self, deadline: Deadline, request: SourceRequest[ResultT]) -> ResultT:
+        """Runs a request when the source has exactly the log entries that are applied here now."""
+        result = self._reverse.run_at(self._context.applied_index(), deadline, request)
+        return deadline.result(result, "The last changes did not reach the source")
+
+    def _compare_now(self, counts_rows: bool) -> list[Problem]:
+        local = _LocalState(self._context)
+        self._source = self._run_in_sync(self._deadline(counts_rows), ReadInventory(counts_rows))
+        if counts_rows:
+            self._plan_recount({})
+            self._fenced_at_count = self._always_fenced()
+        return self._differences(local)
+
+    def _always_fenced(self) -> set[str]:
+        fenced = {table.id for table in self._source.tables.values() if table.is_fenced}
+        return fenced - self._reverse.state.unfenced.keys()
+
+    def _differences(self, local: _LocalState) -> list[Problem]:
+        state, source = self._reverse.state, self._source
+        for table in local.inventory.tables.values():
+            table.id = state.tables.get(table.id, "")
+            table.shards, table.replicas = state.shapes.get(table.id, (1, 1))
+        for table in source.tables.values():
+            if table.is_fenced:
+                table.write_hook = state.hooks.get(table.id)  # which will replace the fence
+        for name, user in local.inventory.users.items():
+            document = local.users[name]
+            user.is_password_shared = state.passwords.get(name) == document["salt"]
+            if name in source.users and (document.get(LOCKED) or (name == ADMIN and user.is_password_shared)):
+                user.has_password = source.users[name].has_password  # the source authenticates this user
+        found = compare(local.inventory, source, ROLLBACK)
+        if local.is_restoring:
+            found.append(Problem(True, "A restore is running.", "Wait until it has finished.", is_transient=True))
+        exposed = self._fenced_at_count - self._always_fenced()
+        for name, table in source.tables.items():
+            if table.id in exposed and table.rows is None:
+                message = f"Table {name} lost its fence after its rows were counted, and may have direct writes."
+                found.append(Problem(True, message, "Run the rollback again, which counts them again."))
+        return found
+
+    def _transfer(self, pause: Deadline) -> None:
+        context = self._context
+        before = require_owned(context.data.catalog)
+        holding = replace(before, state=ROLLING_BACK, attempt=self._job.id)
+        self._hold_clients(pause, before, holding)
+        self.set_phase("the last changes are written back")
+        closed = replace(holding, is_closed=True)
+        context.set_ownership(holding, closed)
+        context.data.sync(0)  # console writes that were proposed before that entry was applied
+        self._source = self._run_in_sync(pause, self._recount)
+        self.set_phase("comparing both sides")
+        self._commit(pause, closed, partial(self._decide, closed))
+
+    def _decide(self, owned: Ownership, catalog: Catalog) -> tuple[Ownership, list[Effect]]:
+        """The local tables and users become replicas again."""
+        self._require_accepted(self._differences(_LocalState(self._context)))
+        assert owned.source is not None
+        source = replace(owned.source, databases=sorted(self._source.databases.values()))
+        unfencing = Ownership(
+            state=UNFENCING,
+            attempt=self._job.id,
+            hooks=self._reverse.state.hooks,
+            is_rollback=True,
+            admin_salt=owned.admin_salt,
+            source_admin_salt=owned.source_admin_salt,
+        )
+        return unfencing, [
+            SOURCES.put(catalog, source.id, source),
+            *self._replica_effects(catalog, owned, source.id),
+            *self._user_effects(catalog, owned, source.id),
+        ]
+
+    def _replica_effects(self, catalog: Catalog, owned: Ownership, source_id: str) -> Iterator[Effect]:
+        """Records the digests of the source's indexes and hooks, so that replication does not rebuild them."""
+        state, entries = self._reverse.state, {table.id: table for table in self._source.tables.values()}
+        for table_id, key in state.tables.items():
+            table, hook, former = catalog.tables.get(int(table_id)), state.hooks.get(key), (owned.copies or {}).get(key)
+            if table is None:
+                continue
+            link = ReplicaDocument(
+                source=source_id,
+                table=table.uuid,
+                indexes={name: function_digest(entries[key].indexes[name].function) for name in table.indexes},
+                write_hook=None if hook is None else function_digest(hook),
+                chosen=None if former is None else former.chosen,
+            )
+            yield REPLICATED_TABLES.put(catalog, key, link)
+            yield SYNC_STATES.put(catalog, table_id, NEVER_IN_SYNC)
+
+    def _user_effects(self, catalog: Catalog, owned: Ownership, source_id: str) -> Iterator[Effect]:
+        """Discards the passwords that were set since the cutover, because the source can change them unnoticed."""
+        salts = owned.salts  # None after a cutover by a version that did not replicate passwords
+        for name, user in catalog.documents(USERS).items():
+            has_new_password = salts is not None and salts.get(name) != user["salt"] and name in self._source.users
+            if name != ADMIN and (name in (owned.users or ()) or (has_new_password and name not in (salts or ()))):
+                yield REPLICATED_USERS.put(catalog, name, ReplicatedUser(source=source_id))
+                if has_new_password:
+                    fields = {field: value for field, value in user.items() if field != "latin1"}
+                    yield put_effect(USERS, name, {**fields, **locked_user()})
+
+    def _abort(self) -> None:
+        self._context.change(abort_rollback)
+
+    def _after_commit(self, pause: Deadline) -> None:
+        self.set_phase("the source takes writes again")
+        timeout_s = max(RELEASE_TIMEOUT_S, REQUEST_TIMEOUT_S - pause.elapsed_s)
         try:
-            job.update(phase="clients wait")
-            ports.change(lambda catalog: _compare_and_set(catalog, before, returning))
-            pause.wait(lambda: not ports.clients.missing(hold_id(returning)), "Writes that had begun did not end")
-            job.update(phase="the last changes are written back")
-            ports.change(lambda catalog: _compare_and_set(catalog, returning, {**returning, "is_closed": True}))
-            ports.data.sync(0)  # writes of the console that were proposed before that entry was applied
-            self._read_source(pause, tables_to_recount(self._source))
-            job.update(phase="comparing both sides")
-            ports.change(lambda catalog: self._returned(catalog, accepted, pause))
-        except Exception as error:
-            if not is_attempt_in(ownership(ports.data.catalog), job.id, UNFENCING):  # else the log has it
-                with suppress(ReqlError, RewindError):  # the service retries it
-                    ports.change(abort_rollback)
-                if not isinstance(error, ReqlError | RewindError):
-                    raise
-                raise RewindError(f"{error} This cluster owns the data as before.") from error
-        job.update(phase="the source takes writes again")
-        try:
-            request = self._written.ask("remove fence", former=self._written.state["hooks"], restores_missing=True)
-            Deadline(ports, max(RELEASE_TIMEOUT_S, REQUEST_TIMEOUT_S - pause.elapsed_ms / 1000)).result(request)
-            ports.change(partial(clear_ownership, attempt=job.id))
+            release_to_source(self._context, self._job.id, self._reverse.run, timeout_s, is_decided=True)
         except (ReqlError, RewindError) as error:
             raise RewindError(
                 f"The source owns the data now, but may still refuse writes: {error}",
                 "Its fence is removed as soon as it can be reached.",
             ) from error
-        await_release(ports, job, "The source")
-        return {"held_ms": pause.elapsed_ms}
-
-    def _returned(self, catalog: Catalog, accepted: Collection[Problem], pause: Deadline) -> list[Effect]:
-        """The effects that make the source the owner, and the tables here its copies. The comparison runs under the
-        catalog's lock with them."""
-        job, document, state = self._job, ownership(catalog), self._written.state
-        if document is None or not is_attempt_in(document, job.id, ROLLING_BACK):
-            raise RewindError("Another server has changed who owns the data.")
-        require_accepted(job, self._differences(_LocalState(self._ports)), accepted)
-        pause.check("The cut-back did not end")
-        job.disable_cancel()
-        source = {**document["source"], "databases": sorted(self._source.databases.values())}
-        done = {**job.row, "state": SUCCESSFUL, "percent": 100}
-        logins: Row = {name: document[name] for name in ("admin_salt", "source_admin_salt") if name in document}
-        return [
-            put_effect(SOURCES, source["id"], source),
-            *self._copies(catalog, document),
-            *self._replicated_users(catalog, document),
-            put_effect(CUTOVERS, job.id, done),
-            put_ownership(
-                {"state": UNFENCING, "attempt": job.id, "hooks": state["hooks"], "is_rollback": True, **logins}
-            ),
-        ]
-
-    def _copies(self, catalog: Catalog, document: Row) -> Iterator[Effect]:
-        """Records which of the source's indexes and hooks the tables have, so that they are not rebuilt."""
-        there = {table.id: table for table in self._source.tables.values()}
-        for number, key in self._written.state["tables"].items():
-            table, hook = catalog.tables.get(int(number)), self._written.state["hooks"].get(key)
-            if table is None:
-                continue
-            copy = {
-                "source": document["source"]["id"],
-                "table": table.uuid,
-                "indexes": {name: function_digest(there[key].indexes[name].function) for name in table.indexes},
-                "write_hook": None if hook is None else function_digest(hook),
-                "faults": {},
-                "chosen": document["copies"].get(key, {}).get("chosen"),
-            }
-            yield put_effect(REPLICATED_TABLES, key, copy)
-            yield put_effect(COPY_STATES, number, NEVER_IN_SYNC)
-
-    def _replicated_users(self, catalog: Catalog, document: Row) -> Iterator[Effect]:
-        """The source checks again the passwords that were set since the cutover, because it may change them unseen."""
-        salts = document.get("salts", {})
-        for name, user in catalog.documents(USERS).items():
-            is_new_password = "salts" in document and salts.get(name) != user["salt"] and name in self._source.users
-            if name != ADMIN and (name in document["users"] or (is_new_password and name not in salts)):
-                yield put_effect(REPLICATED_USERS, name, {"source": document["source"]["id"]})
-                if is_new_password:
-                    others = {field: value for field, value in user.items() if field != "latin1"}
-                    yield put_effect(USERS, name, {**others, **locked_user()})
 
 
 class _LocalState:
-    """This cluster at one log index. A table's `id` is its number here."""
+    """This cluster at one log index. In `inventory`, a table's `id` is its local ID."""
 
-    def __init__(self, ports: CutoverContext) -> None:
-        catalog = ports.data.catalog
+    def __init__(self, context: CutoverContext) -> None:
+        catalog = context.data.catalog
         self.users = dict(catalog.documents(USERS))
         self.is_restoring = bool(scratch_databases(catalog))
-        numbers = {number: str(number) for number in catalog.tables}
-        self.inventory = local_inventory(ports.data, numbers, self.users, ports.server_count())
+        ids = {table_id: str(table_id) for table_id in catalog.tables}
+        self.inventory = local_inventory(context.data, ids, self.users, context.server_count())
 
 
-def finish_problems(catalog: Catalog, written: ReverseReplicationService) -> Iterator[Problem]:
-    """Who could not log in without the source, and what only the source may have."""
-    require_owned(catalog)
-    users = catalog.documents(USERS)
-    if lacking := [name for name in delegated_users(catalog) if users[name].get(COPIED_SALT) != users[name]["salt"]]:
-        yield Problem(
-            False,
-            f"Users without a password of their own here: {format_names(lacking)}.",
-            'Set them: r.db("rethinkdb").table("users").get(NAME).update({password: "..."}).',
-        )
-    if written.unfenced:
-        yield Problem(
-            False,
-            f"The source accepted direct writes for a moment, which are not here: {format_names(written.unfenced)}.",
-            "`rewinddb follow --cut-back --dry-run` compares the numbers of rows.",
-        )
-
-
-def finish(ports: CutoverContext, job: Job) -> Row:
-    """Ends reverse replication, and with it the possibility of a rollback."""
-    before = require_owned(ports.data.catalog)
-    after = {"state": FINISHED, "attempt": job.id, "url": before["source"]["url"], "since_ms": before["since_ms"]}
-    ports.change(lambda catalog: [*_compare_and_set(catalog, before, after), delete_effect(OWNERSHIP, REVERSE_STATE)])
-    return {}
+def require_owned(catalog: Catalog) -> Ownership:
+    """Returns the ownership document. Raises RewindError unless a rollback is possible."""
+    document = ownership(catalog)
+    if document is None or document.state != OWNED:
+        raise RewindError("This cluster has not replaced a source, or reverse replication has already been ended.")
+    return document
 
 
 def abort_rollback(catalog: Catalog) -> list[Effect]:
-    """The effects that abort a rollback. Raises RewindError if this cluster does not own the data any more."""
+    """Returns the effects that abort a rollback. Raises RewindError if none is in progress."""
     document = ownership(catalog)
-    if document is None or document["state"] != ROLLING_BACK:
-        raise RewindError("The cut-over has ended otherwise.")
-    return [put_ownership({name: value for name, value in document.items() if name != "is_closed"} | {"state": OWNED})]
+    if document is None or document.state != ROLLING_BACK:
+        raise RewindError("The rollback has already ended.")
+    return change_ownership(catalog, document, replace(document, state=OWNED, is_closed=False))
 
 
-def _compare_and_set(catalog: Catalog, before: Row, after: Row) -> list[Effect]:
-    if ownership(catalog) != before:
-        raise RewindError("Another server has changed who owns the data.")
-    return [put_ownership(after)]
+def finish_problems(catalog: Catalog, reverse: ReverseReplicationService) -> Iterator[Problem]:
+    """Reports the users who cannot log in without the source, and the writes that only the source may have."""
+    require_owned(catalog)
+    users = catalog.documents(USERS)
+    if lacking := [name for name in delegated_users(catalog) if users[name].get(COPIED_SALT) != users[name]["salt"]]:
+        yield Problem(False, f"These users have no password here: {format_names(lacking)}.", SET_PASSWORD)
+    if reverse.unfenced:
+        yield Problem(
+            False,
+            f"The source briefly accepted direct writes, which are missing here: {format_names(reverse.unfenced)}.",
+            "`rewinddb rollback --dry-run` compares the row counts.",
+        )
+
+
+def finish(context: CutoverContext, job_id: str) -> None:
+    """Ends reverse replication, and with it the possibility of a rollback."""
+    before = require_owned(context.data.catalog)
+    assert before.source is not None
+    after = Ownership(state=FINISHED, attempt=job_id, url=before.source.url, since_ms=before.since_ms)
+    context.change(
+        lambda catalog: [*change_ownership(catalog, before, after), REVERSE_STATES.delete(REVERSE_STATE_KEY)]
+    )

@@ -1,215 +1,266 @@
-"""Does cut-overs one after the other, and goes on with what a leader before has left.
+"""Runs the jobs of the system table `cut_overs`, and completes an attempt that an earlier leader left unfinished.
 
-One rule: what is to be done follows from the document of `ownership`, not from what was done in this process.
+Recovery depends only on the ownership document, never on what this process has done.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Collection, Iterable, Iterator
-from dataclasses import dataclass
+from collections.abc import Iterator
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
-from rewinddb.backup.service.summary import BackupSummary
-from rewinddb.backup.service.untyped_rows import SUCCESSFUL, time_at
-from rewinddb.migration.cutover.checks import (
-    Problem,
-    backup_problems,
-    blocking_message,
-    cluster_problems,
-    replication_problems,
-    source_problems,
-    user_problems,
-)
-from rewinddb.migration.cutover.cutover import Cutover, unfence_source
+from twisted.python.failure import Failure
+
+from rewinddb.backup.service.service import BackupService
+from rewinddb.migration.cutover import checks
+from rewinddb.migration.cutover.checks import Problem
+from rewinddb.migration.cutover.client_hold import ClientHold
+from rewinddb.migration.cutover.cutover import Cutover
 from rewinddb.migration.cutover.reverse_replication import ReverseReplicationService
 from rewinddb.migration.cutover.rollback import Rollback, abort_rollback, finish, finish_problems
-from rewinddb.migration.cutover.steps import REQUEST_TIMEOUT_S, CutoverContext, Deadline
-from rewinddb.migration.replication.logins import delegated_users
-from rewinddb.migration.replication.ownership import (
+from rewinddb.migration.cutover.steps import (
     CUTOVERS,
+    MAX_PAUSE_MS,
+    REQUEST_TIMEOUT_S,
+    CutoverContext,
+    CutoverJob,
+    Deadline,
+    release_to_source,
+)
+from rewinddb.migration.cutover.worker.messages import Survey
+from rewinddb.migration.replication.ownership import (
     HOLDING,
     ROLLING_BACK,
     UNFENCING,
-    Row,
-    can_roll_back,
-    clear_ownership,
+    is_owner,
     ownership,
+    replaced_source,
 )
-from rewinddb.migration.replication.replicator import Replicator
-from rewinddb.migration.replication.service import ReplicationService, source_row
+from rewinddb.migration.replication.service import ReplicationService
+from rewinddb.migration.replication.status import REPLACED, ReverseStatus, SourceStatus
+from rewinddb.migration.upstream.discovery import ProxyAddress, advertise_proxy
+from rewinddb.migration.upstream.local_queries import LocalQueryFilter
+from rewinddb.migration.upstream.relayed_connection import RelayedConnection, relayed_connections
+from rewinddb.migration.upstream.servers import UpstreamServers, parse_servers
+from rewinddb.migration.upstream.switch import UpstreamSwitch
 from rewinddb.model.errors import RewindError
-from rewinddb.server.cluster import members
-from rewinddb.server.jobs.documents import SystemDocuments
-from rewinddb.server.jobs.untyped_queue import Job, JobQueue
+from rewinddb.os_calls import monotonic_seconds
+from rewinddb.proxy.connection import Connection
+from rewinddb.reql.permissions import ADMIN
+from rewinddb.server.cluster.members import Member
+from rewinddb.server.context import ServerContext
+from rewinddb.server.jobs.documents import LogEvent, Timestamp, replace
+from rewinddb.server.jobs.queue import SUCCESSFUL, Job, JobQueue
+from rewinddb.server.jobs.table import job_table
+from rewinddb.server.system_tables import RowChange
+from rewinddb.server.system_tables.row_parser import RowParser, refuse
 
 log = logging.getLogger("rewinddb.server")
-
 
 CUTOVER_ACTION: Final = "cut_over"
 ROLLBACK_ACTION: Final = "cut_back"
 FINISH_ACTION: Final = "finish"
-ACTIONS: Final = (CUTOVER_ACTION, ROLLBACK_ACTION, FINISH_ACTION)
 
-SURVEY_S: Final = 1.5  # for which the source is watched for direct clients
-ACCEPTED_SURVEY_S: Final = 0.1  # where they would not stop the job anyway
-
-REPLACED: Final = "replaced"  # the state of a source whose place was taken
-
-
-@dataclass(frozen=True, slots=True)
-class CheckInputs:
-    """What the checks look at. members: see `checks.cluster_problems`. own_ports: from which this server's connections
-    to the source come."""
-
-    members: Callable[[], Iterable[Row]]
-    is_in_front: bool
-    own_ports: Callable[[], Collection[int]]
-    backups: Callable[[], BackupSummary | None]
+SURVEY_S: Final = 1.5  # how long the source is sampled for direct clients
+ACCEPTED_SURVEY_S: Final = 0.1  # the same if they would not stop the job anyway
 
 
 class CutoverService:
-    """`tick` is to be called once per second."""
+    """Registers its system table. Call `tick` once per second."""
 
-    def __init__(
-        self,
-        ports: CutoverContext,
-        records: SystemDocuments,
-        following: ReplicationService,
-        surroundings: CheckInputs,
-        write_back: ReverseReplicationService,
-    ) -> None:
-        self.write_back = write_back
-        self._ports = ports
-        self._records = records
-        self._following = following
-        self._surroundings = surroundings
+    def __init__(self, server: ServerContext, *, backups: BackupService, replication: ReplicationService) -> None:
+        system = server.system_tables
+        self._server = server
+        self._backups = backups
+        self._documents = server.documents
+        self._replication = replication
         self._is_recovering = False
-        self.job_queue = JobQueue(CUTOVERS, records, ports.seconds, self._do, cutover_log_entry)
+        self._switch = _create_switch(server)
+        self.client_hold = ClientHold(
+            lambda: server.replica.catalog, self._switch, server.cluster, server.timers.callLater, monotonic_seconds
+        )
+        self._context = CutoverContext(
+            data=server.replica,
+            fibers=server.fibers,
+            clients=self.client_hold,
+            seconds=monotonic_seconds,
+            now_ms=server.log_time.now_ms,
+            applied_index=lambda: server.node.applied_index,
+            address=lambda: f"{system.site.hostname}:{system.site.driver_port}",
+            server_count=lambda: len(self._members()),
+            system_tables=system.all_names,
+        )
+        self.reverse_replication = ReverseReplicationService(
+            documents=self._documents, launcher=server.launcher, log_state=backups.state, address=self._context.address
+        )
+        self._queue = JobQueue(CUTOVERS, self._documents, seconds=monotonic_seconds, work=self._run, describe=_describe)
+        system.add(job_table(self._queue, self._parse_job, failed="cut-over failed"))
+        system.on_password = self.reverse_replication.note_password
+        replication.replaced_status = self._replaced_status
 
     def tick(self) -> None:
-        """Begins what is asked for, and ends what was left."""
-        self.write_back.tick()
-        self.job_queue.tick()
-        if self._records.is_leader() and self.job_queue.running is None and not self._is_recovering:
+        self.reverse_replication.tick()
+        self._queue.tick()
+        if self._documents.is_leader() and self._queue.running is None and not self._is_recovering:
             self._recover()
 
     def stop(self) -> None:
-        self.job_queue.stop()
-        self.write_back.stop()
+        self._queue.stop()
+        self.reverse_replication.stop()
 
-    async def _do(self, job: Job) -> Row:
-        done: Row = await self._ports.fibers.run_task(partial(self._work, job))
-        return done
+    def new_connection(self) -> Connection:
+        """Creates the protocol for a new driver connection."""
+        clients = self._server.clients
+        return Connection(clients) if self._switch is None else RelayedConnection(clients, self._switch)
 
-    def _work(self, job: Job) -> Row:
-        """In a fiber."""
-        job.update(phase="checking")
-        action, is_dry_run = job.row["action"], job.row["dry_run"]
-        if action == ROLLBACK_ACTION:
-            rollback = Rollback(self._ports, job, self.write_back)
-            accepted = self._check(job, [*rollback.check(), *self._member_problems()])
-            return {} if is_dry_run else rollback.run(accepted)
-        if action == FINISH_ACTION:
-            self._check(job, finish_problems(self._ports.data.catalog, self.write_back))
-            return {} if is_dry_run else finish(self._ports, job)
-        replicator = self._following.replicator
+    # -- jobs
+
+    def _parse_job(self, change: RowChange) -> tuple[CutoverJob, bool]:
+        """Only `admin` may insert, because a job changes which cluster serves all other users."""
+        if change.env.permissions is not None:
+            raise change.env.permissions.refusal(ADMIN)
+        fields = RowParser(CUTOVERS.name, change.new or {})
+        fields.any("id")
+        if not isinstance(change.key, str):
+            raise refuse(f"The `id` of a row of `{CUTOVERS.name}` must be a string.")
+        action = fields.text("action", CUTOVER_ACTION, (CUTOVER_ACTION, ROLLBACK_ACTION, FINISH_ACTION))
+        job = CutoverJob(
+            id=change.key,
+            name=action.replace("_", "-"),
+            requested=Timestamp.at(self._documents.now_ms()),
+            requested_by=change.env.user,
+            action=action,
+            dry_run=fields.flag("dry_run", False),
+            accept=fields.flag("accept", False),
+            max_pause_ms=fields.number("max_pause_ms", MAX_PAUSE_MS, 1, MAX_PAUSE_MS),
+        )
+        waits = fields.flag("wait", False)
+        fields.end()
+        return job, waits
+
+    async def _run(self, job: Job[CutoverJob]) -> CutoverJob:
+        job.row = replace(job.row, phase="checking")
+        work = {CUTOVER_ACTION: self._cut_over, ROLLBACK_ACTION: self._roll_back, FINISH_ACTION: self._finish}
+        await self._context.fibers.run_task(partial(work[job.row.action], job))
+        return job.row
+
+    def _cut_over(self, job: Job[CutoverJob]) -> None:
+        replicator = self._replication.replicator
         if replicator is None:
-            raise RewindError(
-                "No source is followed that could be reached.", "`rewinddb follow --status` says what is wrong."
-            )
-        cutover, survey = Cutover(self._ports, job, replicator), self._survey(job, replicator)
-        differences = cutover.check(is_in_sync=not self._copy_problems())
-        accepted = self._check(job, [*self._copy_problems(), *differences, *self._other_problems(survey)])
-        return {} if is_dry_run else cutover.run(accepted, survey["can_fence"])
+            raise RewindError("No reachable source is being replicated.", "`rewinddb replicate --status` shows why.")
+        ports = [connection.cluster_port for connection in relayed_connections(self._server.clients)]
+        duration_s = ACCEPTED_SURVEY_S if job.row.accept and not job.row.dry_run else SURVEY_S
+        request = replicator.requests.run(Survey([port for port in ports if port is not None], duration_s))
+        survey = Deadline(self._context, REQUEST_TIMEOUT_S, job).result(request)
+        cutover = Cutover(
+            self._context, job, replicator, can_fence=survey.can_fence, replication_problems=self._replication_problems
+        )
+        problems = [*cutover.check(), *checks.source_problems(survey), *checks.user_problems(self._documents.catalog())]
+        if (backups := self._backups.summary()) is not None:
+            problems += checks.backup_problems(backups)
+        problems += self._member_problems()
+        if self._switch is None:
+            problems.append(checks.NO_PROXY)
+        if _may_proceed(job, problems):
+            cutover.run(problems)
 
-    def _check(self, job: Job, problems: Iterable[Problem]) -> list[Problem]:
-        """Shows the problems, and returns them. Raises RewindError if they stop a job that is not a dry run."""
-        found = list(problems)
-        job.update(problems=[problem.as_plain() for problem in found])
-        why = blocking_message(found, job.row["accept"])
-        if why and not job.row["dry_run"]:
-            raise RewindError(why)
-        return found
+    def _roll_back(self, job: Job[CutoverJob]) -> None:
+        rollback = Rollback(self._context, job, self.reverse_replication)
+        problems = [*rollback.check(), *self._member_problems()]
+        if _may_proceed(job, problems):
+            rollback.run(problems)
 
-    def _survey(self, job: Job, replicator: Replicator) -> Row:
-        look_s = ACCEPTED_SURVEY_S if job.row["accept"] and not job.row["dry_run"] else SURVEY_S
-        request = replicator.requests.ask("survey", ports=sorted(self._surroundings.own_ports()), look_s=look_s)
-        survey: Row = Deadline(self._ports, REQUEST_TIMEOUT_S, job).result(request)
-        return survey
+    def _finish(self, job: Job[CutoverJob]) -> None:
+        if _may_proceed(job, list(finish_problems(self._documents.catalog(), self.reverse_replication))):
+            finish(self._context, job.id)
 
-    def _copy_problems(self) -> list[Problem]:
-        now_s = self._ports.now_ms() / 1000
-        return [problem for source in self._following.rows() for problem in replication_problems(source, now_s)]
+    def _replication_problems(self) -> list[Problem]:
+        now_s = self._context.now_ms() / 1000
+        return [one for status in self._replication.statuses() for one in checks.replication_problems(status, now_s)]
 
-    def _member_problems(self, is_in_front: bool = True) -> Iterator[Problem]:
-        return cluster_problems(self._surroundings.members(), members.CUT_OVERS, is_in_front)
+    def _members(self) -> list[Member]:
+        return [member for member in self._server.cluster.members.values() if not member.is_removed]
 
-    def _other_problems(self, survey: Row) -> Iterator[Problem]:
-        yield from source_problems(survey)
-        yield from user_problems(self._ports.data.catalog)
-        backups = self._surroundings.backups()
-        if backups is not None:
-            yield from backup_problems(backups)
-        yield from self._member_problems(self._surroundings.is_in_front)
+    def _member_problems(self) -> Iterator[Problem]:
+        for member in self._members():
+            is_silent = self._server.cluster.status_of(member.member_id) is None
+            yield from checks.member_problems(member.name, member.features, is_silent)
 
-    def replaced(self) -> Iterator[Row]:
-        """The row of `sources` for a source whose place was taken."""
-        catalog, is_leader = self._ports.data.catalog, self._records.is_leader()
-        document = ownership(catalog)
-        if document is None or not can_roll_back(document):
-            return
-        written = self.write_back
-        yield {
-            **source_row(document["source"]),
-            "state": REPLACED,
-            "error": written.error or None if is_leader else None,
-            "in_step": is_leader and not written.error and not written.problems,
-            "remaining_s": None,
-            "held_back": False,
-            "users_error": None,
-            "users_without_password": delegated_users(catalog),
-            "tables": [],
-            "replaced": {
-                "since": time_at(document["since_ms"]),
-                "behind": written.behind if is_leader else None,
-                "problems": written.problems,
-                "unfenced": written.unfenced,
-            },
-        }
+    def _replaced_status(self) -> SourceStatus | None:
+        catalog, reverse = self._documents.catalog(), self.reverse_replication
+        source, document, is_leader = replaced_source(catalog), ownership(catalog), self._documents.is_leader()
+        if source is None or document is None:
+            return None
+        return SourceStatus(
+            source=source,
+            state=REPLACED,
+            error=(reverse.error or None) if is_leader else None,
+            in_step=is_leader and not reverse.error and not reverse.problems,
+            replaced=ReverseStatus(
+                since=Timestamp.at(document.since_ms or 0),
+                behind=reverse.behind if is_leader else None,
+                problems=reverse.problems,
+                unfenced=reverse.unfenced,
+            ),
+        )
 
-    # -- what was left
+    # -- recovery
 
     def _recover(self) -> None:
-        """A leader ended while clients waited, or the source could not be reached then: it owns the data."""
-        document, replicator = ownership(self._ports.data.catalog), self._following.replicator
-        if document is None or document["state"] not in (HOLDING, ROLLING_BACK, UNFENCING):
-            return
-        if document["state"] == ROLLING_BACK:
-            mend = partial(self._ports.change, abort_rollback)
-        elif replicator is not None:
-            mend = partial(self._unfence, document, replicator)
+        """Ends a hold whose job is gone: its leader stopped, or it could not reach the source to remove the fence."""
+        document, replicator = ownership(self._documents.catalog()), self._replication.replicator
+        if document is not None and document.state == ROLLING_BACK:
+            recover = partial(self._context.change, abort_rollback)
+        elif document is not None and document.state in (HOLDING, UNFENCING) and replicator is not None:
+            recover = partial(release_to_source, self._context, document.attempt, replicator.requests.run)
         else:
             return
         self._is_recovering = True
-        self._ports.fibers.run_task(mend).addBoth(self._on_recovered)
+        self._context.fibers.run_task(recover).addBoth(self._on_recovered)
 
-    def _unfence(self, document: Row, replicator: Replicator) -> None:
-        unfence_source(self._ports, document, replicator.requests)
-        self._ports.change(partial(clear_ownership, attempt=document["attempt"]))
-
-    def _on_recovered(self, outcome: Any) -> None:
+    def _on_recovered(self, failure: Failure | None) -> None:
         self._is_recovering = False
-        if outcome is not None:
-            log.warning("a cut-over that was interrupted cannot be ended yet: %s", outcome.value)
+        if failure is not None:
+            log.warning("an interrupted cutover or rollback cannot be completed yet: %s", failure.value)
 
 
-def cutover_log_entry(row: Row) -> tuple[str, str, Row]:
-    """The row of `backup_log` for a finished cut-over."""
-    fields = {name: row[name] for name in ("name", "action", "held_ms", "seconds", "error")}
-    what = f"{row['name']} (only checked)" if row["dry_run"] else row["name"]
-    if row["state"] != SUCCESSFUL:
-        return f"{row['action']} failed", f"{what} failed: {row['error']}", fields
-    held = "" if row["held_ms"] is None else f"; clients waited for {row['held_ms']} ms"
-    return f"{row['action']} successful", f"{what} successful{held}", fields
+def _create_switch(server: ServerContext) -> UpstreamSwitch | None:
+    """Returns None unless the server proxies an upstream cluster."""
+    upstream, system = server.settings.driver.upstream, server.system_tables
+    addresses = parse_servers(upstream.servers)
+    if not addresses:
+        return None
+
+    def address() -> ProxyAddress:
+        site = system.site
+        return ProxyAddress(site.hostname, site.addresses or (site.hostname,), site.driver_port, site.cluster_port)
+
+    return UpstreamSwitch(
+        UpstreamServers(addresses, upstream.ca_file),
+        is_local_query=LocalQueryFilter(system.has),
+        connections=lambda: relayed_connections(server.clients),
+        owns_data=lambda: is_owner(server.replica.catalog),
+        rewrite=partial(advertise_proxy, address=address),
+    )
+
+
+def _may_proceed(job: Job[CutoverJob], problems: list[Problem]) -> bool:
+    """Shows the problems in the job's row. Returns False for a dry run, and raises RewindError if they block it."""
+    job.row = replace(job.row, problems=[problem.as_row() for problem in problems])
+    if not job.row.dry_run and (message := checks.blocking_message(problems, job.row.accept)):
+        raise RewindError(message)
+    return not job.row.dry_run
+
+
+def _describe(job: CutoverJob) -> LogEvent:
+    fields = {name: getattr(job, name) for name in ("name", "action", "held_ms", "seconds", "error")}
+    name = f"{job.name} (dry run)" if job.dry_run else job.name
+    if job.state != SUCCESSFUL:
+        return LogEvent(f"{job.action} failed", f"{name} failed: {job.error}", fields)
+    message = f"{name} successful"
+    if job.held_ms is not None:
+        message += f"; clients were held for {job.held_ms} ms"
+    if job.not_recounted:
+        message += f"; counted only before the pause: {checks.format_names(job.not_recounted)}"
+    return LogEvent(f"{job.action} successful", message, fields)

@@ -1,154 +1,285 @@
-"""What a cutover and a rollback have in common: access to the server, bounded waits, and holding clients."""
+"""The steps that a cutover and a rollback share. Both hand the data from an owner to a successor.
+
+    1. Both sides are compared while clients run.
+    2. All clients are held, and their running writes finish.
+    3. The successor receives the last changes, and both sides are compared again.
+    4. One log entry makes the successor the owner.
+    5. All clients are released.
+
+A failure before step 4 leaves the owner in place. After it, the successor owns the data whatever fails.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, Final, Protocol
+from typing import ClassVar, Final, TypeVar
 
-import msgspec
+from msgspec import UNSET, UnsetType
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from rewinddb.migration.cutover.checks import Problem, blocking_message, format_names
+from rewinddb.migration.cutover.checks import Problem, ProblemRow, blocking_message, format_names
+from rewinddb.migration.cutover.client_hold import ClientHold
 from rewinddb.migration.cutover.worker.inventory import Inventory
+from rewinddb.migration.cutover.worker.messages import ReadInventory, RemoveFence, SourceRequest
+from rewinddb.migration.replication.ownership import (
+    HOLDING,
+    UNFENCING,
+    Ownership,
+    change_ownership,
+    is_in_state,
+    ownership,
+)
 from rewinddb.migration.replication.replicator import ReplicaData
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.effect import Effect
-from rewinddb.model.errors import RewindError
+from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.origin import WritingQuery
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.server.jobs.untyped_queue import Job
+from rewinddb.server.jobs.documents import Collection as DocumentCollection
+from rewinddb.server.jobs.documents import replace
+from rewinddb.server.jobs.queue import SUCCESSFUL, Job, JobDocument
 
 MAX_PAUSE_MS: Final = 10_000  # the default and the limit: an attempt that holds clients for longer is aborted
-REQUEST_TIMEOUT_S: Final = 15.0  # for a request to the source whose cost does not depend on the number of rows
+REQUEST_TIMEOUT_S: Final = 15.0  # for a request whose cost does not depend on the number of rows
 COUNT_TIMEOUT_S: Final = 3600.0  # for counting all rows, while clients run
 RELEASE_TIMEOUT_S: Final = 5.0
 SETTLE_TIMEOUT_S: Final = 30.0  # how long a job waits for indexes and replicas that are not ready; a dry run does not
 RECHECK_S: Final = 0.25
 POLL_S: Final = 0.005
 MAX_RECOUNTED_ROWS: Final = 200_000  # while clients are held: RethinkDB reads every row to count it
-ORIGIN: Final = "a cut-over"  # what the log says of who made these changes
+ORIGIN: Final = "a cut-over"  # the origin of these changes in the log
 
-CatalogChange = Callable[[Catalog], list[Effect]]
-
-
-class HoldStatus(Protocol):
-    """`clients.ClientHold` on the leader."""
-
-    def missing(self, attempt: str) -> Sequence[int]: ...
-    def unreleased(self, job_id: str) -> Sequence[str]: ...
+T = TypeVar("T")
 
 
-@dataclass(frozen=True, slots=True)
+class CutoverJob(JobDocument, frozen=True, kw_only=True):
+    """A cutover, rollback or finish.
+
+    Attributes:
+        accept: Whether problems that are not fatal are accepted.
+        held_ms: For how long clients were held.
+        not_recounted: The tables that are too large to count again while clients are held, each with the difference
+            in rows that the first count tolerated because of concurrent writes.
+    """
+
+    action: str
+    accept: bool = False
+    max_pause_ms: int = MAX_PAUSE_MS
+    phase: str | None = None
+    problems: list[ProblemRow] = []
+    held_ms: int | None = None
+    not_recounted: dict[str, int] | UnsetType = UNSET
+
+
+CUTOVERS: Final = DocumentCollection("cut_overs", CutoverJob)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class CutoverContext:
-    """What the steps need of a server. applied_index: of its log. now_ms: the log's time. where: the address that a
-    fence names. server_count: of this cluster. system_tables: their names."""
+    """What the steps need of a server.
+
+    Attributes:
+        seconds: A monotonic clock.
+        now_ms: The log's clock.
+        address: Returns the HOST:PORT that the error of a fence names.
+        system_tables: Returns the names of all system tables.
+    """
 
     data: ReplicaData
     fibers: FiberPool
-    clients: HoldStatus
+    clients: ClientHold
     seconds: MonotonicClock
     now_ms: Callable[[], int]
     applied_index: Callable[[], int]
-    where: Callable[[], str]
+    address: Callable[[], str]
     server_count: Callable[[], int]
     system_tables: Callable[[], Collection[str]]
 
-    def change(self, make: CatalogChange) -> None:
-        """Commits effects under the catalog's lock. Raises what `make` raises."""
-        self.data.change_catalog(lambda catalog, unused: (make(catalog), None), WritingQuery("", "", ORIGIN))
+    def change(self, make_effects: Callable[[Catalog], list[Effect]]) -> None:
+        """Commits effects under the catalog lock, in a fiber. Raises what `make_effects` raises."""
+        self.data.change_catalog(lambda catalog, next_id: (make_effects(catalog), None), WritingQuery("", "", ORIGIN))
+
+    def set_ownership(self, expected: Ownership | None, new: Ownership | None) -> None:
+        self.change(lambda catalog: change_ownership(catalog, expected, new))
 
 
 class Deadline:
-    """Waits in a fiber, for `seconds` from now in total. job: if it is cancelled, waiting ends."""
+    """Waits in a fiber until at most `seconds` from now, or until `job` is cancelled."""
 
-    def __init__(self, ports: CutoverContext, seconds: float, job: Job | None = None) -> None:
-        self._ports = ports
+    def __init__(self, context: CutoverContext, seconds: float, job: Job[CutoverJob] | None = None) -> None:
+        self._context = context
         self._seconds = seconds
         self._job = job
-        self._began_s = ports.seconds()
+        self._began_s = context.seconds()
 
     @property
-    def elapsed_ms(self) -> int:
-        return round(1000 * (self._ports.seconds() - self._began_s))
+    def elapsed_s(self) -> float:
+        return self._context.seconds() - self._began_s
 
     def check(self, problem: str) -> None:
-        """Raises RewindError if the job is cancelled, or with the problem if the time is over."""
-        if self._job is not None and self._job.cancelled:
-            raise RewindError(self._job.cancelled)
-        if self._ports.seconds() - self._began_s > self._seconds:
+        """Raises RewindError if the job is cancelled, or with `problem` if the time is up."""
+        if self._job is not None:
+            self._job.check_cancelled()
+        if self.elapsed_s > self._seconds:
             raise RewindError(f"{problem} within {self._seconds:g} seconds.")
 
     def wait(self, is_done: Callable[[], bool], problem: str) -> None:
         while not is_done():
             self.check(problem)
-            self._ports.fibers.sleep(POLL_S)
+            self._context.fibers.sleep(POLL_S)
 
-    def result(self, answer: Deferred[Any], problem: str = "The source did not answer") -> Any:
-        """The result of a request. Raises its error."""
-        outcomes: list[Any] = []
-        answer.addBoth(outcomes.append)
+    def result(self, request: Deferred[T], problem: str = "The source did not respond") -> T:
+        """Returns the result of a request, or raises its error."""
+        outcomes: list[T | Failure] = []
+        request.addBoth(outcomes.append)
         self.wait(lambda: bool(outcomes), problem)
-        if isinstance(outcomes[0], Failure):
-            outcomes[0].raiseException()
-        return outcomes[0]
+        [outcome] = outcomes
+        if isinstance(outcome, Failure):
+            outcome.raiseException()
+        return outcome
 
 
-def pause_deadline(ports: CutoverContext, job: Job) -> Deadline:
-    """The time for which a job may hold clients."""
-    return Deadline(ports, job.row.get("max_pause_ms", MAX_PAUSE_MS) / 1000, job)
+class Handover(ABC):
+    """One attempt at a cutover or a rollback. Call `check` and then `run`, in a fiber."""
+
+    owner: ClassVar[str]
+    successor: ClassVar[str]
+    committed_state: ClassVar[str]
+
+    def __init__(self, context: CutoverContext, job: Job[CutoverJob]) -> None:
+        self._context = context
+        self._job = job
+        self._source = Inventory()  # as last read
+        self._recount = ReadInventory(counts_rows=True)
+        self._accepted: set[str] = set()
+
+    @abstractmethod
+    def check(self) -> list[Problem]:
+        """Step 1. Returns every reason not to proceed."""
+
+    @abstractmethod
+    def _compare_now(self, counts_rows: bool) -> list[Problem]:
+        """Reads and compares both sides while clients run."""
+
+    @abstractmethod
+    def _transfer(self, pause: Deadline) -> None:
+        """Steps 2 to 4, using `_hold_clients` and `_commit`."""
+
+    @abstractmethod
+    def _abort(self) -> None:
+        """Reverts a transfer that has not committed."""
+
+    def _after_commit(self, pause: Deadline) -> None:  # noqa: B027
+        """Does what remains before the clients can be released."""
+
+    def run(self, accepted: Iterable[Problem]) -> None:
+        """Steps 2 to 5. Raises RewindError, whose message says which side owns the data."""
+        context, job = self._context, self._job
+        self._accepted = {problem.identity for problem in accepted}
+        pause = Deadline(context, job.row.max_pause_ms / 1000, job)
+        try:
+            self._transfer(pause)
+        except Exception as error:
+            if not is_in_state(context.data.catalog, self.committed_state, attempt=job.id):
+                with suppress(ReqlError, RewindError):  # the service retries it
+                    self._abort()
+                if not isinstance(error, ReqlError | RewindError):
+                    raise
+                raise RewindError(f"{error} {self.owner} still owns the data.") from error
+        self._after_commit(pause)
+        try:
+            Deadline(context, RELEASE_TIMEOUT_S).wait(lambda: not context.clients.unreleased(job.id), "")
+        except RewindError:
+            raise RewindError(
+                f"{self.successor} owns the data now, but these servers did not confirm that they have released their "
+                f"clients: {format_names(context.clients.unreleased(job.id))}.",
+                "Check that they are running; they release their clients as soon as they reach the leader.",
+            ) from None
+        job.row = replace(job.row, held_ms=round(1000 * pause.elapsed_s))
+
+    def set_phase(self, phase: str) -> None:
+        self._job.row = replace(self._job.row, phase=phase)
+
+    def _deadline(self, counts_rows: bool = False) -> Deadline:
+        return Deadline(self._context, COUNT_TIMEOUT_S if counts_rows else REQUEST_TIMEOUT_S, self._job)
+
+    def _settled_differences(self) -> list[Problem]:
+        """Waits a bounded time for transient differences to pass. Then compares, counting the rows of every table."""
+        job, until_s = self._job, self._context.seconds() + SETTLE_TIMEOUT_S
+        while not job.row.dry_run and self._context.seconds() < until_s:
+            blocking = [problem for problem in self._compare_now(False) if problem.is_fatal or not job.row.accept]
+            if not blocking or not all(problem.is_transient for problem in blocking):
+                break
+            job.row = replace(job.row, problems=[problem.as_row() for problem in blocking])
+            self._context.fibers.sleep(RECHECK_S)
+        return self._compare_now(True)
+
+    def _plan_recount(self, tolerances: Mapping[str, int]) -> None:
+        """After a full count, excludes the largest tables from the count during the pause, and reports them.
+
+        Any other table is counted, including one that is created in between.
+        """
+        tables, total, excluded = self._source.tables, 0, {}
+        for name in sorted(tables, key=lambda name: tables[name].rows or 0):
+            total += tables[name].rows or 0
+            if total > MAX_RECOUNTED_ROWS:
+                excluded[name] = tolerances.get(name, 0)
+        self._recount = ReadInventory(counts_rows=True, uncounted=[tables[name].id for name in excluded])
+        self._job.row = replace(self._job.row, not_recounted=excluded or UNSET)
+
+    def _hold_clients(self, pause: Deadline, before: Ownership | None, holding: Ownership) -> None:
+        self.set_phase("clients wait")
+        self._context.set_ownership(before, holding)
+        pause.wait(lambda: not self._context.clients.missing(holding.hold_id), "The running writes did not finish")
+
+    def _require_accepted(self, differences: Iterable[Problem]) -> None:
+        """Raises RewindError for any difference that was not shown and accepted before clients were held."""
+        new = [problem for problem in differences if problem.is_fatal or problem.identity not in self._accepted]
+        if new:
+            row = self._job.row
+            self._job.row = replace(row, problems=[*row.problems, *(problem.as_row() for problem in new)])
+            raise RewindError(f"The two sides have changed since they were checked. {blocking_message(new, False)}")
+
+    def _commit(
+        self, pause: Deadline, holding: Ownership, decide: Callable[[Catalog], tuple[Ownership, list[Effect]]]
+    ) -> None:
+        """Step 4. `decide` compares both sides under the catalog lock, and returns the new state and other effects."""
+        job = self._job
+
+        def make_effects(catalog: Catalog) -> list[Effect]:
+            change_ownership(catalog, holding, holding)  # raises if another server has aborted this attempt
+            new, effects = decide(catalog)
+            pause.check("The change of owner did not finish")
+            job.disable_cancel()
+            done = CUTOVERS.put(catalog, job.id, replace(job.row, state=SUCCESSFUL, percent=100))
+            return [*effects, done, *change_ownership(catalog, holding, new)]
+
+        self._context.change(make_effects)
 
 
-def as_inventory(answer: Mapping[str, Any]) -> Inventory:
-    return msgspec.convert(answer, Inventory)
+def release_to_source(
+    context: CutoverContext,
+    attempt: str,
+    run: Callable[[SourceRequest[None]], Deferred[None]] | None,
+    timeout_s: float = RELEASE_TIMEOUT_S,
+    is_decided: bool = False,
+) -> None:
+    """Removes the fence with `run`, if one may be set, and releases the clients to the source. Raises RewindError.
 
-
-def settled_differences(ports: CutoverContext, job: Job, differences: Callable[[bool], list[Problem]]) -> list[Problem]:
-    """The differences with row counts, after a bounded wait for those that pass by themselves.
-
-    differences(are_rows_counted): compares both sides.
+    Unless the caller has just committed UNFENCING (`is_decided`), that is committed first. It proves that this server
+    is still the leader, and that the attempt can no longer make this cluster the owner.
     """
-    until_s = ports.seconds() + SETTLE_TIMEOUT_S
-    while not job.row["dry_run"] and ports.seconds() < until_s:
-        blocking = [problem for problem in differences(False) if problem.is_fatal or not job.row["accept"]]
-        if not blocking or not all(problem.is_transient for problem in blocking):
-            break
-        job.update(problems=[problem.as_plain() for problem in blocking])
-        ports.fibers.sleep(RECHECK_S)
-    return differences(True)
-
-
-def tables_to_recount(inventory: Inventory) -> list[str]:
-    """The IDs of the tables whose rows are counted again while clients are held: the smallest, up to COUNTED_ROWS."""
-    chosen, total = [], 0
-    for table in sorted(inventory.tables.values(), key=lambda table: table.rows or 0):
-        total += table.rows or 0
-        if total > MAX_RECOUNTED_ROWS:
-            break
-        chosen.append(table.id)
-    return chosen
-
-
-def require_accepted(job: Job, differences: Iterable[Problem], accepted: Collection[Problem]) -> None:
-    """Raises RewindError for every difference that was not shown and accepted before clients were held."""
-    keys = {problem.identity for problem in accepted}
-    new = [problem for problem in differences if problem.is_fatal or problem.identity not in keys]
-    if new:
-        job.update(problems=[*job.row["problems"], *(problem.as_plain() for problem in new)])
-        raise RewindError(
-            f"The two sides have changed since they were checked. {blocking_message(new, are_accepted=False)}"
-        )
-
-
-def await_release(ports: CutoverContext, job: Job, owner: str) -> None:
-    """Returns when the clients of every member run again. Raises RewindError, which names the owner."""
-    try:
-        Deadline(ports, RELEASE_TIMEOUT_S).wait(lambda: not ports.clients.unreleased(job.id), "")
-    except RewindError:
-        servers = format_names(ports.clients.unreleased(job.id))
-        raise RewindError(
-            f"{owner} owns the data now, but these servers did not confirm that their clients run again: {servers}.",
-            "Check that they are running; they release their clients as soon as they reach the leader.",
-        ) from None
+    document = ownership(context.data.catalog)
+    if document is None or not is_in_state(context.data.catalog, HOLDING, UNFENCING, attempt=attempt):
+        raise RewindError("Another job or server has changed which cluster owns the data.")
+    if run is not None:
+        if not is_decided:
+            before, document = document, replace(document, state=UNFENCING)
+            context.set_ownership(before, document)
+        Deadline(context, timeout_s).result(run(RemoveFence(document.hooks or {}, document.is_rollback)))
+    context.set_ownership(document, None)

@@ -1,34 +1,40 @@
-"""Comparisons of copies with the source on request: the field `compare` of a row of `sources` names the tables.
+"""Schedules the row-by-row comparisons that the field `compare` of a source requests, and stores their results.
 
-One rule: what was asked for, and what came of it, is in the log. The next leader goes on with the tables that are left,
-and the last comparison of each table can be seen on any member.
+Requests and results are in the log, so a new leader continues with the remaining tables.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection
-from typing import Any, Final
+from collections.abc import Collection, Iterator, Mapping
+from functools import partial
+from typing import Final
 
-from rewinddb.backup.service.untyped_rows import time_at
+from rewinddb.migration.replication.documents import (
+    COMPARISONS,
+    SOURCES,
+    ComparisonDocument,
+    ComparisonRequest,
+    DifferingKey,
+    SourceDocument,
+    replicas,
+)
 from rewinddb.migration.replication.replicated_table import ComparisonResult, ReplicatedTable
 from rewinddb.migration.replication.replicator import Replicator
-from rewinddb.migration.replication.schema import COMPARISONS, SOURCES
+from rewinddb.migration.replication.status import LastComparison
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.selection import Selection
-from rewinddb.server.jobs.documents import SystemDocuments, delete_effect, put_effect
+from rewinddb.server.jobs.documents import SystemDocuments, Timestamp, replace
 
 ALL: Final = "*"
-MAX_KEYS: Final = 100  # that are kept and shown; all are counted
-
-Row = dict[str, Any]
+MAX_STORED_KEYS: Final = 100
 
 
-def comparison_request(names: Collection[str], now_ms: int) -> Row | None:
-    """What a source's document keeps of the field `compare`. Raises BadSetting."""
+def comparison_request(names: Collection[str], now_ms: int) -> ComparisonRequest | None:
+    """Validates the field `compare`. Raises BadSetting."""
     _selection(names)
-    return {"names": list(names), "asked_ms": now_ms} if names else None
+    return ComparisonRequest(names=list(names), asked_ms=now_ms) if names else None
 
 
 def _selection(names: Collection[str]) -> Selection:
@@ -36,75 +42,71 @@ def _selection(names: Collection[str]) -> Selection:
 
 
 class ComparisonScheduler:
-    """Has the follower compare what is asked for, and keeps the results."""
-
-    def __init__(self, records: SystemDocuments) -> None:
-        self._records = records
+    def __init__(self, documents: SystemDocuments) -> None:
+        self._documents = documents
         self._is_writing = False
 
-    def tick(self, source: Row, replicator: Replicator) -> None:
-        """Once per second, while the source is followed."""
+    def tick(self, source: SourceDocument, replicator: Replicator) -> None:
+        """Call once per second while the source is replicated."""
         if self._is_writing:
             return
-        effects: list[Effect] = []
+        results: dict[int | None, ComparisonResult] = {}
         for table in replicator.tables.values():
-            if table.compared is not None and table.table_id is not None:
-                effects.append(put_effect(COMPARISONS, str(table.table_id), _document(table.compared)))
-                table.compared = None
-        if effects:
+            if table.compared is not None:
+                results[table.table_id], table.compared = table.compared, None
+        request = source.compare
+        if results:
             self._is_writing = True
-            self._records.commit(effects).addBoth(self._on_committed)
-            return
-        wanted = source.get("compare")
-        if wanted is None or not replicator.is_connected:
+            self._documents.change(partial(_store_results, results)).addBoth(self._on_written)
+        elif request is None or not replicator.is_connected:
             if any(table.comparison is not None for table in replicator.tables.values()):
                 replicator.compare([])
-            return
-        left = [key for key, table in replicator.tables.items() if self._is_pending(wanted, table)]
-        if left:
-            replicator.compare(left)
+        elif pending := [key for key, table in replicator.tables.items() if self._is_pending(request, table)]:
+            replicator.compare(pending)
         else:
-            self._records.amend(SOURCES, source["id"], {"compare": None}, expected={"compare": wanted})
+            self._is_writing = True
+            self._documents.update(
+                SOURCES,
+                source.id,
+                lambda stored: replace(stored, compare=None) if stored.compare == request else stored,
+            ).addBoth(self._on_written)
 
-    def _on_committed(self, outcome: Any) -> None:
-        """A failure was logged; the table is compared again."""
+    def _on_written(self, outcome: object) -> None:
+        """A failure has been logged, and a later tick repeats the work."""
         self._is_writing = False
 
-    def _is_pending(self, wanted: Row, table: ReplicatedTable) -> bool:
+    def _is_pending(self, request: ComparisonRequest, table: ReplicatedTable) -> bool:
         database, _, name = table.name.partition(".")
-        if table.table_id is None or not _selection(wanted["names"]).holds(database, name):  # its row says why
+        if table.table_id is None or not _selection(request.names).holds(database, name):
             return False
-        last = self._records.documents(COMPARISONS).get(str(table.table_id))
-        return last is None or last["at_ms"] < wanted["asked_ms"]
+        last = self._documents.get(COMPARISONS, str(table.table_id))
+        return last is None or last.at_ms < request.asked_ms
 
-    def last(self, table: ReplicatedTable) -> Row | None:
-        """What the row of a source shows of a table's last comparison."""
-        document = self._records.documents(COMPARISONS).get(str(table.table_id))
-        if document is None:
+    def last(self, table: ReplicatedTable) -> LastComparison | None:
+        last = self._documents.get(COMPARISONS, str(table.table_id))
+        if last is None:
             return None
-        return {"time": time_at(document["at_ms"]), **{name: document[name] for name in REPORTED_FIELDS}}
+        time = Timestamp.at(last.at_ms)
+        return LastComparison(
+            time=time, rows=last.rows, different=last.different, keys=last.keys, is_whole=last.is_whole
+        )
 
 
-REPORTED_FIELDS: Final = ("rows", "different", "keys", "is_whole")
-
-
-def _document(compared: ComparisonResult) -> Row:
-    different = sorted(compared.different.items())[:MAX_KEYS]
-    return {
-        "at_ms": compared.at_ms,
-        "rows": compared.rows,
-        "different": len(compared.different),
-        "keys": [
-            {
-                "key": key_from_bytes(key),
-                "difference": "only here" if there is None else "missing here" if here is None else "changed",
-            }
-            for key, (there, here) in different
-        ],
-        "is_whole": compared.is_whole,
-    }
-
-
-def clear_comparisons(catalog: Catalog) -> list[Effect]:
-    """The effects that drop all results: what they are about follows no more."""
-    return [delete_effect(COMPARISONS, key) for key in catalog.documents(COMPARISONS)]
+def _store_results(results: Mapping[int | None, ComparisonResult], catalog: Catalog) -> Iterator[Effect]:
+    for table in replicas(catalog).values():
+        if (result := results.get(table.table_id)) is not None:
+            keys = [
+                DifferingKey(
+                    key=key_from_bytes(key),
+                    difference="only here" if source is None else "missing here" if local is None else "changed",
+                )
+                for key, (source, local) in sorted(result.different.items())[:MAX_STORED_KEYS]
+            ]
+            document = ComparisonDocument(
+                at_ms=result.at_ms,
+                rows=result.rows,
+                different=len(result.different),
+                keys=keys,
+                is_whole=result.is_whole,
+            )
+            yield COMPARISONS.put(catalog, str(table.table_id), document)

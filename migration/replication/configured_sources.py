@@ -1,49 +1,49 @@
-"""Sources that the settings name, as documents of the system table `sources`.
+"""Applies the `sources` of the settings file to the source document.
 
-One rule: a driver may change a source, too. So what the settings say goes only where they say something new.
+A driver can change the document too, so a setting is applied only when it differs from the previous start.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
+
+from msgspec.structs import asdict
 
 from rewinddb.conf.settings import Source
+from rewinddb.migration.replication.documents import SourceDocument, SourceSettings
 from rewinddb.migration.replication.worker.address import parse_address
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.selection import Selection
+from rewinddb.server.jobs.documents import replace
 
-Row = dict[str, Any]
 
-
-def configured_sources(sources: Iterable[Source]) -> list[Row]:
-    """The documents of the sources in the settings. Raises BadSetting."""
-    documents = []
+def configured_sources(sources: Iterable[Source]) -> list[SourceSettings]:
+    """Validates the sources in the settings file. Raises BadSetting."""
+    found = []
     for source in sources:
         parse_address(source.url)
         only = [name.strip() for name in source.only.split(",") if name.strip()]
         Selection.parse(only)
-        said = {
-            "url": source.url,
-            "password_file": source.password_file,
-            "tls_ca_file": source.tls_ca_file,
-            "only": only,
-            "max_bytes_per_second": source.max_bytes_per_second,
-            "full_speed": source.full_speed,
-        }
-        documents.append({"id": source.url, **said, "added": None, "databases": [], "configured": said})
-    if len(documents) > 1:
-        raise BadSetting("sources: there can be one source; name the others' tables on servers of their own")
-    return documents
+        found.append(
+            SourceSettings(
+                url=source.url,
+                password_file=source.password_file,
+                tls_ca_file=source.tls_ca_file,
+                only=only,
+                max_bytes_per_second=source.max_bytes_per_second,
+                full_speed=source.full_speed,
+            )
+        )
+    if len(found) > 1:
+        raise BadSetting("sources: only one source is supported; replicate each cluster to a server of its own")
+    return found
 
 
-def apply_settings(document: Row, configured: Row) -> Row | None:
-    """The document of a source after a start with these settings; None if they are about another one.
-
-    configured: the document of the source in the settings.
-    """
-    said, before = configured["configured"], document.get("configured")
-    if before is None:  # it was added by a driver, or by a version that did not keep this
-        return {**document, "configured": said} if document["url"] == said["url"] else None
-    changes = {name: value for name, value in said.items() if value != before.get(name)}
-    return {**document, **changes, "configured": said}
+def apply_settings(source: SourceDocument | None, settings: SourceSettings) -> SourceDocument | None:
+    """Returns the document after a start with these settings, or None if they describe a different source."""
+    if source is None:
+        return SourceDocument(id=settings.url, configured=settings, **asdict(settings))
+    if not isinstance(source.configured, SourceSettings):  # added by a driver, or by an earlier version
+        return replace(source, configured=settings) if source.url == settings.url else None
+    changes = {name: value for name, value in asdict(settings).items() if value != getattr(source.configured, name)}
+    return replace(source, configured=settings, **changes)

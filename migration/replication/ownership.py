@@ -1,28 +1,23 @@
-"""Who owns the data while RewindDB takes the place of the cluster that it follows: one document in the log.
+"""The document that says which cluster owns the data during a migration. A new leader recovers from it alone.
 
-    (none)      the source owns them, and is followed
-    HOLDING     the source owns them; all clients wait, and the source may have a fence
-    HERE        this cluster owns them; its changes are written back
-    RETURNING   this cluster owns them; all clients wait until the source has the last change
-    RETURNED    the source owns them; all clients wait until its fence is gone
-    FINISHED    this cluster owns them for good
-
-One rule: nothing else decides. Whoever leads after a crash goes on from this document.
+(none)        The source owns the data and is replicated.
+HOLDING       The source owns the data. Clients are held, and the source may be fenced.
+OWNED         This cluster owns the data, and replicates its changes to the source.
+ROLLING_BACK  This cluster owns the data. Clients are held until the source has the last change.
+UNFENCING     The source owns the data. Clients are held until its fence is removed.
+FINISHED      This cluster owns the data permanently.
 """
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
+from rewinddb.migration.cutover.worker.messages import Hooks, ReverseState
+from rewinddb.migration.replication.documents import ReplicaDocument, SourceDocument
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
-from rewinddb.server.jobs.documents import delete_effect, put_effect
-
-CUTOVERS: Final = "cut_overs"  # the jobs, and their system table
-OWNERSHIP: Final = "ownership"  # the collection
-STATE: Final = "state"  # the key of the document
-REVERSE_STATE: Final = "written"  # the key of another one: what was written back, see `write_back`
+from rewinddb.server.jobs.documents import Collection, Document, Number
 
 HOLDING: Final = "holding"
 OWNED: Final = "here"
@@ -30,77 +25,92 @@ ROLLING_BACK: Final = "returning"
 UNFENCING: Final = "returned"
 FINISHED: Final = "finished"
 
-Row = dict[str, Any]
+
+class Ownership(Document, frozen=True, kw_only=True, omit_defaults=True):
+    """Each state stores only the fields that it needs.
+
+    Attributes:
+        attempt: The ID of the job that wrote it.
+        hooks: The source's own write hooks, while a fence may have to be removed.
+        is_rollback: Whether UNFENCING ends a rollback rather than an aborted cutover.
+        is_closed: Whether the tables reject writes, in the last phase of ROLLING_BACK.
+        source: The document of the replaced source.
+        copies: The documents of the replicas at the cutover.
+        users: The users that came from the source.
+        salts: The salts of all local passwords at the cutover, which reveal later changes.
+        admin_salt: The same for `admin`, whom the source authenticates while it is unchanged.
+        source_admin_salt: The salt of `admin` at the source, which reveals a server with an empty disk.
+        since_ms: The time of the cutover.
+        url: The former source, once FINISHED.
+    """
+
+    state: str
+    attempt: str
+    hooks: Hooks | None = None
+    is_rollback: bool = False
+    is_closed: bool = False
+    source: SourceDocument | None = None
+    copies: dict[str, ReplicaDocument] | None = None
+    users: list[str] | None = None
+    salts: dict[str, str] | None = None
+    admin_salt: str | None = None
+    source_admin_salt: str | None = None
+    since_ms: Number | None = None
+    url: str | None = None
+
+    @property
+    def hold_id(self) -> str:
+        """Distinguishes one hold of the clients from another."""
+        return f"{self.attempt} {self.state}"
 
 
-def ownership(catalog: Catalog) -> Row | None:
-    """The document: `state`, `attempt` (the id of the job that wrote it), and what its state needs."""
-    return catalog.documents(OWNERSHIP).get(STATE)
+OWNERSHIP: Final = Collection("ownership", Ownership)
+_OWNERSHIP_KEY: Final = "state"
+REVERSE_STATES: Final = Collection(OWNERSHIP.name, ReverseState)
+REVERSE_STATE_KEY: Final = "written"
 
 
-def hold_id(document: Row) -> str:
-    """What tells one wait of all clients from another one."""
-    return f"{document['attempt']} {document['state']}"
+def ownership(catalog: Catalog) -> Ownership | None:
+    return OWNERSHIP.get(catalog, _OWNERSHIP_KEY)
 
 
-def is_owner(document: Row | None) -> bool:
-    """Whether this cluster answers its clients itself."""
-    return document is not None and document["state"] in (OWNED, ROLLING_BACK, FINISHED)
+def reverse_state(catalog: Catalog) -> ReverseState | None:
+    return REVERSE_STATES.get(catalog, REVERSE_STATE_KEY)
 
 
-def is_held(document: Row | None) -> bool:
-    """Whether all clients wait."""
-    return document is not None and document["state"] in (HOLDING, ROLLING_BACK, UNFENCING)
-
-
-def can_roll_back(document: Row | None) -> bool:
-    """Whether changes are written back, so that the source can own the data again."""
-    return document is not None and document["state"] in (OWNED, ROLLING_BACK)
-
-
-def put_ownership(document: Row) -> Effect:
-    """The effect that makes this the document."""
-    return put_effect(OWNERSHIP, STATE, document)
-
-
-def is_attempt_in(document: Row | None, attempt: str, *states: str) -> bool:
-    """Whether this attempt is in one of these states."""
-    return document is not None and document["attempt"] == attempt and document["state"] in states
-
-
-def replaced_source(catalog: Catalog) -> Row | None:
-    """The source whose place was taken, as its document in `sources` was, while it may own the data again."""
+def is_in_state(catalog: Catalog, *states: str, attempt: str | None = None) -> bool:
     document = ownership(catalog)
-    return document["source"] if document is not None and can_roll_back(document) else None
+    return document is not None and document.state in states and attempt in (None, document.attempt)
+
+
+def is_owner(catalog: Catalog) -> bool:
+    """Whether this cluster has replaced the source."""
+    return is_in_state(catalog, OWNED, ROLLING_BACK, FINISHED)
+
+
+def is_held(catalog: Catalog) -> bool:
+    """Whether clients must be held."""
+    return is_in_state(catalog, HOLDING, ROLLING_BACK, UNFENCING)
+
+
+def replaced_source(catalog: Catalog) -> SourceDocument | None:
+    """Returns the source that this cluster has replaced, for as long as a rollback is possible."""
+    document = ownership(catalog)
+    return document.source if document is not None and document.state in (OWNED, ROLLING_BACK) else None
 
 
 def frozen_tables(catalog: Catalog) -> dict[int | str, str]:
-    """Why nobody may change a table, by its number, while the source gets the last changes."""
-    document, written = ownership(catalog), catalog.documents(OWNERSHIP).get(REVERSE_STATE)
-    if document is None or written is None or not document.get("is_closed"):
+    """Returns the error for writes to each table, by ID, while the source receives the last changes of a rollback."""
+    document, state = ownership(catalog), reverse_state(catalog)
+    if document is None or state is None or not document.is_closed:
         return {}
-    why = "The server behind this one takes over again just now: try once more in a moment."
-    return {int(number): why for number in written["tables"]}
+    return dict.fromkeys(map(int, state.tables), "A rollback to the source is in progress. Try again in a moment.")
 
 
-def begin_cutover(catalog: Catalog, document: Row) -> list[Effect]:
-    """The effects that begin to take over. Raises RewindError unless nobody has."""
-    if ownership(catalog) is not None:
-        raise RewindError("This cluster owns the data already, or is about to.")
-    return [put_ownership(document)]
-
-
-def begin_unfencing(catalog: Catalog, attempt: str) -> list[Effect]:
-    """The effects after which the source owns the data, and only its fence has to go. Raises RewindError if this
-    cluster owns them by now."""
-    document = ownership(catalog)
-    if document is None or not is_attempt_in(document, attempt, HOLDING, UNFENCING):
-        raise RewindError("The cut-over has ended otherwise.")
-    return [put_ownership({**document, "state": UNFENCING})]
-
-
-def clear_ownership(catalog: Catalog, attempt: str) -> list[Effect]:
-    """The effects after which clients go on at the source. Raises RewindError if this cluster owns the data by now."""
-    if not is_attempt_in(ownership(catalog), attempt, HOLDING, UNFENCING):
-        raise RewindError("The cut-over has ended otherwise.")
-    return [delete_effect(OWNERSHIP, STATE), delete_effect(OWNERSHIP, REVERSE_STATE)]
+def change_ownership(catalog: Catalog, expected: Ownership | None, new: Ownership | None) -> list[Effect]:
+    """Returns the effects that replace or delete the document. Raises RewindError unless it equals `expected`."""
+    if ownership(catalog) != expected:
+        raise RewindError("Another job or server has changed which cluster owns the data.")
+    if new is None:
+        return [OWNERSHIP.delete(_OWNERSHIP_KEY), REVERSE_STATES.delete(REVERSE_STATE_KEY)]
+    return [OWNERSHIP.put(catalog, _OWNERSHIP_KEY, new)]

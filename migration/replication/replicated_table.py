@@ -51,6 +51,7 @@ class ReplicatedTable:
     problem: str = ""  # about its definition
     feed_error: str = ""  # cleared when it is in sync again
     changes: int = 0
+    inserts_and_deletes: int = 0
     delay_ms: int | None = None
     comparison: TableComparison | None = None  # running
     comparison_started_ms: int = 0

@@ -1,7 +1,7 @@
-"""Makes the catalog here what the source says of its databases and tables.
+"""Computes the effects that make the local catalog mirror the source's databases, tables, indexes and write hooks.
 
-One rule: only tables that were made by following are ever changed or dropped, and only while the source is the cluster
-that it was: an emptied server at the old address must not empty the copy.
+Only replicas are ever changed or dropped, and only while the source is still the same cluster: an emptied server at the
+same address must not empty the replicas.
 """
 
 from __future__ import annotations
@@ -9,91 +9,83 @@ from __future__ import annotations
 import hashlib
 from base64 import b64decode
 from collections.abc import Callable, Mapping
-from typing import Any, Final
+from contextlib import suppress
+from typing import Any
 
-from rewinddb.backup.vaults.replication_gaps import COPY_STATES
-from rewinddb.migration.replication.sync_states import NEVER_IN_SYNC
+from rewinddb.migration.replication.documents import (
+    COMPARISONS,
+    NEVER_IN_SYNC,
+    REPLICATED_TABLES,
+    SOURCES,
+    SYNC_STATES,
+    ReplicaDocument,
+    replicas,
+)
+from rewinddb.migration.replication.worker.messages import SourceCatalog, TableSchema
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.rethinkdb import function_blob
 from rewinddb.model.selection import NAME
 from rewinddb.reql.index_functions import compile_function
-
-SOURCES: Final = "sources"
-COMPARISONS: Final = "copy_comparisons"  # the last one of each copy, by the table's number
-REPLICATED_USERS: Final = "followed_users"  # by name: {source}
-REPLICATED_TABLES: Final = "followed_tables"  # by the table's id at the source: {source, table (its id here), ...}
-
-Row = dict[str, Any]
+from rewinddb.server.jobs.documents import replace
 
 
 class SourceIdentityChanged(RewindError):
-    """None of the databases that were followed is there."""
+    """The source has none of the databases that it had."""
 
 
 class SchemaSync:
-    """The effects of one look at the source. `problems`: what cannot be followed, by the table's id at the source."""
+    """Plans one catalog change. `problems` has what cannot be replicated, by table ID at the source."""
 
-    def __init__(self, catalog: Catalog, unused: Callable[[], int], source_id: str, told: Row) -> None:
+    def __init__(self, catalog: Catalog, next_id: Callable[[], int], source_id: str, source: SourceCatalog) -> None:
         self.effects: list[Effect] = []
         self.problems: dict[str, str] = {}
         self._catalog = catalog
-        self._next_id = unused
-        self._source_id = source_id
-        self._source = told
-        self._may_replace = catalog.documents(SOURCES)[source_id].get("replace", False)
+        self._next_id = next_id
+        self._source = source
+        self._document = SOURCES.all(catalog)[source_id]
+        self._links = REPLICATED_TABLES.all(catalog)
         self._databases = {name: database.uuid for name, database in catalog.databases.items()}
         self._taken = {(table.database, table.name) for table in catalog.tables.values()}
 
-    def make(self) -> None:
-        """Fills in the effects. Raises OtherCluster."""
+    def plan(self) -> None:
+        """Fills in `effects` and `problems`. Raises SourceIdentityChanged."""
+        source, local = self._source, replicas(self._catalog)
         self._check_identity()
-        self._make_databases()
-        followed = replicated_tables(self._catalog, self._source_id)
-        there = {*self._source["all_tables"]}
-        tables = {table["id"]: table for table in self._source["tables"]}
-        chosen = {*tables, *(table["id"] for table in self._source["unavailable"])}
-        for key, document in followed.items():
-            table = self._catalog.tables_by_uuid.get(document["table"])
-            if key not in there:
-                self._drop(key, table)
-            elif key not in chosen and not self._source["missing"]:  # else a slip in a name would end it
-                self._release(key, table)
-        present = {
-            key: (tables[key], self._catalog.tables_by_uuid[document["table"]])
-            for key, document in followed.items()
-            if key in tables and document["table"] in self._catalog.tables_by_uuid
-        }
+        self._create_databases()
+        existing = set(source.all_tables)
+        selected = {table.id for table in (*source.tables, *source.unavailable)}
+        for key in self._links:
+            if key not in existing:
+                self._drop(key, local.get(key))
+            elif key not in selected and not source.missing:  # a mistyped name must not detach a table
+                self._detach(key, local.get(key))
+        present = [(schema, local[schema.id]) for schema in source.tables if schema.id in local]
         self._rename(present)
-        for key, (told, table) in present.items():
-            self._alter(key, told, table, followed[key])
-        for key, told in tables.items():
-            if key not in present:
-                self._create(told)
+        for schema, table in present:
+            self._alter(schema, table, self._links[schema.id])
+        for schema in source.tables:
+            if schema.id not in local:
+                self._create(schema)
         self._drop_databases()
-
-    def _put(self, collection: str, key: str, document: Row) -> None:
-        if self._catalog.documents(collection).get(key) != document:
-            self.effects.append((int(Kind.PUT_SYSTEM), collection, key, document))
 
     # -- databases
 
     def _check_identity(self) -> None:
-        source = self._catalog.documents(SOURCES)[self._source_id]
-        known, there = source["databases"], self._source["all_databases"]
-        if known and not set(known) & set(there):
+        document, listed = self._document, self._source.all_databases
+        if document.databases and set(document.databases).isdisjoint(listed):
             raise SourceIdentityChanged(
-                "The server at this address has none of the databases that were followed: it is another cluster, or an "
-                "emptied one. The copy is left as it is.",
-                "To follow the new cluster, stop following and begin anew.",
+                "The server at this address has none of the replicated databases: it belongs to another cluster, or "
+                "has been emptied. The local tables are left unchanged.",
+                "To replicate the new cluster, run `rewinddb replicate --stop` and start again.",
             )
-        lasting = sorted({*there, *self._source["doubtful_databases"]})
-        self._put(SOURCES, self._source_id, {**source, "databases": lasting, "replace": False})
+        updated = replace(document, databases=sorted({*listed, *self._source.unlisted_databases}), replace=False)
+        if updated != document:
+            self.effects.append(SOURCES.put(self._catalog, document.id, updated))
 
-    def _make_databases(self) -> None:
-        for database in self._source["databases"]:
-            uuid, name = database["id"], database["name"]
+    def _create_databases(self) -> None:
+        for uuid, name in self._source.databases.items():
             if name in self._databases:
                 continue
             old = self._catalog.databases_by_uuid.get(uuid)
@@ -105,9 +97,8 @@ class SchemaSync:
             self._databases[name] = uuid
 
     def _drop_databases(self) -> None:
-        """Those that came from the source, are gone there, and hold nothing here."""
-        known = set(self._catalog.documents(SOURCES)[self._source_id]["databases"])
-        for uuid in known - {*self._source["all_databases"], *self._source["doubtful_databases"]}:
+        """Drops the databases that the source has dropped, unless they contain local tables."""
+        for uuid in set(self._document.databases) - {*self._source.all_databases, *self._source.unlisted_databases}:
             if uuid in self._catalog.databases_by_uuid and not any(database == uuid for database, _ in self._taken):
                 self.effects.append((int(Kind.DROP_DATABASE), uuid))
 
@@ -117,167 +108,151 @@ class SchemaSync:
         if table is not None:
             self.effects.append((int(Kind.DROP_TABLE), table.table_id))
             self._taken.discard((table.database, table.name))
-        self._release(key, table)
+        self._detach(key, table)
 
-    def _release(self, key: str, table: Table | None) -> None:
-        """It follows no more: a table like any other."""
+    def _detach(self, key: str, table: Table | None) -> None:
+        """Turns a replica into an ordinary table."""
         if table is not None:
-            self.effects += [
-                (int(Kind.DELETE_SYSTEM), kind, str(table.table_id)) for kind in (COPY_STATES, COMPARISONS)
-            ]
-        self.effects.append((int(Kind.DELETE_SYSTEM), REPLICATED_TABLES, key))
+            self.effects += [SYNC_STATES.delete(str(table.table_id)), COMPARISONS.delete(str(table.table_id))]
+        self.effects.append(REPLICATED_TABLES.delete(key))
 
-    def _rename(self, present: Mapping[str, tuple[Row, Table]]) -> None:
-        """All at once, by way of names that nobody has: two tables may have changed theirs."""
-        moved = {
-            key: (self._databases[told["db"]], told["name"], table)
-            for key, (told, table) in present.items()
-            if (self._databases[told["db"]], told["name"]) != (table.database, table.name)
-        }
-        for _, _, table in moved.values():
+    def _rename(self, present: list[tuple[TableSchema, Table]]) -> None:
+        """Renames through temporary names, because tables may have swapped theirs."""
+        moved = [
+            (schema, table)
+            for schema, table in present
+            if (self._databases[schema.db], schema.name) != (table.database, table.name)
+        ]
+        for _, table in moved:
             self._taken.discard((table.database, table.name))
             self.effects.append((int(Kind.ALTER_TABLE), table.table_id, {"name": f"renamed_{table.table_id}"}))
-        for key, (database, name, table) in moved.items():
+        for schema, table in moved:
+            database, name = self._databases[schema.db], schema.name
             if (database, name) in self._taken:
-                self.problems[key] = _name_conflict(name)
+                self.problems[schema.id] = _name_conflict(name)
                 database, name = table.database, table.name
             if (database, name) not in self._taken:
                 self._taken.add((database, name))
-                place = {"database": database, "name": name}
-                self.effects.append((int(Kind.ALTER_TABLE), table.table_id, place))
+                self.effects.append((int(Kind.ALTER_TABLE), table.table_id, {"database": database, "name": name}))
 
-    def _alter(self, key: str, told: Row, table: Table, document: Row) -> None:
-        settings = _settings(told)
+    def _alter(self, schema: TableSchema, table: Table, link: ReplicaDocument) -> None:
+        settings = _settings(schema)
         if any(table.options.get(name) != value for name, value in settings.items()):
             self.effects.append((int(Kind.ALTER_TABLE), table.table_id, settings))
-        self._sync_functions(key, told, table.table_id, document, table)
+        index_ids = {name: index.index_id for name, index in table.indexes.items()}
+        self._sync_functions(schema, table.table_id, index_ids, link)
 
-    def _create(self, told: Row) -> None:
-        database, name = self._databases[told["db"]], told["name"]
+    def _create(self, schema: TableSchema) -> None:
+        database, name = self._databases[schema.db], schema.name
         if (database, name) in self._taken or not NAME.fullmatch(name):
-            self._adopt(told, self._local_table(database, name))
+            self._adopt(schema, self._local_table(database, name))
             return
         self._taken.add((database, name))
-        uuid, table_id = told["id"], self._next_id()
-        if uuid in self._catalog.tables_by_uuid:  # a copy of an earlier time that follows no more
+        uuid, table_id = schema.id, self._next_id()
+        if uuid in self._catalog.tables_by_uuid:  # a former replica has it
             uuid = _derive_uuid(self._catalog, uuid)
-        options = {**_settings(told), "shards": 1}
-        self.effects.append((int(Kind.CREATE_TABLE), table_id, uuid, database, name, told["primary_key"], options))
-        self._put(COPY_STATES, str(table_id), NEVER_IN_SYNC)
-        self._sync_functions(told["id"], told, table_id, self._document(uuid), None)
-
-    def _document(self, uuid: str) -> Row:
-        return {"source": self._source_id, "table": uuid, "indexes": {}, "write_hook": None, "faults": {}}
+        options = {**_settings(schema), "shards": 1}
+        self.effects.append((int(Kind.CREATE_TABLE), table_id, uuid, database, name, schema.primary_key, options))
+        self.effects.append(SYNC_STATES.put(self._catalog, str(table_id), NEVER_IN_SYNC))
+        self._sync_functions(schema, table_id, {}, ReplicaDocument(source=self._document.id, table=uuid))
 
     def _local_table(self, database: str, name: str) -> Table | None:
-        """The table of this name that does not follow."""
-        copies = {row["table"] for row in self._catalog.documents(REPLICATED_TABLES).values()}
-        tables = self._catalog.databases_by_uuid[database].tables if database in self._catalog.databases_by_uuid else {}
-        return None if name not in tables or tables[name].uuid in copies else tables[name]
+        """Returns the table of this name, unless it is a replica."""
+        found = self._catalog.databases_by_uuid.get(database)
+        table = None if found is None else found.tables.get(name)
+        return None if table is None or any(link.table == table.uuid for link in self._links.values()) else table
 
-    def _adopt(self, told: Row, own: Table | None) -> None:
-        """Makes a table that is here a copy, if that was asked for: its rows are compared with the source's."""
-        if own is None or own.primary_key != told["primary_key"]:
-            self.problems[told["id"]] = _name_conflict(told["name"])
+    def _adopt(self, schema: TableSchema, table: Table | None) -> None:
+        """Turns a local table into the replica, if `replace` is set. The scan then corrects its rows."""
+        if table is None or table.primary_key != schema.primary_key:
+            self.problems[schema.id] = _name_conflict(schema.name)
             return
-        if not self._may_replace:
-            self.problems[told["id"]] = (
-                f"{_name_conflict(told['name'])} Or `rewinddb follow URL --replace` makes it the copy."
-            )
+        if not self._document.replace:
+            hint = "Alternatively, `rewinddb replicate URL --replace` makes it the replica."
+            self.problems[schema.id] = f"{_name_conflict(schema.name)} {hint}"
             return
-        document = self._document(own.uuid)
-        document["indexes"] = dict.fromkeys(own.indexes, "")  # none of the source's
-        document["write_hook"] = None if own.write_hook is None else ""
-        for index in told["indexes"]:
-            here = own.indexes.get(index["name"])
-            if here is not None and here.definition == _decode_function("", index["function"], False, {}, ""):
-                document["indexes"][here.name] = function_digest(index["function"])
-        self._put(COPY_STATES, str(own.table_id), NEVER_IN_SYNC)
-        self._alter(told["id"], told, own, document)
+        indexes = dict.fromkeys(table.indexes, "")
+        for name in indexes.keys() & schema.indexes.keys():
+            with suppress(RewindError, ReqlError):  # reported by `_sync_functions`
+                if table.indexes[name].definition == _decode_function(schema.indexes[name], is_hook=False):
+                    indexes[name] = function_digest(schema.indexes[name])
+        hook = None if table.write_hook is None else ""
+        self.effects.append(SYNC_STATES.put(self._catalog, str(table.table_id), NEVER_IN_SYNC))
+        link = ReplicaDocument(source=self._document.id, table=table.uuid, indexes=indexes, write_hook=hook)
+        self._alter(schema, table, link)
 
-    # -- indexes and write hooks
+    def _sync_functions(
+        self, schema: TableSchema, table_id: int, index_ids: Mapping[str, int], link: ReplicaDocument
+    ) -> None:
+        """Replaces the indexes and the write hook whose digests differ from those in `link`."""
+        faults = dict(link.faults)
 
-    def _sync_functions(self, key: str, told: Row, table_id: int, document: Row, table: Table | None) -> None:
-        """Brings the indexes and the write hook; the document keeps which of the source's they are."""
-        here = {} if table is None else table.indexes
-        faults = dict(document["faults"])  # what could not be taken over, by its name; "" is the write hook's
-        wanted = {index["name"]: function_digest(index["function"]) for index in told["indexes"]}
-        for name, index in here.items():
-            if wanted.get(name) != document["indexes"].get(name):
-                faults.pop(name, None)
-                self.effects.append((int(Kind.DROP_INDEX), table_id, index.index_id))
-        for told_index in told["indexes"]:
-            name = told_index["name"]
-            if document["indexes"].get(name) == wanted[name]:
-                continue  # also one that could not be taken over, which is said below
-            definition = _decode_function(f"Index `{name}`", told_index["function"], False, faults, name)
-            if definition is not None:
+        def decode(name: str, function: str) -> dict[str, Any] | None:
+            faults.pop(name, None)
+            try:
+                return _decode_function(function, is_hook=not name)
+            except (RewindError, ReqlError) as error:
+                faults[name] = f"{f'Index `{name}`' if name else 'The write hook'} is not replicated: {error.message}"
+                return None
+
+        indexes = {name: function_digest(function) for name, function in schema.indexes.items()}
+        for name, index_id in index_ids.items():
+            if indexes.get(name) != link.indexes.get(name):
+                self.effects.append((int(Kind.DROP_INDEX), table_id, index_id))
+        for name, function in schema.indexes.items():
+            if indexes[name] != link.indexes.get(name) and (definition := decode(name, function)) is not None:
                 self.effects.append((int(Kind.CREATE_INDEX), table_id, self._next_id(), name, definition))
-        hook = told["write_hook"]
-        mark = None if hook is None else function_digest(hook)
-        if mark != document["write_hook"]:
+        hook = None if schema.write_hook is None else function_digest(schema.write_hook)
+        if hook != link.write_hook:
             faults.pop("", None)
-            definition = None if hook is None else _decode_function("The write hook", hook, True, faults, "")
+            definition = None if schema.write_hook is None else decode("", schema.write_hook)
             self.effects.append((int(Kind.SET_WRITE_HOOK), table_id, definition))
-        faults = {name: fault for name, fault in faults.items() if not name or name in wanted}
-        if faults:
-            self.problems[key] = " ".join(faults.values())
-        now = {"indexes": wanted, "write_hook": mark, "faults": faults, "chosen": told["chosen"]}
-        self._put(REPLICATED_TABLES, key, {**document, **now})
-
-
-def _decode_function(what: str, data: str, is_hook: bool, faults: dict[str, str], name: str) -> Row | None:
-    """The definition in a function that the source gave out; None with its fault if there is none for this server."""
-    try:
-        raw = b64decode(data)
-        blob = function_blob.decode_write_hook(raw) if is_hook else function_blob.decode_index_function(raw)
-        compile_function(blob.func_term())
-    except (RewindError, ReqlError) as error:
-        faults[name] = f"{what} is not copied: {error.message}"
-        return None
-    faults.pop(name, None)
-    shape = {} if is_hook else {"multi": blob.multi, "geo": blob.geo}
-    return {"function": blob.func_term(), **shape}
-
-
-def replicated_tables(catalog: Catalog, source_id: str) -> dict[str, Row]:
-    """The documents of tables that follow a source, by their ids there."""
-    return {key: row for key, row in catalog.documents(REPLICATED_TABLES).items() if row["source"] == source_id}
+        remaining = {name: fault for name, fault in faults.items() if not name or name in indexes}
+        if remaining:
+            self.problems[schema.id] = " ".join(remaining.values())
+        link = replace(link, indexes=indexes, write_hook=hook, faults=remaining, chosen=schema.chosen)
+        if link != self._links.get(schema.id):
+            self.effects.append(REPLICATED_TABLES.put(self._catalog, schema.id, link))
 
 
 def read_only_reasons(catalog: Catalog) -> dict[int | str, str]:
-    """Why nobody may change a table (by its number) or a database (by its UUID), of those that follow."""
-    why: dict[int | str, str] = {}
-    for document in catalog.documents(REPLICATED_TABLES).values():
-        table = catalog.tables_by_uuid.get(document["table"])
-        if table is None:
-            continue
+    """Returns the error for a write to each replica (by ID) and to each database that has one (by UUID)."""
+    reasons: dict[int | str, str] = {}
+    for table in replicas(catalog).values():
         database = catalog.databases_by_uuid[table.database]
-        why[table.table_id] = (
-            f"Table `{database.name}.{table.name}` is a live copy of another server's and can only be read here: write "
-            "to that server, or end the copying with `rewinddb follow --stop`."
+        reasons[table.table_id] = (
+            f"Table `{database.name}.{table.name}` is a live copy of another server's table and is read-only here. "
+            "Write to that server, or end replication with `rewinddb replicate --stop`."
         )
-        why[database.uuid] = (
-            f"Database `{database.name}` holds live copies of another server's tables and cannot be changed here: end "
-            "the copying first with `rewinddb follow --stop`."
+        reasons[database.uuid] = (
+            f"Database `{database.name}` contains a live copy of another server's table and cannot be changed here. "
+            "End replication first with `rewinddb replicate --stop`."
         )
-    return why
+    return reasons
 
 
-def _settings(told: Row) -> Row:
-    return {name: told[name] for name in ("durability", "write_acks")}
+def function_digest(function: str) -> str:
+    """Identifies an index function or write hook of the source, given in base64."""
+    return hashlib.sha256(b64decode(function)).hexdigest()
+
+
+def _decode_function(function: str, is_hook: bool) -> dict[str, Any]:
+    """Returns the definition of a function in base64. Raises RewindError or ReqlError if it is unsupported."""
+    raw = b64decode(function)
+    blob = function_blob.decode_write_hook(raw) if is_hook else function_blob.decode_index_function(raw)
+    compile_function(blob.func_term())
+    return {"function": blob.func_term(), **({} if is_hook else {"multi": blob.multi, "geo": blob.geo})}
+
+
+def _settings(schema: TableSchema) -> dict[str, str]:
+    return {"durability": schema.durability, "write_acks": schema.write_acks}
 
 
 def _name_conflict(name: str) -> str:
-    return f"There is another table `{name}` here already: rename or drop it."
-
-
-def function_digest(data: str) -> str:
-    """Identifies an index function or write hook of the source, given in base64."""
-    return hashlib.sha256(b64decode(data)).hexdigest()
+    return f"There is already another table `{name}` here: rename or drop it."
 
 
 def _derive_uuid(catalog: Catalog, uuid: str) -> str:
-    """A UUID that is free, always the same for the same catalog."""
+    """Returns an unused UUID, deterministically for a given catalog."""
     digest = hashlib.sha256(f"{uuid} {catalog.next_id}".encode()).hexdigest()
     return "-".join((digest[:8], digest[8:12], "4" + digest[13:16], "8" + digest[17:20], digest[20:32]))

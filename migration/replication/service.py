@@ -1,284 +1,294 @@
-"""Starts following where this server leads, begins anew after failures, and says how it goes.
+"""Runs replication on the leader, restarts it after failures, and reports its status.
 
-One rule: what is followed is a document in the log (the system table `sources`), so that the next leader goes on.
+The source is a document in the log, so the next leader continues.
 """
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Final
+from functools import partial
+from typing import Final
 
-from rewinddb.backup.service.untyped_rows import time_at
-from rewinddb.migration.replication import comparisons
+from msgspec.structs import asdict
+
 from rewinddb.migration.replication.comparisons import ComparisonScheduler
-from rewinddb.migration.replication.configured_sources import apply_settings
+from rewinddb.migration.replication.configured_sources import apply_settings, configured_sources
+from rewinddb.migration.replication.documents import (
+    REPLICATED_TABLES,
+    REPLICATED_USERS,
+    SOURCES,
+    SourceDocument,
+    SourceSettings,
+    current_source,
+)
 from rewinddb.migration.replication.local_copy import Scan
 from rewinddb.migration.replication.logins import delegated_users
-from rewinddb.migration.replication.ownership import frozen_tables, is_owner, ownership
+from rewinddb.migration.replication.ownership import frozen_tables, is_owner
 from rewinddb.migration.replication.progress import ReplicationProgress
 from rewinddb.migration.replication.replicated_table import ReplicatedTable
 from rewinddb.migration.replication.replicator import ReplicaData, Replicator
-from rewinddb.migration.replication.schema import REPLICATED_TABLES, SOURCES, read_only_reasons
-from rewinddb.migration.replication.sync_states import SyncStateRecorder, clear_sync_states
-from rewinddb.migration.replication.users import detach_users
+from rewinddb.migration.replication.schema import read_only_reasons
+from rewinddb.migration.replication.sources_table import sources_table
+from rewinddb.migration.replication.status import (
+    CATCHING_UP,
+    CONNECTING,
+    FAILING,
+    IN_SYNC,
+    NOT_AT_SOURCE,
+    NOT_REPLICATED,
+    REPLICATING,
+    UNKNOWN,
+    SourceStatus,
+    TableStatus,
+    replication_issues,
+)
+from rewinddb.migration.replication.sync_states import SyncStateRecorder
+from rewinddb.migration.replication.worker.messages import Delays, ReadSource, ReplicationCommand, ReplicationEvent
+from rewinddb.model.backoff import Backoff
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect, Kind
-from rewinddb.model.errors import RewindError
+from rewinddb.model.effect import Effect
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.server.jobs.documents import SystemDocuments
+from rewinddb.server.context import ServerContext
+from rewinddb.server.jobs.documents import SystemDocuments, Timestamp, ignore_logged_failure
 from rewinddb.server.jobs.launcher import WorkerLauncher
+from rewinddb.server.jobs.supervisor import Supervisor
+from rewinddb.server.monitoring.leader_issues import share_leader_issues
 
 log = logging.getLogger("rewinddb.server")
 
 FIRST_RETRY_S: Final = 1.0
 MAX_RETRY_S: Final = 30.0
+WORKER_TIMEOUT_S: Final = 30.0  # a silent worker may have missed changes
 SCHEMA_RETRY_TICKS: Final = 5
-
-CONNECTING: Final = "connecting"
-REPLICATING: Final = "following"
-FAILING: Final = "failing"
-UNKNOWN: Final = "unknown here: the leader follows"
-
-IN_SYNC: Final = "in step"
-CATCHING_UP: Final = "catching up"
-NOT_REPLICATED: Final = "not followed"
-NOT_AT_SOURCE: Final = "not at the source"
-
-INTERNAL_FIELDS: Final = (
-    "databases",
-    "configured",
-    "compare",
-    "replace",
-)  # in a source's document; nothing begins anew with them
-
-Row = dict[str, Any]
 
 
 class ReplicationService:
-    """At most one source is followed. configured: what the settings say, for when this server first leads."""
+    """Replicates at most one source. Call `tick` once per second.
+
+    Args:
+        server_ids: Returns the IDs of this cluster's servers.
+        configured: The sources in the settings, which are applied when this server first becomes the leader.
+
+    Attributes:
+        replaced_status: Set by the cutover service; returns the status of a source that this cluster has replaced.
+        delays: Passed to each new worker.
+    """
+
+    delays = Delays()
 
     def __init__(
         self,
+        *,
         data: ReplicaData,
         scan: Scan,
         fibers: FiberPool,
         launcher: WorkerLauncher,
-        records: SystemDocuments,
+        documents: SystemDocuments,
         server_ids: Callable[[], Sequence[str]],
-        configured: Iterable[Row],
+        configured: Iterable[SourceSettings] = (),
     ) -> None:
+        self.replaced_status: Callable[[], SourceStatus | None] = lambda: None
         self._data = data
         self._scan = scan
         self._fibers = fibers
-        self._launcher = launcher
-        self._records = records
+        self._seconds = launcher.seconds
+        self._documents = documents
         self._server_ids = server_ids
         self._configured = list(configured)
-        self._states = SyncStateRecorder(records)
-        self._comparisons = ComparisonScheduler(records)
-        self._replicator: Replicator | None = None
-        self._active_fields: Row | None = None  # what is followed, or tried to be
-        self._failure = ""  # of the last attempt, until one is connected
-        self._pause_s = FIRST_RETRY_S
-        self._next_s = 0.0
-        self._ticks = 0
+        self._states = SyncStateRecorder(documents)
+        self._comparisons = ComparisonScheduler(documents)
         self._progress = ReplicationProgress()
-
-    # -- life
-
-    def tick(self) -> None:
-        """Once per second."""
-        if not self._records.is_leader():
-            self.stop("This server does not lead any more.")
-            return
-        self._add_configured()
-        source = self._desired_source()
-        follower = self._replicator
-        if follower is not None and follower.failure is None:
-            follower.check_alive()
-        self._states.tick(() if follower is None else follower.tables.values())
-        if follower is not None and follower.failure is not None:
-            self._failed(follower)
-            follower = None
-        if follower is None:
-            if source is not None and self._launcher.seconds() >= self._next_s:
-                self._start(source)
-            return
-        if follower.is_connected:
-            self._failure, self._pause_s = "", FIRST_RETRY_S
-        assert source is not None
-        self._comparisons.tick(source, follower)
-        self._ticks += 1
-        if source.get("replace") or self._ticks % SCHEMA_RETRY_TICKS == 0:
-            follower.retry_schema(source.get("replace", False))
-        self._progress.tick(follower.tables)
-
-    def sources_changed(self) -> None:
-        """A new source is followed at once, and a deleted one no more. Any other change waits for the next tick."""
-        if self._records.is_leader() and (self._active_fields is None or not self._records.documents(SOURCES)):
-            source = self._desired_source()
-            if source is not None:
-                self._start(source)
-
-    def _desired_source(self) -> Row | None:
-        """The document of the source that is to be followed. Ends the following of another one."""
-        source = next(iter(self._records.documents(SOURCES).values()), None)
-        asked = None if source is None else _user_fields(source)
-        if asked != self._active_fields:
-            self.stop("What is followed was changed.")
-            self._active_fields, self._failure, self._next_s, self._pause_s = asked, "", 0.0, FIRST_RETRY_S
-        return source
+        self._supervisor: Supervisor[ReplicationEvent, ReplicationCommand] = Supervisor(
+            launcher, Backoff(FIRST_RETRY_S, MAX_RETRY_S), on_event=self._on_event, on_failure=self._on_failure
+        )
+        self._replicator: Replicator | None = None  # kept for one tick after a failure, to record its tables' states
+        self._active: SourceDocument | None = None  # the source that is being replicated or retried
+        self._ticks = 0
 
     @property
     def replicator(self) -> Replicator | None:
-        """What follows the source at the moment, if that can be reached."""
+        """The current replicator, if it is connected to the source."""
         return self._replicator if self._replicator is not None and self._replicator.is_connected else None
 
-    def stop(self, why: str = "The server stops.") -> None:
-        """Nothing is followed any more, until `tick` begins anew."""
-        follower, self._replicator = self._replicator, None
-        if follower is not None:
-            follower.stop(why)
+    def tick(self) -> None:
+        if not self._documents.is_leader():
+            self.stop("This server is no longer the leader.")
+            return
+        while self._configured:
+            change = partial(_configure, self._configured.pop())
+            self._documents.change(change).addErrback(ignore_logged_failure)
+        source = self._select_source()
+        if self._supervisor.silent_s > WORKER_TIMEOUT_S:
+            self._supervisor.fail(f"The replication worker was silent for {WORKER_TIMEOUT_S:.0f} seconds.")
+        replicator = self._replicator
+        self._states.tick([] if replicator is None else list(replicator.tables.values()))
+        if source is None or replicator is None or replicator.failure is not None:
+            self._replicator = None
+            if source is not None and self._supervisor.is_due:
+                self._start(source)
+            return
+        if replicator.is_connected:
+            self._supervisor.mark_healthy()
+        replicator.tick()
+        self._comparisons.tick(source, replicator)
+        self._ticks += 1
+        if source.replace or self._ticks % SCHEMA_RETRY_TICKS == 0:
+            replicator.retry_schema(is_forced=source.replace)
+        self._progress.tick(replicator.tables)
+
+    def sources_changed(self) -> None:
+        """Starts a new source or stops a deleted one at once. Other changes wait for the next tick."""
+        if self._documents.is_leader() and (self._active is None or not self._documents.all(SOURCES)):
+            source = self._select_source()
+            if source is not None:
+                self._start(source)
+
+    def stop(self, reason: str = "The server was stopped.") -> None:
+        """Stops replicating until the next `tick`."""
+        replicator, self._replicator = self._replicator, None
+        if replicator is not None:
+            replicator.end(reason)
+        self._supervisor.stop(reason)
 
     def protect(self) -> None:
-        """To be called when the catalog may have other copies: only following writes to them, and to nothing else."""
+        """Makes exactly the replicas read-only. Call it whenever their documents or the ownership may have changed."""
         catalog = self._data.catalog
         self._data.read_only.reasons = {**read_only_reasons(catalog), **frozen_tables(catalog)}
-        if self._replicator is not None and self._replicator.source["id"] not in catalog.documents(SOURCES):
-            self.stop("It is not followed any more.")
+        if self._replicator is not None and SOURCES.get(catalog, self._replicator.source.id) is None:
+            self.stop("The source was removed.")
 
-    def _start(self, source: Row) -> None:
+    def _select_source(self) -> SourceDocument | None:
+        """Returns the source to replicate, after stopping the replication of any other."""
+        source = current_source(self._data.catalog)
+        if not self._is_active(source):
+            self.stop("The source was changed.")
+            self._supervisor.reset("The source was changed.")
+            self._active = source
+        return source
+
+    def _is_active(self, source: SourceDocument | None) -> bool:
+        active = self._active
+        if source is None or active is None:
+            return source is active
+        return (source.id, source.added, source.settings) == (active.id, active.added, active.settings)
+
+    def _start(self, source: SourceDocument) -> None:
         self._progress = ReplicationProgress()
         self._replicator = Replicator(
-            source, self._data, self._scan, self._fibers, self._launcher, self._server_ids(), self._records.now_ms
+            source,
+            data=self._data,
+            scan=self._scan,
+            fibers=self._fibers,
+            supervisor=self._supervisor,
+            seconds=self._seconds,
+            now_ms=self._documents.now_ms,
+        )
+        request = ReadSource(
+            **asdict(source.settings),
+            local_servers=list(self._server_ids()),
+            tables={key: link.chosen for key, link in self._documents.all(REPLICATED_TABLES).items()},
+            databases=source.databases,
+            users=list(self._documents.all(REPLICATED_USERS)),
+            delays=self.delays,
+        )
+        self._supervisor.start(request)
+
+    def _on_event(self, event: ReplicationEvent) -> None:
+        assert self._replicator is not None
+        self._replicator.on_event(event)
+
+    def _on_failure(self, reason: str, is_new: bool) -> None:
+        assert self._replicator is not None
+        self._replicator.end(reason)
+        if is_new:
+            log.warning("replication from %s failed and will be retried: %s", self._replicator.source.url, reason)
+
+    # -- status
+
+    def statuses(self) -> list[SourceStatus]:
+        """Returns the status of the replicated or replaced source, if there is one."""
+        source = current_source(self._data.catalog)
+        status = self.replaced_status() if source is None else self._status(source)
+        if status is None:
+            return []
+        status.users_without_password = delegated_users(self._data.catalog)
+        return [status]
+
+    def _status(self, source: SourceDocument) -> SourceStatus:
+        if not self._documents.is_leader():
+            return SourceStatus(source=source, state=UNKNOWN)
+        if not self._is_active(source):  # until the next tick
+            return SourceStatus(source=source, state=CONNECTING)
+        replicator, failure = self.replicator, self._supervisor.failure
+        if replicator is None:
+            return SourceStatus(source=source, state=FAILING if failure else CONNECTING, error=failure or None)
+        tables = [self._table_status(key, table) for key, table in replicator.tables.items()]
+        is_scanning = any(table.state == CATCHING_UP or table.comparing is not None for table in tables)
+        return SourceStatus(
+            source=source,
+            state=REPLICATING,
+            in_step=all(table.state == IN_SYNC for table in tables),
+            remaining_s=self._progress.remaining_s(replicator.tables),
+            held_back=replicator.is_throttled and is_scanning,
+            users_error=replicator.users_error,
+            tables=sorted(tables, key=lambda table: table.table),
         )
 
-    def _failed(self, follower: Replicator) -> None:
-        assert follower.failure is not None
-        if follower.failure != self._failure:
-            log.warning("following %s failed, and is tried again: %s", follower.source["url"], follower.failure)
-        self._failure = follower.failure
-        self._next_s = self._launcher.seconds() + self._pause_s
-        self._pause_s = min(2 * self._pause_s, MAX_RETRY_S)
-        self._replicator = None
-
-    def _add_configured(self) -> None:
-        configured, self._configured = self._configured, []
-        for wanted in configured:
-            if is_owner(ownership(self._data.catalog)):
-                log.warning("%s is not followed: this cluster has taken its place", wanted["url"])
-                continue
-            present = next(iter(self._records.documents(SOURCES).values()), None)
-            document = wanted if present is None else apply_settings(present, wanted)
-            if document is None:
-                log.warning("%s is not followed: another source is, and there can be one", wanted["url"])
-            elif document != present:
-                self._records.put(SOURCES, document["id"], document).addErrback(lambda failure: None)  # it was logged
-
-    # -- how it goes
-
-    def now_ms(self) -> int:
-        return self._records.now_ms()
-
-    def rows(self) -> Iterator[Row]:
-        """The rows of the system table `sources`."""
-        for document in self._records.documents(SOURCES).values():
-            row = {**source_row(document), "users_without_password": delegated_users(self._data.catalog)}
-            if not self._records.is_leader():
-                yield {
-                    **row,
-                    "state": UNKNOWN,
-                    "error": None,
-                    "in_step": False,
-                    "remaining_s": None,
-                    "held_back": False,
-                    "users_error": None,
-                    "tables": [],
-                }
-                continue
-            is_begun = self._active_fields == _user_fields(document)  # else the next tick does
-            follower = self._replicator if is_begun else None
-            failure = self._failure if is_begun else ""
-            tables = [] if follower is None else [self._table_row(*item) for item in follower.tables.items()]
-            is_connected = follower is not None and follower.is_connected
-            is_reading = any(table["state"] == CATCHING_UP or table["comparing"] is not None for table in tables)
-            yield {
-                **row,
-                "state": REPLICATING if is_connected else FAILING if failure else CONNECTING,
-                "error": None if is_connected else failure or None,
-                "in_step": is_connected and all(table["state"] == IN_SYNC for table in tables),
-                "remaining_s": None if follower is None else self._progress.remaining_s(follower.tables),
-                "held_back": follower is not None and follower.is_throttled and is_reading,
-                "users_error": None if follower is None else follower.users_error,
-                "tables": sorted(tables, key=lambda table: str(table["table"])),
-            }
-
-    def _table_row(self, key: str, table: ReplicatedTable) -> Row:
+    def _table_status(self, key: str, table: ReplicatedTable) -> TableStatus:
         state = CATCHING_UP if table.since_ms is None else IN_SYNC
         if table.table_id is None:
             state = NOT_REPLICATED if table.exists_at_source else NOT_AT_SOURCE
-        checked = 0 if table.merge is None else table.merge.rows_checked
-        return {
-            "table": table.name,
-            "state": state,
-            "since": None if table.since_ms is None else time_at(table.since_ms),
-            "percent": 100 if state == IN_SYNC else _percent(checked, table.rows),
-            "rows_per_s": 0 if state == IN_SYNC else self._progress.rows_per_s(key),
-            "remaining_s": self._progress.remaining_s({key: table}),
-            "changes": table.changes,
-            "changes_per_s": self._progress.changes_per_s(key),
-            "delay_ms": table.delay_ms,
-            "comparing": None if table.comparison is None else _percent(table.comparison.rows, table.rows),
-            "compared": self._comparisons.last(table),
-            "error": " ".join(filter(None, (_feed_error(table), table.problem))) or None,
-        }
+        checked, feed_error = 0 if table.merge is None else table.merge.rows_checked, table.feed_error
+        if feed_error and table.merge is not None:
+            feed_error = f"Resynchronizing after this error: {feed_error}"
+        return TableStatus(
+            table=table.name,
+            state=state,
+            since=None if table.since_ms is None else Timestamp.at(table.since_ms),
+            percent=100 if state == IN_SYNC else _percent(checked, table.rows),
+            rows_per_s=0 if state == IN_SYNC else self._progress.rows_per_s(key),
+            remaining_s=self._progress.remaining_s({key: table}),
+            changes=table.changes,
+            changes_per_s=self._progress.changes_per_s(key),
+            delay_ms=table.delay_ms,
+            comparing=None if table.comparison is None else _percent(table.comparison.rows, table.rows),
+            compared=self._comparisons.last(table),
+            error=" ".join(filter(None, (feed_error, table.problem))) or None,
+        )
 
 
-def _feed_error(table: ReplicatedTable) -> str:
-    """What is wrong with a table's feed; or was, where it is open again."""
-    return (
-        f"Compared anew after this: {table.feed_error}"
-        if table.feed_error and table.merge is not None
-        else table.feed_error
+def create_replication(context: ServerContext) -> ReplicationService:
+    """Creates the service, and registers its system table and issues."""
+    system = context.system_tables
+    service = ReplicationService(
+        data=context.replica,
+        scan=context.machine.store.scan_chunk,
+        fibers=context.fibers,
+        launcher=context.launcher,
+        documents=context.documents,
+        server_ids=lambda: [server.server_id for server in system.all_servers(context.machine.catalog)],
+        configured=configured_sources(context.settings.sources),
     )
+    system.add(sources_table(service.statuses, context.documents.now_ms))
+    context.issues.add(
+        share_leader_issues(
+            "following", lambda: replication_issues(service.statuses()), context.cluster, context.shared_status
+        )
+    )
+    return service
 
 
-def _user_fields(source: Row) -> Row:
-    """What of a source's document users say; the rest is kept by following itself."""
-    return {name: value for name, value in source.items() if name not in INTERNAL_FIELDS}
-
-
-def source_row(source: Row) -> Row:
-    """What of a source's document its row shows."""
-    wanted = source.get("compare")
-    compare = None if wanted is None else wanted["names"]
-    return {**_user_fields(source), "compare": compare, "replace": source.get("replace", False)}
+def _configure(settings: SourceSettings, catalog: Catalog) -> Iterator[Effect]:
+    current = current_source(catalog)
+    source = apply_settings(current, settings)
+    if is_owner(catalog):
+        log.warning("not replicating %s: this cluster has replaced it", settings.url)
+    elif source is None:
+        log.warning("not replicating %s: another source is being replicated, and only one is supported", settings.url)
+    elif source != current:
+        yield SOURCES.put(catalog, source.id, source)
 
 
 def _percent(done: int, rows: int) -> float:
     return round(min(100 * done / max(rows, 1), 99.9), 1)
-
-
-def stop_replication_effects(catalog: Catalog, source_id: str) -> list[Effect]:
-    """The effects that end the following of a source: its copies become tables like any other."""
-    followed = [key for key, row in catalog.documents(REPLICATED_TABLES).items() if row["source"] == source_id]
-    return [
-        (int(Kind.DELETE_SYSTEM), SOURCES, source_id),
-        *((int(Kind.DELETE_SYSTEM), REPLICATED_TABLES, key) for key in followed),
-        *clear_sync_states(catalog),
-        *comparisons.clear_comparisons(catalog),
-        *detach_users(catalog, source_id),
-    ]
-
-
-def check_single_source(catalog: Catalog, source_id: str) -> None:
-    """Raises RewindError if another source is followed, or this cluster has taken the place of one."""
-    if is_owner(ownership(catalog)):
-        raise RewindError("This cluster has taken the place of the one that it followed, and owns the data.")
-    for document in catalog.documents(SOURCES).values():
-        if document["id"] != source_id:
-            raise RewindError(
-                f"{document['url']} is followed already, and there can be only one source.",
-                "`rewinddb follow --stop` ends that, and leaves the copy as it is.",
-            )

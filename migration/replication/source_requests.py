@@ -1,52 +1,46 @@
-"""Questions about the source that a child process answers (`backup.cut_over.questions`).
-
-One rule: each gets an answer or an error, also if the process ends.
-"""
+"""Sends requests for the source to a worker. Each gets a result or an error, even if the worker exits."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from itertools import count
-from typing import Any
+from typing import Any, cast
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, fail
 
+from rewinddb.migration.cutover.worker.messages import AnyRequest, RequestResult, ResultT, RunRequest, SourceRequest
 from rewinddb.model.errors import RewindError
+from rewinddb.server.jobs.messages import from_wire
 
 
 class SourceRequests:
-    """Of one child process. send: a line to it."""
+    """The outstanding requests of one worker process."""
 
-    def __init__(self, send: Callable[[Mapping[str, Any]], None]) -> None:
+    def __init__(self, send: Callable[[RunRequest], None]) -> None:
         self._send = send
         self._numbers = count(1)
-        self._asked: dict[int, Deferred[Any]] = {}
+        self._pending: dict[int, Deferred[Any]] = {}
         self._failure = ""
 
-    def ask(self, name: str, **fields: Any) -> Deferred[Any]:
-        """The answer; fails with RewindError."""
-        answer: Deferred[Any] = Deferred()
+    def run(self, request: SourceRequest[ResultT]) -> Deferred[ResultT]:
+        """Fails with RewindError."""
         if self._failure:
-            answer.errback(RewindError(self._failure))
-            return answer
+            return fail(RewindError(self._failure))
         number = next(self._numbers)
-        self._asked[number] = answer
-        self._send({"question": {"ask": name, "number": number, **fields}})
-        return answer
+        result = self._pending[number] = Deferred[Any]().addCallback(from_wire, request.result_type)
+        self._send(RunRequest(number, cast(AnyRequest, request)))
+        return result
 
-    def answered(self, event: Mapping[str, Any]) -> None:
-        """The child process has said so."""
-        answer = self._asked.pop(event["number"], None)
-        if answer is None:  # it was in the pipe when `fail` was called
-            return
-        if "error" in event:
-            answer.errback(RewindError(event["error"]))
+    def on_result(self, event: RequestResult) -> None:
+        result = self._pending.pop(event.number)
+        if event.error is None:
+            result.callback(event.result)
         else:
-            answer.callback(event["result"])
+            result.errback(RewindError(event.error))
 
-    def fail(self, why: str) -> None:
-        """The process has ended."""
-        self._failure = why
-        asked, self._asked = self._asked, {}
-        for answer in asked.values():
-            answer.errback(RewindError(why))
+    def fail(self, reason: str) -> None:
+        """Fails all outstanding and future requests, because the worker has ended."""
+        self._failure = reason
+        pending, self._pending = self._pending, {}
+        for result in pending.values():
+            result.errback(RewindError(reason))

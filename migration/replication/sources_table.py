@@ -1,109 +1,98 @@
-"""The system table `sources`: a row is another server whose tables are followed; deleting it ends that.
+"""The system table `sources`. Inserting a row starts replication, and deleting it stops it.
 
-One rule: a row says where the password is, never the password.
+A row names the password file and never contains the password.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, Final
+from typing import Final
 
-from rewinddb.backup.service.untyped_rows import RowParser, checked, refuse, time_at
 from rewinddb.migration.replication.comparisons import comparison_request
-from rewinddb.migration.replication.ownership import replaced_source
-from rewinddb.migration.replication.schema import SOURCES
-from rewinddb.migration.replication.service import (
-    ReplicationService,
-    check_single_source,
-    source_row,
+from rewinddb.migration.replication.documents import (
+    SOURCES,
+    SourceDocument,
+    SourceSettings,
+    current_source,
     stop_replication_effects,
 )
-from rewinddb.migration.replication.worker.address import parse_address
-from rewinddb.model.errors import RewindError
+from rewinddb.migration.replication.ownership import is_owner, replaced_source
+from rewinddb.migration.replication.status import SourceStatus, source_row
+from rewinddb.migration.replication.worker.address import EXAMPLE, parse_address
 from rewinddb.model.selection import Selection
-from rewinddb.server.jobs.documents import put_effect
+from rewinddb.server.jobs.documents import Row, Timestamp, replace
 from rewinddb.server.system_tables import RowChange, SystemTable
+from rewinddb.server.system_tables.row_parser import RowParser, checked, refuse
 
-SETTABLE: Final = (
-    "url",
-    "password_file",
-    "tls_ca_file",
-    "only",
-    "max_bytes_per_second",
-    "full_speed",
-    "compare",
-    "replace",
-)
-
-Row = dict[str, Any]
+SETTABLE: Final = (*SourceSettings.__struct_fields__, "compare", "replace")
 
 
-def sources_table(service: ReplicationService, replaced: Callable[[], Iterable[Row]]) -> SystemTable:
-    """The table of a service. replaced: rows of a source whose place was taken."""
-
+def sources_table(statuses: Callable[[], Iterable[SourceStatus]], now_ms: Callable[[], int]) -> SystemTable:
     def write(change: RowChange) -> Row | None:
-        catalog = change.catalog
-        old = change.document(SOURCES)
+        catalog, old = change.catalog, current_source(change.catalog)
         if change.new is None:
             if replaced_source(catalog) is not None:
-                raise refuse("This cluster has taken the source's place. `rewinddb follow --finish` ends the way back.")
-            if old is not None:
-                change.effects += stop_replication_effects(catalog, change.key)
+                raise refuse(
+                    "This cluster has replaced the source. `rewinddb cutover --finish` ends reverse replication."
+                )
+            if old is not None and old.id == change.key:
+                change.effects += stop_replication_effects(catalog)
             return None
-        try:
-            check_single_source(catalog, change.key)
-        except RewindError as error:
-            raise refuse(str(error)) from error
-        document = source_document(
-            change.key, _settable_fields(change) if old is not None else change.new, service.now_ms()
-        )
+        if is_owner(catalog):
+            raise refuse("This cluster has replaced its source and owns the data, so it cannot replicate another.")
         if old is None:
-            document["added"] = time_at(service.now_ms())
-        else:
-            document |= {name: old[name] for name in ("databases", "added", "configured") if name in old}
+            source = replace(_parse_source(change.key, change.new, now_ms()), added=Timestamp.at(now_ms()))
+        elif old.id == change.key:
+            source = _parse_source(change.key, _settable_fields(change.old or {}, change.new), now_ms())
+            source = replace(source, databases=old.databases, added=old.added, configured=old.configured)
             if change.old is not None and change.new.get("compare") == change.old.get("compare"):
-                document["compare"] = old.get("compare")
-        change.effects.append(put_effect(SOURCES, change.key, document))
-        return source_row(document)
+                source = replace(source, compare=old.compare)
+        else:
+            raise refuse(
+                f"{old.url} is already being replicated, and only one source is supported. "
+                "`rewinddb replicate --stop` ends its replication and keeps the data."
+            )
+        change.effects.append(SOURCES.put(catalog, change.key, source))
+        return source_row(source)
 
-    return SystemTable(SOURCES, lambda env, form: [*service.rows(), *replaced()], write=write, changes_catalog=True)
+    def rows(env: object, form: object) -> list[Row]:
+        return [status.as_row() for status in statuses()]
+
+    return SystemTable(SOURCES.name, rows, write=write, changes_catalog=True)
 
 
-def _settable_fields(change: RowChange) -> Row:
-    """The settable fields of a changed row; what is only shown must be as it was."""
-    new, old = change.new or {}, change.old or {}
+def _settable_fields(old: Row, new: Row) -> Row:
+    """Returns the settable fields of an updated row. Raises ReqlOpFailedError if any other field has changed."""
     for name in {**new, **old}:
         if name not in ("id", *SETTABLE) and new.get(name) != old.get(name):
-            raise refuse(f"`{name}` cannot be set; what can be set is: {', '.join(SETTABLE)}.")
+            raise refuse(f"`{name}` cannot be set. The settable fields are: {', '.join(SETTABLE)}.")
     return {name: value for name, value in new.items() if name in ("id", *SETTABLE)}
 
 
-def source_document(key: Any, row: Row, now_ms: int) -> Row:
-    """The document of a source that is asked for. Raises ReqlOpFailedError."""
-    fields = RowParser(SOURCES, row)
+def _parse_source(key: object, row: Row, now_ms: int) -> SourceDocument:
+    """Raises ReqlOpFailedError."""
+    fields = RowParser(SOURCES.name, row)
     fields.any("id")
     if not isinstance(key, str):
-        raise refuse("The `id` of a row of `sources` is text.")
+        raise refuse("The `id` of a row of `sources` must be a string.")
     url = fields.text("url")
     if url is None:
-        raise refuse("A row of `sources` needs a `url`, such as rethinkdb://admin@db1:28015,db2:28015.")
+        raise refuse(f"A row of `sources` needs a `url`, such as {EXAMPLE}.")
     compare = fields.any("compare") or []
     if not isinstance(compare, list) or not all(isinstance(name, str) for name in compare):
-        raise refuse("`compare` of a row of `sources` is a list of databases and tables, or ['*'] for all.")
-    document = {
-        "id": key,
-        "url": url,
-        "password_file": fields.text("password_file", ""),
-        "tls_ca_file": fields.text("tls_ca_file", ""),
-        "only": fields.names("only", "table"),
-        "max_bytes_per_second": fields.number("max_bytes_per_second", 0, 0, 1 << 40),
-        "full_speed": fields.flag("full_speed", False),
-        "compare": checked(lambda: comparison_request(compare, now_ms)),
-        "replace": fields.flag("replace", False),
-        "added": None,
-        "databases": [],
-    }
+        raise refuse("`compare` of a row of `sources` must be a list of databases and tables, or ['*'] for all.")
+    source = SourceDocument(
+        id=key,
+        url=url,
+        password_file=fields.text("password_file", ""),
+        tls_ca_file=fields.text("tls_ca_file", ""),
+        only=fields.names("only", "table"),
+        max_bytes_per_second=fields.number("max_bytes_per_second", 0, 0, 1 << 40),
+        full_speed=fields.flag("full_speed", False),
+        compare=checked(lambda: comparison_request(compare, now_ms)),
+        replace=fields.flag("replace", False),
+    )
     fields.end()
     checked(lambda: parse_address(url))
-    checked(lambda: Selection.parse(document["only"]))
-    return document
+    checked(lambda: Selection.parse(source.only))
+    return source

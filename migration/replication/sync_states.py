@@ -1,75 +1,70 @@
-"""Keeps in the log when each copy was in step, so that whoever goes back in time can tell what a moment lacks.
+"""Records in the log when each replica was in sync, so that point-in-time recovery can report gaps.
 
-One rule: the log never says for longer than it is true that a copy is in step. What ends that is noticed later than it
-happens, so the time given is one at which all was still well.
+The log never claims that a table was in sync for longer than it was. A failure is detected late, so the recorded end
+is the last time at which the table was known to be in sync.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import Any, Final
+from collections.abc import Collection, Iterator
+from functools import partial
+from typing import Final
 
-from rewinddb.backup.vaults.replication_gaps import COPY_STATES, SEEN
+from rewinddb.backup.vaults.replication_gaps import SEEN
+from rewinddb.migration.replication.documents import (
+    HEARTBEATS,
+    NEVER_IN_SYNC,
+    SYNC_STATES,
+    LeaderHeartbeat,
+    SyncState,
+    replicas,
+)
 from rewinddb.migration.replication.replicated_table import ReplicatedTable
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
-from rewinddb.server.jobs.documents import SystemDocuments, delete_effect, put_effect
+from rewinddb.server.jobs.documents import Number, SystemDocuments
 
-FAILURE_DETECTION_MS: Final = 35_000  # so long a dead connection, or a silent child, may pass for a living one
 HEARTBEAT_INTERVAL_MS: Final = 60_000
-
-Row = dict[str, Any]
-
-NEVER_IN_SYNC: Final[Row] = {"in_step": False, "since_ms": 0}  # the state of a new copy
 
 
 class SyncStateRecorder:
-    """Writes what has changed, at most once per second."""
-
-    def __init__(self, records: SystemDocuments) -> None:
-        self._records = records
+    def __init__(self, documents: SystemDocuments) -> None:
+        self._documents = documents
         self._is_writing = False
 
-    def tick(self, tables: Iterable[ReplicatedTable]) -> None:
-        """The tables that are followed at the moment; none if there is no follower."""
-        if self._is_writing:
-            return
-        documents = self._records.documents(COPY_STATES)
-        copied = {str(table.table_id): table for table in tables if table.table_id is not None}
-        seen_ms = documents.get(SEEN, {}).get("seen_ms", 0)
-        effects: list[Effect] = []
-        for key in sorted({*documents, *copied} - {SEEN}):
-            state = _next_state(documents.get(key, NEVER_IN_SYNC), copied.get(key), seen_ms)
-            if state != documents.get(key):
-                effects.append(put_effect(COPY_STATES, key, state))
-        now_ms = self._records.now_ms()
-        if not 0 <= now_ms - seen_ms < HEARTBEAT_INTERVAL_MS and any(
-            table.since_ms is not None for table in copied.values()
-        ):
-            effects.append(put_effect(COPY_STATES, SEEN, {"seen_ms": now_ms}))
-        if effects:
+    def tick(self, tables: Collection[ReplicatedTable]) -> None:
+        """Call once per second on the leader, with the tables that are being replicated."""
+        if not self._is_writing and any(self._changes(tables, self._documents.catalog())):
             self._is_writing = True
-            self._records.commit(effects).addBoth(self._on_committed)
+            self._documents.change(partial(self._changes, tables)).addBoth(self._on_written)
 
-    def _on_committed(self, outcome: Any) -> None:
-        """A failure was logged; the next tick tries again."""
+    def _on_written(self, outcome: object) -> None:
+        """A failure has been logged, and the next tick retries."""
         self._is_writing = False
 
+    def _changes(self, tables: Collection[ReplicatedTable], catalog: Catalog) -> Iterator[Effect]:
+        table_ids = {table.table_id for table in replicas(catalog).values()}
+        active = {str(table.table_id): table for table in tables if table.table_id in table_ids}
+        heartbeat = HEARTBEATS.get(catalog, SEEN)
+        seen_ms, now_ms = 0 if heartbeat is None else heartbeat.seen_ms, self._documents.now_ms()
+        for key in sorted({*catalog.documents(SYNC_STATES.name), *active} - {SEEN}):
+            stored = SYNC_STATES.get(catalog, key)
+            if (state := _next_state(stored or NEVER_IN_SYNC, active.get(key), seen_ms)) != stored:
+                yield SYNC_STATES.put(catalog, key, state)
+        is_any_in_sync = any(table.since_ms is not None for table in active.values())
+        if is_any_in_sync and not 0 <= now_ms - seen_ms < HEARTBEAT_INTERVAL_MS:
+            yield HEARTBEATS.put(catalog, SEEN, LeaderHeartbeat(seen_ms=now_ms))
 
-def _next_state(document: Row, table: ReplicatedTable | None, seen_ms: int) -> Row:
-    """What the log should say of a table. seen_ms: when a server that followed it was last known to be there."""
+
+def _next_state(stored: SyncState, table: ReplicatedTable | None, seen_ms: Number) -> SyncState:
+    """`seen_ms` is the last heartbeat of a server that replicated the table."""
     if table is None or table.since_ms is None:
-        if not document["in_step"]:
-            return document
-        last_in_sync_ms = seen_ms if table is None else table.last_in_sync_ms
-        return {"in_step": False, "since_ms": max(last_in_sync_ms, document["since_ms"])}
-    if not document["in_step"]:
-        return {"in_step": True, "since_ms": table.since_ms, "lost_ms": document["since_ms"]}
-    if document["since_ms"] == table.since_ms:
-        return document
-    return {"in_step": True, "since_ms": table.since_ms, "lost_ms": max(table.last_in_sync_ms, document["since_ms"])}
-
-
-def clear_sync_states(catalog: Catalog) -> list[Effect]:
-    """The effects that end this for all tables: they are copies no more."""
-    return [delete_effect(COPY_STATES, key) for key in catalog.documents(COPY_STATES)]
+        if not stored.in_step:
+            return stored
+        lost_ms = seen_ms if table is None else table.last_in_sync_ms
+        return SyncState(in_step=False, since_ms=max(lost_ms, stored.since_ms))
+    if not stored.in_step:
+        return SyncState(in_step=True, since_ms=table.since_ms, lost_ms=stored.since_ms)
+    if stored.since_ms == table.since_ms:
+        return stored
+    return SyncState(in_step=True, since_ms=table.since_ms, lost_ms=max(table.last_in_sync_ms, stored.since_ms))

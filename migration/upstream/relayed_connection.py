@@ -364,7 +364,7 @@ class RelayedConnection(Connection):
     def _make_handshake(self, is_elsewhere: Callable[[str], bool]) -> Handshake:
         """A login that a rollback overtakes is passed on to the cluster, which is to answer its queries."""
         is_first = self._handshake is None
-        return super()._make_handshake(lambda user: is_elsewhere(user) or (is_first and not self._switch.is_local))
+        return super()._make_handshake(lambda user: is_elsewhere(user) or (is_first and not self._switch.owns_data()))
 
     def _begin_session(self, event: HandshakeDone) -> None:
         self._login.skip()
@@ -377,7 +377,7 @@ class RelayedConnection(Connection):
 
     def _open_session(self, user: str, one_at_a_time: bool, returns_empty_batches: bool) -> Session:
         session = super()._open_session(user, one_at_a_time, returns_empty_batches)
-        session.set_held(self._is_local and self._switch.is_held)
+        session.set_held(self._is_local and (self._switch.is_held or not self._switch.is_local))
         return session
 
     # -- closing

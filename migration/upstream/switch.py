@@ -42,22 +42,24 @@ class UpstreamSwitch:
         servers: The upstream servers.
         is_local_query: Whether a query is served locally even while the upstream cluster serves the others.
         connections: Returns the open client connections.
-        is_local: Whether this server serves the queries initially.
+        owns_data: Whether the log makes this cluster the owner. `is_local` follows it at the next `release`.
         rewrite: Returns the query to forward in place of the given one, or None to forward it unchanged.
     """
 
     def __init__(
         self,
         servers: UpstreamServers,
+        *,
         is_local_query: Callable[[bytes], bool],
         connections: Callable[[], Iterable[Switchable]],
-        is_local: bool,
+        owns_data: Callable[[], bool],
         rewrite: Callable[[bytes], bytes | None] = lambda body: None,
     ) -> None:
         self.servers = servers
         self.is_local_query = is_local_query
         self.rewrite = rewrite
-        self.is_local = is_local
+        self.owns_data = owns_data
+        self.is_local = False
         self.is_held = False
         self._connections = connections
         self._writing: list[Switchable] = []  # those that had writes at the last check

@@ -6,32 +6,31 @@ A table's own hook is never replaced before the caller has recorded it.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from typing import Any, Final
 
 from rewinddb.dump.driver_client import r
 from rewinddb.dump.stored_functions import binary_datum
 from rewinddb.migration.cutover.worker.connections import SourcePool
+from rewinddb.migration.cutover.worker.messages import Hooks
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.selection import SYSTEM_DATABASE
 
 FENCE_MARKER: Final = "This table is served by RewindDB"  # in the hook's error: distinguishes a fence from other hooks
 
 Row = dict[str, Any]
-Hooks = Mapping[str, str | None]
-"""By table ID: the function in base64, as `get_write_hook` returns it; None for no hook."""
 
 
-def fence(connections: SourcePool, former: Hooks, where: str) -> None:
-    """Makes tables reject writes with an error that names `where` (HOST:PORT). Raises ToolFailed.
+def fence(connections: SourcePool, former: Hooks, address: str) -> None:
+    """Makes tables reject writes with an error that names `address` (HOST:PORT). Raises ToolFailed.
 
     `former` has their current hooks, as the caller has recorded them.
     """
     rows = _configs(connections, former)
     changed = [_name(row) for row in rows if hook_of(row) != former[row["id"]]]
     if changed:
-        raise ToolFailed(f"The write hook of {', '.join(changed)} was changed just now.")
-    connections.run_all([_table(row).set_write_hook(fence_hook(where)) for row in rows])
+        raise ToolFailed(f"The write hook of {', '.join(changed)} was changed concurrently.")
+    connections.run_all([_table(row).set_write_hook(fence_hook(address)) for row in rows])
 
 
 def flush(connections: SourcePool, tables: Iterable[str]) -> None:
@@ -39,9 +38,9 @@ def flush(connections: SourcePool, tables: Iterable[str]) -> None:
     connections.run_all([_table(row).sync() for row in _configs(connections, tables)])
 
 
-def fence_hook(where: str) -> Any:
+def fence_hook(address: str) -> Any:
     """The write hook that refuses all writes."""
-    refusal = f"{FENCE_MARKER} at {where}: write there."
+    refusal = f"{FENCE_MARKER} at {address}: write there."
     return lambda context, old, new: r.error(refusal)
 
 

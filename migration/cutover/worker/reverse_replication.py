@@ -1,140 +1,133 @@
-"""The child process of reverse replication: applies the log to the source after a cutover.
+"""The worker of reverse replication, which applies the log to the source after a cutover.
 
-    in    {"first_index", "last_index", "terms": [[first entry, raft_term], ...]}, {"audit": true}, {"question": ...},
-          {"passwords": {salt: password}}, {"kept": true} (the log has one more `state`)
-    out   written (up to which entry, how many rows, `state` if that has changed, `trouble` after an audit), answer
-
-Orders run in sequence, so a question sees the source exactly as of the entries that were announced before it. An entry
-counts as written once the source has all of it on disk. Any failure ends the process; the server reports the error and
-starts another one, which retries the same entry.
+Commands run in order, so a request sees the source exactly as of the entries that were announced before it. An entry
+counts as applied once the source has all of it on disk. Any failure ends the worker; the server reports the error and
+starts another, which retries the same entry.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import Any, Final
 
-import msgspec
 from rethinkdb.errors import ReqlError
 
 from rewinddb.dump.driver_client import RAW_FORMATS, ConnectionParams, DriverSession, r, run_with_rows, server_version
 from rewinddb.dump.server_versions import has_write_hooks
+from rewinddb.migration.cutover.worker import messages
 from rewinddb.migration.cutover.worker.identity import VerifiedTarget
-from rewinddb.migration.cutover.worker.local_catalog import LocalCatalog
+from rewinddb.migration.cutover.worker.messages import ReplicateToSource, ReverseCommand, ReverseEvent
 from rewinddb.migration.cutover.worker.request_handler import SourceRequestHandler
 from rewinddb.migration.cutover.worker.schema_replay import SchemaReplay, SourceTable, is_schema_change
 from rewinddb.migration.cutover.worker.user_replay import apply_user_change, is_user_change
+from rewinddb.migration.digest_queries import rows_with_keys
 from rewinddb.migration.replication.worker.connect import find_reachable_server
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect, Kind, decode
 from rewinddb.model.errors import ToolFailed
-from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.selection import SYSTEM_DATABASE
-from rewinddb.server.jobs.pipe import ServerPipe
-from rewinddb.wal.log_tail import Known, LogTail
+from rewinddb.server.jobs.pipe import WorkerPipe
+from rewinddb.wal.log_tail import LogTail
 from rewinddb.wal.record import FIRST_ENTRY_KIND, Record
 
 CLIENTS: Final = 8
-READ_BYTES: Final = 4 << 20  # of the log at once
-MAX_BATCH_ROWS: Final = 200  # in one query
+READ_BYTES: Final = 4 << 20  # of the log per read
+MAX_BATCH_ROWS: Final = 200  # per query
 MAX_BATCH_BYTES: Final = 1 << 20
 COMMAND_POLL_S: Final = 60.0
 
 LatestRows = dict[bytes, bytes | None]
-"""The newest versions of rows by key; None: to be deleted."""
+"""The newest versions of rows by key; None deletes the row."""
 
 
-def write_back(job: Mapping[str, Any], pipe: ServerPipe) -> dict[str, Any]:
-    """Runs until standard input ends. Fields: url, password_file, tls_ca_file, log (a directory), document (see
-    `replay.SchemaReplay`), catalog (`replay.LocalCatalog`) and where (the address that a fence names)."""
-    known_ids = {*job["document"].get("servers", ()), *job["document"]["databases"].values()}
-    target = find_reachable_server(job["url"], job["password_file"], job["tls_ca_file"])
-    return ReverseReplication(job, pipe, VerifiedTarget(**vars(target), known_ids=known_ids)).run()
+Pipe = WorkerPipe[ReverseEvent, ReverseCommand]
+
+
+def write_back(request: ReplicateToSource, pipe: Pipe) -> None:
+    """Runs until standard input is closed."""
+    known_ids = {*request.state.servers, *request.state.databases.values()}
+    target = find_reachable_server(request.url, request.password_file, request.tls_ca_file)
+    ReverseReplication(request, pipe, VerifiedTarget(**vars(target), known_ids=known_ids)).run()
 
 
 class ReverseReplication:
-    def __init__(self, job: Mapping[str, Any], pipe: ServerPipe, target: ConnectionParams) -> None:
+    def __init__(self, request: ReplicateToSource, pipe: Pipe, target: ConnectionParams) -> None:
         self._pipe = pipe
-        self._index = int(job["document"]["index"])  # up to this entry all is written
+        self._index = request.state.index  # the last entry that the source has
         self._rows = 0  # written since the last report
-        self._unkept = 0  # states that were reported, and that the log may not have
-        self._postponed: deque[dict[str, Any]] = deque()  # orders that came while it waited for the log
+        self._unsaved = 0  # reported states that the server has not acknowledged
+        self._postponed: deque[ReverseCommand] = deque()  # received while waiting for that
         self._passwords: dict[str, str] = {}
-        self._tail = LogTail(Path(job["log"]))
+        self._tail = LogTail(request.log_directory)
         session = DriverSession(target, dict(RAW_FORMATS))
         _, version = server_version(session)
         self._options = {"durability": "hard", **({"ignore_write_hook": True} if has_write_hooks(version) else {})}
-        local = msgspec.convert(job["catalog"], LocalCatalog)
         self._replay = SchemaReplay(
-            job["document"], session, version, job["where"], local, lambda: self._checkpoint(self._index)
+            request.state,
+            session,
+            version=version,
+            address=request.address,
+            local=request.catalog,
+            checkpoint=lambda: self._checkpoint(self._index),
         )
-        self._questions = SourceRequestHandler(target, pipe.send_event, set)
+        self._requests = SourceRequestHandler(target, pipe.send, set)
         self._writers = [DriverSession(target) for _ in range(CLIENTS)]
         self._pool = ThreadPoolExecutor(CLIENTS)
 
-    def run(self) -> dict[str, Any]:
+    def run(self) -> None:
         while True:
-            order = self._postponed.popleft() if self._postponed else self._next_order()
-            if order is None:
-                continue
-            if "question" in order:
-                self._questions.answer(order["question"])
-            elif "audit" in order:
-                self._audit()
-            elif "passwords" in order:
-                self._passwords |= order["passwords"]
-            else:
-                terms = [(int(first), int(term)) for first, term in order["terms"]]
-                self._write(Known(order["first_index"], order["last_index"], terms))
+            match self._postponed.popleft() if self._postponed else self._next_command():
+                case messages.ApplyLog(log):
+                    while records := self._tail.read(self._index + 1, log, READ_BYTES):
+                        self._write_records(records)
+                        self._report(records[-1].log_index)
+                case messages.RunRequest() as command:
+                    self._requests.run(command)
+                case messages.Audit():
+                    self._audit()
+                case messages.AddPasswords(by_salt):
+                    self._passwords |= by_salt
 
-    def _next_order(self) -> dict[str, Any] | None:
-        order = self._pipe.next_command(COMMAND_POLL_S)
-        if order is not None and "kept" in order:
-            self._unkept -= 1
+    def _next_command(self) -> ReverseCommand | None:
+        command = self._pipe.next_command(COMMAND_POLL_S)
+        if isinstance(command, messages.StateSaved):
+            self._unsaved -= 1
             return None
-        return order
+        return command
 
     def _audit(self) -> None:
         replay = self._replay
-        trouble = replay.audit()
+        audit_error = replay.audit()
         servers = dict.fromkeys(replay.run("list servers", r.db(SYSTEM_DATABASE).table("server_config")["id"]), True)
-        if not servers.keys() <= replay.state["servers"].keys():
-            replay.state["servers"] |= servers
+        if not servers.keys() <= replay.state.servers.keys():
+            replay.state.servers.update(servers)
             replay.is_changed = True
-        self._report(self._index, trouble=trouble)
+        self._report(self._index, audit_error)
 
-    def _write(self, known: Known) -> None:
-        """Applies all entries that there are."""
-        while records := self._tail.read(self._index + 1, known, READ_BYTES):
-            self._write_records(records)
-            self._report(records[-1].log_index)
-
-    def _report(self, index: int, **more: str) -> None:
-        """All up to this entry is written."""
+    def _report(self, index: int, audit_error: str | None = None) -> None:
+        """Reports that the source has all entries up to `index`."""
         self._index = index
-        changed = {"state": self._replay.state} if self._replay.is_changed else {}
-        self._unkept += len(changed)
-        self._replay.is_changed = False
-        self._pipe.send_event("written", index=index, rows=self._rows, **changed, **more)
-        self._rows = 0
+        self._unsaved += self._replay.is_changed
+        state = self._replay.state if self._replay.is_changed else None
+        self._pipe.send(messages.Applied(index, self._rows, state, audit_error))
+        self._rows, self._replay.is_changed = 0, False
 
     def _checkpoint(self, index: int) -> None:
         """Waits until the log has the state, so that at most one catalog change is repeated after a crash.
 
-        Several could not be: an index that is dropped again may be the one that has its name by now.
+        Repeating several would be unsafe: an index that is dropped again may be a newer one with the same name.
         """
         if self._replay.is_changed:
             self._report(index)
-        while self._unkept:
-            if (order := self._next_order()) is not None:
-                self._postponed.append(order)
+        while self._unsaved:
+            if (command := self._next_command()) is not None:
+                self._postponed.append(command)
 
     def _write_records(self, records: Sequence[Record]) -> None:
         rows: dict[int, LatestRows] = {}
         for record in records:
-            if record.kind != FIRST_ENTRY_KIND or not record.payload:  # it is about the cluster
+            if record.kind != FIRST_ENTRY_KIND or not record.payload:  # a Raft entry without effects
                 continue
             for effect in decode(record.payload).effects:
                 if effect[0] in (PUT_ROW, DELETE_ROW):
@@ -161,47 +154,47 @@ class ReverseReplication:
             self._replay.apply(effect)
 
     def _write_rows(self, rows: dict[int, LatestRows]) -> None:
-        parts = [
-            (place, part)
+        batches = [
+            (table, batch)
             for table_id, versions in rows.items()
-            if not self._replay.local.is_dropped(table_id) and (place := self._replay.place(table_id)) is not None
-            for part in _batches(versions)
+            if not self._replay.local.is_dropped(table_id) and (table := self._replay.table(table_id)) is not None
+            for batch in _batches(versions)
         ]
-        shares = [parts[first::CLIENTS] for first in range(min(CLIENTS, len(parts)))]
+        shares = [batches[first::CLIENTS] for first in range(min(CLIENTS, len(batches)))]
         list(self._pool.map(self._write_share, self._writers, shares))
-        self._rows += sum(len(part) for _, part in parts)
+        self._rows += sum(len(batch) for _, batch in batches)
 
-    def _write_share(self, session: DriverSession, parts: Sequence[tuple[SourceTable, LatestRows]]) -> None:
+    def _write_share(self, session: DriverSession, batches: Sequence[tuple[SourceTable, LatestRows]]) -> None:
         """Writes rows over one connection. Raises ToolFailed."""
-        for place, versions in parts:
+        for table, versions in batches:
             rows = [row for row in versions.values() if row is not None]
-            keys = [r.expr(key_from_bytes(key)) for key, row in versions.items() if row is None]
-            answers = []
+            keys = [key for key, row in versions.items() if row is None]
+            results = []
             try:
                 if rows:
-                    answers.append(run_with_rows(session.connection, self._insert_into(place), rows, **RAW_FORMATS))
+                    results.append(run_with_rows(session.connection, self._insert_into(table), rows, **RAW_FORMATS))
                 if keys:
-                    delete = place.term.get_all(*keys).delete(**self._options)
-                    answers.append(delete.run(session.connection, **RAW_FORMATS))
+                    delete = rows_with_keys(table.term, keys).delete(**self._options)
+                    results.append(delete.run(session.connection, **RAW_FORMATS))
             except ReqlError as error:
-                raise ToolFailed(f"{place.label} cannot be written to: {error.message}") from error
-            for answer in answers:
-                if answer["errors"]:
-                    raise ToolFailed(f"{place.label} refuses rows: {answer['first_error']}")
+                raise ToolFailed(f"{table.label} cannot be written to: {error.message}") from error
+            for result in results:
+                if result["errors"]:
+                    raise ToolFailed(f"{table.label} refuses rows: {result['first_error']}")
 
-    def _insert_into(self, place: SourceTable) -> Callable[[str], Any]:
-        return lambda mark: place.term.insert(mark, conflict="replace", **self._options)
+    def _insert_into(self, table: SourceTable) -> Callable[[str], Any]:
+        return lambda placeholder: table.term.insert(placeholder, conflict="replace", **self._options)
 
 
 def _batches(versions: LatestRows) -> Iterator[LatestRows]:
-    """The rows for one query each."""
-    part: LatestRows = {}
+    """Splits rows into batches for one query each."""
+    batch: LatestRows = {}
     size = 0
     for key, row in versions.items():
-        if part and (len(part) >= MAX_BATCH_ROWS or size + len(row or b"") > MAX_BATCH_BYTES):
-            yield part
-            part, size = {}, 0
-        part[key] = row
+        if batch and (len(batch) >= MAX_BATCH_ROWS or size + len(row or b"") > MAX_BATCH_BYTES):
+            yield batch
+            batch, size = {}, 0
+        batch[key] = row
         size += len(row or b"")
-    if part:
-        yield part
+    if batch:
+        yield batch

@@ -18,24 +18,13 @@ from rewinddb.migration.cutover.worker.fence import fence_hook, is_fenced
 from rewinddb.migration.cutover.worker.identity import SourceUnavailable
 from rewinddb.migration.cutover.worker.inventory import grants_by_user, is_granted
 from rewinddb.migration.cutover.worker.layouts import Layout, fits, shape_of, usual_layout, with_shards
-from rewinddb.migration.cutover.worker.local_catalog import LocalCatalog
+from rewinddb.migration.cutover.worker.messages import LocalCatalog, ReverseState
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.scratch_databases import SCRATCH_NAME
 from rewinddb.model.selection import SYSTEM_DATABASE
 
 SETTINGS: Final = ("durability", "write_acks")
-STATE_FIELDS: Final = (
-    "databases",
-    "tables",
-    "indexes",
-    "hooks",
-    "shapes",
-    "layouts",
-    "passwords",
-    "unfenced",
-    "servers",
-)
 MAX_LAYOUTS: Final = 200  # of dropped tables; the oldest are forgotten
 READY_TIMEOUT_S: Final = 30
 
@@ -43,7 +32,7 @@ Row = dict[str, Any]
 
 
 class SourceTable(NamedTuple):
-    """A table at the source. config: its row of `table_config`, which has only names if it is unavailable."""
+    """A table at the source. `config` is its row of `table_config`, which has only names if it is unavailable."""
 
     database: str
     name: str
@@ -59,52 +48,51 @@ class SourceTable(NamedTuple):
 
 
 class SchemaReplay:
-    """document: the state that the log keeps (`server.cut_over.stream`):
+    """Replays changes on a copy of `state`.
 
-    databases  IDs at the source by UUID here       tables     IDs at the source by number here
-    indexes    names by number here                 hooks      what replaces each table's fence, by ID at the source
-    shapes     [shards, replicas] by ID there       layouts    of dropped tables, by "db.table"
-    passwords  see `replay_users`                   unfenced   names of tables that lost their fence, by ID there
-    servers    the source's server IDs, as keys
-
-    version: the source's. where: for the error of a fence. checkpoint: returns once the log has the state.
+    Args:
+        version: The source's version.
+        address: The HOST:PORT that the error of a fence names.
+        local: The server's catalog.
+        checkpoint: Returns once the log has the state.
     """
 
     def __init__(
         self,
-        document: Mapping[str, Any],
+        state: ReverseState,
         session: DriverSession,
+        *,
         version: ServerVersion,
-        where: str,
+        address: str,
         local: LocalCatalog,
         checkpoint: Callable[[], None],
     ) -> None:
-        self.state: Row = {name: deepcopy(document.get(name, {})) for name in STATE_FIELDS}
+        self.state = deepcopy(state)
         self.is_changed = False  # since the state was last sent to the server
         self.local = local
         self._session = session
         self._version = version
-        self._where = where
+        self._address = address
         self._checkpoint = checkpoint
-        self._places: dict[str, SourceTable] = {}
+        self._tables: dict[str, SourceTable] = {}
         self.refresh()
 
     def refresh(self) -> None:
         """Reads the source's tables again."""
         rows = self._session.run("list tables", _system("table_config"))
-        self._places = {row["id"]: SourceTable(row["db"], row["name"], row) for row in rows}
+        self._tables = {row["id"]: SourceTable(row["db"], row["name"], row) for row in rows}
 
-    def place(self, table_id: int) -> SourceTable | None:
-        """A table at the source; None if it is not replicated. Raises ToolFailed if the source does not list it."""
-        key = self.state["tables"].get(str(table_id))
-        if key is None or (key not in self._places and self.local.is_dropped(table_id)):
+    def table(self, table_id: int) -> SourceTable | None:
+        """Returns a table at the source, or None if it is not replicated. Raises ToolFailed if it is not listed."""
+        key = self.state.tables.get(str(table_id))
+        if key is None or (key not in self._tables and self.local.is_dropped(table_id)):
             return None
-        if key not in self._places:
+        if key not in self._tables:
             raise ToolFailed(
                 f"The source does not list the table with the ID {key}.",
                 "Start the servers that have it. If it is lost there, restore the table in place here.",
             )
-        return self._places[key]
+        return self._tables[key]
 
     def apply(self, effect: Effect) -> None:
         """Raises ToolFailed."""
@@ -124,39 +112,41 @@ class SchemaReplay:
         return is_within_table and self.local.is_dropped(effect[1])
 
     def audit(self) -> str:
-        """Sets fences again that were dropped, as RethinkDB's `reconfigure` does; what is wrong with the source's
-        tables, or "". Raises ToolFailed if the source cannot be reached."""
+        """Restores fences that were dropped, as by RethinkDB's `reconfigure`.
+
+        Returns what is wrong with the source's tables, or "". Raises ToolFailed if the source is unreachable.
+        """
         self.refresh()
-        troubles = []
-        for number in self.state["tables"]:
+        errors = []
+        for table_id in self.state.tables:
             try:
-                place = self.place(int(number))
-                if place is not None:
-                    self._audit_table(place)
+                table = self.table(int(table_id))
+                if table is not None:
+                    self._audit_table(table)
             except ToolFailed as error:
                 if is_unreachable(error):
                     raise
-                troubles.append(str(error))
-        return " ".join(troubles[:3])
+                errors.append(str(error))
+        return " ".join(errors[:3])
 
-    def _audit_table(self, place: SourceTable) -> None:
-        if place.config.get("error"):
-            raise ToolFailed(f"{place.label} is unavailable at the source.")
-        if has_write_hooks(self._version) and not is_fenced(place.config):
-            self.state["unfenced"][place.config["id"]] = place.label
+    def _audit_table(self, table: SourceTable) -> None:
+        if table.config.get("error"):
+            raise ToolFailed(f"{table.label} is unavailable at the source.")
+        if has_write_hooks(self._version) and not is_fenced(table.config):
+            self.state.unfenced[table.config["id"]] = table.label
             self.is_changed = True
-            self._fence(place)
+            self._fence(table)
 
     def run(self, what: str, query: Any, **options: Any) -> Any:
-        """The result of a query. Raises ToolFailed, also for errors that a write reports in its result."""
-        answer = self._session.run(what, query, **options)
-        if isinstance(answer, dict) and answer.get("errors"):
-            raise ToolFailed(f"{what}: {answer['first_error']}")
-        return answer
+        """Runs a query. Raises ToolFailed, also for errors that a write reports in its result."""
+        result = self._session.run(what, query, **options)
+        if isinstance(result, dict) and result.get("errors"):
+            raise ToolFailed(f"{what}: {result['first_error']}")
+        return result
 
     @property
     def user(self) -> str:
-        """Who this process is at the source."""
+        """The user that this process is logged in as."""
         return self._session.target.user
 
     def may_write(self, *system_tables: str) -> bool:
@@ -165,13 +155,13 @@ class SchemaReplay:
             return True
         rows = self.run("read permissions", _system("permissions").filter({"user": self.user}))
         grants = grants_by_user(rows).get(self.user, {})
-        return all(is_granted(grants, "write", f"{SYSTEM_DATABASE}.{table}") for table in system_tables)
+        return all(is_granted(grants, "write", f"{SYSTEM_DATABASE}.{name}") for name in system_tables)
 
     # -- databases
 
     def _create_database(self, uuid: str, name: str) -> None:
-        if uuid not in self.state["databases"]:
-            self.state["databases"][uuid] = self._ensure_database(name)
+        if uuid not in self.state.databases:
+            self.state.databases[uuid] = self._ensure_database(name)
 
     def _ensure_database(self, name: str) -> str:
         present = _system("db_config").filter({"name": name})["id"].nth(0).default(None)
@@ -179,14 +169,14 @@ class SchemaReplay:
         return str(self.run(f"find database {name}", present) or self.run(f"create database {name}", create))
 
     def _drop_database(self, uuid: str) -> None:
-        key = self.state["databases"].get(uuid)
+        key = self.state.databases.get(uuid)
         name = None if key is None else self._database_name(key)
         if name is not None:
             self.run(f"drop database {name}", r.db_drop(name))
-        self.state["databases"].pop(uuid, None)
+        self.state.databases.pop(uuid, None)
 
     def _rename_database(self, uuid: str, name: str) -> None:
-        key = self.state["databases"].get(uuid)
+        key = self.state.databases.get(uuid)
         if key is None:
             self.local.databases[uuid] = name
         elif self.may_write("db_config"):
@@ -194,23 +184,23 @@ class SchemaReplay:
             self.run(f"rename database to {name}", _system("db_config").get(key).update({"name": name}))
         elif (old := self._database_name(key)) != name:
             created = self._ensure_database(name)
-            for number in [int(number) for number in self.state["tables"]]:
-                if (place := self._listed(number)) is None or place.database == old:
-                    self._move_by_copy(number, name, None if place is None else place.name)
+            for table_id in [int(table_id) for table_id in self.state.tables]:
+                if (table := self._listed(table_id)) is None or table.database == old:
+                    self._move_by_copy(table_id, name, None if table is None else table.name)
                     self.is_changed = True
                     self._checkpoint()
             if old is not None:
                 self.run(f"drop database {old}", r.db_drop(old))
-            self.state["databases"][uuid] = created
+            self.state.databases[uuid] = created
 
     def _database_name(self, key: str) -> str | None:
         name: str | None = self.run("find database", _system("db_config").get(key)["name"].default(None))
         return name
 
     def database(self, uuid: str) -> str:
-        """A database's name at the source. One that existed only here at the cutover, such as `test`, is created."""
+        """Returns a database's name at the source, creating one that was only local at the cutover, such as `test`."""
         self._create_database(uuid, self.local.databases.get(uuid, f"dropped_{uuid[:8]}"))
-        key = self.state["databases"][uuid]
+        key = self.state.databases[uuid]
         name = self._database_name(key)
         if name is None:
             raise ToolFailed(f"The source does not list the database with the ID {key}.")
@@ -219,27 +209,27 @@ class SchemaReplay:
     # -- tables
 
     def _listed(self, table_id: int) -> SourceTable | None:
-        return self._places.get(self.state["tables"].get(str(table_id), ""))
+        return self._tables.get(self.state.tables.get(str(table_id), ""))
 
     def _named(self, database: str, name: str) -> SourceTable | None:
-        return next((place for place in self._places.values() if place[:2] == (database, name)), None)
+        return next((table for table in self._tables.values() if table[:2] == (database, name)), None)
 
     def _create_table(self, table_id: int, uuid: str, database: str, name: str, primary_key: str, options: Row) -> None:
         self.local.tables[uuid] = table_id
-        if str(table_id) in self.state["tables"]:
+        if str(table_id) in self.state.tables:
             return
         self.refresh()
-        there = self.database(database)
-        layout = self._former_layout(f"{there}.{name}") or self._usual_layout(there)
+        database_name = self.database(database)
+        layout = self._former_layout(f"{database_name}.{name}") or self._usual_layout(database_name)
         if layout is not None and options.get("shards", 1) > 1:
             layout = with_shards(layout, options["shards"])
-        place = self._ensure_table(there, name, {**options, "primary_key": primary_key}, layout)
-        self._register(table_id, place, None)
-        if place.config["write_acks"] != (write_acks := options.get("write_acks", "majority")):
+        table = self._ensure_table(database_name, name, {**options, "primary_key": primary_key}, layout)
+        self._register(table_id, table, None)
+        if table.config["write_acks"] != (write_acks := options.get("write_acks", "majority")):
             self._alter_table(table_id, {"write_acks": write_acks})
 
     def _ensure_table(self, database: str, name: str, options: Row, layout: Layout | None) -> SourceTable:
-        """Creates a fenced table. One of that name is used if an interrupted attempt can have left it."""
+        """Creates a fenced table, or reuses one that an interrupted attempt may have left."""
         label, primary_key = f"{database}.{name}", options["primary_key"]
         if self._named(database, name) is None:
             settings = {"primary_key": primary_key, "durability": options.get("durability", "hard")}
@@ -251,66 +241,65 @@ class SchemaReplay:
                 create = r.db(database).table_create(name, shards=shards, replicas=replicas, **settings)
             self.run(f"create table {label}", create)
             self.refresh()
-        place = self._named(database, name)
-        if place is None or place.config.get("error"):
+        table = self._named(database, name)
+        if table is None or table.config.get("error"):
             raise ToolFailed(f"The new table {label} is not available at the source yet.")
-        self._wait_for(place)
-        is_unused = is_fenced(place.config) or self.run(f"read {label}", place.term.is_empty())
-        is_taken = place.config["id"] in self.state["tables"].values()
-        if is_taken or not is_unused or place.config.get("primary_key") != primary_key:
+        self._wait_for(table)
+        is_unused = is_fenced(table.config) or self.run(f"read {label}", table.term.is_empty())
+        is_taken = table.config["id"] in self.state.tables.values()
+        if is_taken or not is_unused or table.config.get("primary_key") != primary_key:
             raise ToolFailed(f"The source has another table named {label}.", "Rename or drop it there.")
         if has_write_hooks(self._version):
-            self._fence(place)
-        return place
+            self._fence(table)
+        return table
 
-    def _register(self, table_id: int, place: SourceTable, hook: str | None) -> None:
-        key = place.config["id"]
-        self.state["tables"][str(table_id)] = key
-        self.state["hooks"][key] = hook
-        self.state["shapes"][key] = list(shape_of(place.config["shards"]))
+    def _register(self, table_id: int, table: SourceTable, hook: str | None) -> None:
+        key = table.config["id"]
+        self.state.tables[str(table_id)] = key
+        self.state.hooks[key] = hook
+        self.state.shapes[key] = shape_of(table.config["shards"])
 
     def _unregister(self, table_id: int) -> str | None:
-        """Forgets a table; its own write hook."""
-        key = self.state["tables"].pop(str(table_id), None)
-        self.state["shapes"].pop(key, None)
-        hook: str | None = self.state["hooks"].pop(key, None)
-        return hook
+        """Forgets a table, and returns its own write hook."""
+        key = self.state.tables.pop(str(table_id), "")
+        self.state.shapes.pop(key, None)
+        return self.state.hooks.pop(key, None)
 
-    def _fence(self, place: SourceTable) -> None:
-        self.run(f"fence {place.label}", place.term.set_write_hook(fence_hook(self._where)))
+    def _fence(self, table: SourceTable) -> None:
+        self.run(f"fence {table.label}", table.term.set_write_hook(fence_hook(self._address)))
 
-    def _wait_for(self, place: SourceTable) -> None:
-        self.run(f"wait for {place.label}", place.term.wait(wait_for="ready_for_writes", timeout=READY_TIMEOUT_S))
+    def _wait_for(self, table: SourceTable) -> None:
+        self.run(f"wait for {table.label}", table.term.wait(wait_for="ready_for_writes", timeout=READY_TIMEOUT_S))
 
     def _former_layout(self, label: str) -> Layout | None:
-        """That of the dropped table of this name, if its servers are still there."""
-        layout: Layout | None = self.state["layouts"].get(label)
+        """Returns the layout of the dropped table of this name, if its servers still exist."""
+        layout = self.state.layouts.get(label)
         return layout if layout and fits(layout, self.run("list servers", _system("server_config")["name"])) else None
 
     def _usual_layout(self, database: str) -> Layout | None:
-        """That of most tables in the database, else in the cluster."""
-        places = [place for place in self._places.values() if "shards" in place.config]
-        neighbours = [place for place in places if place.database == database]
-        layouts = [place.config["shards"] for place in neighbours or places]
-        return usual_layout(layouts or [*filter(None, map(self._former_layout, self.state["layouts"]))])
+        """Returns the most common layout in the database, or else in the cluster."""
+        tables = [table for table in self._tables.values() if "shards" in table.config]
+        neighbours = [table for table in tables if table.database == database]
+        layouts = [table.config["shards"] for table in neighbours or tables]
+        return usual_layout(layouts or [*filter(None, map(self._former_layout, self.state.layouts))])
 
     def remember_layout(self, table_id: int) -> None:
-        """To be called, and the state kept, before a table is dropped: a restore of it gets the same replicas."""
-        place, layouts = self._listed(table_id), self.state["layouts"]
-        if place is not None and "shards" in place.config:
-            layouts.pop(place.label, None)
-            layouts[place.label] = place.config["shards"]
+        """Call this and save the state before dropping a table, so that a restore of it gets the same replicas."""
+        table, layouts = self._listed(table_id), self.state.layouts
+        if table is not None and "shards" in table.config:
+            layouts.pop(table.label, None)
+            layouts[table.label] = table.config["shards"]
             for label in list(layouts)[:-MAX_LAYOUTS]:
                 del layouts[label]
             self.is_changed = True
 
     def _drop_table(self, table_id: int) -> None:
-        if (place := self._listed(table_id)) is not None:
-            self.run(f"drop table {place.label}", r.db(place.database).table_drop(place.name))
+        if (table := self._listed(table_id)) is not None:
+            self.run(f"drop table {table.label}", r.db(table.database).table_drop(table.name))
         self._unregister(table_id)
 
     def _alter_table(self, table_id: int, changes: Row) -> None:
-        key = self.state["tables"].get(str(table_id))
+        key = self.state.tables.get(str(table_id))
         if key is None:
             return
         if not self.may_write("table_config"):  # the comparison reports settings that stay behind
@@ -318,39 +307,39 @@ class SchemaReplay:
                 database = self.database(changes["database"]) if "database" in changes else None
                 self._move_by_copy(table_id, database, changes.get("name"))
             return
-        if (place := self.place(table_id)) is None:
+        if (table := self.table(table_id)) is None:
             return
         update: Row = {name: changes[name] for name in ("name", *SETTINGS) if name in changes}
         if "database" in changes:
             update["db"] = self.database(changes["database"])
         layout = None
-        if "shards" in changes and "shards" in place.config:
-            layout = with_shards(place.config["shards"], changes["shards"])
-        elif "database" in changes and place.database.startswith(SCRATCH_NAME):  # a restore gives it its name
-            layout = self._former_layout(f"{update['db']}.{update.get('name', place.name)}")
+        if "shards" in changes and "shards" in table.config:
+            layout = with_shards(table.config["shards"], changes["shards"])
+        elif "database" in changes and table.database.startswith(SCRATCH_NAME):  # a restore gives it its name
+            layout = self._former_layout(f"{update['db']}.{update.get('name', table.name)}")
         if layout is not None:
             update["shards"] = layout
         if update:
-            self.run(f"change table {place.label}", _system("table_config").get(key).update(update))
+            self.run(f"change table {table.label}", _system("table_config").get(key).update(update))
         if layout is not None:
-            self.state["shapes"][key] = list(shape_of(layout))
-            self._wait_for(SourceTable(update.get("db", place.database), update.get("name", place.name), place.config))
+            self.state.shapes[key] = shape_of(layout)
+            self._wait_for(SourceTable(update.get("db", table.database), update.get("name", table.name), table.config))
 
     def _move_by_copy(self, table_id: int, database: str | None, name: str | None) -> None:
         """Renames a table for a user who may not write to `table_config`: copies it within the source, and drops it."""
         old = self._listed(table_id)
         if old is None:  # an interrupted attempt may have dropped it already
-            mapped = self.state["tables"].values()
+            mapped = self.state.tables.values()
             copies = [
-                place
-                for key, place in self._places.items()
-                if key not in mapped and is_fenced(place.config)
-                if database in (None, place.database) and name in (None, place.name)
+                table
+                for key, table in self._tables.items()
+                if key not in mapped and is_fenced(table.config)
+                if database in (None, table.database) and name in (None, table.name)
             ]
             if len(copies) == 1:
                 self._register(table_id, copies[0], self._unregister(table_id))
             else:
-                self.place(table_id)
+                self.table(table_id)
             return
         database, name = database or old.database, name or old.name
         if (database, name) == old[:2]:
@@ -369,43 +358,43 @@ class SchemaReplay:
 
     def _set_write_hook(self, table_id: int, hook: Row | None) -> None:
         """The table keeps its fence, and gets this hook at a rollback."""
-        key = self.state["tables"].get(str(table_id))
+        key = self.state.tables.get(str(table_id))
         if key is not None:
-            self.state["hooks"][key] = None if hook is None else hook_blob(hook)
+            self.state.hooks[key] = None if hook is None else hook_blob(hook)
 
     # -- indexes
 
     def _create_index(self, table_id: int, index_id: int, name: str, definition: Row) -> None:
-        if (place := self.place(table_id)) is not None:
-            self._ensure_index(place, name, binary_datum(index_blob(definition)))
-            self.state["indexes"][str(index_id)] = name
+        if (table := self.table(table_id)) is not None:
+            self._ensure_index(table, name, binary_datum(index_blob(definition)))
+            self.state.indexes[str(index_id)] = name
 
-    def _ensure_index(self, place: SourceTable, name: str, function: Row) -> None:
-        label = f"index {name} of {place.label}"
-        if name in self._index_names(place):
-            [present] = self.run(f"read {label}", place.term.index_status(name))
+    def _ensure_index(self, table: SourceTable, name: str, function: Row) -> None:
+        label = f"index {name} of {table.label}"
+        if name in self._index_names(table):
+            [present] = self.run(f"read {label}", table.term.index_status(name))
             if is_same_index(present["function"], function):
                 return
-            self.run(f"drop {label}", place.term.index_drop(name))
-        create_index(self._session, f"create {label}", place.term, name, function, self._version)
+            self.run(f"drop {label}", table.term.index_drop(name))
+        create_index(self._session, f"create {label}", table.term, name, function, self._version)
 
-    def _index_names(self, place: SourceTable) -> list[str]:
-        return list(self.run(f"list indexes of {place.label}", place.term.index_list()))
+    def _index_names(self, table: SourceTable) -> list[str]:
+        return list(self.run(f"list indexes of {table.label}", table.term.index_list()))
 
     def _drop_index(self, table_id: int, index_id: int) -> None:
-        place, name = self.place(table_id), self.state["indexes"].get(str(index_id))
-        if place is not None and name is not None and name in self._index_names(place):
-            self.run(f"drop index {name} of {place.label}", place.term.index_drop(name))
-        self.state["indexes"].pop(str(index_id), None)
+        table, name = self.table(table_id), self.state.indexes.get(str(index_id))
+        if table is not None and name is not None and name in self._index_names(table):
+            self.run(f"drop index {name} of {table.label}", table.term.index_drop(name))
+        self.state.indexes.pop(str(index_id), None)
 
     def _rename_index(self, table_id: int, index_id: int, name: str) -> None:
-        place, old = self.place(table_id), self.state["indexes"].get(str(index_id))
-        if place is None or old is None or old == name:
+        table, old = self.table(table_id), self.state.indexes.get(str(index_id))
+        if table is None or old is None or old == name:
             return
-        names = self._index_names(place)
+        names = self._index_names(table)
         if old in names or name not in names:  # else an interrupted attempt has renamed it
-            self.run(f"rename index {old} of {place.label}", place.term.index_rename(old, name, overwrite=True))
-        self.state["indexes"][str(index_id)] = name
+            self.run(f"rename index {old} of {table.label}", table.term.index_rename(old, name, overwrite=True))
+        self.state.indexes[str(index_id)] = name
 
 
 def is_schema_change(effect: Effect) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 from rewinddb.dump.driver_client import r
@@ -17,19 +17,20 @@ from rewinddb.migration.cutover.worker.inventory import (
     grants_by_user,
 )
 from rewinddb.migration.cutover.worker.layouts import shape_of
+from rewinddb.migration.cutover.worker.messages import ReadInventory
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.selection import SYSTEM_DATABASE
 
 
-def read_inventory(connections: SourcePool, counted: Collection[str] | None) -> Inventory:
-    """counted: the IDs of the tables whose rows are counted; None for all. Raises ToolFailed."""
+def read_inventory(connections: SourcePool, request: ReadInventory) -> Inventory:
+    """Raises ToolFailed."""
     names = ("db_config", "table_config", "table_status", "users", "permissions", "server_config")
     databases, configs, statuses, users, permissions, servers = connections.run_all(
         [r.db(SYSTEM_DATABASE).table(name) for name in names]
     )
     status_of = {row["id"]: row.get("status", {}) for row in statuses}
     readable = [row for row in configs if not row.get("error") and status_of.get(row["id"], {}).get("ready_for_writes")]
-    queries = [_details(row, counted is None or row["id"] in counted) for row in readable]
+    queries = [_details(row, request.counts_rows and row["id"] not in request.uncounted) for row in readable]
     details = dict(zip((row["id"] for row in readable), connections.try_all(queries), strict=True))
     grants = grants_by_user(permissions)
     return Inventory(

@@ -3,8 +3,6 @@
 The log holds only the keys of a password, and RethinkDB accepts only the password itself. The leader therefore passes
 each new password to this process in memory. Where that did not happen, the user gets a random password at the source,
 so that the former one does not become valid again, and the comparison before a rollback reports it.
-
-`state["passwords"]` has, for each user, the salt here of the password that the source is known to accept.
 """
 
 from __future__ import annotations
@@ -31,9 +29,9 @@ def is_user_change(effect: Effect) -> bool:
 
 
 def apply_user_change(replay: SchemaReplay, effect: Effect, passwords: Mapping[str, str]) -> None:
-    """passwords: by their salts. Raises ToolFailed.
+    """`passwords` are by salt. Raises ToolFailed.
 
-    The user that this process logs in as is never changed: that would end the replication.
+    The user that this process logs in as is never changed, because that would end the replication.
     """
     name = effect[2]
     if name == replay.user or not replay.may_write("users", "permissions"):
@@ -41,7 +39,7 @@ def apply_user_change(replay: SchemaReplay, effect: Effect, passwords: Mapping[s
     replay.is_changed = True
     if effect[0] == Kind.DELETE_SYSTEM:
         replay.run(f"delete user {name}", _USERS.get_all(name).delete())
-        replay.state["passwords"].pop(name, None)
+        replay.state.passwords.pop(name, None)
         return
     _put_password(replay, name, effect[3], passwords)
     if name != "admin" and replay.run(f"find user {name}", _USERS.get(name)) is not None:
@@ -49,7 +47,7 @@ def apply_user_change(replay: SchemaReplay, effect: Effect, passwords: Mapping[s
 
 
 def _put_password(replay: SchemaReplay, name: str, document: Row, passwords: Mapping[str, str]) -> None:
-    shared, salt = replay.state["passwords"], document["salt"]
+    shared, salt = replay.state.passwords, document["salt"]
     if shared.get(name) == salt:
         return
     password = passwords.get(salt) if document.get("has_password") else ""
@@ -70,13 +68,13 @@ def _desired_grants(replay: SchemaReplay, permissions: Row) -> Grants:
     for uuid, scope in permissions.get("databases", {}).items():
         if uuid in local.system:
             grants[local.system[uuid]] = scope
-        elif (uuid in local.databases or uuid in replay.state["databases"]) and not uuid.startswith(SCRATCH_UUID):
+        elif (uuid in local.databases or uuid in replay.state.databases) and not uuid.startswith(SCRATCH_UUID):
             grants[replay.database(uuid)] = scope
     for uuid, scope in permissions.get("tables", {}).items():
         if uuid in local.system:
             grants[local.system[uuid]] = scope
-        elif uuid in local.tables and (place := replay.place(local.tables[uuid])) is not None:
-            grants[place.label] = scope
+        elif uuid in local.tables and (table := replay.table(local.tables[uuid])) is not None:
+            grants[table.label] = scope
     return grants
 
 

@@ -1,205 +1,173 @@
-"""What the source says of its databases and tables: names, keys, settings, indexes, write hooks.
+"""Reads the source's catalog: databases, tables, indexes, write hooks and users.
 
-One rule: a table of which the source cannot say everything at the moment, since its replicas are away or the source has
-just started, is neither changed nor gone, and stops no other. `table_config` has only the names of indexes, so each
-table's are asked for now and then.
+A RethinkDB server that has just started, or is cut off from its peers, lists only what it knows so far. An unlisted
+object therefore counts as dropped only after a grace period, and a table that cannot be described counts as unchanged.
 """
 
 from __future__ import annotations
 
-import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable
 from typing import Any, Final
 
+import msgspec
 from rethinkdb.errors import ReqlError, ReqlPermissionError
 
 from rewinddb.dump.driver_client import RAW_FORMATS, r
-from rewinddb.migration.cutover.worker.fence import is_fenced
-from rewinddb.migration.replication.worker.absence import AbsenceTracker
+from rewinddb.migration.cutover.worker.fence import hook_of, is_fenced
+from rewinddb.migration.replication.worker.messages import Grant, ReadSource, SourceCatalog, TableRef, TableSchema
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.selection import SYSTEM_DATABASE, Selection
 from rewinddb.model.suggestions import did_you_mean
 from rewinddb.os_calls import monotonic_seconds
 
-INDEX_REFRESH_S: Final = 20.0  # an index that was made anew under its name changes nothing else
+INDEX_REFRESH_S: Final = 20.0  # `table_config` has only index names, so it does not reveal a recreated index
 
-PERMISSION_HINT: Final = "Before RethinkDB 2.4 only `admin` may read this; since then `grant` on the table lets others."
+PERMISSION_HINT: Final = (
+    "Before RethinkDB 2.4 only `admin` may read this; since 2.4, `grant` on the table allows others."
+)
 
 Row = dict[str, Any]
 
 
+class AbsenceTracker:
+    """Tracks for how long known objects have been unlisted."""
+
+    def __init__(self, known: Iterable[str], grace_s: float, seconds: MonotonicClock) -> None:
+        self._grace_s = grace_s
+        self._seconds = seconds
+        self._listed_s = dict.fromkeys(known, seconds())
+
+    def update(self, listed: Collection[str], dropped: Collection[str] = ()) -> list[str]:
+        """Returns the objects that are unlisted but may still exist. Those in `dropped` are known not to."""
+        now_s = self._seconds()
+        self._listed_s |= dict.fromkeys(listed, now_s)
+        self._listed_s = {
+            key: at_s for key, at_s in self._listed_s.items() if key not in dropped and now_s - at_s < self._grace_s
+        }
+        return sorted(self._listed_s.keys() - set(listed))
+
+
 class CatalogReader:
-    """Reads through a connection of its own. Raises the driver's errors.
+    """Needs a connection of its own. A selected table stays selected when it is renamed."""
 
-    followed: the names by which tables were chosen before, by their ids. A renamed table stays chosen, and so does one
-    of which the name is not known (None). databases, users: the ids and names of those that were there before.
-    """
-
-    def __init__(
-        self,
-        connection: Any,
-        selection: Selection,
-        followed: Mapping[str, str | None],
-        databases: Iterable[str] = (),
-        users: Iterable[str] = (),
-        seconds: MonotonicClock = monotonic_seconds,
-    ) -> None:
-        self._followed = dict(followed)
-        self._absent_tables = AbsenceTracker(followed, seconds)
-        self._absent_databases = AbsenceTracker(databases, seconds)
-        self._absent_users = AbsenceTracker(users, seconds)
-        self._copied = frozenset(followed)
-        self._refs = {  # of tables, as they were listed last
-            key: dict(zip(("id", "db", "name"), (key, *name.split(".", 1)), strict=True))
-            for key, name in followed.items()
-            if name is not None
-        }
+    def __init__(self, connection: Any, request: ReadSource, seconds: MonotonicClock = monotonic_seconds) -> None:
         self._connection = connection
-        self._selection = selection
+        self._seconds = seconds
+        self._selection = Selection.parse(request.only)
+        self._selected_as = dict(request.tables)
+        self._replicated = frozenset(request.tables)
+        self._absent_tables = AbsenceTracker(request.tables, request.delays.absence_s, seconds)
+        self._absent_databases = AbsenceTracker(request.databases, request.delays.absence_s, seconds)
+        self._absent_users = AbsenceTracker(request.users, request.delays.absence_s, seconds)
+        self._last_refs = {key: TableRef(key, *name.split(".", 1)) for key, name in request.tables.items() if name}
         self._may_be_replica = True
-        self._indexes: dict[str, tuple[Row, float, list[Row]]] = {}  # by table: its settings, when, and what was told
+        self._indexes: dict[str, tuple[Row, float, dict[str, str]]] = {}  # by table: its config, the time, the result
 
-    def read(self) -> Row:
-        """{"databases": [{id, name}], "tables": [...]}, and ids.
-
-        users: the permissions of each, as [place, permissions], a place being UUIDs; None for one that is not listed at
-        the moment, and None for all with users_error.
-        unavailable: tables that cannot tell about themselves at the moment. all_databases, all_tables: chosen or not.
-        doubtful_databases: those that are not listed, and may still be there. missing: chosen names of which there is
-        neither a database nor a table.
-        """
-        self._check_source()
+    def read(self) -> SourceCatalog:
+        """Raises the driver's errors, or ToolFailed."""
+        self._reject_replica()
         system = r.db(SYSTEM_DATABASE)
-        databases = self._list(system.table("db_config"))
-        configs = self._list(system.table("table_config"))
-        names, ids = ([database[field] for database in databases] for field in ("name", "id"))
+        databases = dict(sorted((row["id"], row["name"]) for row in self._list(system.table("db_config"))))
+        configs = {row["id"]: row for row in self._list(system.table("table_config"))}
+        listed = {key: TableRef(key, configs[key]["db"], configs[key]["name"]) for key in sorted(configs)}
         tables, unavailable = [], []
-        for config in sorted(configs, key=lambda config: str(config["id"])):
-            if not self._is_selected(config):
-                continue
-            if config["db"] not in names:  # dropped under it, or not heard of yet
-                if config["id"] in self._copied:
-                    unavailable.append(_table_ref(config))
-            elif (told := self._describe(config)) is None:
-                unavailable.append(_table_ref(config))
+        for ref in filter(self._is_selected, listed.values()):
+            if ref.db not in databases.values():  # its database was dropped, or is not listed yet
+                if ref.id in self._replicated:
+                    unavailable.append(ref)
+            elif (schema := self._describe(configs[ref.id])) is None:
+                unavailable.append(ref)
             else:
-                tables.append(told)
-        self._indexes = {key: known for key, known in self._indexes.items() if any(key == c["id"] for c in configs)}
-        wanted = [
-            {"id": database["id"], "name": database["name"]}
-            for database in sorted(databases, key=lambda database: str(database["id"]))
-            if self._selection.holds(database["name"], "") or any(t["db"] == database["name"] for t in tables)
-        ]
-        listed = {config["id"]: _table_ref(config) for config in configs}
-        doubtful = self._absent_tables.update(listed, self._replaced(listed))
-        self._refs |= listed
-        for key in doubtful:
-            place = self._refs.get(key, {"id": key, "db": "", "name": ""})
-            if self._is_selected(place):
-                unavailable.append(place)
-        return {
-            "databases": wanted,
-            "tables": tables,
-            "unavailable": unavailable,
-            "missing": self._missing(databases, configs),
-            **self._users(),
-            "all_databases": sorted(ids),
-            "doubtful_databases": self._absent_databases.update(ids),
-            "all_tables": sorted([*listed, *doubtful]),
-        }
+                tables.append(schema)
+        self._indexes = {key: cached for key, cached in self._indexes.items() if key in listed}
+        names = {ref.full_name for ref in listed.values()}
+        superseded = {key for key, ref in self._last_refs.items() if ref.full_name in names} - listed.keys()
+        unlisted = self._absent_tables.update(listed, dropped=superseded)
+        self._last_refs |= listed
+        unavailable += filter(self._is_selected, (self._last_refs.get(key, TableRef(key, "", "")) for key in unlisted))
+        present, used = [*databases.values(), *sorted(names)], {schema.db for schema in tables}
+        users, users_error = self._read_users()
+        return SourceCatalog(
+            databases={key: name for key, name in databases.items() if name in used or self._selection.holds(name, "")},
+            tables=tables,
+            unavailable=unavailable,
+            missing={
+                name: did_you_mean(name, present) for name in map(str, self._selection.names) if name not in present
+            },
+            users=users,
+            users_error=users_error,
+            all_databases=list(databases),
+            unlisted_databases=self._absent_databases.update(databases),
+            all_tables=sorted([*listed, *unlisted]),
+        )
 
     def forget_indexes(self) -> None:
         """Makes the next `read` query the indexes of every table."""
         self._indexes = {}
 
-    def _describe(self, config: Row) -> Row | None:
-        """A table as the server wants to know it; None if the source cannot tell about it at the moment."""
-        indexes = None if config.get("error") else self._indexes_of(config)
+    def _describe(self, config: Row) -> TableSchema | None:
+        """Returns None if the source cannot describe the table now."""
+        indexes = None if config.get("error") else self._read_indexes(config)
         if indexes is None or is_fenced(config):  # a fence hides the table's own write hook
             return None
-        hook = config.get("write_hook")
         try:
-            return {
-                **{name: config[name] for name in ("id", "db", "name", "primary_key", "durability", "write_acks")},
-                "chosen": self._followed[config["id"]],
-                "indexes": indexes,
-                "write_hook": None if hook is None else hook["function"]["data"],
-            }
-        except (KeyError, TypeError):  # not as RethinkDB says it of a table that is there
+            fields = {name: config[name] for name in ("id", "db", "name", "primary_key", "durability", "write_acks")}
+            fields |= {"indexes": indexes, "write_hook": hook_of(config), "chosen": self._selected_as[config["id"]]}
+            return msgspec.convert(fields, TableSchema)
+        except (KeyError, TypeError, msgspec.ValidationError):  # not the row of a healthy table
             return None
 
-    def _replaced(self, listed: Mapping[str, Row]) -> set[str]:
-        """Tables that are not listed, and whose names others have by now: those are gone."""
-        taken = {(place["db"], place["name"]) for place in listed.values()}
-        return {key for key, place in self._refs.items() if (place["db"], place["name"]) in taken} - listed.keys()
-
-    def _is_selected(self, config: Row) -> bool:
-        key = config["id"]
-        if self._selection.holds(config["db"], config["name"]):
-            self._followed[key] = f"{config['db']}.{config['name']}"
+    def _is_selected(self, ref: TableRef) -> bool:
+        if self._selection.holds(ref.db, ref.name):
+            self._selected_as[ref.id] = ref.full_name
             return True
-        if key not in self._followed:
+        if ref.id not in self._selected_as:
             return False
-        chosen = self._followed[key]
-        return chosen is None or self._selection.holds(*chosen.split(".", 1))
+        name = self._selected_as[ref.id]
+        return name is None or self._selection.holds(*name.split(".", 1))
 
-    def _missing(self, databases: Iterable[Row], configs: Iterable[Row]) -> list[Row]:
-        present = [*(database["name"] for database in databases), *(f"{row['db']}.{row['name']}" for row in configs)]
-        wanted = [str(name) for name in self._selection.names]
-        return [{"name": name, "hint": did_you_mean(name, present)} for name in wanted if name not in present]
-
-    def _check_source(self) -> None:
-        """Raises ToolFailed if the source is a copy itself: what it tells may be old, and nobody here would know."""
+    def _reject_replica(self) -> None:
+        """Raises ToolFailed if the source replicates another cluster: it could lag without this server noticing."""
         if not self._may_be_replica:
             return
         try:
-            followed = self._list(r.db(SYSTEM_DATABASE).table("sources")["url"])
+            urls = self._list(r.db(SYSTEM_DATABASE).table("sources")["url"])
         except ReqlError:
             if not self._connection.is_open():
                 raise
-            self._may_be_replica = False  # a RethinkDB has no such table; who may not read it learns of no copies
+            self._may_be_replica = False  # it is a RethinkDB, or this user may not read the table
             return
-        if followed:
-            raise ToolFailed(f"The source is a copy itself: it follows {followed[0]}.", "Follow that server.")
+        if urls:
+            raise ToolFailed(f"The source is itself a replica of {urls[0]}.", "Replicate that server instead.")
 
-    def _users(self) -> Row:
+    def _read_users(self) -> tuple[dict[str, list[Grant] | None] | None, str | None]:
         system = r.db(SYSTEM_DATABASE)
         try:
-            users: dict[str, list[Any]] = {user["id"]: [] for user in self._list(system.table("users"))}
+            users: dict[str, list[Grant]] = {user["id"]: [] for user in self._list(system.table("users"))}
             permissions = self._list(system.table("permissions", identifier_format="uuid"))
         except ReqlPermissionError as error:
-            return {"users": None, "users_error": f"{error.message} {PERMISSION_HINT}"}
+            return None, f"{error.message} {PERMISSION_HINT}"
         for row in sorted(permissions, key=lambda row: row["id"]):
-            name, *place = row["id"]
+            name, *scope = row["id"]
             if name in users:
-                users[name].append([place, row["permissions"]])
-        doubtful = dict.fromkeys(self._absent_users.update(users))
-        return {"users": {**users, **doubtful}, "users_error": None}
+                users[name].append((tuple(scope), row["permissions"]))
+        return {**users, **dict.fromkeys(self._absent_users.update(users))}, None
+
+    def _read_indexes(self, config: Row) -> dict[str, str] | None:
+        """Returns the index functions by name, or None if the table is unavailable."""
+        now_s, cached = self._seconds(), self._indexes.get(config["id"])
+        if cached is not None and cached[0] == config and now_s - cached[1] < INDEX_REFRESH_S:
+            return cached[2]
+        try:
+            rows = self._list(r.db(config["db"]).table(config["name"]).index_status()) if config["indexes"] else []
+        except ReqlError:
+            if not self._connection.is_open():
+                raise
+            return None
+        indexes = {row["index"]: row["function"]["data"] for row in rows}
+        self._indexes[config["id"]] = (config, now_s, indexes)
+        return indexes
 
     def _list(self, query: Any) -> list[Row]:
         return list(query.run(self._connection, **RAW_FORMATS))
-
-    def _indexes_of(self, config: Row) -> list[Row] | None:
-        """Each index's name and function; None if the table cannot tell at the moment."""
-        now_s = time.monotonic()
-        known = self._indexes.get(config["id"])
-        if known is not None and known[0] == config and now_s - known[1] < INDEX_REFRESH_S:
-            return known[2]
-        if config["indexes"]:
-            table = r.db(config["db"]).table(config["name"])
-            try:
-                status = self._list(table.index_status())
-            except ReqlError:
-                if not self._connection.is_open():
-                    raise
-                return None
-            found = [{"name": index["index"], "function": index["function"]["data"]} for index in status]
-        else:
-            found = []
-        self._indexes[config["id"]] = (config, now_s, found)
-        return found
-
-
-def _table_ref(config: Row) -> Row:
-    return {name: config[name] for name in ("id", "db", "name")}

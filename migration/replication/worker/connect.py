@@ -46,7 +46,7 @@ def find_reachable_server(url: str, password_file: str, tls_ca_file: str) -> Con
 def _hint(reasons: str, has_tls: bool) -> str:
     if has_tls and "WRONG_VERSION_NUMBER" in reasons:
         return "The source does not use TLS on that port: omit its CA file."
-    if "as a driver port does" in reasons:
+    if "like a driver port" in reasons:
         return f"The driver port is {DEFAULT_PORT}, unless it is configured otherwise."
     if not has_tls and "Connection is closed" in reasons:
         return (

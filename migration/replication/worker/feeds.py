@@ -1,15 +1,13 @@
-"""The feed of all changes of one table, for as long as it is followed.
+"""Keeps a changefeed open on one table of the source.
 
-One rule: the server hears of each end of a feed before another one is opened, so that it knows that changes may be
-missing. A feed ends with its table's primary replica, with a lost link, and when the source had to drop changes.
+A feed ends when its primary replica changes, its connection breaks or the source drops changes. The server learns of
+that before the next feed is opened, so it knows that changes may be missing.
 """
 
 from __future__ import annotations
 
 import logging
 import threading
-import time
-from functools import partial
 from itertools import count
 from typing import Any, Final
 
@@ -17,147 +15,150 @@ from rethinkdb.errors import ReqlError, ReqlPermissionError
 
 from rewinddb.dump.driver_client import ConnectionParams, abort_connection, enable_keepalive, r, read_rows
 from rewinddb.migration.replication.worker.feed_barrier import BarrierRounds, FeedBarrier
-from rewinddb.migration.replication.worker.feed_event import decode_event
-from rewinddb.migration.replication.worker.outbox import CHANGES, DocumentTooLarge, EventOutbox, RowChange, stored_row
-from rewinddb.model.errors import ReqlError as StoredError
+from rewinddb.migration.replication.worker.messages import BarrierPassed, Delays, FeedClosed, FeedOpened, TableSchema
+from rewinddb.migration.replication.worker.outbox import (
+    DocumentTooLarge,
+    EventOutbox,
+    RowChange,
+    decode_event,
+    stored_row,
+)
+from rewinddb.model.errors import ReqlError as LocalReqlError
 from rewinddb.model.errors import RewindError
 
 log = logging.getLogger("rewinddb.backup")
 
 REOPEN_DELAY_S: Final = 1.0
-PERSISTENT_ERROR_DELAY_S: Final = (
-    30.0  # until a table is tried again that cannot be read, or holds what cannot be copied
-)
-MAX_CONCURRENT_OPENS: Final = 8  # by a cluster with many tables; more would keep the source, and each other, waiting
-OPEN_SLOT_TIMEOUT_S: Final = 10.0  # others do not wait for a table that hangs
+MAX_CONCURRENT_OPENS: Final = 8  # with many tables, more would overload the source
+OPEN_SLOT_TIMEOUT_S: Final = 10.0  # a table that hangs must not block the others
 _feed_numbers = count(1)
 _open_slots = threading.Semaphore(MAX_CONCURRENT_OPENS)
 
 
-class FeedEnded(RewindError):
-    """The source ended a feed, or dropped some of its changes."""
-
-
 class _OpenSlot:
-    """The right to open a feed, from when it is made to `end`."""
+    """A permit to open a feed, held from construction until `release` or the timeout."""
 
     def __init__(self) -> None:
         _open_slots.acquire()
-        self._ended = threading.Lock()
-        self._timer = threading.Timer(OPEN_SLOT_TIMEOUT_S, self.end)
+        self._released = threading.Lock()
+        self._timer = threading.Timer(OPEN_SLOT_TIMEOUT_S, self.release)
         self._timer.daemon = True
         self._timer.start()
 
-    def end(self) -> None:
-        if self._ended.acquire(blocking=False):  # once
+    def release(self) -> None:
+        if self._released.acquire(blocking=False):
             self._timer.cancel()
             _open_slots.release()
 
 
 class SourceFeed:
-    """Follows a table in a thread of its own. table: its row in the catalog, replaced when the table is renamed."""
+    """Runs in a thread of its own.
+
+    Attributes:
+        table: Replaced when the table is renamed.
+        number: Identifies the open feed; 0 if none is open.
+    """
 
     def __init__(
-        self, target: ConnectionParams, table: dict[str, Any], outbox: EventOutbox, rounds: BarrierRounds
+        self, target: ConnectionParams, table: TableSchema, outbox: EventOutbox, rounds: BarrierRounds, delays: Delays
     ) -> None:
         self.table = table
-        self.number = 0  # of the feed that is open
+        self.number = 0
         self._target = target
         self._outbox = outbox
-        self._connection: Any = None
-        self._pause_s = REOPEN_DELAY_S
         self._rounds = rounds
+        self._delays = delays
+        self._connection: Any = None
+        self._is_error_persistent = False
         self._stopped = threading.Event()
         threading.Thread(target=self._run, name="feed", daemon=True).start()
 
     def stop(self) -> None:
-        """The table is not followed any more."""
         self._stopped.set()
-        self.restart()
+        self.restart(is_error_persistent=False)
 
-    def restart(self, pause_s: float = REOPEN_DELAY_S) -> None:
-        """Ends the feed that is open; another one is opened after a pause."""
-        self._pause_s = pause_s
+    def restart(self, is_error_persistent: bool) -> None:
+        """Ends the open feed. The next one is opened after a delay, which is long for a persistent error."""
+        self._is_error_persistent = is_error_persistent
         connection = self._connection
         if connection is not None:
             abort_connection(connection)
 
     def query(self) -> Any:
-        """The table, for reads."""
-        return r.db(self.table["db"]).table(self.table["name"])
+        return r.db(self.table.db).table(self.table.name)
 
     def _run(self) -> None:
         while not self._stopped.is_set():
-            number = next(_feed_numbers)
+            number, reason = next(_feed_numbers), "The source ended the feed."
             try:
-                self._follow(number)
-                why = "The source ended the feed."
-            except DocumentTooLarge as error:
-                why, self._pause_s = str(error), PERSISTENT_ERROR_DELAY_S
-            except ReqlPermissionError as error:
-                why, self._pause_s = error.message, PERSISTENT_ERROR_DELAY_S
-            except ReqlError as error:
-                why = f"The source ended the feed: {error.message}"
-            except (RewindError, StoredError) as error:
-                why = error.message
-            except Exception as error:  # a thread that ends unheard would leave the table out of step for good
-                log.exception("the feed of a table failed")
-                why = f"{type(error).__name__}: {error}"
+                self._read_feed(number)
+            except Exception as error:  # if this thread died, the table would stay out of sync unnoticed
+                self._is_error_persistent |= isinstance(error, DocumentTooLarge | ReqlPermissionError)
+                is_ended = isinstance(error, ReqlError) and not isinstance(error, ReqlPermissionError)
+                reason = "The source ended the feed: " * is_ended + describe_error(error)
             self.number = 0
-            self._outbox.tell("closed", table=self.table["id"], feed=number, why=why)
-            pause_s, self._pause_s = self._pause_s, REOPEN_DELAY_S
-            self._stopped.wait(pause_s)
+            self._outbox.send(FeedClosed(self.table.id, number, reason))
+            is_persistent, self._is_error_persistent = self._is_error_persistent, False
+            self._stopped.wait(self._delays.persistent_error_s if is_persistent else REOPEN_DELAY_S)
 
-    def _follow(self, number: int) -> None:
-        turn = _OpenSlot()
+    def _read_feed(self, number: int) -> None:
+        def on_passed(barrier_number: int) -> None:
+            self._outbox.send(BarrierPassed(self.table.id, number, barrier_number))
+
+        slot = _OpenSlot()
         try:
             self._connection = connection = self._target.connect()
             try:
                 enable_keepalive(connection)
-                if self._stopped.is_set():  # while it waited for its turn
+                if self._stopped.is_set():  # while it waited for the slot or the connection
                     return
-                arrival = FeedBarrier(self._rounds, self._ask_shards, partial(self._arrived, number))
-                for batch in read_rows(connection, self.query().changes(include_states=True), {}, arrival.wait):
-                    changes = [event for text in batch if (event := self._event(text, number)) is not None]
+                barrier = FeedBarrier(self._rounds, self._query_shards, on_passed)
+                for batch in read_rows(connection, self.query().changes(include_states=True), {}, barrier.wait):
+                    changes = [change for text in batch if (change := self._decode(text, number)) is not None]
                     if self.number == number:
-                        turn.end()
-                    self._outbox.send(CHANGES, changes, table=self.table["id"], feed=number, at_s=time.monotonic())
+                        slot.release()
+                    self._outbox.send_changes(self.table.id, number, changes)
             finally:
                 self._connection = None
                 connection.close(noreply_wait=False)
         finally:
-            turn.end()
+            slot.release()
 
-    def _ask_shards(self, connection: Any) -> None:
-        """A feed begins with a look at every shard of its table."""
+    def _query_shards(self, connection: Any) -> None:
+        """Opening a feed involves every shard of the table."""
         other = self.query().changes(include_states=True).run(connection)
         other.next()
         other.close()
 
-    def _arrived(self, number: int, proof: int) -> None:
-        self._outbox.tell("arrived", table=self.table["id"], feed=number, round=proof)
-
-    def _event(self, text: bytes, number: int) -> RowChange | None:
+    def _decode(self, text: bytes, number: int) -> RowChange | None:
         event = decode_event(text)
-        if event.error:
-            raise FeedEnded(f"The source dropped changes: {event.error}")
         if event.state:
             if event.state == "ready":
-                self._opened(number)
+                self._on_ready(number)
             return None
-        primary_key = self.table["primary_key"]
+        primary_key = self.table.primary_key
         old_key, old = (b"", None) if event.old is None else stored_row(event.old, primary_key)
         new_key, new = (old_key, None) if event.new is None else stored_row(event.new, primary_key)
         return new_key, old, new
 
-    def _opened(self, number: int) -> None:
-        """The feed tells of every change from now on."""
-        check = self._target.connect()
+    def _on_ready(self, number: int) -> None:
+        """The feed delivers every change from now on. It was opened by name, so the table's ID must be checked."""
+        connection = self._target.connect()
         try:
-            info = self.query().info().run(check)
+            info = self.query().info().run(connection)
         finally:
-            check.close(noreply_wait=False)
-        if info["id"] != self.table["id"]:
-            raise FeedEnded("Another table has this name by now.")
+            connection.close(noreply_wait=False)
+        if info["id"] != self.table.id:
+            raise RewindError("The name now belongs to another table.")
         self.number = number
-        self._outbox.tell("opened", table=self.table["id"], feed=number, rows=sum(info["doc_count_estimates"]))
+        self._outbox.send(FeedOpened(self.table.id, number, sum(info["doc_count_estimates"])))
+
+
+def describe_error(error: Exception) -> str:
+    """Returns the message for the table's status, and logs unexpected errors."""
+    if isinstance(error, DocumentTooLarge):
+        return str(error)
+    if isinstance(error, ReqlError | RewindError | LocalReqlError):
+        return str(error.message)
+    log.error("reading a table of the source failed", exc_info=error)
+    return f"{type(error).__name__}: {error}"

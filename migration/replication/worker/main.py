@@ -1,125 +1,123 @@
-"""The child process that reads from a source for as long as it is followed.
+"""The main loop of the replication worker. `messages` describes its protocol.
 
-    in    {"follow": [table, ...], "unavailable": ids} those to follow; {"ask": ...} (see `questions`);
-          {"taken": bytes}; {"prove": number} (see `arrival`); {"question": ...} (see `cut_over.questions`);
-          {"refresh": number} read the catalog now, without the cache of indexes, and send it with this number
-    out   catalog, or alive if it is as before, each second; opened, changes, closed, arrived (of a table's feed);
-          measured, told, answered, unread; pace, when the copy begins or ends to be held back; answer
-
-One rule: it ends with an error when the source does not answer; the server starts another one, which compares anew.
+It exits with an error when the source stops responding. The server then starts another, which resynchronizes.
 """
 
 from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from contextlib import suppress
 from queue import Empty, SimpleQueue
 from typing import Any, Final, NoReturn
 
+from msgspec.structs import replace
 from rethinkdb.errors import ReqlDriverError, ReqlError, ReqlPermissionError
 
 from rewinddb.dump.driver_client import enable_keepalive, r
+from rewinddb.migration.cutover.worker.messages import RunRequest
 from rewinddb.migration.cutover.worker.request_handler import SourceRequestHandler
+from rewinddb.migration.replication.worker import messages
 from rewinddb.migration.replication.worker.catalog_reader import PERMISSION_HINT, CatalogReader
 from rewinddb.migration.replication.worker.connect import find_reachable_server
 from rewinddb.migration.replication.worker.feed_barrier import BarrierRounds
 from rewinddb.migration.replication.worker.feeds import SourceFeed
 from rewinddb.migration.replication.worker.foreign_load import CountingTarget
+from rewinddb.migration.replication.worker.messages import ReadSource, ReplicationCommand, ReplicationEvent
 from rewinddb.migration.replication.worker.outbox import EventOutbox
 from rewinddb.migration.replication.worker.range_reader import RangeReader
 from rewinddb.model.errors import RewindError, ToolFailed
-from rewinddb.model.selection import SYSTEM_DATABASE, Selection
-from rewinddb.server.jobs.pipe import ServerPipe
+from rewinddb.model.selection import SYSTEM_DATABASE
+from rewinddb.server.jobs.pipe import WorkerPipe
 
 CATALOG_POLL_S: Final = 1.0
 SOURCE_TIMEOUT_S: Final = 15.0
 
+Pipe = WorkerPipe[ReplicationEvent, ReplicationCommand]
 
-def follow(job: Mapping[str, Any], pipe: ServerPipe) -> dict[str, Any]:
-    """Follows until standard input ends.
 
-    Fields: url, password_file, tls_ca_file, only, max_bytes_per_second, full_speed, and: servers, the ids of those that
-    the copy is kept on, none of which may be the source; followed, databases, users, as `CatalogReader` takes them.
-    """
-    target = find_reachable_server(job["url"], job["password_file"], job["tls_ca_file"])
-    return _ReplicationWorker(job, pipe, CountingTarget(**vars(target))).run()
+def follow(request: ReadSource, pipe: Pipe) -> None:
+    """Runs until standard input is closed."""
+    target = find_reachable_server(request.url, request.password_file, request.tls_ca_file)
+    _ReplicationWorker(request, pipe, CountingTarget(**vars(target))).run()
 
 
 class _ReplicationWorker:
-    def __init__(self, job: Mapping[str, Any], pipe: ServerPipe, target: CountingTarget) -> None:
+    def __init__(self, request: ReadSource, pipe: Pipe, target: CountingTarget) -> None:
         self._pipe = pipe
         self._target = target
-        self._outbox = EventOutbox(pipe)
+        self._delays = request.delays
+        self._outbox = EventOutbox(pipe.send)
         self._rounds = BarrierRounds()
         self._feeds: dict[str, SourceFeed] = {}
-        self._reader = RangeReader(target, self._feeds, self._outbox, job["max_bytes_per_second"], job["full_speed"])
-        self._questions = SourceRequestHandler(target, self._outbox.tell, lambda: target.sent.ports)
-        self._connection = target.connect()
-        enable_keepalive(self._connection)
-        if _server_ids(self._connection) & {*job["servers"]}:
-            raise ToolFailed(
-                "The source is this very server, or another one of its cluster.",
-                "If it passes connections on to a RethinkDB, name the servers of that.",
-            )
-        self._catalog = CatalogReader(
-            self._connection, Selection.parse(job["only"]), job["followed"], job["databases"], job["users"]
+        self._reader = RangeReader(
+            target,
+            self._feeds,
+            self._outbox,
+            max_bytes_per_s=request.max_bytes_per_second,
+            full_speed=request.full_speed,
         )
-        self._heard_s = time.monotonic()
+        self._requests = SourceRequestHandler(target, pipe.send, lambda: target.sent.ports)
+        connection = target.connect()
+        enable_keepalive(connection)
+        if not server_ids(connection).isdisjoint(request.local_servers):
+            raise ToolFailed(
+                "The source is this server, or another member of its cluster.",
+                "If it is a proxy for a RethinkDB cluster, give the addresses of that cluster.",
+            )
+        self._catalog = CatalogReader(connection, request)
+        self._polled_s = time.monotonic()
         self._failure = ""
         self._refreshes: SimpleQueue[int] = SimpleQueue()
 
-    def run(self) -> dict[str, Any]:
-        threading.Thread(target=self._look, name="look at tables", daemon=True).start()
+    def run(self) -> None:
+        threading.Thread(target=self._poll_catalog, name="poll catalog", daemon=True).start()
         try:
-            self._serve_orders()
+            self._serve_commands()
         finally:
-            self._follow({}, ())  # feeds reconnect until they are stopped
+            self._set_tables((), ())  # feeds reconnect until they are stopped
 
-    def _serve_orders(self) -> NoReturn:
+    def _serve_commands(self) -> NoReturn:
         while True:
-            order = self._pipe.next_command(CATALOG_POLL_S)
+            command = self._pipe.next_command(CATALOG_POLL_S)
             if self._failure:
                 raise RewindError(self._failure)
-            if time.monotonic() - self._heard_s > SOURCE_TIMEOUT_S:
-                raise RewindError(f"The source has not answered for {SOURCE_TIMEOUT_S:.0f} seconds.")
-            if order is None:
-                continue
-            if "taken" in order:
-                self._outbox.acknowledge(order["taken"])
-            elif "question" in order:
-                self._questions.ask(order["question"])
-            elif "prove" in order:
-                self._rounds.request(order["prove"])
-            elif "refresh" in order:
-                self._refreshes.put(order["refresh"])
-            elif "follow" in order:
-                self._follow({table["id"]: table for table in order["follow"]}, order["unavailable"])
-            else:
-                self._reader.ask(order)
+            if time.monotonic() - self._polled_s > SOURCE_TIMEOUT_S:
+                raise RewindError(f"The source has not responded for {SOURCE_TIMEOUT_S:.0f} seconds.")
+            match command:
+                case messages.Acknowledge(size):
+                    self._outbox.acknowledge(size)
+                case messages.Read():
+                    self._reader.submit(command)
+                case messages.SetTables(tables, unavailable):
+                    self._set_tables(tables, unavailable)
+                case messages.RequestBarrier(number):
+                    self._rounds.request(number)
+                case messages.RefreshCatalog(number):
+                    self._refreshes.put(number)
+                case RunRequest():
+                    self._requests.submit(command)
 
-    def _follow(self, tables: dict[str, Any], unavailable: Iterable[str]) -> None:
-        for key in self._feeds.keys() - tables.keys() - set(unavailable):
+    def _set_tables(self, tables: Iterable[messages.TableSchema], unavailable: Iterable[str]) -> None:
+        by_id = {table.id: table for table in tables}
+        for key in self._feeds.keys() - by_id.keys() - set(unavailable):
             self._feeds.pop(key).stop()
-        for key, table in tables.items():
+        for key, table in by_id.items():
             if key in self._feeds:
                 self._feeds[key].table = table
             else:
-                self._feeds[key] = SourceFeed(self._target, table, self._outbox, self._rounds)
+                self._feeds[key] = SourceFeed(self._target, table, self._outbox, self._rounds, self._delays)
 
-    def _look(self) -> None:
-        """Tells of tables when something has changed; each look is also the proof that the source is there."""
-        told, refresh = None, 0
+    def _poll_catalog(self) -> None:
+        """Sends the catalog when it has changed, and a heartbeat otherwise. Each poll also proves the source alive."""
+        sent, refresh = None, 0
         try:
             while True:
-                found = {**self._catalog.read(), "refresh": refresh}
-                self._heard_s = time.monotonic()
-                if found == told:
-                    self._outbox.tell("alive")
-                else:
-                    self._outbox.tell("catalog", **found)
-                    told = found
+                catalog = replace(self._catalog.read(), refresh=refresh)
+                self._polled_s = time.monotonic()
+                self._pipe.send(messages.Heartbeat() if catalog == sent else catalog)
+                sent = catalog
                 with suppress(Empty):
                     refresh = self._refreshes.get(timeout=CATALOG_POLL_S)
                     self._catalog.forget_indexes()
@@ -131,16 +129,16 @@ class _ReplicationWorker:
             self._failure = f"The source's tables cannot be listed: {error.message} {PERMISSION_HINT}"
         except ReqlError as error:
             self._failure = f"The source's tables cannot be listed: {error.message}"
-        except Exception as error:  # whatever it is, the process ends and says so
+        except Exception as error:  # the main thread exits with this message
             self._failure = f"The source's tables cannot be listed: {type(error).__name__}: {error}"
 
 
-def _server_ids(connection: Any) -> set[str]:
-    """Of the server, and of a RewindDB's cluster, which may answer in front of it."""
-    found = {connection.server()["id"]}
+def server_ids(connection: Any) -> set[str]:
+    """Returns the connected server's ID and, if it is a RewindDB, the IDs of all members of its cluster."""
+    ids = {connection.server()["id"]}
     try:
-        found.update(r.db(SYSTEM_DATABASE).table("members")["server_id"].run(connection))
-    except ReqlError:
+        ids.update(r.db(SYSTEM_DATABASE).table("members")["server_id"].run(connection))
+    except ReqlError:  # it is a RethinkDB, or this user may not read the table
         if not connection.is_open():
-            raise  # else it is a RethinkDB, which has no such table, or this user may not read it
-    return found
+            raise
+    return ids

@@ -23,6 +23,8 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
+from msgspec import Struct
+
 RANGE_ROWS: Final = 10_000  # opening a feed costs the source as much as reading several hundred rows
 FETCH_ROWS: Final = 200  # per FetchRows
 
@@ -41,16 +43,14 @@ class LocalRows(Protocol):
         """Returns the keys in (after, upto] in order. None means unbounded."""
 
 
-@dataclass(frozen=True, slots=True)
-class FindRangeEnd:
+class FindRangeEnd(Struct, tag=True, frozen=True):
     """Requests the key of the `rows`-th row after `after`."""
 
     after: bytes | None
     rows: int
 
 
-@dataclass(frozen=True, slots=True)
-class ReadRange:
+class ReadRange(Struct, tag=True, frozen=True):
     """Requests the rows with keys in (after, upto], or only their digests unless `is_whole`."""
 
     after: bytes | None
@@ -58,8 +58,7 @@ class ReadRange:
     is_whole: bool
 
 
-@dataclass(frozen=True, slots=True)
-class FetchRows:
+class FetchRows(Struct, tag=True, frozen=True):
     """Requests the rows with these keys."""
 
     keys: tuple[bytes, ...]

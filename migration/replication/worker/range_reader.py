@@ -1,12 +1,11 @@
-"""Answers what the server asks of the source's rows: where a range of keys ends, what is in it, single rows.
+"""Runs the server's reads on the source: range ends, ranges of rows or digests, and single rows.
 
-One rule: rows are read as the initial values of a feed. Only those come from a table's primary replica and are as new
-as its feed of changes; plain reads may be older.
+Rows are read as the initial values of a changefeed. Only those come from the primary replica and are as new as the
+table's feed; a plain read may be older.
 """
 
 from __future__ import annotations
 
-import logging
 import queue
 import threading
 import time
@@ -16,33 +15,30 @@ from contextlib import closing
 from itertools import count
 from typing import Any, Final
 
-from rethinkdb.errors import ReqlError
-
 from rewinddb.dump.driver_client import RAW_FORMATS, enable_keepalive, r, read_rows
-from rewinddb.migration.digest_queries import digest_query, rows_between
-from rewinddb.migration.replication.worker.feeds import PERSISTENT_ERROR_DELAY_S, REOPEN_DELAY_S, SourceFeed
+from rewinddb.migration.digest_queries import digest_query, rows_between, rows_with_keys
+from rewinddb.migration.replication.worker.feeds import SourceFeed, describe_error
 from rewinddb.migration.replication.worker.foreign_load import CountingTarget, ForeignLoad, total_queries
+from rewinddb.migration.replication.worker.merge import FetchRows, FindRangeEnd, ReadRange
+from rewinddb.migration.replication.worker.messages import RangeEnd, Read, ReadComplete, ReadFailed, ThrottleChanged
 from rewinddb.migration.replication.worker.outbox import DocumentTooLarge, EventOutbox
 from rewinddb.migration.replication.worker.pacing import ReadPacer
 from rewinddb.migration.replication.worker.range_estimator import RangeEstimator
-from rewinddb.migration.replication.worker.read_response import DIGESTS, ReadResponse
+from rewinddb.migration.replication.worker.read_response import ReadResponse
 from rewinddb.model import datum as d
-from rewinddb.model.errors import ReqlError as StoredError
-from rewinddb.model.errors import RewindError
-from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.keys import key_from_bytes, primary_key_bytes
 from rewinddb.os_calls import monotonic_seconds
 
-log = logging.getLogger("rewinddb.backup")
-
-Row = dict[str, Any]
-
-RETHINKDB_CPU_SHARDS: Final = 8  # of a table; each may bring `max_batch_rows` to an answer
+RETHINKDB_CPU_SHARDS: Final = 8  # per table; each may contribute `max_batch_rows` to a batch
 
 
 class RangeReader:
-    """One question after the other, in a thread of its own.
+    """Runs one read at a time, in a thread of its own.
 
-    most_bytes_per_s: 0 for no limit. full_speed: whether the source's other clients are not to be spared.
+    Args:
+        feeds: The open feeds, by table ID.
+        max_bytes_per_s: The rate limit, or 0 for none.
+        full_speed: Disables throttling for the source's other clients.
     """
 
     def __init__(
@@ -50,138 +46,116 @@ class RangeReader:
         target: CountingTarget,
         feeds: Mapping[str, SourceFeed],
         outbox: EventOutbox,
+        *,
         max_bytes_per_s: int,
         full_speed: bool,
     ) -> None:
         self._target = target
         self._feeds = feeds
         self._outbox = outbox
-        self._is_held_back = False  # as the server was told last
-        self._something = r.expr(1)  # a cheap query
-        self._questions: queue.PriorityQueue[tuple[bool, int, Row]] = queue.PriorityQueue()
+        self._is_throttled = False  # as last reported
+        self._probe_query = r.expr(1)
+        self._reads: queue.PriorityQueue[tuple[bool, int, Read]] = queue.PriorityQueue()
         self._numbers = count()
-        self._strides: defaultdict[str, RangeEstimator] = defaultdict(RangeEstimator)  # by table
-        self._wanted_rows = 0
-        self._parts = RETHINKDB_CPU_SHARDS  # that the source's answers are made of
+        self._estimators: defaultdict[str, RangeEstimator] = defaultdict(RangeEstimator)  # by table
+        self._range_rows = 0
+        self._cpu_shards = RETHINKDB_CPU_SHARDS  # corrected from the observed batch sizes
         self._connection: Any = None
-        self._other_connection: Any = None  # where nothing needs to wait for what is read
-        are_there: Callable[[], bool] | None = None
+        self._side_connection: Any = None  # for probes, which must not queue behind a read
+        has_foreign_load: Callable[[], bool] | None = None
         if not full_speed:
-            are_there = ForeignLoad(self._answered_queries, lambda: target.sent.total, monotonic_seconds).is_present
-            are_there()
-        self._pace = ReadPacer(
-            self._ask_something, outbox.settle, are_there, max_bytes_per_s, monotonic_seconds, time.sleep
+            load = ForeignLoad(lambda: total_queries(self._side()), lambda: target.sent.total, monotonic_seconds)
+            has_foreign_load = load.is_present
+            has_foreign_load()  # takes the first sample
+        self._pacer = ReadPacer(
+            self._probe, outbox.drain, has_foreign_load, max_bytes_per_s, monotonic_seconds, time.sleep
         )
         threading.Thread(target=self._run, name="read ranges", daemon=True).start()
 
-    def ask(self, question: Row) -> None:
-        """{"ask": "measure", "range" or "rows", "table", "feed", ...}; the answer goes to the server.
-
-        Answers come in the order of the questions, but those to "measure" first: the server needs them to ask on.
-        """
-        self._questions.put((question["ask"] != "measure", next(self._numbers), question))
+    def submit(self, read: Read) -> None:
+        """Reads run in order, except that FindRangeEnd goes first, because the server's next request depends on it."""
+        self._reads.put((not isinstance(read.request, FindRangeEnd), next(self._numbers), read))
 
     def _run(self) -> None:
         while True:
-            _, _, question = self._questions.get()
-            feed = self._feeds.get(question["table"])
-            if feed is None or feed.number != question["feed"]:
-                continue  # the server knows by now, or will soon, that this feed has ended
+            _, _, read = self._reads.get()
+            feed = self._feeds.get(read.table)
+            if feed is None or feed.number != read.feed:
+                continue  # the server is notified separately that this feed has ended
             try:
-                self._answer(question, feed)
-            except Exception as error:  # a thread that ends unheard would leave the table out of step for good
-                is_hopeless = isinstance(error, DocumentTooLarge)
-                self._outbox.tell("unread", table=question["table"], feed=question["feed"], why=_error_message(error))
+                if self._connection is None or not self._connection.is_open():
+                    self._connection = self._connect()
+                if isinstance(read.request, FindRangeEnd):
+                    rows, last = self._find_range_end(read.request, feed)
+                    self._outbox.send(RangeEnd(read.table, read.feed, read.is_comparison, rows, last))
+                else:
+                    self._read_rows(read, read.request, feed)
+                    self._outbox.send(ReadComplete(read.table, read.feed, read.is_comparison))
+            except Exception as error:  # if this thread died, the table would stay out of sync unnoticed
+                self._outbox.send(ReadFailed(read.table, read.feed, describe_error(error)))
                 if self._connection is not None:
                     self._connection.close(noreply_wait=False)
-                self._strides[question["table"]].fail()
-                feed.restart(PERSISTENT_ERROR_DELAY_S if is_hopeless else REOPEN_DELAY_S)
+                self._estimators[read.table].fail()
+                feed.restart(isinstance(error, DocumentTooLarge))
 
-    def _answer(self, question: Row, feed: SourceFeed) -> None:
-        if self._connection is None or not self._connection.is_open():
-            self._connection = self._target.connect()
-            enable_keepalive(self._connection)
-        about = {name: question[name] for name in ("table", "feed", "is_comparison")}
-        table, key = feed.query(), feed.table["primary_key"]
-        if question["ask"] == "measure":
-            self._outbox.tell("measured", **about, **self._measure(table, key, question))
-            return
-        if question["ask"] == "rows":
-            part = table.get_all(*map(r.expr, question["keys"]))
+    def _read_rows(self, read: Read, request: ReadRange | FetchRows, feed: SourceFeed) -> None:
+        table, primary_key = feed.query(), feed.table.primary_key
+        if isinstance(request, FetchRows):
+            query, nearby_key = rows_with_keys(table, request.keys), request.keys[0]
         else:
-            part = rows_between(table, question["after"], question["upto"])
-        if question["ask"] == DIGESTS:
-            part = digest_query(part, key)
-        feed_of_part = part.changes(include_initial=True, include_states=True)
-        self._something = table.get(_probe_key(question))
-        self._pace.begin()
+            query, nearby_key = rows_between(table, request.after, request.upto), request.upto or request.after or b""
+            if not request.is_whole:
+                query = digest_query(query, primary_key)
+        self._probe_query = table.get(r.expr(key_from_bytes(nearby_key) if nearby_key else 0))  # on the same server
+        self._pacer.begin()
         options = {}
-        if (little := self._pace.max_batch_rows) is not None:
-            options["max_batch_rows"] = max(little // self._parts, 1)
-        if (max_bytes := self._pace.max_batch_bytes) is not None:
+        if (max_rows := self._pacer.max_batch_rows) is not None:
+            options["max_batch_rows"] = max(max_rows // self._cpu_shards, 1)
+        if (max_bytes := self._pacer.max_batch_bytes) is not None:
             options["max_batch_bytes"] = max_bytes
         rows = largest = 0
-        answer = ReadResponse(self._outbox, about, key, question["ask"])
-        with closing(read_rows(self._connection, feed_of_part, options)) as batches:
+        response = ReadResponse(self._outbox, read, primary_key)
+        initial_values = query.changes(include_initial=True, include_states=True)
+        with closing(read_rows(self._connection, initial_values, options)) as batches:
             for batch in batches:
                 rows += len(batch)
                 largest = max(largest, len(batch))
-                if answer.add(batch):
+                if response.add(batch):
                     break
-                self._pace.after_batch(sum(map(len, batch)))
-                self._tell_pace()
-        if little is not None and rows > 2 * RETHINKDB_CPU_SHARDS * little:
-            self._parts = max(largest // options["max_batch_rows"], 1)
-        if question["ask"] != "rows" and question["upto"] is not None:
-            self._strides[question["table"]].read(rows, self._wanted_rows)
-        self._outbox.tell("answered", **about)
+                self._pacer.after_batch(sum(map(len, batch)))
+                if self._pacer.is_throttled != self._is_throttled:
+                    self._is_throttled = self._pacer.is_throttled
+                    self._outbox.send(ThrottleChanged(self._is_throttled))
+        if max_rows is not None and rows > 2 * RETHINKDB_CPU_SHARDS * max_rows:
+            self._cpu_shards = max(largest // options["max_batch_rows"], 1)
+        if isinstance(request, ReadRange) and request.upto is not None:
+            self._estimators[read.table].read(rows, self._range_rows)
 
-    def _measure(self, table: Any, key: str, question: Row) -> Row:
-        """A row that is picked by its place costs RethinkDB a third of what an array of keys does."""
-        after, rows = question["after"], question["rows"]
-        stride = self._strides[question["table"]]
-        self._wanted_rows = rows
-        if (guess := stride.guess(after)) is not None:
-            return {"rows": rows, "last": primary_key_bytes(d.canonical(guess)).hex()}
-        rest = rows_between(table, after, None)
-        last = rest.order_by(index=key).nth(rows - 1)[key].default(None).run(self._connection, **RAW_FORMATS)
-        if last is None:
-            return {"rows": rest.count().run(self._connection), "last": None}
-        stride.measured(after, last)
-        return {"rows": rows, "last": primary_key_bytes(d.canonical(last)).hex()}
+    def _find_range_end(self, request: FindRangeEnd, feed: SourceFeed) -> tuple[int, bytes | None]:
+        """Returns the row count and the last key. `nth` costs RethinkDB a third of what an array of the keys does."""
+        after = None if request.after is None else key_from_bytes(request.after)
+        estimator, key = self._estimators[feed.table.id], feed.table.primary_key
+        self._range_rows = request.rows
+        if (last := estimator.guess(after)) is None:
+            rest = rows_between(feed.query(), request.after, None)
+            last = (
+                rest.order_by(index=key).nth(request.rows - 1)[key].default(None).run(self._connection, **RAW_FORMATS)
+            )
+            if last is None:
+                return rest.count().run(self._connection), None
+            estimator.measured(after, last)
+        return request.rows, primary_key_bytes(d.canonical(last))
 
-    def _tell_pace(self) -> None:
-        """So that users see why a copy takes its time."""
-        if self._pace.is_throttled != self._is_held_back:
-            self._is_held_back = self._pace.is_throttled
-            self._outbox.tell("pace", is_held_back=self._is_held_back)
+    def _probe(self) -> None:
+        self._probe_query.run(self._side())
 
-    def _ask_something(self) -> None:
-        self._something.run(self._other())
+    def _side(self) -> Any:
+        if self._side_connection is None or not self._side_connection.is_open():
+            self._side_connection = self._connect()
+            self._probe_query.run(self._side_connection)  # the first response is slower than later ones
+        return self._side_connection
 
-    def _answered_queries(self) -> int | None:
-        return total_queries(self._other())
-
-    def _other(self) -> Any:
-        if self._other_connection is None or not self._other_connection.is_open():
-            self._other_connection = self._target.connect()
-            enable_keepalive(self._other_connection)
-            self._something.run(self._other_connection)  # the first answer takes longer than the others
-        return self._other_connection
-
-
-def _probe_key(question: Row) -> Any:
-    """One of the keys that are asked for, or next to them: on the same server."""
-    if question["ask"] == "rows":
-        return r.expr(question["keys"][0])
-    key = question["after"] if question["upto"] is None else question["upto"]
-    return r.expr(0 if key is None else key)
-
-
-def _error_message(error: Exception) -> str:
-    if isinstance(error, DocumentTooLarge):
-        return str(error)
-    if isinstance(error, ReqlError | RewindError | StoredError):
-        return str(error.message)
-    log.error("reading a table of the source failed", exc_info=error)
-    return f"{type(error).__name__}: {error}"
+    def _connect(self) -> Any:
+        connection = self._target.connect()
+        enable_keepalive(connection)
+        return connection

@@ -22,7 +22,7 @@ from rewinddb.consensus.messages import (
     MemberChange,
     encode_conf_change,
 )
-from rewinddb.migration.replication.schema import REPLICATED_TABLES, SOURCES
+from rewinddb.migration.replication.documents import REPLICATED_TABLES, SOURCES
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind, encode
 from rewinddb.server.host.data_directory import DataDirectory
@@ -100,11 +100,11 @@ def test_vaults_get_new_locations():
 
 def test_copy_does_not_replicate_the_sources_of_the_original():
     catalog = Catalog()
-    catalog.apply((int(Kind.PUT_SYSTEM), SOURCES, "main", {"id": "main"}))
-    catalog.apply((int(Kind.PUT_SYSTEM), REPLICATED_TABLES, "table", {"source": "main"}))
+    catalog.apply((int(Kind.PUT_SYSTEM), SOURCES.name, "main", {"id": "main"}))
+    catalog.apply((int(Kind.PUT_SYSTEM), REPLICATED_TABLES.name, "table", {"source": "main"}))
     for effect in separation_effects(catalog, CLUSTER, 40, 5000):
         catalog.apply(effect)
-    assert not catalog.documents(SOURCES) and not catalog.documents(REPLICATED_TABLES)
+    assert not catalog.documents(SOURCES.name) and not catalog.documents(REPLICATED_TABLES.name)
 
 
 @pytest.mark.parametrize("predecessor", ["", "fedcba9876"])

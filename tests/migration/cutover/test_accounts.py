@@ -2,9 +2,10 @@
 
 import pytest
 
-from rewinddb.migration.cutover.accounts import SourceAdmin, accounts_after_cutover
+from rewinddb.migration.cutover.accounts import accounts_after_cutover
 from rewinddb.migration.cutover.worker.inventory import Inventory, TableEntry, UserEntry
-from rewinddb.migration.replication.schema import REPLICATED_USERS
+from rewinddb.migration.cutover.worker.messages import SourceAdmin
+from rewinddb.migration.replication.documents import REPLICATED_USERS
 from rewinddb.migration.replication.users import locked_user
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
@@ -26,7 +27,7 @@ def after_cutover(grants=None, local_admin=None, source_password="", is_password
         (Kind.CREATE_TABLE, 2, "own", "shop", "own", "id", {}),
         put_effect("users", "admin", local_admin or user("")),
         put_effect("users", "leaver", locked_user()),
-        put_effect(REPLICATED_USERS, "leaver", {"source": "main"}),
+        put_effect(REPLICATED_USERS.name, "leaver", {"source": "main"}),
     ):
         catalog.apply(effect)
     users = {"admin": UserEntry(bool(source_password)), "app": UserEntry(True, grants or {})}

@@ -7,25 +7,29 @@ from rewinddb.migration.cutover.checks import (
     Problem,
     backup_problems,
     blocking_message,
-    cluster_problems,
     format_names,
+    member_problems,
     permission_problems,
     replication_problems,
     source_problems,
     user_problems,
 )
 from rewinddb.migration.cutover.worker.inventory import Inventory, TableEntry, UserEntry
-from rewinddb.migration.replication.schema import REPLICATED_USERS
+from rewinddb.migration.cutover.worker.messages import DirectClient, SurveyResult
+from rewinddb.migration.replication.documents import SourceDocument
+from rewinddb.migration.replication.status import LastComparison, SourceStatus, TableStatus
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
 from rewinddb.model.issue import Issue
 from rewinddb.proxy.auth import LOCKED
+from rewinddb.server.cluster.members import FEATURES
+from rewinddb.server.jobs.documents import Timestamp, replace
 
 NOW_S = 1_000_000.0
-EQUAL = {"time": {"epoch_time": NOW_S - 100}, "different": 0}
-TABLE = {"table": "shop.users", "state": "in step", "error": None, "compared": EQUAL}
-SOURCE = {"id": "main", "url": "rethinkdb://db1", "tables": [TABLE], "users_error": None}
-SURVEY = {"version": "rethinkdb 2.4.4", "can_fence": True, "clients": [], "connections": 0}
+EQUAL = LastComparison(time=Timestamp(epoch_time=NOW_S - 100), rows=1, different=0, keys=[], is_whole=True)
+TABLE = TableStatus(table="shop.users", state="in step", compared=EQUAL)
+SOURCE = SourceStatus(source=SourceDocument(id="main", url="rethinkdb://db1"), state="following", tables=[TABLE])
+SURVEY = SurveyResult("rethinkdb 2.4.4", can_fence=True, clients=[], connections=0)
 VAULT = VaultSummary("id", "main", "file:///v", "ok", True, 0.0, 1, 1, 1, 0.0, None)
 
 
@@ -37,16 +41,19 @@ def summarize(problems):
     ("changes", "message"),
     [
         ({"tables": []}, "table"),
-        ({"tables": [{**TABLE, "state": "catching up"}]}, "shop.users"),
-        ({"tables": [{**TABLE, "error": "The index is not copied."}]}, "The index is not copied."),
-        ({"tables": [{**TABLE, "compared": None}]}, "shop.users"),
-        ({"tables": [{**TABLE, "compared": {**EQUAL, "different": 1}}]}, "shop.users"),
-        ({"tables": [{**TABLE, "compared": {**EQUAL, "time": {"epoch_time": NOW_S - 90_000}}}]}, "shop.users"),
+        ({"tables": [replace(TABLE, state="catching up")]}, "shop.users"),
+        ({"tables": [replace(TABLE, error="The index is not copied.")]}, "The index is not copied."),
+        ({"tables": [replace(TABLE, compared=None)]}, "shop.users"),
+        ({"tables": [replace(TABLE, compared=replace(EQUAL, different=1))]}, "shop.users"),
+        (
+            {"tables": [replace(TABLE, compared=replace(EQUAL, time=Timestamp(epoch_time=NOW_S - 90_000)))]},
+            "shop.users",
+        ),
         ({"users_error": "No permission."}, "No permission."),
     ],
 )
 def test_table_not_known_to_be_equal_is_fatal(changes, message):
-    [(is_fatal, text)] = summarize(replication_problems({**SOURCE, **changes}, NOW_S))
+    [(is_fatal, text)] = summarize(replication_problems(replace(SOURCE, **changes), NOW_S))
     assert is_fatal
     assert message in text
     assert summarize(replication_problems(SOURCE, NOW_S)) == []
@@ -56,12 +63,12 @@ def test_table_not_known_to_be_equal_is_fatal(changes, message):
     ("changes", "is_fatal", "message"),
     [
         ({"can_fence": False}, False, "2.4.4"),
-        ({"clients": [{"address": "10.0.0.3", "user": "app"}]}, False, "10.0.0.3 (app)"),
+        ({"clients": [DirectClient("10.0.0.3", "app")]}, False, "10.0.0.3 (app)"),
         ({"connections": 4}, False, "4 connections"),
     ],
 )
 def test_source_problems_are_acceptable(changes, is_fatal, message):
-    [(found_fatal, text)] = summarize(source_problems({**SURVEY, **changes}))
+    [(found_fatal, text)] = summarize(source_problems(replace(SURVEY, **changes)))
     assert found_fatal is is_fatal
     assert message in text
     assert summarize(source_problems(SURVEY)) == []
@@ -71,8 +78,6 @@ def test_user_name_that_source_cannot_authenticate_is_fatal():
     catalog = Catalog()
     for name, document in {"admin": {}, "a=b": {LOCKED: True}, "bob": {LOCKED: True}, "own": {}}.items():
         catalog.apply((int(Kind.PUT_SYSTEM), "users", name, document))
-    for name in ("a=b", "bob"):
-        catalog.apply((int(Kind.PUT_SYSTEM), REPLICATED_USERS, name, {"source": "main"}))
     [(is_fatal, message)] = summarize(user_problems(catalog))
     assert is_fatal and "a=b" in message and "bob" not in message
 
@@ -108,13 +113,10 @@ def test_recent_backup_in_working_vault_is_required():
 
 
 def test_every_member_must_respond_and_support_cutover():
-    able = {"name": "a", "features": ("x",), "is_silent": False}
-    members = [able, {**able, "name": "b", "features": ()}, {**able, "name": "c", "is_silent": True}]
-    assert summarize(cluster_problems(members, "x", is_in_front=True)) == [
-        (True, "Server b is too old to take part."),
-        (True, "Server c does not answer."),
-    ]
-    assert [is_fatal for is_fatal, _ in summarize(cluster_problems([able], "x", is_in_front=False))] == [False]
+    assert list(member_problems("a", FEATURES, is_silent=False)) == []
+    for features, is_silent in (((), False), (FEATURES, True)):
+        [problem] = member_problems("server_b", features, is_silent)
+        assert problem.is_fatal and "server_b" in problem.message
 
 
 def test_only_nonfatal_problems_can_be_accepted():

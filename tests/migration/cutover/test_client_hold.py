@@ -6,7 +6,7 @@ import pytest
 from twisted.internet.task import Clock
 
 from rewinddb.migration.cutover.client_hold import MAX_HOLD_S, STALL_TIMEOUT_S, ClientHold
-from rewinddb.migration.replication.ownership import HOLDING, OWNED, UNFENCING, clear_ownership, hold_id, put_ownership
+from rewinddb.migration.replication.ownership import HOLDING, OWNED, UNFENCING, Ownership, change_ownership, ownership
 from rewinddb.model.catalog import Catalog
 from rewinddb.server.cluster.members import FEATURES
 
@@ -63,8 +63,9 @@ class World:
         self.sent, self.is_lossy = 0, is_lossy
         self.members = [Member(number, self) for number in (1, 2)]
 
-    def apply(self, *effects):
-        for effect in effects:
+    def apply(self, state, attempt="a"):
+        document = state and Ownership(state=state, attempt=attempt)
+        for effect in change_ownership(self.catalog, ownership(self.catalog), document):
             self.catalog.apply(effect)
         for member in self.members:
             member.held.sync()
@@ -76,38 +77,38 @@ class World:
 @pytest.mark.parametrize("is_lossy", [False, True])
 def test_leader_waits_for_writes_of_all_members(is_lossy):
     world = World(is_lossy)
-    document = {"state": HOLDING, "attempt": "a"}
+    document = Ownership(state=HOLDING, attempt="a")
     missing = world.members[0].held.missing
-    world.apply(put_ownership(document))
-    assert missing(hold_id(document)) == [1, 2]
+    world.apply(HOLDING)
+    assert missing(document.hold_id) == [1, 2]
     world.pass_time(0.02)
-    assert 2 in missing(hold_id(document))
+    assert 2 in missing(document.hold_id)
     world.pass_time(1)
-    assert missing(hold_id(document)) == []
-    assert missing(hold_id({"state": HOLDING, "attempt": "b"})) == [1, 2]
+    assert missing(document.hold_id) == []
+    assert missing(Ownership(state=HOLDING, attempt="b").hold_id) == [1, 2]
     assert all(member.switch.is_held for member in world.members)
-    world.apply(put_ownership({"state": OWNED, "attempt": "a"}))
+    world.apply(OWNED)
     assert [(member.switch.is_held, member.switch.is_local) for member in world.members] == [(False, True)] * 2
 
 
 def test_aborted_cutover_releases_clients_to_source():
     world = World()
-    world.apply(put_ownership({"state": HOLDING, "attempt": "a"}))
-    world.apply(put_ownership({"state": UNFENCING, "attempt": "a"}))
+    world.apply(HOLDING)
+    world.apply(UNFENCING)
     assert all(member.switch.is_held for member in world.members)
-    world.apply(*clear_ownership(world.catalog, "a"))
+    world.apply(None)
     assert [(member.switch.is_held, member.switch.is_local) for member in world.members] == [(False, False)] * 2
 
 
 def test_hold_times_out_without_a_decision():
     world = World()
-    world.apply(put_ownership({"state": HOLDING, "attempt": "a"}))
+    world.apply(HOLDING)
     world.pass_time(MAX_HOLD_S + 1)
     assert not any(member.switch.is_held for member in world.members)
     sent = world.sent
     world.pass_time(1)
     assert world.sent == sent, "a member that has given up must not report its clients as held"
-    world.apply(put_ownership({"state": OWNED, "attempt": "a"}))
+    world.apply(OWNED)
     assert all(member.switch.is_local for member in world.members)
 
 
@@ -115,11 +116,11 @@ def test_hold_times_out_without_a_decision():
 def test_release_is_confirmed_once_a_stalled_connection_is_closed(is_lossy):
     world = World(is_lossy)
     unreleased, switch = world.members[0].held.unreleased, world.members[1].switch
-    world.apply(put_ownership({"state": HOLDING, "attempt": "a"}))
+    world.apply(HOLDING)
     world.pass_time(1)
     assert unreleased("a") == ["s1", "s2"]
     switch.stuck.append(SimpleNamespace(abort=switch.stuck.clear))
-    world.apply(put_ownership({"state": OWNED, "attempt": "a"}))
+    world.apply(OWNED)
     world.pass_time(STALL_TIMEOUT_S / 2)
     assert unreleased("a") == ["s2"]
     world.pass_time(STALL_TIMEOUT_S)

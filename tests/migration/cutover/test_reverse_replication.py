@@ -1,7 +1,5 @@
 """The leader's side of reverse replication: saving the worker's state, retries and passwords."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest
@@ -13,124 +11,134 @@ from rewinddb.migration.cutover.reverse_replication import (
     SOURCE_TIMEOUT_S,
     ReverseReplicationService,
 )
-from rewinddb.migration.replication.ownership import OWNED, OWNERSHIP, REVERSE_STATE, UNFENCING, put_ownership
-from rewinddb.model.catalog import Catalog
+from rewinddb.migration.cutover.worker.messages import AddPasswords, Applied, Audit, Connect, ReverseState, StateSaved
+from rewinddb.migration.replication.ownership import OWNED, OWNERSHIP, UNFENCING, reverse_state
 from rewinddb.model.errors import RewindError
 from rewinddb.proxy.auth import make_credential
 from rewinddb.server.jobs.documents import put_effect
+from tests.server.jobs.kit import LateLog
 
 
-class Leader:
-    """A server whose log answers when the test says so."""
+class Leader(LateLog):
+    """A leader after a cutover, with fake workers."""
 
-    def __init__(self) -> None:
-        self.catalog = catalog = Catalog()
-        catalog.apply(put_ownership({"state": OWNED, "source": {"url": "", "password_file": "", "tls_ca_file": ""}}))
-        catalog.apply(put_effect(OWNERSHIP, REVERSE_STATE, {"index": 3, "passwords": {}}))
-        self.now_s, self.puts, self.launcher = 0.0, [], []
-        records = SimpleNamespace(is_leader=lambda: True, documents=catalog.documents, update=self.put)
-        launcher = SimpleNamespace(seconds=lambda: self.now_s, start=self.start)
-        self.log = state = SimpleNamespace(first_index=1, archivable_index=0, folder="", terms=lambda low, high: [])
-        self.write_back = ReverseReplicationService(lambda: catalog, records, launcher, state, str)
-        self.write_back.tick()
-
-    def put(self, collection, key, document):
-        self.puts.append((document, Deferred()))
-        return self.puts[-1][1]
-
-    def start(self, job, hear):
-        orders, ends = [], []
-        self.launcher.append(
-            SimpleNamespace(
-                job=job,
-                orders=orders,
-                ends=ends,
-                send=orders.append,
-                kill=ends.append,
-                done=Deferred(),
-                last_output_s=0.0,
-            )
+    def __init__(self):
+        super().__init__()
+        self.workers = []
+        self.set_ownership(OWNED)
+        self.apply(put_effect(OWNERSHIP.name, "written", {"index": 3}))
+        self.log = SimpleNamespace(first_index=1, archivable_index=0, folder="", terms=lambda low, high: [])
+        self.service = ReverseReplicationService(
+            documents=self.documents, launcher=self, log_state=self.log, address=str
         )
-        self.hear = hear
-        return self.launcher[-1]
+        self.service.tick()
 
-    def written(self, **fields) -> None:
-        self.hear({"event": "written", "index": 4, "rows": 1, **fields})
+    def set_ownership(self, state):
+        document = {"state": state, "attempt": "job", "source": {"id": "main", "url": ""}}
+        self.apply(put_effect(OWNERSHIP.name, "state", document))
+
+    def start(self, request, on_event):
+        worker = SimpleNamespace(request=request, commands=[], kills=[], done=Deferred(), last_output_s=self.seconds())
+        worker.send, worker.kill, worker.report = worker.commands.append, worker.kills.append, on_event
+        self.workers.append(worker)
+        return worker
+
+    def applied(self, index=4, **fields):
+        self.workers[-1].report(Applied(index, 1, **fields))
+
+    def tick(self, after_s=0):
+        self.now_ms += 1000 * after_s
+        self.service.tick()
 
 
 def test_state_is_acknowledged_once_saved():
     leader = Leader()
-    [child] = leader.launcher
-    leader.written(state={"indexes": {"1": "a"}})
-    [(document, kept)] = leader.puts
-    assert (document, child.orders) == ({"index": 4, "passwords": {}, "indexes": {"1": "a"}}, [])
-    kept.callback(None)
-    leader.written()
-    leader.now_s += SAVE_INTERVAL_S
-    leader.write_back.tick()
-    leader.puts[1][1].callback(None)
-    assert (child.orders, child.ends) == ([{"kept": True}, {"audit": True}], [])
+    [worker] = leader.workers
+    leader.applied(state=ReverseState(index=3, indexes={"1": "a"}))
+    assert worker.commands == []
+
+    leader.apply_all()
+    assert reverse_state(leader.catalog) == ReverseState(index=4, indexes={"1": "a"})
+    leader.applied(5)
+    leader.tick(SAVE_INTERVAL_S)
+    leader.apply_all()
+
+    assert (worker.commands, worker.kills, leader.service.keep_from()) == ([StateSaved(), Audit()], [], 6)
 
 
 def test_failed_save_restarts_worker_from_saved_state():
     leader = Leader()
-    leader.written(state={})
-    leader.puts[0][1].errback(RewindError("Not now."))
-    leader.write_back.tick()
-    first, second = leader.launcher
-    assert (len(first.ends), first.orders, second.job["document"]) == (1, [], {"index": 3, "passwords": {}})
+    leader.is_full = True
+    leader.applied(state=ReverseState(index=3))
+
+    leader.tick()
+
+    first, second = leader.workers
+    assert (len(first.kills), first.commands, second.request.state) == (1, [], ReverseState(index=3))
 
 
-@pytest.mark.parametrize("outcome", [None, RewindError("Not now.")])
-def test_acknowledgement_is_not_sent_to_next_worker(outcome):
+@pytest.mark.parametrize("is_saved", [True, False])
+def test_acknowledgement_is_not_sent_to_next_worker(is_saved):
     leader = Leader()
-    leader.written(state={})
-    leader.write_back.stop()
-    leader.write_back.tick()
-    (leader.puts[0][1].errback if outcome else leader.puts[0][1].callback)(outcome)
-    assert (leader.launcher[1].orders, leader.launcher[1].ends) == ([], [])
+    leader.applied(state=ReverseState(index=3))
+    leader.service.stop()
+    leader.tick()
+
+    if is_saved:
+        leader.apply_all()
+    else:
+        leader.in_flight.pop()[1].errback(RewindError("Lost."))
+
+    assert (leader.workers[1].commands, leader.workers[1].kills) == ([], [])
 
 
-def test_nothing_is_sent_after_rollback():
+def test_nothing_is_replicated_or_fenced_after_rollback():
     leader = Leader()
-    leader.catalog.apply(put_ownership({"state": UNFENCING}))
-    leader.log.archivable_index, leader.now_s = 9, 60.0
-    leader.write_back.tick()
-    assert leader.launcher[0].orders == []
+    leader.set_ownership(UNFENCING)
+    leader.log.archivable_index = 9
+
+    leader.tick(60)
+    leader.service.run(Connect())
+
+    assert [command.request for command in leader.workers[0].commands] == [Connect()]
 
 
 def test_error_stays_until_the_failed_entry_is_written():
-    leader = Leader()
+    leader, errors = Leader(), []
     leader.log.archivable_index = 9
-    leader.write_back.tick()
-    leader.launcher[0].done.errback(RewindError("Refused."))
-    leader.now_s += MAX_RETRY_S
-    leader.write_back.tick()
-    leader.written(index=8)
-    assert leader.write_back.error
-    leader.written(index=9)
-    assert not leader.write_back.error
+    leader.tick()
+    leader.service.run(Connect()).addErrback(errors.append)
+    leader.workers[0].done.errback(RewindError("Refused."))
+    leader.tick(MAX_RETRY_S)
+
+    leader.applied(8)
+    assert leader.service.error == str(errors[0].value) == "Refused."
+    leader.applied(9)
+    assert not leader.service.error
 
 
 def test_silent_source_is_reported():
     leader = Leader()
-    leader.now_s = 5.0
-    leader.write_back.tick()
-    leader.now_s += SOURCE_TIMEOUT_S + 1
-    assert leader.write_back.error
-    leader.written(trouble="")
-    assert not leader.write_back.error
+    leader.tick(5)
+    leader.tick(SOURCE_TIMEOUT_S + 1)
+    assert leader.service.error
+
+    leader.applied(audit_error="")
+
+    assert not leader.service.error
 
 
 def test_password_is_resent_until_applied_and_never_stored():
     leader, credential = Leader(), make_credential("secret", 1)
     salt = credential.to_document()["salt"]
-    leader.write_back.note_password(credential, "secret")
-    leader.write_back.stop()
-    leader.write_back.tick()
-    assert [child.orders for child in leader.launcher] == [[{"passwords": {salt: "secret"}}]] * 2
-    leader.written(state={"passwords": {"app": salt}})
-    leader.puts[0][1].callback(None)
-    leader.write_back.stop()
-    leader.write_back.tick()
-    assert leader.launcher[2].orders == [] and "secret" not in str(leader.puts)
+    leader.service.note_password(credential, "secret")
+    leader.service.stop()
+    leader.tick()
+    assert [worker.commands for worker in leader.workers] == [[AddPasswords({salt: "secret"})]] * 2
+
+    leader.applied(state=ReverseState(index=3, passwords={"app": salt}))
+    leader.apply_all()
+    leader.service.stop()
+    leader.tick()
+
+    assert leader.workers[2].commands == [] and "secret" not in str(dict(leader.stored(OWNERSHIP)))

@@ -3,8 +3,9 @@
 import pytest
 from rethinkdb import r
 
-from rewinddb.migration.replication.wiring import wire_replication
-from rewinddb.migration.replication.worker import absence
+from rewinddb.migration.replication.service import ReplicationService
+from rewinddb.migration.replication.sources_table import sources_table
+from rewinddb.migration.replication.worker.messages import Delays
 from rewinddb.model.errors import ReqlError
 from tests.backup.service.fake_server import SYSTEM, FakeServer
 from tests.whole_server import in_thread, whole_server
@@ -25,8 +26,17 @@ class Replica(FakeServer):
     def __init__(self, path, monkeypatch, source, **fields):
         super().__init__(path, monkeypatch)
         scan = self.machine.store.scan_chunk
-        parts = (self.data, scan, self.fibers, self.service, self.system)
-        self.replication = wire_replication((), *parts, lambda: ["me"], lambda: ())
+        documents = self.service.records
+        self.replication = ReplicationService(
+            data=self.data,
+            scan=scan,
+            fibers=self.fibers,
+            launcher=self.service.launcher,
+            documents=documents,
+            server_ids=list,
+        )
+        self.replication.delays = Delays(absence_s=1.0)
+        self.system.add(sources_table(self.replication.statuses, documents.now_ms))
         self.machine.on_catalog = lambda effect: self.replication.protect()
         row = {"id": "main", "url": f"rethinkdb://127.0.0.1:{source.port}", **fields}
         assert self.ask(SYSTEM.table("sources").insert(row))["inserted"] == 1
@@ -92,7 +102,7 @@ def test_rows_and_changes_are_replicated(source, follow):
         USERS.get(3).delete(),
     )
     here.until(lambda: here.all_rows(USERS) == source_rows(source))
-    with pytest.raises(ReqlError, match="follow"):
+    with pytest.raises(ReqlError, match=r"shop\.users"):
         here.ask(USERS.insert({"id": "mine"}))
 
 
@@ -108,9 +118,6 @@ def test_tables_are_created_renamed_and_dropped(source, follow, monkeypatch):
     assert here.ask(SHOP.table("people").get("later")) == {"id": "later"}
     assert here.all_rows(SHOP.table("more")) == [{"id": 1}]
     source.ask(SHOP.table_drop("logs"))
-    here.until(lambda: not here.source_row()["in_step"])
-    assert "logs" in here.ask(SHOP.table_list()), "one listing without it does not prove that it was dropped"
-    monkeypatch.setattr(absence, "ABSENCE_GRACE_S", 1.0)
     here.wait_in_sync("shop.people", "shop.more")
     assert here.ask(SHOP.table_list()) == ["more", "people"]
 

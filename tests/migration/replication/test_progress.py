@@ -4,10 +4,20 @@ from types import SimpleNamespace
 
 from prometheus_client import CollectorRegistry, generate_latest
 
-from rewinddb.migration.replication.issues import MAX_ISSUES, replication_issues, share_replication_issues
+from rewinddb.migration.replication.documents import SourceDocument
 from rewinddb.migration.replication.metrics import ReplicationCollector
 from rewinddb.migration.replication.progress import ReplicationProgress
 from rewinddb.migration.replication.replicated_table import ReplicatedTable
+from rewinddb.migration.replication.status import (
+    FAILING,
+    IN_SYNC,
+    MAX_TABLE_ISSUES,
+    REPLICATING,
+    UNKNOWN,
+    SourceStatus,
+    TableStatus,
+    replication_issues,
+)
 
 
 def table(rows, read, changes=0, since_ms=None):
@@ -33,50 +43,59 @@ def test_restarted_scan_resets_rate():
     assert progress.rows_per_s("a") == 1000
 
 
-def row(state="following", error=None, **tables):
-    reported = [
-        {"table": f"shop.{name}", "state": "in step", "percent": 100, "changes": 7, "delay_ms": 250, "error": why}
-        for name, why in tables.items()
+def status(state=REPLICATING, error=None, **errors):
+    tables = [TableStatus(table=f"shop.{name}", state=IN_SYNC, delay_ms=250, error=why) for name, why in errors.items()]
+    return SourceStatus(
+        source=SourceDocument(id="main", url="rethinkdb://db1"), state=state, error=error, tables=tables
+    )
+
+
+def test_errors_become_issues():
+    issues = replication_issues([status(FAILING, "Refused.", a="It is gone.", b=None)])
+
+    assert [(issue.kind, issue.is_critical) for issue in issues] == [
+        ("source_unavailable", True),
+        ("source_table", False),
     ]
-    return {
-        "id": "main",
-        "url": "rethinkdb://db1",
-        "state": state,
-        "error": error,
-        "users_error": None,
-        "tables": reported,
+
+
+def test_row_has_the_documented_fields():
+    row = status(a=None).as_row()
+
+    assert set(row) == {
+        *(
+            "id",
+            "url",
+            "password_file",
+            "tls_ca_file",
+            "only",
+            "max_bytes_per_second",
+            "full_speed",
+            "added",
+            "compare",
+        ),
+        *("replace", "state", "error", "in_step", "remaining_s", "held_back", "users_error", "users_without_password"),
+        "tables",
+    }
+    assert set(row["tables"][0]) == {
+        *("table", "state", "since", "percent", "rows_per_s", "remaining_s", "changes", "changes_per_s", "delay_ms"),
+        *("comparing", "compared", "error"),
     }
 
 
-def test_members_show_issues_of_leader():
-    published = {}
-    cluster = SimpleNamespace(leader_id=1, member_id=1)
-    status = SimpleNamespace(
-        publish=published.__setitem__, of=lambda member, subject: published[subject]() if member == 1 else None
-    )
-    of_leader = share_replication_issues(lambda: [row(a="It is gone.", b=None)], cluster, status)
-    expected = list(of_leader(None, "name"))
-    assert [issue.kind for issue in expected] == ["source_table"]
-    reported = published["following"]()
-    status.of = lambda member, subject: reported
-    follower = SimpleNamespace(leader_id=1, member_id=2)
-    of_follower = share_replication_issues(lambda: [row("unknown here")], follower, status)
-    assert list(of_follower(None, "name")) == expected
-
-
 def test_table_issues_are_capped():
-    issues = list(replication_issues([row(**{f"t{at}": "It is gone." for at in range(MAX_ISSUES + 5)})]))
-    assert len(issues) == MAX_ISSUES + 1
-    assert "5 more tables" in issues[-1].description
+    issues = list(replication_issues([status(**{f"t{at}": "It is gone." for at in range(MAX_TABLE_ISSUES + 5)})]))
+    assert len(issues) == MAX_TABLE_ISSUES + 1
+    assert issues[-1].kind == "source_tables"
 
 
 def test_only_leader_exports_metrics():
     registry = CollectorRegistry()
-    rows = [row(a=None)]
-    registry.register(ReplicationCollector(SimpleNamespace(rows=lambda: rows)))
+    rows = [status(a=None)]
+    registry.register(ReplicationCollector(SimpleNamespace(statuses=lambda: rows)))
     text = generate_latest(registry).decode()
     assert 'rewinddb_source_up{source="rethinkdb://db1"} 1.0' in text
     assert 'rewinddb_source_table_in_step{db="shop",table="a"} 1.0' in text
     assert 'rewinddb_source_table_delay_seconds{db="shop",table="a"} 0.25' in text
-    rows[:] = [row("unknown here: the leader follows")]
+    rows[:] = [status(UNKNOWN)]
     assert "rethinkdb://db1" not in generate_latest(registry).decode()

@@ -1,25 +1,26 @@
 """The replicator with a fake worker that serves reads from a dict of rows."""
 
-import base64
 from itertools import count
 
 import msgspec
 import pytest
 from twisted.internet.defer import Deferred, succeed
 
+from rewinddb.migration.replication.documents import SOURCES, SourceDocument
 from rewinddb.migration.replication.replicator import LAGGING, MAX_LAG_MS, Replicator
-from rewinddb.migration.replication.schema import SOURCES
+from rewinddb.migration.replication.worker import messages
+from rewinddb.migration.replication.worker.merge import FetchRows, FindRangeEnd
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Kind, expand_packed
+from rewinddb.model.effect import PUT_ROW, PUT_ROWS, expand_packed
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.model.row_digests import row_digest
 from rewinddb.server.data.replica import WriteRestrictions
 
-TABLE = {"id": "22222222-2222-4222-8222-222222222222", "db": "shop", "name": "users", "primary_key": "id"}
-TABLE |= {"durability": "hard", "write_acks": "majority", "indexes": [], "write_hook": None, "chosen": "shop.users"}
-SHOP = {"id": "11111111-1111-4111-8111-111111111111", "name": "shop"}
+TABLE = messages.TableSchema("22222222-2222-4222-8222-222222222222", "shop", "users")
+SHOP = "11111111-1111-4111-8111-111111111111"
+SOURCE = SourceDocument(id="main", url="rethinkdb://there")
 
 
 def key_of(number):
@@ -83,66 +84,54 @@ class Fibers:
 
 
 class Source:
-    """The worker and the table that it reads."""
+    """The worker, its supervisor, and the table that it reads."""
 
     def __init__(self, rows):
         self.rows = rows
-        self.done = Deferred()
-        self.last_output_s = self.now_s = 0.0
-        self.requests = []
-        self.read_count = self.taken = 0
+        self.now_s = 0.0
+        self.reads = []
+        self.read_count = self.acknowledged = 0
         self.now_ms = 1000
+        self.deliver = None
 
-    def seconds(self):
-        return self.now_s
-
-    def start(self, job, heard):
-        self.tell = lambda event, **fields: heard({"event": event, "size": 0, **fields})
-        return self
-
-    def send(self, order):
-        self.taken += order.get("taken", 0)
-        if "ask" in order:
-            self.requests.append(order)
+    def send(self, command):
+        if isinstance(command, messages.Acknowledge):
+            self.acknowledged += command.size
+        elif isinstance(command, messages.Read):
+            self.reads.append(command)
             self.read_count += 1
-
-    def kill(self, why):
-        pass
 
     def change(self, number, name, at_ms):
         """Changes a row and delivers the change."""
         key, new = key_of(number), row_of(number, name)
         old, self.rows[key] = self.rows[key], new
-        data = base64.b64encode(msgspec.msgpack.encode([(key, old, new)])).decode()
-        at_s = self.now_s - (self.now_ms - at_ms) / 1000
-        self.tell("changes", table=TABLE["id"], feed=1, at_s=at_s, size=10, data=data)
+        received_s = self.now_s - (self.now_ms - at_ms) / 1000
+        self.deliver(messages.Changes(TABLE.id, 1, received_s, 10, msgspec.msgpack.encode([(key, old, new)])))
 
     def answer(self, limit=100):
         """Serves the pending reads in order."""
-        while self.requests and limit:
+        while self.reads and limit:
             limit -= 1
-            order = self.requests.pop(0)
-            about = {name: order[name] for name in ("table", "feed", "is_comparison")}
-            if order["ask"] == "measure":
-                self.tell("measured", **about, rows=len(self.rows), last=None)
+            read = self.reads.pop(0)
+            header, request = (read.table, read.feed, read.is_comparison), read.request
+            if isinstance(request, FindRangeEnd):
+                self.deliver(messages.RangeEnd(*header, len(self.rows), None))
                 continue
-            keys = [key_of(key) for key in order["keys"]] if order["ask"] == "rows" else list(self.rows)
-            told = [(key, self.rows[key]) for key in keys if key in self.rows]
-            if order["ask"] == "range":
-                packed = pack_rows([key for key, _ in told], [row for _, row in told])
-                self.tell("rows", **about, data=base64.b64encode(packed).decode())
+            if isinstance(request, FetchRows):
+                items = [(key, self.rows[key]) for key in request.keys if key in self.rows]
+                self.deliver(messages.ReadItems(*header, 0, msgspec.msgpack.encode(items)))
+            elif request.is_whole:
+                self.deliver(messages.RowBlock(*header, 0, pack_rows(list(self.rows), list(self.rows.values()))))
             else:
-                if order["ask"] == "digests":
-                    told = [(key, row_digest(row)) for key, row in told]
-                self.tell("told", **about, data=base64.b64encode(msgspec.msgpack.encode(told)).decode())
-            self.tell("answered", **about)
+                items = [(key, row_digest(row)) for key, row in self.rows.items()]
+                self.deliver(messages.ReadItems(*header, 0, msgspec.msgpack.encode(items)))
+            self.deliver(messages.ReadComplete(*header))
 
 
 @pytest.fixture
 def copy():
     copy = Copy()
-    source = {"id": "main", "url": "rethinkdb://there", "databases": [], "only": [], "max_bytes_per_second": 0}
-    copy.catalog.apply((int(Kind.PUT_SYSTEM), SOURCES, "main", {**source, "password_file": "", "tls_ca_file": ""}))
+    copy.catalog.apply(SOURCES.put(copy.catalog, "main", SOURCE))
     return copy
 
 
@@ -158,22 +147,23 @@ def source():
 
 @pytest.fixture
 def replicator(copy, source, fibers):
-    document = copy.catalog.documents(SOURCES)["main"]
-    replicator = Replicator(document, copy, copy.scan, fibers, source, [], lambda: source.now_ms)
-    everything = {
-        "all_databases": [SHOP["id"]],
-        "doubtful_databases": [],
-        "all_tables": [TABLE["id"]],
-        "unavailable": [],
-        "missing": [],
-    }
-    everything |= {"users": {}, "users_error": None}
-    source.tell("catalog", databases=[SHOP], tables=[TABLE], **everything)
-    source.tell("opened", table=TABLE["id"], feed=1, rows=5)
+    """Has one table, which is in sync."""
+    replicator = Replicator(
+        SOURCE,
+        data=copy,
+        scan=copy.scan,
+        fibers=fibers,
+        supervisor=source,
+        seconds=lambda: source.now_s,
+        now_ms=lambda: source.now_ms,
+    )
+    source.deliver = replicator.on_event
+    source.deliver(
+        messages.SourceCatalog(databases={SHOP: "shop"}, tables=[TABLE], all_databases=[SHOP], all_tables=[TABLE.id])
+    )
+    source.deliver(messages.FeedOpened(TABLE.id, 1, 5))
     source.answer()
-    [table] = replicator.tables.values()
-    assert table.since_ms == 1000
-    assert copy.rows == source.rows
+    assert (replicator.tables[TABLE.id].since_ms, copy.rows) == (1000, source.rows)
     return replicator
 
 
@@ -184,7 +174,7 @@ def test_comparison_finds_and_repairs_differences(copy, source, replicator):
     copy.rows[key_of(9)] = row_of(9, "mine")
     source.now_ms = 50_000
     while table.compared is None:
-        replicator.compare([TABLE["id"]])
+        replicator.compare([TABLE.id])
         source.answer()
         source.now_s += 1
         assert source.now_s < 60
@@ -199,7 +189,7 @@ def test_comparison_finds_and_repairs_differences(copy, source, replicator):
 @pytest.mark.parametrize("answers", [0, 1])
 def test_cancelled_comparison_stops_reading(source, replicator, answers):
     [table] = replicator.tables.values()
-    replicator.compare([TABLE["id"]])
+    replicator.compare([TABLE.id])
     source.answer(answers)
     replicator.compare([])
     source.answer()
@@ -207,7 +197,7 @@ def test_cancelled_comparison_stops_reading(source, replicator, answers):
     read_count = source.read_count
     replicator.compare([])
     assert source.read_count == read_count
-    replicator.compare([TABLE["id"]])
+    replicator.compare([TABLE.id])
     source.answer()
     assert table.compared is not None
 
@@ -215,7 +205,7 @@ def test_cancelled_comparison_stops_reading(source, replicator, answers):
 def test_comparison_finishes_when_feed_resolves_last_mismatch(copy, source, replicator):
     [table] = replicator.tables.values()
     old, source.rows[key_of(1)] = source.rows[key_of(1)], row_of(1, "new")  # the feed delivers it later
-    replicator.compare([TABLE["id"]])
+    replicator.compare([TABLE.id])
     source.answer()
     assert table.compared is None
     source.rows[key_of(1)] = old
@@ -234,7 +224,7 @@ def test_queued_changes_are_batched(copy, source, replicator, fibers):
     fibers.resume()
     assert copy.entries == entries + 2  # each version is in an entry of its own
     assert copy.rows == source.rows
-    assert source.taken == 60
+    assert source.acknowledged == 60
 
 
 def test_lagging_table_is_out_of_sync(source, replicator):
@@ -244,10 +234,10 @@ def test_lagging_table_is_out_of_sync(source, replicator):
     assert table.since_ms == 1000
     source.change(1, "late", 80_000)
     assert (table.since_ms, table.last_in_sync_ms, table.feed_error) == (None, 80_000, LAGGING)
-    source.tell("alive")
+    source.deliver(messages.Heartbeat())
     assert table.since_ms is None
     source.now_ms += MAX_LAG_MS
-    source.tell("alive")
+    source.deliver(messages.Heartbeat())
     assert (table.since_ms, table.feed_error) == (source.now_ms, "")
 
     source.change(1, "late", 80_000)
@@ -257,15 +247,17 @@ def test_lagging_table_is_out_of_sync(source, replicator):
     assert table.since_ms == source.now_ms
 
 
-def test_table_does_not_become_in_sync_after_stop(source, replicator, monkeypatch):
+def test_table_does_not_become_in_sync_after_stop(copy, source, replicator):
     [table] = replicator.tables.values()
-    source.tell("closed", table=TABLE["id"], feed=1, why="a failover")
+    source.deliver(messages.FeedClosed(TABLE.id, 1, "a failover"))
     assert table.since_ms is None
-    monkeypatch.setattr(replicator._writer, "drain", lambda: replicator.stop("the server stops"))  # while it waits
-    source.tell("opened", table=TABLE["id"], feed=2, rows=5)
+    source.rows[key_of(1)] = row_of(1, "new")
+    copy.commit_later = lambda *_: lambda: replicator.end("stopped")  # while it waits for the disk
+
+    source.deliver(messages.FeedOpened(TABLE.id, 2, 5))
     source.answer()
-    assert replicator.failure == "the server stops"
-    assert table.since_ms is None
+
+    assert (replicator.failure, table.since_ms) == ("stopped", None)
 
 
 def test_wall_clock_jump_does_not_cause_lag(source, replicator):

@@ -5,14 +5,9 @@ from itertools import count
 
 import pytest
 
-from rewinddb.migration.replication.schema import (
-    REPLICATED_TABLES,
-    SOURCES,
-    SchemaSync,
-    SourceIdentityChanged,
-    read_only_reasons,
-)
-from rewinddb.migration.replication.service import stop_replication_effects
+from rewinddb.migration.replication.documents import REPLICATED_TABLES, SOURCES, stop_replication_effects
+from rewinddb.migration.replication.schema import SchemaSync, SourceIdentityChanged, read_only_reasons
+from rewinddb.migration.replication.worker.messages import SourceCatalog, TableRef, TableSchema
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
 from rewinddb.model.rethinkdb import function_blob
@@ -25,14 +20,13 @@ def uuid(name):
     return f"{name.encode().hex():0<8}-2222-4222-8222-222222222222"
 
 
-def table(name, key=None, db="shop", **fields):
-    row = {"id": uuid(key or name), "db": db, "name": name, "primary_key": "id", "durability": "hard"}
-    return {**row, "write_acks": "majority", "indexes": [], "write_hook": None, "chosen": f"{db}.{name}", **fields}
+def table(name, key=None, db="shop", indexes=(), **fields):
+    return TableSchema(uuid(key or name), db, name, indexes=dict(indexes), chosen=f"{db}.{name}", **fields)
 
 
 def index(name, field):
     blob = function_blob.encode_index_function(function_blob.field_function(field))
-    return {"name": name, "function": b64encode(blob).decode()}
+    return name, b64encode(blob).decode()
 
 
 class World:
@@ -40,29 +34,20 @@ class World:
         self.catalog = Catalog()
         self.catalog.apply((int(Kind.CREATE_DATABASE), "own", "test"))
         source = {"id": "main", "url": "rethinkdb://there", "databases": []}
-        self.catalog.apply((int(Kind.PUT_SYSTEM), SOURCES, "main", source))
+        self.catalog.apply((int(Kind.PUT_SYSTEM), SOURCES.name, "main", source))
 
-    def sync(
-        self,
-        *tables,
-        databases=((SHOP, "shop"), (TEST, "test")),
-        unavailable=(),
-        unchosen=(),
-        missing=(),
-        doubtful_databases=(),
-    ):
+    def sync(self, *tables, databases=((SHOP, "shop"), (TEST, "test")), unavailable=(), unchosen=(), **fields):
         """Applies a source catalog and returns the problems."""
-        told = {
-            "tables": list(tables),
-            "databases": [{"id": key, "name": name} for key, name in databases],
-            "all_databases": [key for key, _ in databases],
-            "all_tables": [*(row["id"] for row in tables), *unavailable, *unchosen],
-            "doubtful_databases": doubtful_databases,
-            "unavailable": [{"id": key} for key in unavailable],
-            "missing": missing,
-        }
-        change = SchemaSync(self.catalog, count(self.catalog.next_id).__next__, "main", told)
-        change.make()
+        source = SourceCatalog(
+            tables=list(tables),
+            databases=dict(databases),
+            all_databases=[key for key, _ in databases],
+            all_tables=[*(schema.id for schema in tables), *unavailable, *unchosen],
+            unavailable=[TableRef(key, "", "") for key in unavailable],
+            **fields,
+        )
+        change = SchemaSync(self.catalog, count(self.catalog.next_id).__next__, "main", source)
+        change.plan()
         for effect in change.effects:
             self.catalog.apply(effect)
         return change.problems
@@ -104,7 +89,7 @@ def test_dropped_table_is_dropped_and_unavailable_one_is_kept(world):
     world.sync(table("a"), table("b"), table("c"))
     world.sync(table("a"), unavailable=[uuid("b")])
     assert set(world.names()) == {"shop.a", "shop.b"}
-    assert set(world.catalog.documents(REPLICATED_TABLES)) == {uuid("a"), uuid("b")}
+    assert set(world.catalog.documents(REPLICATED_TABLES.name)) == {uuid("a"), uuid("b")}
 
 
 def test_renamed_database_keeps_its_tables(world):
@@ -124,7 +109,7 @@ def test_index_with_changed_function_is_rebuilt(world):
 
 
 def test_unsupported_function_is_reported_every_time(world):
-    odd = {"name": "odd", "function": b64encode(b"nothing of the kind").decode()}
+    odd = "odd", b64encode(b"not a function").decode()
     for _ in range(2):
         problems = world.sync(table("a", indexes=[odd]))
         assert "`odd`" in problems[uuid("a")]
@@ -150,7 +135,7 @@ def test_replicas_are_read_only_until_replication_stops(world):
     world.sync(table("a"))
     [found] = world.catalog.tables
     assert set(read_only_reasons(world.catalog)) == {found, SHOP}
-    for effect in stop_replication_effects(world.catalog, "main"):
+    for effect in stop_replication_effects(world.catalog):
         world.catalog.apply(effect)
     assert read_only_reasons(world.catalog) == {}
     assert set(world.names()) == {"shop.a"}
@@ -158,40 +143,40 @@ def test_replicas_are_read_only_until_replication_stops(world):
 
 def test_deselected_table_becomes_writable(world):
     world.sync(table("a"), table("b"))
-    world.sync(table("a"), unchosen=[uuid("b")], missing=[{"name": "shop.bb", "hint": ""}])
-    assert set(world.catalog.documents(REPLICATED_TABLES)) == {uuid("a"), uuid("b")}, (
+    world.sync(table("a"), unchosen=[uuid("b")], missing={"shop.bb": ""})
+    assert set(world.catalog.documents(REPLICATED_TABLES.name)) == {uuid("a"), uuid("b")}, (
         "a mistyped name must not end replication"
     )
     world.sync(table("a"), unchosen=[uuid("b")])
     assert set(world.names()) == {"shop.a", "shop.b"}
-    assert set(world.catalog.documents(REPLICATED_TABLES)) == {uuid("a")}
+    assert set(world.catalog.documents(REPLICATED_TABLES.name)) == {uuid("a")}
 
 
 def test_local_table_is_adopted_only_with_replace(world):
     tables = [table("a", indexes=[index("x", "x"), index("y", "y")]), table("b", primary_key="b")]
     world.sync(*tables)
     [old, _] = world.catalog.tables.values()
-    source = world.catalog.documents(SOURCES)["main"]
-    for effect in stop_replication_effects(world.catalog, "main"):
+    source = world.catalog.documents(SOURCES.name)["main"]
+    for effect in stop_replication_effects(world.catalog):
         world.catalog.apply(effect)
     own_index = {"function": [69, [[2, [1]], [170, [[10, [1]], "own"]]]], "multi": False, "geo": False}
     world.catalog.apply((int(Kind.CREATE_INDEX), old.table_id, 99, "own", own_index))
-    world.catalog.apply((int(Kind.PUT_SYSTEM), SOURCES, "main", source))
+    world.catalog.apply((int(Kind.PUT_SYSTEM), SOURCES.name, "main", source))
     assert "--replace" in world.sync(*tables)[uuid("a")]
 
-    world.catalog.apply((int(Kind.PUT_SYSTEM), SOURCES, "main", {**source, "replace": True}))
+    world.catalog.apply((int(Kind.PUT_SYSTEM), SOURCES.name, "main", {**source, "replace": True}))
     tables = [table("a", indexes=[index("x", "x"), index("y", "z")]), table("b")]
     assert uuid("b") in world.sync(*tables), "its primary key differs"
     [adopted, _] = world.catalog.tables.values()
     assert (adopted.table_id, set(adopted.indexes)) == (old.table_id, {"x", "y"})
     assert adopted.indexes["x"].index_id < 99 < adopted.indexes["y"].index_id
     assert adopted.table_id in read_only_reasons(world.catalog)
-    assert not world.catalog.documents(SOURCES)["main"]["replace"], "it applies once"
+    assert not world.catalog.documents(SOURCES.name)["main"]["replace"], "it applies once"
 
 
 def test_briefly_unlisted_database_is_kept(world):
     world.sync(table("a"))
-    world.sync(databases=((TEST, "test"),), unavailable=[uuid("a")], doubtful_databases=[SHOP])
+    world.sync(databases=((TEST, "test"),), unavailable=[uuid("a")], unlisted_databases=[SHOP])
     assert world.names() == {"shop.a": uuid("a")}
     world.sync(databases=((TEST, "test"),))
     assert SHOP not in world.catalog.databases_by_uuid

@@ -1,35 +1,37 @@
 """The log never records a table as in sync for longer than it was."""
 
 import pytest
-from twisted.internet.defer import Deferred, DeferredLock, succeed
 
 from rewinddb.backup.vaults.replication_gaps import COPY_STATES, ReplicationGap, ReplicationGaps
+from rewinddb.migration.replication.documents import REPLICATED_TABLES, stop_replication_effects
 from rewinddb.migration.replication.replicated_table import ReplicatedTable
-from rewinddb.migration.replication.sync_states import HEARTBEAT_INTERVAL_MS, SyncStateRecorder, clear_sync_states
-from rewinddb.model.catalog import Catalog
-from rewinddb.server.jobs.documents import SystemDocuments
+from rewinddb.migration.replication.sync_states import HEARTBEAT_INTERVAL_MS, SyncStateRecorder
+from rewinddb.model.effect import Kind
+from rewinddb.server.jobs.documents import put_effect
+from tests.server.jobs.kit import LateLog
 
 
-class World:
+class World(LateLog):
+    """A log with the replica 7, which is read as a restore reads it."""
+
     def __init__(self):
-        self.catalog = Catalog()
+        super().__init__()
         self.now_ms = 1_000_000
         self.gaps = ReplicationGaps(self.catalog)
-        self.entries = 0
-        self.stuck = None
-        records = SystemDocuments(
-            lambda: self.catalog, self.propose, lambda: True, lambda: self.now_ms, lambda: None, DeferredLock()
+        self.states = SyncStateRecorder(self.documents)
+        self.apply(
+            (int(Kind.CREATE_DATABASE), "db", "shop"),
+            (int(Kind.CREATE_TABLE), 7, "uuid", "db", "a", "id", {}),
+            put_effect(REPLICATED_TABLES.name, "there", {"source": "main", "table": "uuid"}),
         )
-        self.states = SyncStateRecorder(records)
 
-    def propose(self, effects):
-        if self.stuck is not None:
-            return self.stuck
-        self.entries += 1
-        for effect in effects:
-            self.catalog.apply(effect)
+    def apply(self, *effects):
+        super().apply(*effects)
         self.gaps.note(self.now_ms, effects)
-        return succeed(None)
+
+    def tick(self, *tables):
+        self.states.tick(tables)
+        self.apply_all()
 
     def known(self):
         return self.gaps.between(7, 0, 1 << 50)
@@ -42,53 +44,56 @@ def world():
 
 def test_gap_between_two_ticks_is_recorded(world):
     table = ReplicatedTable("shop.a", 7)
-    world.states.tick([table])
+    world.tick(table)
     assert world.known() == [ReplicationGap(0)]
+
     table.since_ms = 1_000_000
-    world.states.tick([table])
-    world.states.tick([table])
-    assert world.known() == [ReplicationGap(0, 1_000_000)]
-    assert world.entries == 2
+    world.tick(table)
+    world.tick(table)
+    assert (world.known(), world.proposals) == ([ReplicationGap(0, 1_000_000)], 2)
+
     table.last_change_ms = 1_002_000
     table.mark_out_of_sync(1_001_000)
     table.since_ms = 1_003_000
-    world.states.tick([table])
+    world.tick(table)
     assert world.known() == [ReplicationGap(0, 1_000_000), ReplicationGap(1_002_000, 1_003_000)]
 
 
 def test_next_leader_starts_gap_at_last_heartbeat(world):
-    table = ReplicatedTable("shop.a", 7, since_ms=1_000_000)
     for _ in range(3):
-        world.states.tick([table])
+        world.tick(ReplicatedTable("shop.a", 7, since_ms=1_000_000))
         world.now_ms += HEARTBEAT_INTERVAL_MS
     world.now_ms += 10 * HEARTBEAT_INTERVAL_MS
-    world.states.tick([])
+
+    world.tick()
+
     assert world.known()[1:] == [ReplicationGap(1_000_000 + 2 * HEARTBEAT_INTERVAL_MS)]
 
 
 def test_heartbeats_continue_after_clock_is_set_back(world):
-    table = ReplicatedTable("shop.a", 7, since_ms=1_000_000)
-    world.now_ms += 100 * HEARTBEAT_INTERVAL_MS
-    world.states.tick([table])
-    world.now_ms -= 50 * HEARTBEAT_INTERVAL_MS
-    world.states.tick([table])
-    world.states.tick([])
+    for intervals in (100, -50):
+        world.now_ms += intervals * HEARTBEAT_INTERVAL_MS
+        world.tick(ReplicatedTable("shop.a", 7, since_ms=1_000_000))
+
+    world.tick()
+
     assert world.known()[-1] == ReplicationGap(world.now_ms)
 
 
 def test_one_entry_is_in_flight_at_a_time(world):
-    world.stuck = Deferred()
     world.states.tick([ReplicatedTable("shop.a", 7)])
-    world.stuck, stuck = None, world.stuck
-    world.states.tick([ReplicatedTable("shop.a", 7)])
-    assert not world.entries
-    stuck.callback(None)
-    world.states.tick([ReplicatedTable("shop.a", 7, since_ms=5)])
+    world.tick(ReplicatedTable("shop.a", 7, since_ms=5))
+    assert (world.proposals, world.known()) == (1, [ReplicationGap(0)])
+
+    world.tick(ReplicatedTable("shop.a", 7, since_ms=5))
     assert world.known() == [ReplicationGap(0, 5)]
 
 
-def test_states_are_cleared_when_replication_stops(world):
-    world.states.tick([ReplicatedTable("shop.a", 7)])
-    world.propose(clear_sync_states(world.catalog))
+def test_no_state_is_written_after_replication_stops(world):
+    world.tick(ReplicatedTable("shop.a", 7))
+    world.documents.change(stop_replication_effects)
+
+    world.tick(ReplicatedTable("shop.a", 7, since_ms=5))  # while the stop is still in flight
+
     assert not world.catalog.documents(COPY_STATES)
     assert world.known() == [ReplicationGap(0, world.now_ms)]

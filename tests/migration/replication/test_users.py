@@ -1,9 +1,11 @@
 """Replicated users have permissions only on replicated tables, and no local password."""
 
+import msgspec
 import pytest
 
-from rewinddb.migration.replication.schema import REPLICATED_TABLES
-from rewinddb.migration.replication.users import detach_users, user_effects
+from rewinddb.migration.replication.documents import REPLICATED_TABLES, stop_replication_effects
+from rewinddb.migration.replication.users import user_effects
+from rewinddb.migration.replication.worker.messages import SourceCatalog
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
 from rewinddb.proxy.auth import Credential
@@ -19,14 +21,17 @@ def catalog():
     made.apply((int(Kind.CREATE_DATABASE), SHOP, "shop"))
     made.apply((int(Kind.CREATE_TABLE), 1, OPEN, SHOP, "open", "id", {}))
     document = {"source": "main", "table": OPEN, "indexes": {}, "write_hook": None, "faults": {}}
-    made.apply((int(Kind.PUT_SYSTEM), REPLICATED_TABLES, "there", document))
+    made.apply((int(Kind.PUT_SYSTEM), REPLICATED_TABLES.name, "there", document))
     return made
 
 
 def sync(catalog, **users):
-    told = {"users": users, "databases": [{"id": "db there", "name": "shop"}]}
-    for effect in user_effects(catalog, "main", told):
+    """Applies the source's users, and returns the effects."""
+    source = msgspec.convert({"event": "catalog", "users": users, "databases": {"db there": "shop"}}, SourceCatalog)
+    effects = user_effects(catalog, "main", source)
+    for effect in effects:
         catalog.apply(effect)
+    return effects
 
 
 def permissions_of(catalog, user):
@@ -64,8 +69,8 @@ def test_local_users_are_kept_and_replicated_ones_are_deleted(catalog):
 
 def test_unchanged_users_have_no_effects_and_survive_stop(catalog):
     sync(catalog, bob=[])
-    assert user_effects(catalog, "main", {"users": {"bob": []}, "databases": []}) == []
-    for effect in detach_users(catalog, "main"):
+    assert sync(catalog, bob=[]) == []
+    for effect in stop_replication_effects(catalog):
         catalog.apply(effect)
     sync(catalog)
     assert "bob" in catalog.documents("users")

@@ -6,7 +6,8 @@ import struct
 
 import pytest
 import pytest_twisted
-from twisted.internet import defer
+from rethinkdb import r
+from twisted.internet import defer, threads
 from twisted.internet.defer import Deferred
 
 from rewinddb.migration.upstream.relayed_connection import (
@@ -19,6 +20,7 @@ from rewinddb.migration.upstream.servers import UpstreamServers
 from rewinddb.migration.upstream.switch import UpstreamSwitch
 from rewinddb.proxy.handshake import MAGIC_V0_4, WIRE_JSON
 from rewinddb.proxy.listener import DriverListener
+from tests.proxy.test_delegated_login import FakeAuthServers
 
 LOG_IN = struct.pack("<III", MAGIC_V0_4, 0, WIRE_JSON)
 CHANGES, RANGE, WAIT = 152, 173, 177
@@ -79,7 +81,10 @@ class World:
         self.clients = here.clients
         servers = UpstreamServers((("127.0.0.1", there.port),))
         self.switch = UpstreamSwitch(
-            servers, lambda body: b"own" in body, lambda: relayed_connections(here.clients), is_local=False
+            servers,
+            is_local_query=lambda body: b"own" in body,
+            connections=lambda: relayed_connections(here.clients),
+            owns_data=lambda: self.switch.is_local,
         )
 
     @property
@@ -103,7 +108,8 @@ def world(serving):
     def begin():
         from twisted.internet import reactor
 
-        made = World((yield serving()), (yield serving()))
+        there = yield serving()
+        made = World(there, (yield serving(other_servers=FakeAuthServers(there.port))))
         listener = DriverListener(lambda: RelayedConnection(made.clients, made.switch), reactor, "127.0.0.1", 0)
         yield listener.start()
         listeners.append(listener)
@@ -367,3 +373,19 @@ def test_idle_feed_and_failing_connection_do_not_delay_other_clients(world, monk
         assert w.switch.stalled() == []
 
     yield as_deferred(run())
+
+
+@pytest_twisted.inlineCallbacks
+def test_login_between_rollback_commit_and_release_survives(world):
+    """The source owns the data, so no user is delegated to it any more, but the switch is still local."""
+    w = yield world()
+    w.switch.release(is_local=True)
+    w.switch.hold()
+    w.switch.owns_data = lambda: False
+    conn = yield threads.deferToThread(r.connect, "127.0.0.1", w.port, user="bob", password="secret")
+
+    w.switch.release(is_local=False)
+
+    assert (yield threads.deferToThread(r.expr(1).run, conn)) == 1
+    assert w.answered == (1, 0)
+    conn.close(noreply_wait=False)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Iterator
 from queue import SimpleQueue
 from typing import Any
@@ -12,7 +11,21 @@ from rethinkdb import r
 
 from rewinddb.dump.driver_client import ConnectionParams
 from rewinddb.migration.cutover.worker.connections import POOL_SIZE
+from rewinddb.migration.cutover.worker.messages import (
+    Connect,
+    Fence,
+    Flush,
+    ReadAdmin,
+    ReadInventory,
+    RemoveFence,
+    RunRequest,
+    SourceAdmin,
+    Survey,
+)
 from rewinddb.migration.cutover.worker.request_handler import SourceRequestHandler
+from rewinddb.migration.replication.source_requests import SourceRequests
+from rewinddb.model.errors import RewindError
+from rewinddb.server.jobs.messages import from_wire, to_wire
 from tests.backup.small_peer import SmallPeer
 from tests.whole_server import WholeServer, in_thread, whole_server
 
@@ -25,27 +38,25 @@ def source(tmp_path: Any) -> Iterator[WholeServer]:
         yield server
 
 
-class Asking:
-    """Gives the answer to each question, or its error as a text."""
+def requester(source, user="admin"):
+    """Returns a function that runs a request in its JSON form, and returns its result or its RewindError."""
+    requests = SourceRequests(lambda command: handler.run(from_wire(to_wire(command), RunRequest)))
+    handler = SourceRequestHandler(
+        ConnectionParams("127.0.0.1", source.port, user),
+        lambda result: requests.on_result(from_wire(to_wire(result), type(result))),
+        set,
+    )
 
-    def __init__(self, source: WholeServer, user: str = "admin") -> None:
-        self.heard: SimpleQueue[dict[str, Any]] = SimpleQueue()
-        self.number = 0
-        target = ConnectionParams("127.0.0.1", source.port, user)
-        self.questions = SourceRequestHandler(
-            target, lambda event, **told: self.heard.put({"event": event, **told}), set
-        )
+    def run(request):
+        outcomes = []
+        requests.run(request).addCallbacks(outcomes.append, lambda failure: outcomes.append(failure.value))
+        return outcomes[0]
 
-    def __call__(self, name: str, **fields: Any) -> Any:
-        self.number += 1
-        self.questions.ask({"ask": name, "number": self.number, **fields})
-        answer = self.heard.get(timeout=30)
-        assert (answer["event"], answer["number"]) == ("answer", self.number)
-        return answer["result"] if "result" in answer else answer["error"]
+    return run
 
 
-def hooks_of(ask: Asking) -> dict[str, Any]:
-    return {table["id"]: table["write_hook"] for table in ask("inventory", counted=[])["tables"].values()}
+def hooks_of(run) -> dict[str, Any]:
+    return {table.id: table.write_hook for table in run(ReadInventory(False)).tables.values()}
 
 
 def create_tables(source: WholeServer) -> list[str]:
@@ -59,33 +70,32 @@ def create_tables(source: WholeServer) -> list[str]:
 
 @in_thread
 def test_fence_rejects_writes_and_original_hooks_are_restored(source):
-    ids, ask = create_tables(source), Asking(source)
-    assert ask("connect") is None
-    hooks = hooks_of(ask)
+    ids, run = create_tables(source), requester(source)
+    assert run(Connect()) is None
+    hooks = hooks_of(run)
     assert [hooks[key] is None for key in ids] == [False, True]
-    assert ask("fence", former=hooks, where="new:28015") is None
+    assert run(Fence(hooks, "new:28015")) is None
     for table in (ROWS, PLAIN):
         refused = source.ask(table.insert({"id": 1}))
-        assert refused["errors"] == 1 and "served by RewindDB at new:28015: write there" in refused["first_error"]
-    assert all(table["is_fenced"] for table in ask("inventory", counted=[])["tables"].values())
-    assert "was changed just now" in ask("fence", former=hooks, where="new:28015")
-    assert ask("remove fence", former=hooks, restores_missing=False) is None
+        assert refused["errors"] == 1 and "new:28015" in refused["first_error"]
+    assert all(table.is_fenced for table in run(ReadInventory(False)).tables.values())
+    assert isinstance(run(Fence(hooks, "new:28015")), RewindError)
+    assert run(RemoveFence(hooks, restores_missing=False)) is None
     assert source.ask(ROWS.insert({"id": 1}), ROWS.get(1)) == {"id": 1, "hooked": True}
     assert source.ask(PLAIN.insert({"id": 1}), PLAIN.get(1)) == {"id": 1}
-    assert hooks_of(ask) == hooks
-    assert ask("flush", tables=ids) is None
-    assert "gone" in ask("flush", tables=[*ids, "gone"])
-    assert ask("end") is None
+    assert hooks_of(run) == hooks
+    assert run(Flush(ids)) is None
+    assert "gone" in str(run(Flush([*ids, "gone"])))
 
 
 @in_thread
 def test_hook_set_after_fence_is_kept(source):
     create_tables(source)
-    ask = Asking(source)
-    hooks = hooks_of(ask)
-    ask("fence", former=hooks, where="new:28015")
+    run = requester(source)
+    hooks = hooks_of(run)
+    run(Fence(hooks, "new:28015"))
     source.ask(PLAIN.set_write_hook(lambda context, old, new: new.merge({"own": True})))
-    assert ask("remove fence", former=hooks, restores_missing=False) is None
+    assert run(RemoveFence(hooks, restores_missing=False)) is None
     assert source.ask(PLAIN.insert({"id": 1}), PLAIN.get(1)) == {"id": 1, "own": True}
 
 
@@ -94,60 +104,61 @@ def test_direct_clients_are_listed(source):
     create_tables(source)
     with source.connect() as other:
         feed = ROWS.changes().run(other)
-        told = Asking(source)("survey", ports=[], look_s=0.1)
+        survey = requester(source)(Survey([], 0.1))
         feed.close()
-    assert told["can_fence"] and [client["user"] for client in told["clients"]] == ["admin"]
-    assert told["connections"] >= 1
+    assert survey.can_fence and [client.user for client in survey.clients] == ["admin"]
+    assert survey.connections >= 1
 
 
 @in_thread
 def test_inventory_has_indexes_row_counts_and_grants(source):
-    rows_id, _ = create_tables(source)
+    _, plain_id = create_tables(source)
     source.ask(ROWS.insert([{}, {}]), ROWS.index_create("n"), ROWS.index_wait())
     source.ask(r.db("rethinkdb").table("users").insert({"id": "app", "password": "pw"}))
     source.ask(ROWS.grant("app", {"read": True}), r.db("rethinkdb").table("stats").grant("app", {"read": False}))
-    found = Asking(source)("inventory", counted=[rows_id])
-    assert {name: table["rows"] for name, table in found["tables"].items()} == {"test.rows": 2, "test.plain": None}
-    assert found["tables"]["test.rows"]["indexes"]["n"]["is_ready"]
-    assert found["users"]["app"]["grants"] == {"test.rows": {"read": True}, "rethinkdb.stats": {"read": False}}
-    assert [found["users"][name]["has_password"] for name in ("admin", "app")] == [False, True]
+    found = requester(source)(ReadInventory(True, uncounted=[plain_id]))
+    assert {name: table.rows for name, table in found.tables.items()} == {"test.rows": 2, "test.plain": None}
+    assert found.tables["test.rows"].indexes["n"].is_ready
+    assert found.users["app"].grants == {"test.rows": {"read": True}, "rethinkdb.stats": {"read": False}}
+    assert [found.users[name].has_password for name in ("admin", "app")] == [False, True]
 
 
 @in_thread
 def test_salt_of_admin_is_that_of_its_password(source):
     salt = source.assembly.machine.catalog.documents("users")["admin"]["salt"]
-    assert Asking(source)("admin") == {"salt": salt, "password": ""}
+    assert requester(source)(ReadAdmin()) == SourceAdmin(salt, "")
 
 
 @in_thread
 def test_refused_fence_is_an_error(source):
     create_tables(source)
-    ask = Asking(source)
-    hooks = hooks_of(ask)
-    assert ask("fence", former=hooks, where="new:28015") is None
-    assert ask("remove fence", former=hooks, restores_missing=False) is None
+    run = requester(source)
+    hooks = hooks_of(run)
+    assert run(Fence(hooks, "new:28015")) is None
+    assert run(RemoveFence(hooks, restores_missing=False)) is None
     source.ask(
         r.db("rethinkdb").table("users").insert({"id": "copier", "password": False}),
         r.grant("copier", {"read": True, "write": True}),
         r.db("rethinkdb").grant("copier", {"read": True}),
     )
-    refused = Asking(source, "copier")("fence", former=hooks, where="new:28015")
-    assert "`config` permission" in refused
+    refused = requester(source, "copier")(Fence(hooks, "new:28015"))
+    assert "`config` permission" in str(refused)
     assert source.ask(PLAIN.insert({"id": 1}))["inserted"] == 1
 
 
 def test_requests_run_in_order_on_pooled_connections():
-    peer, heard = SmallPeer(), SimpleQueue[Any]()
+    peer, results = SmallPeer(), SimpleQueue()
+    handler = SourceRequestHandler(peer, lambda result: results.put((result, len(peer.connections))), set)
 
-    def tell(event, **answer):
-        heard.put((threading.current_thread(), answer, peer.open_connections, len(peer.connections)))
+    for number, request in enumerate((Connect(), Flush(["unknown"]), Flush([]), Connect())):
+        handler.submit(RunRequest(number, request))
 
-    questions, before = SourceRequestHandler(peer, tell, set), set(threading.enumerate())
-    names = ("end", "connect", "flush", "end", "end", "connect")
-    for number, name in enumerate(names):
-        questions.ask({"ask": name, "number": number, "tables": []})
-    threads, answers, still_open, opened = zip(*(heard.get(timeout=30) for _ in names), strict=True)
-    assert [(answer["number"], "error" in answer) for answer in answers] == [(at, False) for at in range(len(names))]
-    assert still_open == (0, POOL_SIZE, POOL_SIZE, 0, 0, POOL_SIZE)
-    assert opened == (0, *[POOL_SIZE] * 4, 2 * POOL_SIZE)
-    assert {thread for thread in set(threading.enumerate()) - before if thread.name == "questions"} == {threads[0]}
+    found = [results.get(timeout=30) for _ in range(4)]
+    assert [(result.number, result.error is None) for result, _ in found] == [
+        (0, True),
+        (1, False),
+        (2, True),
+        (3, True),
+    ]
+    assert [opened for _, opened in found] == [POOL_SIZE, POOL_SIZE, POOL_SIZE, 2 * POOL_SIZE]
+    assert peer.open_connections == POOL_SIZE

@@ -12,6 +12,17 @@ import pytest
 from rethinkdb import r
 
 from rewinddb.migration.cutover.worker import reverse_replication as module
+from rewinddb.migration.cutover.worker.messages import (
+    Applied,
+    ApplyLog,
+    Connect,
+    LocalCatalog,
+    ReplicateToSource,
+    RequestResult,
+    ReverseState,
+    RunRequest,
+    StateSaved,
+)
 from rewinddb.migration.cutover.worker.reverse_replication import (
     MAX_BATCH_BYTES,
     MAX_BATCH_ROWS,
@@ -19,37 +30,49 @@ from rewinddb.migration.cutover.worker.reverse_replication import (
     write_back,
 )
 from rewinddb.model.errors import ToolFailed
+from rewinddb.server.jobs.documents import replace
+from rewinddb.wal.log_tail import Known
 from tests.backup.service.fake_server import FakeServer
 from tests.backup.small_peer import SmallPeer
 from tests.whole_server import WholeServer, in_thread, whole_server
 
-NOTHING: dict[str, Any] = {"index": 0, "databases": {}, "tables": {}, "indexes": {}, "hooks": {}, "problems": {}}
+NOTHING = ReverseState(index=0)
 SHOP = r.db("shop")
 
 
-class Over(Exception):
-    """The server says no more."""
+class ScriptEnded(Exception):
+    pass
 
 
 class Pipe:
-    """A server that gives some orders, and whose log takes each state."""
+    """A server that sends the given commands, and saves every state."""
 
-    def __init__(self, *orders: dict[str, Any]) -> None:
-        self._orders = iter(orders)
-        self.told: list[dict[str, Any]] = []
-        self.kept: list[dict[str, Any]] = []
+    def __init__(self, *commands):
+        self._commands = iter(commands)
+        self.events = []
+        self.saved = []
 
-    def next_command(self, timeout_s: float) -> dict[str, Any]:
-        if unkept := [event for event in self.told if "state" in event][len(self.kept) :]:
-            self.kept.append(unkept[0])
-            return {"kept": True}
+    def next_command(self, timeout_s):
+        if unsaved := [event for event in self.events if getattr(event, "state", None)][len(self.saved) :]:
+            self.saved.append(unsaved[0])
+            return StateSaved()
         try:
-            return next(self._orders)
+            return next(self._commands)
         except StopIteration:
-            raise Over from None
+            raise ScriptEnded from None
 
-    def send_event(self, event: str, **fields: Any) -> None:
-        self.told.append(deepcopy({"event": event, **fields}))
+    def send(self, event):
+        self.events.append(deepcopy(event))
+
+
+def whole_log(here):
+    last = here.log.applied_index
+    return ApplyLog(Known(1, last, here.log.store.term_runs(1, last)))
+
+
+def request_for(here, state, url=""):
+    directory = Path(here.log.store.directory)
+    return ReplicateToSource(url=url, log_directory=directory, state=state, catalog=LocalCatalog(), address="new:28015")
 
 
 @pytest.fixture
@@ -65,29 +88,16 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeServer
     world.stop()
 
 
-def written(
-    there: WholeServer,
-    here: FakeServer,
-    document: dict[str, Any],
-    user: str = "admin",
-    ends_with: type[Exception] = Over,
-) -> list[dict[str, Any]]:
-    """What the child says when it has written all that the log has behind a document."""
-    store, last = here.log.store, here.log.applied_index
-    pipe = Pipe({"first_index": 1, "last_index": last, "terms": store.term_runs(1, last)})
-    place = {
-        "url": f"rethinkdb://{user}@127.0.0.1:{there.port}",
-        "password_file": "",
-        "tls_ca_file": "",
-        "where": "new:28015",
-    }
+def run_worker(there, here, state, user="admin", ends_with=ScriptEnded):
+    """Applies the log after `state` to a real server, and returns the worker's events."""
+    pipe = Pipe(whole_log(here))
     with pytest.raises(ends_with):
-        write_back({"log": store.directory, "document": document, "catalog": {}, **place}, pipe)  # type: ignore[arg-type]
-    return pipe.told
+        write_back(request_for(here, state, f"rethinkdb://{user}@127.0.0.1:{there.port}"), pipe)
+    return pipe.events
 
 
-def shown(ask: Any) -> dict[str, Any]:
-    """All that an application sees of the database `shop`."""
+def contents(ask: Any) -> dict[str, Any]:
+    """Everything that an application sees of the database `shop`."""
     return {
         name: (
             ask(SHOP.table(name).order_by("id").coerce_to("array")),
@@ -98,8 +108,8 @@ def shown(ask: Any) -> dict[str, Any]:
     }
 
 
-def steps(here: FakeServer) -> None:
-    """One change of each kind, and rows for more than one query."""
+def make_changes(here: FakeServer) -> None:
+    """One change of each kind, and rows for more than one batch."""
     items, notes = SHOP.table("items"), SHOP.table("notes")
     for query in (
         r.db_create("store"),
@@ -131,33 +141,33 @@ def steps(here: FakeServer) -> None:
 
 @in_thread
 def test_every_kind_of_change_is_applied(there, here):
-    steps(here)
-    told = written(there, here, NOTHING)
-    assert told[-1]["index"] == here.log.applied_index
-    assert sum(event["rows"] for event in told) == 2 * MAX_BATCH_ROWS + 5 + 2 + 10 + 3 + 1
-    state = next(event["state"] for event in reversed(told) if "state" in event)
-    assert sorted(state["indexes"].values()) == ["at", "n", "new", "tags"]
-    assert [hook is None for hook in state["hooks"].values()].count(False) == 1
-    assert state["hooks"].keys() == set(state["tables"].values()), "a dropped table gets no hook back"
-    want = shown(here.ask)
-    assert sorted(want) == ["items", "notes"] and shown(there.ask) == want
+    make_changes(here)
+    events = run_worker(there, here, NOTHING)
+    assert events[-1].index == here.log.applied_index
+    assert sum(event.rows for event in events) == 2 * MAX_BATCH_ROWS + 5 + 2 + 10 + 3 + 1
+    state = next(event.state for event in reversed(events) if event.state is not None)
+    assert sorted(state.indexes.values()) == ["at", "n", "new", "tags"]
+    assert [hook is None for hook in state.hooks.values()].count(False) == 1
+    assert state.hooks.keys() == set(state.tables.values()), "a dropped table has no hook to restore"
+    expected = contents(here.ask)
+    assert sorted(expected) == ["items", "notes"] and contents(there.ask) == expected
     assert sorted(there.ask(r.db_list())) == ["rethinkdb", "shop", "test"]
     refused = there.ask(SHOP.table("items").insert({"id": "direct"}))
-    assert "served by RewindDB at new:28015" in refused["first_error"]
+    assert "new:28015" in refused["first_error"]
 
     here.ask(SHOP.table("items").get(0).update({"n": 5}))
-    [event] = written(there, here, {**state, "index": here.log.applied_index - 1})
-    assert (event["rows"], "state" in event) == (1, False)
+    [event] = run_worker(there, here, replace(state, index=here.log.applied_index - 1))
+    assert (event.rows, event.state is not None) == (1, False)
     assert there.ask(SHOP.table("items").get(0)) == {"id": 0, "n": 5}
 
 
 @in_thread
 def test_different_cluster_is_not_written(there, here):
     here.ask(r.db_create("shop"))
-    written(there, here, {**NOTHING, "servers": {"another server": True}}, ends_with=ToolFailed)
+    run_worker(there, here, replace(NOTHING, servers={"another server": True}), ends_with=ToolFailed)
     assert "shop" not in there.ask(r.db_list())
     [server] = there.ask(r.db("rethinkdb").table("server_config")["id"])
-    written(there, here, {**NOTHING, "servers": {"another server": True, server: True}})
+    run_worker(there, here, replace(NOTHING, servers={"another server": True, server: True}))
     assert "shop" in there.ask(r.db_list())
 
 
@@ -166,7 +176,7 @@ def test_table_with_other_primary_key_is_not_written(there, here):
     there.ask(r.db_create("shop"), SHOP.table_create("notes", primary_key="number"))
     for query in (r.db_create("shop"), SHOP.table_create("notes"), SHOP.table("notes").insert({"id": 1})):
         here.ask(query)
-    written(there, here, NOTHING, ends_with=ToolFailed)
+    run_worker(there, here, NOTHING, ends_with=ToolFailed)
     assert there.ask(SHOP.table("notes").count()) == 0
 
 
@@ -183,15 +193,14 @@ def test_restored_table_is_replicated(there, here):
     here.do("backups")
     here.ask(SHOP.table_drop("notes"))
     assert here.do("restores", to="before-drop:shop.notes", table="shop.notes")["state"] == "successful"
-    written(there, here, NOTHING)
+    run_worker(there, here, NOTHING)
     assert len(here.ask(SHOP.table("notes").coerce_to("array"))) == MAX_BATCH_ROWS + 5
-    assert shown(there.ask) == shown(here.ask)
+    assert contents(there.ask) == contents(here.ask)
     assert sorted(there.ask(r.db_list())) == ["rethinkdb", "shop", "test"]
 
 
 @in_thread
 def test_failed_entry_is_retried_by_next_worker(there, here):
-    """The server starts another child, which goes on with the same entries."""
     for query in (r.db_create("shop"), SHOP.table_create("notes"), SHOP.table("notes").insert({"id": 1})):
         here.ask(query)
     there.ask(
@@ -199,62 +208,60 @@ def test_failed_entry_is_retried_by_next_worker(there, here):
         r.grant("copier", {"read": True, "config": True}),
         r.db("rethinkdb").grant("copier", {"read": True, "write": True}),
     )
-    told = written(there, here, NOTHING, "copier", ToolFailed)
-    assert not any(event["rows"] or event["index"] == here.log.applied_index for event in told)
-    assert written(there, here, NOTHING)[-1]["index"] == here.log.applied_index
-    assert shown(there.ask) == shown(here.ask)
+    events = run_worker(there, here, NOTHING, "copier", ToolFailed)
+    assert not any(event.rows or event.index == here.log.applied_index for event in events)
+    assert run_worker(there, here, NOTHING)[-1].index == here.log.applied_index
+    assert contents(there.ask) == contents(here.ask)
 
 
 @in_thread
 def test_rejected_rows_do_not_advance_position(there, here, monkeypatch):
-    """Here by the lock on its tables, since the child takes it for a version without write hooks."""
+    """The fence rejects them, because the worker assumes a version without write hooks."""
     monkeypatch.setattr(module, "has_write_hooks", lambda version: False)
     for query in (r.db_create("shop"), SHOP.table_create("notes"), SHOP.table("notes").insert({"id": 1})):
         here.ask(query)
-    told = written(there, here, NOTHING, ends_with=ToolFailed)
-    assert told[-1]["index"] < here.log.applied_index
+    events = run_worker(there, here, NOTHING, ends_with=ToolFailed)
+    assert events[-1].index < here.log.applied_index
 
 
 @in_thread
 def test_empty_entries_are_skipped(there, here):
-    """Each new leader makes one."""
+    """Every new leader appends one."""
     for query in (r.db_create("shop"), SHOP.table_create("notes"), SHOP.table("notes").insert({"id": 1})):
         here.ask(query)
     here.log.propose(b"")
     here.ask(SHOP.table("notes").insert({"id": 2}))
-    assert written(there, here, NOTHING)[-1]["index"] == here.log.applied_index
+    assert run_worker(there, here, NOTHING)[-1].index == here.log.applied_index
     assert there.ask(SHOP.table("notes")["id"].order_by(r.row).coerce_to("array")) == [1, 2]
 
 
 class Stream(Pipe):
-    """A server that makes changes while the child runs. steps: queries, of which it tells at once, or an order."""
+    """A server that changes data while the worker runs. Each step is a list of queries, which it announces at once."""
 
-    def __init__(self, here: FakeServer, *steps: Any) -> None:
+    def __init__(self, here, *steps):
         super().__init__(*steps)
         self._here = here
 
-    def next_command(self, timeout_s: float) -> dict[str, Any]:
+    def next_command(self, timeout_s):
         step = super().next_command(timeout_s)
-        if isinstance(step, dict):
+        if not isinstance(step, list):
             return step
         for query in step:
             self._here.ask(query)
-        last = self._here.log.applied_index
-        return {"first_index": 1, "last_index": last, "terms": self._here.log.store.term_runs(1, last)}
+        return whole_log(self._here)
 
 
-def streamed(peer: SmallPeer, here: FakeServer, monkeypatch: pytest.MonkeyPatch, *steps: Any) -> list[dict[str, Any]]:
-    pipe, document = Stream(here, *steps), {**NOTHING, "index": here.log.applied_index}
-    job = {"log": here.log.store.directory, "document": document, "url": "", "where": "new:28015"}
-    with pytest.raises(Over):
-        ReverseReplication({**job, "catalog": {}}, pipe, peer).run()
-    return pipe.told
+def run_steps(peer, here, *steps):
+    pipe = Stream(here, *steps)
+    with pytest.raises(ScriptEnded):
+        ReverseReplication(request_for(here, ReverseState(index=here.log.applied_index)), pipe, peer).run()
+    return pipe.events
 
 
 @pytest.mark.slow
-def test_crash_at_any_point_converges(here, monkeypatch):
-    """The next one goes on from what the log has kept. The changes here use names a second time."""
-    items, first = SHOP.table("items"), here.log.applied_index
+def test_crash_at_any_point_converges(here):
+    """The next worker continues from the saved state. The changes reuse names, so they cannot all be repeated."""
+    items, first = SHOP.table("items"), ReverseState(index=here.log.applied_index)
     for query in (
         r.db_create("shop"),
         SHOP.table_create("new"),
@@ -266,52 +273,50 @@ def test_crash_at_any_point_converges(here, monkeypatch):
         items.index_create("a", multi=True),
     ):
         here.ask(query)
-    last, want = here.log.applied_index, shown(here.ask)
-    entries = {"first_index": 1, "last_index": last, "terms": here.log.store.term_runs(1, last)}
+    expected = contents(here.ask)
 
-    def run(document: dict[str, Any], pipe: Pipe) -> None:
-        with pytest.raises(Over):
-            job = {"log": here.log.store.directory, "document": document, "url": "", "where": "new:28015"}
-            ReverseReplication({**job, "catalog": {}}, pipe, peer).run()
+    def run(state, pipe):
+        with pytest.raises(ScriptEnded):
+            ReverseReplication(request_for(here, state), pipe, peer).run()
 
-    def step(value: Any) -> Any:
+    def step(value):
         if next(steps_done) == killed_at:
-            raise Over
+            raise ScriptEnded
         return value
 
     for killed_at in count():
-        peer, pipe, steps_done = SmallPeer(), Pipe(entries), count()
+        peer, pipe, steps_done = SmallPeer(), Pipe(whole_log(here)), count()
         peer.tells = lambda query, value: step(value)
         pipe.next_command = lambda timeout_s, pipe=pipe: Pipe.next_command(pipe, step(timeout_s))
-        run({**NOTHING, "index": first}, pipe)
+        run(first, pipe)
         if next(steps_done) <= killed_at:
             break
-        kept = pipe.kept[-1] if pipe.kept else {"state": NOTHING, "index": first}
-        run({**kept["state"], "index": kept["index"]}, pipe := Pipe(entries))
-        assert shown(peer.run) == want, killed_at
+        saved = replace(pipe.saved[-1].state, index=pipe.saved[-1].index) if pipe.saved else first
+        run(saved, Pipe(whole_log(here)))
+        assert contents(peer.run) == expected, killed_at
     assert killed_at > 30
 
 
 def test_commands_received_during_save_run_afterwards(here, monkeypatch):
-    early, peer = [{"question": {"ask": "connect", "number": 1}}], SmallPeer()
+    early, peer = [RunRequest(1, Connect())], SmallPeer()
     in_turn = Stream.next_command
     monkeypatch.setattr(
-        Stream, "next_command", lambda pipe, timeout_s: early.pop() if pipe.told and early else in_turn(pipe, timeout_s)
+        Stream,
+        "next_command",
+        lambda pipe, timeout_s: early.pop() if pipe.events and early else in_turn(pipe, timeout_s),
     )
-    told = streamed(peer, here, monkeypatch, [r.db_create("shop"), SHOP.table_create("items")])
-    assert [event["event"] for event in told][-2:] == ["written", "answer"]
-    assert shown(peer.run) == shown(here.ask)
+    events = run_steps(peer, here, [r.db_create("shop"), SHOP.table_create("items")])
+    assert list(map(type, events))[-2:] == [Applied, RequestResult]
+    assert contents(peer.run) == contents(here.ask)
 
 
-@pytest.mark.parametrize(
-    ("most_rows", "most_bytes", "queries"), [(3, 1000, 3), (100, 2 * len('{"id":0}'), 4), (9, 1, 7)]
-)
-def test_batches_are_bounded_by_rows_and_bytes(here, monkeypatch, most_rows, most_bytes, queries):
-    for name, value in (("MAX_BATCH_ROWS", most_rows), ("MAX_BATCH_BYTES", most_bytes), ("CLIENTS", 2)):
+@pytest.mark.parametrize(("max_rows", "max_bytes", "queries"), [(3, 1000, 3), (100, 2 * len('{"id":0}'), 4), (9, 1, 7)])
+def test_batches_are_bounded_by_rows_and_bytes(here, monkeypatch, max_rows, max_bytes, queries):
+    for name, value in (("MAX_BATCH_ROWS", max_rows), ("MAX_BATCH_BYTES", max_bytes), ("CLIENTS", 2)):
         monkeypatch.setattr(module, name, value)
     peer, items = SmallPeer(), SHOP.table("items")
     rows = [{"id": at} for at in range(7)]
-    streamed(peer, here, monkeypatch, [r.db_create("shop"), SHOP.table_create("items"), items.insert(rows)])
+    run_steps(peer, here, [r.db_create("shop"), SHOP.table_create("items"), items.insert(rows)])
     assert peer.run(items.order_by("id")) == rows
     inserts = [query for query in peer.asked_of("insert") if "conflict" in query.optargs]
     assert [query.optargs["durability"].data for query in inserts] == ["hard"] * queries
@@ -320,10 +325,8 @@ def test_batches_are_bounded_by_rows_and_bytes(here, monkeypatch, most_rows, mos
 def test_write_failure_raises_and_local_tables_are_skipped(here, monkeypatch):
     peer = SmallPeer()
     here.ask(r.table_create("own"))
-    [told] = streamed(peer, here, monkeypatch, [r.table("own").insert({"id": 1})])
-    assert (told["rows"], peer.asked_of("insert")) == (0, [])
+    [events] = run_steps(peer, here, [r.table("own").insert({"id": 1})])
+    assert (events.rows, peer.asked_of("insert")) == (0, [])
     peer.loses = lambda query: "conflict" in str(query)
-    with pytest.raises(ToolFailed, match=r"shop\.items cannot be written to: Connection is closed"):
-        streamed(
-            peer, here, monkeypatch, [r.db_create("shop"), SHOP.table_create("items"), SHOP.table("items").insert({})]
-        )
+    with pytest.raises(ToolFailed, match=r"shop\.items.*Connection is closed"):
+        run_steps(peer, here, [r.db_create("shop"), SHOP.table_create("items"), SHOP.table("items").insert({})])

@@ -10,7 +10,8 @@ from rethinkdb import r
 from rewinddb.dump.driver_client import DriverSession
 from rewinddb.migration.cutover.reverse_replication import local_catalog
 from rewinddb.migration.cutover.worker.fence import is_fenced
-from rewinddb.migration.cutover.worker.schema_replay import STATE_FIELDS, SchemaReplay, is_schema_change
+from rewinddb.migration.cutover.worker.messages import ReverseState
+from rewinddb.migration.cutover.worker.schema_replay import SchemaReplay, is_schema_change
 from rewinddb.migration.cutover.worker.user_replay import apply_user_change, is_user_change
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ToolFailed
@@ -18,7 +19,7 @@ from rewinddb.proxy.auth import Credential
 from tests.backup.small_peer import SmallPeer
 from tests.reql.conftest import SmallWorld
 
-NOTHING = {name: {} for name in STATE_FIELDS}
+NOTHING = ReverseState(index=0)
 SYSTEM, SHOP, LOGS = r.db("rethinkdb"), r.db("shop"), r.db("logs")
 ITEMS, MOVED = SHOP.table("items"), LOGS.table("moved")
 USERS = SYSTEM.table("users")
@@ -36,7 +37,14 @@ class Pair:
         self.replay = self.replay_from(NOTHING)
 
     def replay_from(self, state):
-        return SchemaReplay(state, DriverSession(self.there), self.version, "new:28015", self.local, lambda: None)
+        return SchemaReplay(
+            state,
+            DriverSession(self.there),
+            version=self.version,
+            address="new:28015",
+            local=self.local,
+            checkpoint=lambda: None,
+        )
 
     def change(self, *queries):
         self.effects.clear()
@@ -110,7 +118,7 @@ STEPS = (
 def test_every_change_is_applied_and_idempotent():
     pair = Pair()
     for step in STEPS:
-        before = {name: dict(part) for name, part in pair.replay.state.items()}
+        before = deepcopy(pair.replay.state)
         pair.replay.is_changed = False
         pair.change(step)
         assert pair.replay.is_changed, step
@@ -118,8 +126,8 @@ def test_every_change_is_applied_and_idempotent():
         pair.apply(again)
         assert schema_of(pair.there) == schema_of(pair.here), step
         assert again.state == pair.replay.state, step
-        assert {name: again.state[name] for name in state_of(pair)} == state_of(pair), step
-    assert not any(NOTHING.values()), "the document that was given stays as it is"
+        assert {name: getattr(again.state, name) for name in state_of(pair)} == state_of(pair), step
+    assert ReverseState(index=0) == NOTHING, "the given state must not be modified"
 
 
 def test_unlisted_table_is_an_error_until_dropped_locally():
@@ -127,7 +135,7 @@ def test_unlisted_table_is_an_error_until_dropped_locally():
     pair.change(r.db_create("shop"), SHOP.table_create("items"))
     [number] = pair.here.machine.catalog.tables
     pair.change(SHOP.config().update({"name": "store"}))
-    assert (pair.replay.place(number).label, pair.replay.place(number + 1)) == ("store.items", None)
+    assert (pair.replay.table(number).label, pair.replay.table(number + 1)) == ("store.items", None)
     pair.there.run(r.db("store").table_drop("items"))
     assert pair.replay.audit()
     with pytest.raises(ToolFailed):
@@ -135,7 +143,7 @@ def test_unlisted_table_is_an_error_until_dropped_locally():
     pair.here.run(r.db("store").table_drop("items"))
     pair.local = local_catalog(pair.here.machine.catalog)
     pair.apply(again := pair.replay_from(pair.replay.state))
-    assert (again.state["tables"], again.audit()) == ({}, "")
+    assert (again.state.tables, again.audit()) == ({}, "")
 
 
 def test_existing_empty_table_is_adopted():
@@ -143,7 +151,7 @@ def test_existing_empty_table_is_adopted():
     pair.change(r.db_create("shop"))
     pair.there.run(SHOP.table_create("items"))
     pair.change(SHOP.table_create("items"))
-    assert {name: pair.replay.state[name] for name in state_of(pair)} == state_of(pair)
+    assert {name: getattr(pair.replay.state, name) for name in state_of(pair)} == state_of(pair)
 
 
 def test_index_rename_overwrites():
@@ -154,7 +162,7 @@ def test_index_rename_overwrites():
     pair.there.run(ITEMS.index_create("c"))
     pair.change(ITEMS.index_rename("b", "c"))
     assert schema_of(pair.there) == schema_of(pair.here)
-    assert list(pair.replay.state["indexes"].values()) == ["c"]
+    assert list(pair.replay.state.indexes.values()) == ["c"]
 
 
 @pytest.mark.parametrize(("version", "has_fence"), [((2, 4, 0), True), ((2, 3, 7), False)])
@@ -177,7 +185,7 @@ def test_existing_table_with_rows_is_not_adopted():
     pair.there.make_table("items", [{"id": "foreign"}])
     with pytest.raises(ToolFailed):
         pair.change(r.table_create("items"))
-    assert pair.replay.state["tables"] == {}
+    assert pair.replay.state.tables == {}
 
 
 def test_refused_change_succeeds_on_retry():
@@ -202,9 +210,9 @@ def test_lost_connection_never_skips_a_change():
 def test_missing_fence_is_set_again_and_recorded():
     pair = Pair()
     pair.change(r.db_create("shop"), SHOP.table_create("items"))
-    assert (pair.replay.audit(), pair.replay.state["unfenced"]) == ("", {})
+    assert (pair.replay.audit(), pair.replay.state.unfenced) == ("", {})
     pair.there.run(ITEMS.set_write_hook(None))
-    assert (pair.replay.audit(), list(pair.replay.state["unfenced"].values())) == ("", ["shop.items"])
+    assert (pair.replay.audit(), list(pair.replay.state.unfenced.values())) == ("", ["shop.items"])
     assert is_fenced(pair.there.run(ITEMS.config()))
 
 
@@ -265,4 +273,4 @@ def test_former_password_is_refused_even_if_the_new_one_is_unknown():
     pair.here.system.on_password = None  # as if the leader had crashed before passing it on
     pair.change(USERS.get("app").update({"password": "second"}))
     assert not accepts(pair.there, "app", "first") and not accepts(pair.there, "app", "")
-    assert "app" not in pair.replay.state["passwords"]
+    assert "app" not in pair.replay.state.passwords

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from rewinddb.migration.cutover.worker import survey as module
+from rewinddb.migration.cutover.worker.messages import DirectClient
 from rewinddb.migration.cutover.worker.survey import SAMPLE_INTERVAL_S, survey
 from rewinddb.model.errors import ToolFailed
 from rewinddb.server.system_tables import SystemTable
@@ -47,24 +48,26 @@ def test_own_connections_are_not_listed_as_clients(own_address, is_listed):
         ("192.0.2.8", 9, None),
         *([(own_address, 50_000, "admin")] if is_listed else []),
     )
-    assert survey(peer, lambda: {7, 50_000}, SURVEY_S)["clients"] == [
-        {"address": own_address, "user": "neighbour", "seen": SAMPLES},
-        {"address": "192.0.2.8", "user": "", "seen": SAMPLES},
-        {"address": "192.0.2.9", "user": "app", "seen": 2 * SAMPLES},
-    ]
+    assert survey(peer, lambda: {7, 50_000}, SURVEY_S).clients == sorted(
+        [
+            DirectClient(own_address, "neighbour"),
+            DirectClient("192.0.2.8", ""),
+            DirectClient("192.0.2.9", "app"),
+        ]
+    )
 
 
 @pytest.mark.parametrize(("connections", "others"), [([3, 4], 5), ([2], 0), ([1], 0), (None, None)])
 def test_connection_count_excludes_own(connections, others):
     peer = source(connections=connections)
-    assert survey(peer, lambda: {7, 8}, SURVEY_S)["connections"] == others
+    assert survey(peer, lambda: {7, 8}, SURVEY_S).connections == others
     assert peer.open_connections == 0
 
 
 @pytest.mark.parametrize(("version", "can_fence"), [("2.3.7", False), ("2.4.0", True), ("3.0.0", True)])
 def test_fence_requires_write_hooks(version, can_fence):
     result = survey(source(version=version), set, SURVEY_S)
-    assert (result["version"], result["can_fence"]) == (f"rethinkdb {version}", can_fence)
+    assert (result.version, result.can_fence) == (f"rethinkdb {version}", can_fence)
 
 
 def test_failed_survey_closes_its_connection():

@@ -1,17 +1,13 @@
 """Reading the source's catalog, and what is concluded from objects that it does not list."""
 
-from types import SimpleNamespace
-
 import pytest
 from rethinkdb import r
 from rethinkdb.errors import ReqlOpFailedError
 
 from rewinddb.migration.cutover.worker.fence import FENCE_MARKER
-from rewinddb.migration.replication.worker import catalog_reader
-from rewinddb.migration.replication.worker.absence import ABSENCE_GRACE_S
 from rewinddb.migration.replication.worker.catalog_reader import INDEX_REFRESH_S, CatalogReader
+from rewinddb.migration.replication.worker.messages import Delays, ReadSource, TableRef, TableSchema
 from rewinddb.model.errors import ToolFailed
-from rewinddb.model.selection import Selection
 from tests.backup.small_peer import SmallPeer
 from tests.whole_server import in_thread, whole_server
 
@@ -56,11 +52,13 @@ def source():
 
 
 def make_reader(source, only=(), followed=None, **before):
-    return CatalogReader(source, Selection.parse(only), followed or {}, seconds=lambda: source.now_s, **before)
+    return CatalogReader(
+        source, ReadSource(url="", only=list(only), tables=followed or {}, **before), lambda: source.now_s
+    )
 
 
 def names(listing, kind="tables"):
-    return [row["name"] for row in listing[kind]]
+    return [row.name for row in getattr(listing, kind)]
 
 
 def test_only_selected_tables_are_reported(source):
@@ -74,10 +72,10 @@ def test_table_of_deleted_database_does_not_block_others(source):
     source.tables["c"] = ("__deleted_database__", "orphan")
     listing = make_reader(source).read()
     assert names(listing) == ["orders", "people"]
-    assert listing["unavailable"] == []
+    assert listing.unavailable == []
     listing = make_reader(source, followed={"c": "old.orphan"}).read()
     assert names(listing, "unavailable") == ["orphan"]
-    assert "c" in listing["all_tables"]
+    assert "c" in listing.all_tables
 
 
 @pytest.mark.parametrize(
@@ -86,9 +84,7 @@ def test_table_of_deleted_database_does_not_block_others(source):
         {"error": "None of the replicas can be reached."},
         {"write_hook": {}},
         {"write_hook": {"function": "no binary"}},
-        {
-            "write_hook": {"function": {"data": "AA=="}, "query": f"r.error('{FENCE_MARKER}')"}
-        },  # it hides the table's own
+        {"write_hook": {"function": {"data": "AA=="}, "query": f"r.error('{FENCE_MARKER}')"}},  # a fence
     ],
 )
 def test_unreadable_table_does_not_block_others(source, changes):
@@ -102,18 +98,18 @@ def test_unlisted_objects_are_dropped_only_after_grace_period(source):
     reader = make_reader(source, followed={"a": "shop.orders", "b": None}, databases=["d1", "d2"], users=["app", "bob"])
     del source.tables["a"], source.tables["b"]
     source.users.remove("app")
-    for source.now_s in (0.0, ABSENCE_GRACE_S / 2):
+    for source.now_s in (0.0, Delays().absence_s / 2):
         listing = reader.read()
-        assert listing["all_tables"] == ["a", "b"]
-        assert [row["id"] for row in listing["unavailable"]] == ["a", "b"]
-        assert (listing["all_databases"], listing["doubtful_databases"]) == (["d1"], ["d2"])
-        assert listing["users"] == {"admin": [], "app": None, "bob": None}
+        assert listing.all_tables == ["a", "b"]
+        assert [row.id for row in listing.unavailable] == ["a", "b"]
+        assert (listing.all_databases, listing.unlisted_databases) == (["d1"], ["d2"])
+        assert listing.users == {"admin": [], "app": None, "bob": None}
     source.tables["b"] = ("shop", "people")
-    source.now_s = ABSENCE_GRACE_S
+    source.now_s = Delays().absence_s
     listing = reader.read()
-    assert (names(listing), listing["unavailable"], listing["all_tables"]) == (["people"], [], ["b"])
-    assert listing["doubtful_databases"] == []
-    assert listing["users"] == {"admin": []}
+    assert (names(listing), listing.unavailable, listing.all_tables) == (["people"], [], ["b"])
+    assert listing.unlisted_databases == []
+    assert listing.users == {"admin": []}
 
 
 def test_table_replaced_by_namesake_is_dropped_at_once(source):
@@ -122,8 +118,8 @@ def test_table_replaced_by_namesake_is_dropped_at_once(source):
     del source.tables["a"]
     source.tables["c"] = ("shop", "orders")
     listing = reader.read()
-    assert listing["all_tables"] == ["b", "c"]
-    assert listing["unavailable"] == []
+    assert listing.all_tables == ["b", "c"]
+    assert listing.unavailable == []
 
 
 def test_unselected_table_is_not_reported_unavailable(source):
@@ -131,18 +127,18 @@ def test_unselected_table_is_not_reported_unavailable(source):
     reader.read()
     del source.tables["a"]
     listing = reader.read()
-    assert listing["unavailable"] == []
-    assert listing["all_tables"] == ["a", "b"]
+    assert listing.unavailable == []
+    assert listing.all_tables == ["a", "b"]
 
 
 def test_renamed_table_stays_selected(source):
     reader = make_reader(source, only=["shop.people"])
     reader.read()
     source.tables["b"] = ("shop", "persons")
-    [listing] = reader.read()["tables"]
-    assert (listing["name"], listing["chosen"]) == ("persons", "shop.people")
-    [listing] = make_reader(source, only=["shop.people"], followed={"b": "shop.people"}).read()["tables"]
-    assert (listing["name"], listing["chosen"]) == ("persons", "shop.people")
+    [listing] = reader.read().tables
+    assert (listing.name, listing.chosen) == ("persons", "shop.people")
+    [listing] = make_reader(source, only=["shop.people"], followed={"b": "shop.people"}).read().tables
+    assert (listing.name, listing.chosen) == ("persons", "shop.people")
     assert names(make_reader(source, only=["shop.orders"], followed={"b": "shop.people"}).read()) == ["orders"]
 
 
@@ -181,20 +177,20 @@ def test_selected_databases_and_those_of_selected_tables_are_reported(source):
         (["empty", "shop.people"], ["shop", "empty"], ["people"]),
     ):
         listing = make_reader(source, only).read()
-        assert (names(listing, "databases"), names(listing)) == (databases, tables)
-        assert (listing["all_databases"], listing["all_tables"]) == (["d1", "d2", "d3"], ["a", "b", "c"])
+        assert (list(listing.databases.values()), names(listing)) == (databases, tables)
+        assert (listing.all_databases, listing.all_tables) == (["d1", "d2", "d3"], ["a", "b", "c"])
 
 
 def test_unknown_selected_names_get_suggestions(source):
     listing = make_reader(source, ["shop", "shop.people", "shop.peopel", "shpo"]).read()
-    hints = {row["name"]: row["hint"] for row in listing["missing"]}
+    hints = listing.missing
     assert hints.keys() == {"shop.peopel", "shpo"}
     assert "shop.people" in hints["shop.peopel"] and "shop" in hints["shpo"]
 
 
 def test_table_without_recorded_selection_stays_selected(source):
     reader = make_reader(source, only=["shop.people"], followed={"a": None})
-    assert [(row["name"], row["chosen"]) for row in reader.read()["tables"]] == [
+    assert [(row.name, row.chosen) for row in reader.read().tables] == [
         ("orders", None),
         ("people", "shop.people"),
     ]
@@ -205,10 +201,10 @@ def test_unlisted_table_is_reported_by_last_name(source):
     source.tables["a"] = ("shop", "renamed")
     reader.read()
     del source.tables["a"]
-    assert reader.read()["unavailable"] == [
-        {"id": "a", "db": "shop", "name": "renamed"},
-        {"id": "c", "db": "shop", "name": "notes.old"},
-        {"id": "d", "db": "", "name": ""},
+    assert reader.read().unavailable == [
+        TableRef("a", "shop", "renamed"),
+        TableRef("c", "shop", "notes.old"),
+        TableRef("d", "", ""),
     ]
 
 
@@ -216,22 +212,21 @@ def test_permissions_are_sorted_and_skip_unlisted_users(source):
     keys = (["app", "d1", "a"], ["late"], ["app"], ["app", "d1"])
     source.permissions = [{"id": key, "permissions": {"read": True}} for key in keys]
     listing = make_reader(source).read()
-    assert listing["users"] == {"admin": [], "app": [[scope, {"read": True}] for scope in ([], ["d1"], ["d1", "a"])]}
-    assert listing["users_error"] is None
+    assert listing.users == {"admin": [], "app": [(scope, {"read": True}) for scope in ((), ("d1",), ("d1", "a"))]}
+    assert listing.users_error is None
 
 
-def test_indexes_are_cached_until_config_changes_or_expiry(monkeypatch):
+def test_indexes_are_cached_until_config_changes_or_expiry():
     now_s, peer, table = 100.0, SmallPeer(), r.table("t")
-    monkeypatch.setattr(catalog_reader, "time", SimpleNamespace(monotonic=lambda: now_s))
     for name in ("t", "plain"):
         peer.make_table(name, [])
     peer.run(table.index_create("a"))
-    reader = CatalogReader(peer.connect(), Selection.parse([]), {})
+    reader = CatalogReader(peer.connect(), ReadSource(url=""), lambda: now_s)
 
     def poll():
-        listing = reader.read()["tables"][0]["indexes"]
+        listing = reader.read().tables[0].indexes
         present = peer.run(table.index_status())
-        expected = [{"name": index["index"], "function": index["function"]["data"]} for index in present]
+        expected = {index["index"]: index["function"]["data"] for index in present}
         return listing == expected, len(peer.asked_of("index_status"))
 
     assert [poll(), poll()] == [(True, 1)] * 2
@@ -270,21 +265,14 @@ def test_catalog_of_running_server(server):
     database, table = server.ask(shop.info()["id"]), server.ask(orders.info()["id"])
     index = server.ask(orders.index_status()[0]["function"], binary_format="raw")["data"]
     with server.connect() as connection:
-        listing = CatalogReader(connection, Selection.parse([]), {}).read()
+        listing = CatalogReader(connection, ReadSource(url="")).read()
     with server.connect(user="eve") as connection:
-        restricted = CatalogReader(connection, Selection.parse([]), {}).read()
-    [found] = listing["tables"]
-    assert found.pop("write_hook")
-    assert found == {
-        "id": table,
-        "db": "shop",
-        "name": "orders",
-        "primary_key": "number",
-        "durability": "soft",
-        "write_acks": "majority",
-        "chosen": "shop.orders",
-        "indexes": [{"name": "pair", "function": index}],
-    }
-    assert listing["users"]["ann"] == [[[], {"read": True}], [[database, table], {"write": True}]]
+        restricted = CatalogReader(connection, ReadSource(url="")).read()
+    [found] = listing.tables
+    assert found.write_hook
+    assert found == TableSchema(
+        table, "shop", "orders", "number", "soft", "majority", {"pair": index}, found.write_hook, "shop.orders"
+    )
+    assert listing.users["ann"] == [((), {"read": True}), ((database, table), {"write": True})]
     assert names(restricted) == ["orders"]
-    assert restricted["users"] is None and "`grant` on the table lets others" in restricted["users_error"]
+    assert restricted.users is None and "`grant`" in restricted.users_error

@@ -10,7 +10,7 @@ from rewinddb.migration.replication.worker.connect import find_reachable_server
 from rewinddb.model.errors import ToolFailed
 from tests import pem
 from tests.backup.small_peer import SmallPeer
-from tests.dump.test_driver_client import Closing, Port, hurried  # noqa: F401  (a fixture)
+from tests.dump.test_driver_client import ClosingPort, Port, short_timeouts  # noqa: F401  (a fixture)
 from tests.whole_server import in_thread, whole_server
 
 
@@ -58,7 +58,7 @@ def test_password_is_first_line_of_file(server, tmp_path):
     assert "password file" in failed.value.hint
 
 
-def test_non_driver_port_hints_at_default_port(hurried):  # noqa: F811
+def test_non_driver_port_hints_at_default_port(short_timeouts):  # noqa: F811
     with Port(b"HTTP/1.1 400\0") as port, pytest.raises(ToolFailed) as failed:
         find_reachable_server(f"rethinkdb://admin@127.0.0.1:{port.number}", "", "")
     assert "28015" in failed.value.hint
@@ -71,7 +71,7 @@ def test_non_driver_port_hints_at_default_port(hurried):  # noqa: F811
 def test_tls_mismatch_has_a_hint(tmp_path, has_tls, hint):
     certificate = str(pem.make(tmp_path)[0]) if has_tls else ""
 
-    with Closing(has_tls) as port, pytest.raises(ToolFailed) as failed:
+    with ClosingPort(has_tls) as port, pytest.raises(ToolFailed) as failed:
         find_reachable_server(f"rethinkdb://admin@127.0.0.1:{port.number}", "", certificate)
     assert hint in failed.value.hint
 

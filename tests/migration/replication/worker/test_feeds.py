@@ -15,15 +15,24 @@ from rewinddb.migration.replication.worker import feeds, outbox
 from rewinddb.migration.replication.worker.feed_barrier import BarrierRounds
 from rewinddb.migration.replication.worker.feeds import (
     MAX_CONCURRENT_OPENS,
-    PERSISTENT_ERROR_DELAY_S,
     REOPEN_DELAY_S,
     SourceFeed,
 )
-from rewinddb.migration.replication.worker.outbox import CHANGES, EventOutbox, unpack_changes
+from rewinddb.migration.replication.worker.messages import (
+    BarrierPassed,
+    Changes,
+    Delays,
+    FeedClosed,
+    FeedOpened,
+    TableSchema,
+)
+from rewinddb.migration.replication.worker.outbox import EventOutbox, unpack_changes
 from rewinddb.model.keys import primary_key_bytes
+from tests.migration.replication.worker.kit import schema_of
 from tests.whole_server import in_thread, whole_server
 
 SYSTEM = r.db("rethinkdb")
+DELAYS = Delays(persistent_error_s=7.0)
 WAIT_S = 20
 NUMBERS = count()
 
@@ -35,7 +44,7 @@ def source(tmp_path_factory):
 
 
 def new_table(source):
-    return source.ask(r.table_create(f"t{next(NUMBERS)}", primary_key="key")["config_changes"][0]["new_val"])
+    return schema_of(source.ask(r.table_create(f"t{next(NUMBERS)}", primary_key="key")["config_changes"][0]["new_val"]))
 
 
 @dataclass(frozen=True)
@@ -70,7 +79,7 @@ class FakeWorker:
                 self.ends.release()
 
             def wait(self, timeout):
-                events.put(("pause", timeout))
+                events.put(timeout)
                 self.ends.acquire()
 
         def thread(**options):
@@ -82,17 +91,14 @@ class FakeWorker:
         )
         monkeypatch.setattr(feeds, "OPEN_SLOT_TIMEOUT_S", 10 * WAIT_S)
 
-    def send_event(self, event, size, **fields):
-        self.events.put((event, fields))
-
     def follow(self, target, table):
-        self.feeds.append(SourceFeed(target, table, EventOutbox(self), self.rounds))
+        self.feeds.append(SourceFeed(target, table, EventOutbox(self.events.put), self.rounds, DELAYS))
         return self.feeds[-1]
 
     def expect(self, kind):
-        event, found = self.events.get(timeout=WAIT_S)
-        assert event == kind, found
-        return found
+        event = self.events.get(timeout=WAIT_S)
+        assert isinstance(event, kind), event
+        return event
 
     def resume(self):
         self.pauses[-1].ends.release()
@@ -118,7 +124,7 @@ def worker(monkeypatch):
 def test_feed_delivers_changes_and_closes_its_connection(source, worker):
     table, target = new_table(source), Watched("127.0.0.1", source.port)
     feed = worker.follow(target, table)
-    about = {"table": table["id"], "feed": worker.expect("opened")["feed"]}
+    number = worker.expect(FeedOpened).feed
     [connection] = target.still_open
     if hasattr(socket, "TCP_KEEPIDLE"):
         assert get_socket(connection).getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE) <= 30, (
@@ -131,11 +137,11 @@ def test_feed_delivers_changes_and_closes_its_connection(source, worker):
         (rows.delete(), second, None),
     ):
         source.ask(write)
-        found = worker.expect(CHANGES)
-        assert unpack_changes(found["data"]) == [(primary_key_bytes(1), old, new)]
-        assert about.items() <= found.items()
+        found = worker.expect(Changes)
+        assert unpack_changes(found.data) == [(primary_key_bytes(1), old, new)]
+        assert (found.table, found.feed) == (table.id, number)
     feed.stop()
-    assert about.items() <= worker.expect("closed").items()
+    assert worker.expect(FeedClosed).feed == number
     assert worker.has_ended()
     assert (feed.number, target.still_open) == (0, [])
 
@@ -144,14 +150,14 @@ def test_feed_delivers_changes_and_closes_its_connection(source, worker):
 def test_idle_table_passes_repeated_barriers(source, worker):
     table, target = new_table(source), Watched("127.0.0.1", source.port)
     feed = worker.follow(target, table)
-    about = {"table": table["id"], "feed": worker.expect("opened")["feed"]}
+    number = worker.expect(FeedOpened).feed
     cursors = target.still_open[0]._instance._cursor_cache
-    for number in (1, 2):
-        worker.rounds.request(number)
-        assert worker.expect("arrived") == {**about, "round": number}
+    for barrier in (1, 2):
+        worker.rounds.request(barrier)
+        assert worker.expect(BarrierPassed) == BarrierPassed(table.id, number, barrier)
         assert any(len(cursors) == 1 or source.ask(r.expr(False)) for _ in range(1000)), "only the feed stays open"
     source.ask(feed.query().insert({"key": 1}))
-    worker.expect(CHANGES)
+    worker.expect(Changes)
 
 
 @in_thread
@@ -160,14 +166,14 @@ def test_feed_reopens_after_delay_that_depends_on_error(source, worker, monkeypa
     monkeypatch.setattr(outbox, "MAX_DOCUMENT_BYTES", 20)
     feed, numbers = worker.follow(target, table), []
     for end, pause_s in (
-        (lambda: feed.restart(7.0), 7.0),
-        (lambda: source.ask(feed.query().insert({"key": "x" * 20})), PERSISTENT_ERROR_DELAY_S),
+        (lambda: feed.restart(is_error_persistent=True), 7.0),
+        (lambda: source.ask(feed.query().insert({"key": "x" * 20})), DELAYS.persistent_error_s),
         (lambda: get_socket(target.still_open[0]).shutdown(socket.SHUT_RDWR), REOPEN_DELAY_S),
     ):
-        numbers.append(worker.expect("opened")["feed"])
+        numbers.append(worker.expect(FeedOpened).feed)
         end()
-        assert worker.expect("closed")["feed"] == numbers[-1]
-        assert (worker.expect("pause"), feed.number, target.still_open) == (pause_s, 0, [])
+        assert worker.expect(FeedClosed).feed == numbers[-1]
+        assert (worker.expect(float), feed.number, target.still_open) == (pause_s, 0, [])
         if len(numbers) < 3:
             worker.resume()
     assert numbers == sorted(set(numbers))
@@ -178,8 +184,8 @@ def test_unreadable_table_is_retried_slowly(source, worker):
     source.ask(SYSTEM.table("users").insert({"id": "eve", "password": False}))
     target = Watched("127.0.0.1", source.port, "eve")
     worker.follow(target, new_table(source))
-    assert "`read` permission" in worker.expect("closed")["why"]
-    assert (worker.expect("pause"), target.still_open) == (PERSISTENT_ERROR_DELAY_S, [])
+    assert "`read` permission" in worker.expect(FeedClosed).reason
+    assert (worker.expect(float), target.still_open) == (DELAYS.persistent_error_s, [])
 
 
 @in_thread
@@ -195,7 +201,7 @@ def test_feed_stopped_while_connecting_is_not_opened(source, worker):
     assert connecting.wait(WAIT_S)
     feed.stop()
     stopped.set()
-    worker.expect("closed")
+    worker.expect(FeedClosed)
     assert worker.has_ended()
     assert (len(target.connections), target.still_open) == (1, [])
 
@@ -205,7 +211,7 @@ def test_open_feed_frees_its_slot(source, worker):
     table, target = new_table(source), ConnectionParams("127.0.0.1", source.port)
     for _ in range(MAX_CONCURRENT_OPENS + 1):
         worker.follow(target, table)
-        worker.expect("opened")
+        worker.expect(FeedOpened)
     worker.stop()
     assert worker.has_ended()
 
@@ -233,12 +239,12 @@ class Hanging:
 def test_concurrent_opens_are_limited(worker):
     source, before = Hanging(), set(threading.enumerate())
     for _ in range(MAX_CONCURRENT_OPENS + 2):
-        worker.follow(source, {"id": "t"})
+        worker.follow(source, TableSchema("t", "test", "t"))
     assert source.is_reached_by(MAX_CONCURRENT_OPENS)
     for _ in range(2):
         source.refusals.release()
-        assert worker.expect("closed")["why"] == "It does not answer."
-        assert worker.expect("pause") == REOPEN_DELAY_S
+        assert worker.expect(FeedClosed).reason == "It does not answer."
+        assert worker.expect(float) == REOPEN_DELAY_S
         assert source.is_reached_by(1)
     assert source.peak == MAX_CONCURRENT_OPENS
     timers = [thread for thread in set(threading.enumerate()) - before if isinstance(thread, threading.Timer)]
@@ -252,7 +258,7 @@ def test_hanging_open_frees_its_slot_after_timeout(worker, monkeypatch):
     monkeypatch.setattr(feeds, "OPEN_SLOT_TIMEOUT_S", 0.0)
     source = Hanging()
     for _ in range(MAX_CONCURRENT_OPENS + 1):
-        worker.follow(source, {"id": "t"})
+        worker.follow(source, TableSchema("t", "test", "t"))
     assert source.is_reached_by(MAX_CONCURRENT_OPENS + 1)
     worker.stop()
     source.refusals.release(MAX_CONCURRENT_OPENS + 1)

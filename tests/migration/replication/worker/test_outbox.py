@@ -6,19 +6,21 @@ from types import SimpleNamespace
 
 import pytest
 
-from rewinddb.migration.replication.worker import outbox as packing
+from rewinddb.migration.replication.worker import outbox as module
+from rewinddb.migration.replication.worker.messages import Changes, Read, ReadItems, RowBlock
 from rewinddb.migration.replication.worker.outbox import (
-    CHANGES,
     RATE_WINDOW_S,
     READ_AHEAD_S,
     DocumentTooLarge,
     EventOutbox,
     stored_row,
-    unpack_block,
     unpack_changes,
 )
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.packed_rows import unpack_rows
+from tests.migration.replication.worker.kit import key_range
 
+READ = Read("t", 1, False, key_range())
 MIB = 1 << 20
 
 
@@ -28,9 +30,9 @@ class Pipe:
         self.events = []
         self.now_s = 0.0
 
-    def send_event(self, event, size, **fields):
-        self.sizes.append(size)
-        self.events.append((event, fields))
+    def send(self, event):
+        self.sizes.append(event.size)
+        self.events.append(event)
 
 
 @pytest.fixture
@@ -39,13 +41,13 @@ def pipe():
 
 
 def test_read_ahead_is_bounded_by_server_throughput(pipe):
-    outbox = EventOutbox(pipe, lambda: pipe.now_s)
+    outbox = EventOutbox(pipe.send, lambda: pipe.now_s)
     number = longest_s = 0
     for _ in range(100):  # the server takes 2 MiB in a second
-        while outbox.has_capacity("told"):
-            outbox.send("told", [(b"%d" % number, bytes(MIB // 4))])
+        while outbox.has_capacity(for_changes=False):
+            outbox.send_items(READ, [(b"%d" % number, bytes(MIB // 4))])
             number += 1
-        assert outbox.has_capacity(CHANGES)
+        assert outbox.has_capacity(for_changes=True)
         longest_s = max(longest_s, sum(pipe.sizes) / (2 * MIB))
         pipe.now_s += 1 / 8
         outbox.acknowledge(pipe.sizes.pop(0))
@@ -53,29 +55,29 @@ def test_read_ahead_is_bounded_by_server_throughput(pipe):
 
 
 def test_fast_server_gets_more_read_ahead(pipe):
-    outbox = EventOutbox(pipe, lambda: pipe.now_s)
+    outbox = EventOutbox(pipe.send, lambda: pipe.now_s)
     for _ in range(200):
-        while outbox.has_capacity("told"):
-            outbox.send("told", [(b"key", bytes(MIB // 4))])
+        while outbox.has_capacity(for_changes=False):
+            outbox.send_items(READ, [(b"key", bytes(MIB // 4))])
         pipe.now_s += 0.01
         outbox.acknowledge(pipe.sizes.pop(0))
     assert sum(pipe.sizes) > 15 * MIB
     outbox.acknowledge(sum(pipe.sizes))
-    assert outbox.has_capacity(CHANGES)
+    assert outbox.has_capacity(for_changes=True)
 
 
 def room_for_rows(outbox):
     size = 0
-    while outbox.has_capacity("told"):
-        outbox.send("told", [(b"", bytes(10))])
+    while outbox.has_capacity(for_changes=False):
+        outbox.send_items(READ, [(b"", bytes(10))])
         size += 10
     return size - 10
 
 
 @pytest.fixture
 def small_limits(monkeypatch):
-    monkeypatch.setattr(packing, "MIN_READ_AHEAD_BYTES", 100)
-    monkeypatch.setattr(packing, "MAX_UNACKED_BYTES", 1000)
+    monkeypatch.setattr(module, "MIN_READ_AHEAD_BYTES", 100)
+    monkeypatch.setattr(module, "MAX_UNACKED_BYTES", 1000)
 
 
 @pytest.mark.parametrize(
@@ -92,9 +94,9 @@ def small_limits(monkeypatch):
 )
 def test_read_ahead_follows_latest_throughput(pipe, small_limits, taken, room):
     pipe.now_s = 50.0
-    outbox = EventOutbox(pipe, lambda: pipe.now_s)
+    outbox = EventOutbox(pipe.send, lambda: pipe.now_s)
     for seconds, size in taken:
-        outbox.send(CHANGES, [(b"", None, bytes(size))])
+        outbox.send_changes("t", 1, [(b"", None, bytes(size))])
         pipe.now_s += seconds
         outbox.acknowledge(size)
     assert room_for_rows(outbox) == room
@@ -119,7 +121,7 @@ def waits(monkeypatch):
             begun.put(timeout)
             return super().wait(timeout)
 
-    monkeypatch.setattr(packing, "threading", SimpleNamespace(Condition=Room))
+    monkeypatch.setattr(module, "threading", SimpleNamespace(Condition=Room))
     return begun
 
 
@@ -132,38 +134,38 @@ def waiting(waits, call, *arguments):
 
 
 def test_sender_blocks_when_full_and_changes_go_first(pipe, small_limits, waits):
-    outbox, change = EventOutbox(pipe, lambda: 0.0), [(b"k", None, b"new")]
-    outbox.send(CHANGES, [(b"", None, bytes(1002))])
-    sending = waiting(waits, outbox.send, CHANGES, change)
+    outbox, change = EventOutbox(pipe.send, lambda: 0.0), [(b"k", None, b"new")]
+    outbox.send_changes("t", 1, [(b"", None, bytes(1002))])
+    sending = waiting(waits, outbox.send_changes, "t", 1, change)
     outbox.acknowledge(1)
     waits.get(timeout=10)
     assert pipe.sizes == [1002]
     with waits.lock:
         outbox.acknowledge(1001)
-        assert not outbox.has_capacity("told")
+        assert not outbox.has_capacity(for_changes=False)
     sending.join(10)
-    assert pipe.sizes == [1002, 4] and outbox.has_capacity("told")
-    outbox.send("told", [(b"", bytes(100))])
-    sending = waiting(waits, outbox.send_rows, {b"k": b"row"})
-    outbox.send(CHANGES, change)
+    assert pipe.sizes == [1002, 4] and outbox.has_capacity(for_changes=False)
+    outbox.send_items(READ, [(b"", bytes(100))])
+    sending = waiting(waits, outbox.send_rows, READ, {b"k": b"row"})
+    outbox.send_changes("t", 1, change)
     outbox.acknowledge(8)
     sending.join(10)
-    assert [event for event, _ in pipe.events] == [CHANGES, CHANGES, "told", CHANGES, "rows"]
+    assert list(map(type, pipe.events)) == [Changes, Changes, ReadItems, Changes, RowBlock]
 
 
 def test_drain_waits_for_acknowledgements_with_timeout(pipe, waits, monkeypatch):
-    outbox = EventOutbox(pipe, lambda: 0.0)
-    monkeypatch.setattr(packing, "DRAIN_TIMEOUT_S", 60.0)
-    outbox.send("told", [(b"k", b"1")])
-    settling = waiting(waits, outbox.settle)
+    outbox = EventOutbox(pipe.send, lambda: 0.0)
+    monkeypatch.setattr(module, "DRAIN_TIMEOUT_S", 60.0)
+    outbox.send_items(READ, [(b"k", b"1")])
+    settling = waiting(waits, outbox.drain)
     outbox.acknowledge(1)
     waits.get(timeout=10)
     outbox.acknowledge(1)
     settling.join(10)
     assert not settling.is_alive()
-    monkeypatch.setattr(packing, "DRAIN_TIMEOUT_S", 0.0)
-    outbox.send("told", [(b"k", b"1")])
-    outbox.settle()
+    monkeypatch.setattr(module, "DRAIN_TIMEOUT_S", 0.0)
+    outbox.send_items(READ, [(b"k", b"1")])
+    outbox.drain()
 
 
 @pytest.mark.parametrize(
@@ -171,26 +173,25 @@ def test_drain_waits_for_acknowledgements_with_timeout(pipe, waits, monkeypatch)
     [([], []), ([2] * 7, [3, 3, 1]), ([5, 5, 5], [2, 1]), ([6, 5, 5], [1, 2]), ([20, 2, 20, 20], [1, 1, 1, 1])],
 )
 def test_changes_are_chunked_in_order(pipe, monkeypatch, sizes, parts):
-    monkeypatch.setattr(packing, "CHUNK_ROWS", 3)
-    monkeypatch.setattr(packing, "CHUNK_BYTES", 10)
+    monkeypatch.setattr(module, "CHUNK_ROWS", 3)
+    monkeypatch.setattr(module, "CHUNK_BYTES", 10)
     changes = [(b"%d" % at, None, bytes(size - 1)) for at, size in enumerate(sizes)]
-    EventOutbox(pipe).send(CHANGES, changes, table="t")
-    told = [unpack_changes(fields.pop("data")) for _, fields in pipe.events]
-    assert ([len(part) for part in told], [change for part in told for change in part]) == (parts, changes)
-    assert pipe.sizes == [sum(len(key) + len(new) for key, _, new in part) for part in told]
-    assert pipe.events == [(CHANGES, {"table": "t"})] * len(parts)
+    EventOutbox(pipe.send).send_changes("t", 1, changes)
+    sent = [unpack_changes(event.data) for event in pipe.events]
+    assert ([len(part) for part in sent], [change for part in sent for change in part]) == (parts, changes)
+    assert pipe.sizes == [sum(len(key) + len(new) for key, _, new in part) for part in sent]
 
 
 def test_rows_are_sent_in_sorted_blocks(pipe, monkeypatch):
-    monkeypatch.setattr(packing, "BLOCK_BYTES", 6)
-    EventOutbox(pipe).send_rows({b"c": b"33", b"a": b"11", b"b": b"22"})
-    told = [unpack_block(fields["data"])[1:] for _, fields in pipe.events]
-    assert (told, pipe.sizes) == ([([b"a", b"b"], [b"11", b"22"]), ([b"c"], [b"33"])], [6, 3])
+    monkeypatch.setattr(module, "BLOCK_BYTES", 6)
+    EventOutbox(pipe.send).send_rows(READ, {b"c": b"33", b"a": b"11", b"b": b"22"})
+    sent = [unpack_rows(event.data) for event in pipe.events]
+    assert (sent, pipe.sizes) == ([([b"a", b"b"], [b"11", b"22"]), ([b"c"], [b"33"])], [6, 3])
 
 
 def test_row_is_canonicalized_and_size_limited(monkeypatch):
     text = b'{"n": 1.0, "key": "a"}'
-    monkeypatch.setattr(packing, "MAX_DOCUMENT_BYTES", len(text))
+    monkeypatch.setattr(module, "MAX_DOCUMENT_BYTES", len(text))
     assert stored_row(text, "key") == (primary_key_bytes("a"), b'{"key":"a","n":1}')
     with pytest.raises(DocumentTooLarge, match=r'"a".* 23 .* 22'):
         stored_row(text + b" ", "key")

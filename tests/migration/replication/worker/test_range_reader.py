@@ -8,39 +8,49 @@ import pytest
 from rethinkdb import r
 from rethinkdb.errors import ReqlOpFailedError
 
-from rewinddb.migration.replication.worker import outbox, range_reader
-from rewinddb.migration.replication.worker.feeds import PERSISTENT_ERROR_DELAY_S, REOPEN_DELAY_S
-from rewinddb.migration.replication.worker.outbox import EventOutbox
+from rewinddb.migration.replication.worker import range_reader
+from rewinddb.migration.replication.worker.messages import (
+    RangeEnd,
+    Read,
+    ReadComplete,
+    ReadFailed,
+    TableSchema,
+    ThrottleChanged,
+)
+from rewinddb.migration.replication.worker.outbox import DocumentTooLarge
 from rewinddb.migration.replication.worker.pacing import THROTTLED_BATCH_ROWS
 from rewinddb.migration.replication.worker.range_reader import RETHINKDB_CPU_SHARDS, RangeReader
 from rewinddb.migration.replication.worker.throttle import MIN_SAMPLES
 from rewinddb.model.errors import RewindError
 from rewinddb.model.keys import key_from_bytes
 from tests.backup.small_peer import SmallPeer
+from tests.migration.replication.worker.kit import WAIT_S, Events, fetch, key_range, range_end
 
 FEED = 7
-WAIT_S = 20
+COMPLETE = ReadComplete("t", FEED, False)
 
 
-class Harness:
-    """A range reader on a table with these keys, and its server. Sleeping takes no time."""
+class Harness(Events):
+    """A range reader on a table with these keys. Sleeping takes no time, and events with rows are dropped."""
 
     def __init__(self, monkeypatch, keys=range(30), is_used=None, max_bytes_per_s=0):
-        self.peer, self.events, self.restarts, self.kept = SmallPeer(), queue.SimpleQueue(), queue.SimpleQueue(), []
+        super().__init__()
+        self.peer, self.restarts = SmallPeer(), queue.SimpleQueue()
         self.peer.sent = SimpleNamespace(total=0)
         self.peer.make_table("t", [{"key": key} for key in keys], primary_key="key")
-        self.listens, self.failure, self.now_s = threading.Event(), None, 0.0
-        self.listens.set()
-        monkeypatch.setattr(range_reader, "enable_keepalive", self.kept.append)
+        self.may_continue, self.failure, self.now_s = threading.Event(), None, 0.0
+        self.may_continue.set()
+        monkeypatch.setattr(range_reader, "enable_keepalive", lambda connection: None)
         monkeypatch.setattr(range_reader, "read_rows", self._initial_values)
-        monkeypatch.setattr(range_reader, "time", SimpleNamespace(monotonic=lambda: self.now_s, sleep=self._sleep))
-        monkeypatch.setattr(range_reader, "monotonic_seconds", range_reader.time.monotonic)
+        monkeypatch.setattr(range_reader, "monotonic_seconds", lambda: self.now_s)
+        monkeypatch.setattr(range_reader, "time", SimpleNamespace(sleep=self._sleep))
         if is_used is not None:
-            monkeypatch.setattr(range_reader.ForeignLoad, "is_present", lambda others: is_used[0])
-        table = {"primary_key": "key"}
-        feed = SimpleNamespace(number=FEED, table=table, query=lambda: r.table("t"), restart=self.restarts.put)
-        self.outbox = EventOutbox(self)
-        self.reader = RangeReader(self.peer, {"t": feed}, self.outbox, max_bytes_per_s, full_speed=is_used is None)
+            monkeypatch.setattr(range_reader.ForeignLoad, "is_present", lambda load: is_used[0])
+        table = TableSchema("t", "test", "t", "key")
+        feeds = {"t": SimpleNamespace(number=FEED, table=table, query=lambda: r.table("t"), restart=self.restarts.put)}
+        self.reader = RangeReader(
+            self.peer, feeds, self.outbox, max_bytes_per_s=max_bytes_per_s, full_speed=not is_used
+        )
 
     def _initial_values(self, connection, feed, options):
         if self.failure is not None:
@@ -52,80 +62,76 @@ class Harness:
     def _sleep(self, seconds):
         self.now_s += seconds
 
-    def send_event(self, event, size, data=None, **fields):
-        self.outbox.acknowledge(size)
-        if data is None:
-            self.events.put({"event": event, **fields})
-            self.listens.wait(WAIT_S)
+    def send(self, event):
+        if hasattr(event, "data"):
+            self.outbox.acknowledge(event.size)
+        else:
+            super().send(event)
+            self.may_continue.wait(WAIT_S)
 
-    def ask(self, name, **fields):
-        self.reader.ask({"ask": name, "table": "t", "feed": FEED, "is_comparison": False, **fields})
+    def submit(self, request, table="t", feed=FEED, is_comparison=False):
+        self.reader.submit(Read(table, feed, is_comparison, request))
 
-    def next_event(self):
-        return self.events.get(timeout=WAIT_S)
-
-    def answer(self, name, **fields):
-        self.ask(name, **fields)
-        return self.next_event()
+    def read(self, request):
+        self.submit(request)
+        return self.next()
 
     def end_after(self, after):
         """Returns where the next five rows end, and whether the source was queried for that."""
         self.peer.asked.clear()
-        last = self.answer("measure", after=after, rows=5)["last"]
-        return key_from_bytes(bytes.fromhex(last)), bool(self.peer.asked)
+        return key_from_bytes(self.read(range_end(after)).last), bool(self.peer.asked)
 
 
 def test_range_ends_have_priority_and_stale_reads_are_dropped(monkeypatch):
     harness = Harness(monkeypatch)
-    harness.listens.clear()
-    assert harness.answer("rows", keys=[1]) == {"event": "answered", "table": "t", "feed": FEED, "is_comparison": False}
-    harness.ask("range", after=None, upto=3, is_comparison=True)
-    harness.ask("rows", keys=[1], feed=FEED - 1)
-    harness.ask("rows", keys=[1], table="dropped")
-    harness.ask("rows", keys=[2])
-    harness.ask("measure", after=None, rows=5, is_comparison=True)
-    harness.ask("measure", after=None, rows=5)
-    harness.listens.set()
-    next_event = [harness.next_event() for _ in range(4)]
-    assert [(told["event"], told["is_comparison"], told["feed"]) for told in next_event] == [
-        (event, is_comparison, FEED) for event in ("measured", "answered") for is_comparison in (True, False)
+    harness.may_continue.clear()
+    assert harness.read(fetch(1)) == COMPLETE
+
+    harness.submit(key_range(upto=3), is_comparison=True)
+    harness.submit(fetch(1), feed=FEED - 1)
+    harness.submit(fetch(1), table="dropped")
+    harness.submit(fetch(2))
+    harness.submit(range_end(None), is_comparison=True)
+    harness.submit(range_end(None))
+    harness.may_continue.set()
+
+    events = [harness.next() for _ in range(4)]
+    assert [(type(event), event.is_comparison, event.feed) for event in events] == [
+        (kind, is_comparison, FEED) for kind in (RangeEnd, ReadComplete) for is_comparison in (True, False)
     ]
-    assert harness.kept == harness.peer.connections and len(harness.kept) == 1
+    assert len(harness.peer.connections) == 1
 
 
-@pytest.mark.parametrize(("gap", "ends"), [(0, (24, False)), (100, (119, True))])
-def test_range_ends_are_estimated_until_a_range_is_short(monkeypatch, gap, ends):
+@pytest.mark.parametrize(("gap", "end"), [(0, (24, False)), (100, (119, True))])
+def test_range_ends_are_estimated_until_a_range_is_short(monkeypatch, gap, end):
     harness = Harness(monkeypatch, [*range(15), *range(15 + gap, 30 + gap)])
     assert [harness.end_after(after) for after in (None, 4, 9, 14)] == [(4, True), (9, True), (14, True), (19, False)]
-    for name, fields in (
-        ("rows", {"keys": [1]}),
-        ("range", {"after": 200, "upto": None}),
-    ):  # these do not affect the estimate
-        assert harness.answer(name, **fields)["event"] == "answered"
-    harness.answer("range", after=14, upto=19)
-    assert harness.end_after(19) == ends
+
+    for request in (fetch(1), key_range(200), key_range(14, 19)):  # only the last one affects the estimate
+        assert harness.read(request) == COMPLETE
+
+    assert harness.end_after(19) == end
 
 
 @pytest.mark.parametrize(
-    ("failure", "why", "pause_s"),
+    ("failure", "reason", "is_persistent"),
     [
-        (ReqlOpFailedError("The primary replica is away."), "The primary replica is away.", REOPEN_DELAY_S),
-        (RewindError("It dropped changes.", "No hint."), "It dropped changes.", REOPEN_DELAY_S),
-        (
-            outbox.DocumentTooLarge("It is large.", "Make it smaller."),
-            "It is large. Make it smaller.",
-            PERSISTENT_ERROR_DELAY_S,
-        ),
+        (ReqlOpFailedError("No primary replica."), "No primary replica.", False),
+        (RewindError("Dropped changes.", "A hint."), "Dropped changes.", False),
+        (DocumentTooLarge("Too large.", "A hint."), "Too large. A hint.", True),
+        (IndexError("unexpected"), "IndexError: unexpected", False),
     ],
 )
-def test_failure_restarts_feed_and_disables_estimation(monkeypatch, failure, why, pause_s):
+def test_failure_restarts_feed_and_disables_estimation(monkeypatch, failure, reason, is_persistent):
     harness = Harness(monkeypatch)
     for after in (None, 4, 9):
         harness.end_after(after)
     harness.failure = failure
-    told = harness.answer("rows", keys=[1])
-    assert {**told, "why": " ".join(told["why"].split())} == {"event": "unread", "table": "t", "feed": FEED, "why": why}
-    assert (harness.restarts.get(timeout=WAIT_S), harness.peer.open_connections) == (pause_s, 0)
+
+    event = harness.read(fetch(1))
+
+    assert (type(event), event.feed, event.reason.split()) == (ReadFailed, FEED, reason.split())
+    assert (harness.restarts.get(timeout=WAIT_S), harness.peer.open_connections) == (is_persistent, 0)
     assert harness.end_after(14) == (19, True)
 
 
@@ -134,62 +140,61 @@ def test_unreachable_source_is_reported_and_retried(monkeypatch):
 
     def refuse_once():
         del harness.peer.connect
-        raise RewindError("It does not answer.")
+        raise RewindError("Refused.")
 
     harness.peer.connect = refuse_once
-    assert harness.answer("rows", keys=[1])["why"] == "It does not answer."
-    assert harness.answer("rows", keys=[1])["event"] == "answered"
+
+    assert [harness.read(fetch(1)) for _ in range(2)] == [ReadFailed("t", FEED, "Refused."), COMPLETE]
 
 
 @pytest.mark.parametrize(
-    ("question", "key"),
-    [
-        ({"ask": "rows", "keys": [3, 4]}, 3),
-        ({"ask": "range", "after": 2, "upto": 5}, 5),
-        ({"ask": "range", "after": 28, "upto": None}, 28),
-        ({"ask": "range", "after": None, "upto": None}, 0),
-    ],
+    ("read", "key"), [(fetch(3, 4), 3), (key_range(2, 5), 5), (key_range(28), 28), (key_range(), 0)]
 )
-def test_probe_targets_the_shard_being_read(monkeypatch, question, key):
+def test_probe_targets_the_shard_being_read(monkeypatch, read, key):
     harness = Harness(monkeypatch, is_used=[True])
-    assert harness.answer(question["ask"], **question) == {"event": "pace", "is_held_back": True}
-    assert harness.next_event()["event"] == "answered"
+
+    assert [harness.read(read), harness.next()] == [ThrottleChanged(True), COMPLETE]
+
     probes = harness.peer.asked_of("get")
     assert len(probes) > MIN_SAMPLES and str(probes[-1]) == str(r.table("t").get(key))
-    assert harness.kept == harness.peer.connections and len(harness.kept) == 2
+    assert len(harness.peer.connections) == 2
 
 
 def test_throttle_changes_are_reported_and_probe_reconnects(monkeypatch):
     is_used = [True]
     harness = Harness(monkeypatch, is_used=is_used)
-    assert [harness.answer("rows", keys=[1])["event"], harness.next_event()["event"]] == ["pace", "answered"]
+    assert [harness.read(fetch(1)), harness.next()] == [ThrottleChanged(True), COMPLETE]
+
     harness.peer.connections[-1].close()
-    assert harness.answer("rows", keys=[1])["event"] == "answered"
-    assert harness.peer.open_connections == 2
+    assert (harness.read(fetch(1)), harness.peer.open_connections) == (COMPLETE, 2)
+
     is_used[0], harness.now_s = False, harness.now_s + 60
-    assert harness.answer("rows", keys=[1]) == {"event": "pace", "is_held_back": False}
-    assert harness.next_event()["event"] == "answered"
+    assert [harness.read(fetch(1)), harness.next()] == [ThrottleChanged(False), COMPLETE]
 
 
 def test_rate_limit_is_kept(monkeypatch):
     harness = Harness(monkeypatch, keys=range(10), max_bytes_per_s=len('{"new_val":{"key":0}}'))
-    harness.answer("range", after=None, upto=None)
+
+    harness.read(key_range())
+
     assert harness.now_s == pytest.approx(10)
 
 
-@pytest.mark.parametrize(("parts", "answers", "asked_next"), [(8, 17, 8), (4, 33, 16), (4, 32, 8)])
-def test_batch_limit_accounts_for_cpu_shards(monkeypatch, parts, answers, asked_next):
-    harness, asked = Harness(monkeypatch, is_used=[True]), []
+@pytest.mark.parametrize(("shards", "batches", "next_limit"), [(8, 17, 8), (4, 33, 16), (4, 32, 8)])
+def test_batch_limit_accounts_for_cpu_shards(monkeypatch, shards, batches, next_limit):
+    """The number of shards is inferred from the largest batch of a range that is long enough."""
+    harness, limits = Harness(monkeypatch, is_used=[True]), []
 
     def read_rows(connection, feed, options):
-        asked.append(options["max_batch_rows"])
-        if len(asked) == 1:
-            batch = [b'{"state":"initializing"}'] * parts * asked[0]
-            yield from [batch] * (answers - 1)
+        limits.append(options["max_batch_rows"])
+        if len(limits) == 1:
+            batch = [b'{"state":"initializing"}'] * shards * limits[0]
+            yield from [batch] * (batches - 1)
             yield [*batch[1:], b'{"state":"ready"}']
         yield [b'{"state":"ready"}']
 
     monkeypatch.setattr(range_reader, "read_rows", read_rows)
-    assert harness.answer("range", after=None, upto=None)["event"] == "pace"
-    assert harness.next_event()["event"] == harness.answer("range", after=None, upto=None)["event"] == "answered"
-    assert asked == [THROTTLED_BATCH_ROWS // RETHINKDB_CPU_SHARDS, asked_next]
+
+    assert harness.read(key_range()) == ThrottleChanged(True)
+    assert harness.next() == harness.read(key_range()) == COMPLETE
+    assert limits == [THROTTLED_BATCH_ROWS // RETHINKDB_CPU_SHARDS, next_limit]

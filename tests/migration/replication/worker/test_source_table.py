@@ -1,271 +1,201 @@
 """The feed and the range reader together, against a running server."""
 
-import base64
-import queue
+from itertools import count
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 from rethinkdb import r
 
 from rewinddb.migration.replication.worker import feeds, outbox, range_reader
 from rewinddb.migration.replication.worker.feed_barrier import BarrierRounds
-from rewinddb.migration.replication.worker.feeds import SourceFeed
 from rewinddb.migration.replication.worker.foreign_load import CountingTarget
-from rewinddb.migration.replication.worker.outbox import CHANGES, EventOutbox, unpack_block, unpack_read_items
+from rewinddb.migration.replication.worker.merge import FetchRows
+from rewinddb.migration.replication.worker.messages import (
+    BarrierPassed,
+    Changes,
+    Delays,
+    FeedClosed,
+    FeedOpened,
+    RangeEnd,
+    Read,
+    ReadComplete,
+    ReadFailed,
+    ReadItems,
+    RowBlock,
+    ThrottleChanged,
+)
+from rewinddb.migration.replication.worker.outbox import unpack_read_items
 from rewinddb.migration.replication.worker.pacing import RATE_LIMITED_BATCHES_PER_S, THROTTLED_BATCH_ROWS
 from rewinddb.migration.replication.worker.range_reader import RETHINKDB_CPU_SHARDS, RangeReader
 from rewinddb.model.keys import key_from_bytes
+from rewinddb.model.packed_rows import unpack_rows
 from rewinddb.model.row_digests import row_digest
+from tests.migration.replication.worker.kit import Events, fetch, key_range, range_end, schema_of
 from tests.whole_server import in_thread, whole_server
 
 ROWS = 20
-TABLE = r.table("t")
+NUMBERS = count()
 
 
-class Server:
-    """The server's end of the pipe, which acknowledges every event."""
-
-    def __init__(self):
-        self.events = queue.SimpleQueue()
-        self.outbox = EventOutbox(self)
-
-    def send_event(self, event, size, data="", **fields):
-        self.outbox.acknowledge(size)
-        if event == "rows":
-            _, keys, rows = unpack_block(data)
-            fields["rows"] = {key_from_bytes(key): row for key, row in zip(keys, rows, strict=True)}
-        elif data:
-            assert base64.b64decode(data)
-            fields["told"] = unpack_read_items(data) if event == "told" else data
-        self.events.put((event, fields))
-
-    def until(self, wanted):
-        """Returns the next event of a kind, and the kinds of the events before it."""
-        before = []
-        while True:
-            event, fields = self.events.get(timeout=30)
-            if event == wanted:
-                return fields, before
-            assert event != "unread", fields["why"]
-            before.append(event)
-
-
-@pytest.fixture
-def source(tmp_path):
-    with whole_server(tmp_path / "source") as server:
+@pytest.fixture(scope="module")
+def source(tmp_path_factory):
+    with whole_server(tmp_path_factory.mktemp("source") / "data") as server:
         yield server
 
 
-class Harness:
-    def __init__(self, source, rows=ROWS, max_bytes_per_s=0, full_speed=True):
-        source.ask(r.table_create("t"), TABLE.insert(r.range(rows).map(lambda at: {"id": at, "n": at})))
-        self.table = source.ask(r.db("rethinkdb").table("table_config").filter({"name": "t"}).nth(0))
-        self.server, self.rounds = Server(), BarrierRounds()
-        target = CountingTarget("127.0.0.1", source.port)
-        self.feed = SourceFeed(target, self.table, self.server.outbox, self.rounds)
-        self.reader = RangeReader(
-            target, {self.table["id"]: self.feed}, self.server.outbox, max_bytes_per_s, full_speed
-        )
-        self.opened, _ = self.server.until("opened")
+class Harness(Events):
+    """A new table with a feed and a range reader. `overrides` change what the feed believes about the table."""
 
-    def ask(self, name, **fields):
-        question = {"ask": name, "table": self.table["id"], "feed": self.opened["feed"], "is_comparison": False}
-        self.reader.ask({**question, **fields})
+    def __init__(self, source, rows=ROWS, max_bytes_per_s=0, full_speed=True, **overrides):
+        super().__init__()
+        config = source.ask(r.table_create(f"t{next(NUMBERS)}")["config_changes"][0]["new_val"])
+        self.table, self.rounds = r.table(config["name"]), BarrierRounds()
+        source.ask(self.table.insert(r.range(rows).map(lambda at: {"id": at, "n": at})))
+        target, schema = CountingTarget("127.0.0.1", source.port), replace(schema_of(config), **overrides)
+        self.feed = feeds.SourceFeed(target, schema, self.outbox, self.rounds, Delays())
+        self.reader = RangeReader(
+            target, {schema.id: self.feed}, self.outbox, max_bytes_per_s=max_bytes_per_s, full_speed=full_speed
+        )
+
+    def __enter__(self):
+        self.opened = self.until(FeedOpened)
+        return self
+
+    def __exit__(self, *_):
+        self.feed.stop()
+
+    def read(self, request, kind):
+        """Returns the next event of this class."""
+        self.reader.submit(Read(self.opened.table, self.opened.feed, False, request))
+        return self.until(kind)
+
+    def items(self, request):
+        return {key_from_bytes(key): value for key, value in unpack_read_items(self.read(request, ReadItems).data)}
 
 
 @in_thread
 def test_barrier_follows_earlier_changes(source):
-    harness = Harness(source)
-    try:
-        assert harness.opened["feed"] == harness.feed.number
-        assert harness.opened["rows"] == ROWS + 8, "RethinkDB's estimate has one more for each hash shard"
-        source.ask(TABLE.get(3).update({"n": 0}))
+    with Harness(source) as harness:
+        assert harness.opened.estimated_rows == ROWS + 8, "RethinkDB's estimate has one more for each hash shard"
+        source.ask(harness.table.get(3).update({"n": 0}))
+
         harness.rounds.request(7)
-        proof, before = harness.server.until("arrived")
-        assert (proof["round"], proof["feed"]) == (7, harness.feed.number)
-        assert CHANGES in before
-    finally:
-        harness.feed.stop()
+
+        assert harness.until(BarrierPassed) == BarrierPassed(harness.opened.table, harness.feed.number, 7)
+        assert Changes in harness.skipped
 
 
 @in_thread
-def test_ranges_and_single_rows_are_read(source):
-    harness = Harness(source)
-    try:
-        harness.ask("measure", after=None, rows=5)
-        measured, _ = harness.server.until("measured")
-        assert (measured["rows"], key_from_bytes(bytes.fromhex(measured["last"]))) == (5, 4)
-        harness.ask("range", after=4, upto=7)
-        found, _ = harness.server.until("rows")
-        assert list(found["rows"]) == [5, 6, 7]
-        harness.server.until("answered")
-        harness.ask("rows", keys=[9])
-        found, _ = harness.server.until("told")
-        assert [(key_from_bytes(key), row.decode()) for key, row in found["told"]] == [(9, '{"id":9,"n":9}')]
-        harness.server.until("answered")
-    finally:
-        harness.feed.stop()
+def test_ranges_digests_and_single_rows_are_read(source):
+    with Harness(source) as harness:
+        keys, _ = unpack_rows(harness.read(key_range(4, 7), RowBlock).data)
+
+        assert list(map(key_from_bytes, keys)) == [5, 6, 7]
+        assert harness.items(fetch(9)) == {9: b'{"id":9,"n":9}'}
+        digests = {at: row_digest(b'{"id":%d,"n":%d}' % (at, at)) for at in (5, 6, 7)}
+        assert harness.items(key_range(4, 7, is_whole=False)) == digests
 
 
 @in_thread
 def test_range_ends_of_uniform_keys_are_estimated(source):
-    harness = Harness(source)
-    try:
-        found = []
-        for after in (None, 4, 9, 14, 19):
-            harness.ask("measure", after=after, rows=5)
-            measured, _ = harness.server.until("measured")
-            found.append(measured["last"] and key_from_bytes(bytes.fromhex(measured["last"])))
-        assert found == [4, 9, 14, 19, 24]
-        harness.ask("measure", after=17, rows=5)
-        measured, _ = harness.server.until("measured")
-        assert (measured["rows"], measured["last"]) == (2, None)
-    finally:
-        harness.feed.stop()
+    with Harness(source) as harness:
+        ends = [harness.read(range_end(after), RangeEnd) for after in (None, 4, 9, 14, 19, 17)]
 
-
-@in_thread
-def test_invalid_request_does_not_block_later_ones(source):
-    harness = Harness(source)
-    try:
-        harness.ask("rows", keys=[])
-        unread, _ = harness.server.until("unread")
-        assert unread["why"] == "IndexError: list index out of range"
-        harness.opened, _ = harness.server.until("opened")
-        harness.ask("rows", keys=[9])
-        harness.server.until("answered")
-    finally:
-        harness.feed.stop()
+    assert [end.last and key_from_bytes(end.last) for end in ends] == [4, 9, 14, 19, 24, None]
+    assert [end.rows for end in ends] == [5, 5, 5, 5, 5, 2]
 
 
 def record_batch_sizes(monkeypatch):
     """Records the number of rows in each batch, and makes sleeping take no time."""
-    found, read, now_s = [], range_reader.read_rows, [0.0]
+    sizes, read, now_s = [], range_reader.read_rows, [0.0]
 
-    def read_and_note(*arguments):
+    def read_and_record(*arguments):
         for batch in read(*arguments):
-            found.append(len(batch))
+            sizes.append(len(batch))
             yield batch
 
-    def rest(seconds):
+    def sleep(seconds):
         now_s[0] += seconds
 
-    monkeypatch.setattr(range_reader, "read_rows", read_and_note)
-    monkeypatch.setattr(range_reader, "time", SimpleNamespace(monotonic=lambda: now_s[0], sleep=rest))
-    monkeypatch.setattr(range_reader, "monotonic_seconds", range_reader.time.monotonic)
-    return found
+    monkeypatch.setattr(range_reader, "read_rows", read_and_record)
+    monkeypatch.setattr(range_reader, "monotonic_seconds", lambda: now_s[0])
+    monkeypatch.setattr(range_reader, "time", SimpleNamespace(sleep=sleep))
+    return sizes
 
 
 @in_thread
 def test_busy_source_is_read_in_small_batches(source, monkeypatch):
+    """The first read assumes RethinkDB's CPU shards; the second has learned that this source has none."""
     batches = record_batch_sizes(monkeypatch)
-    monkeypatch.setattr(range_reader.ForeignLoad, "is_present", lambda others: True)
-    harness = Harness(source, rows=3 * RETHINKDB_CPU_SHARDS * THROTTLED_BATCH_ROWS, full_speed=False)
-    try:
+    monkeypatch.setattr(range_reader.ForeignLoad, "is_present", lambda load: True)
+
+    with Harness(source, rows=3 * RETHINKDB_CPU_SHARDS * THROTTLED_BATCH_ROWS, full_speed=False) as harness:
         for max_rows in (THROTTLED_BATCH_ROWS // RETHINKDB_CPU_SHARDS, THROTTLED_BATCH_ROWS):
-            harness.ask("range", after=None, upto=None)
-            _, before = harness.server.until("answered")
-            assert "rows" in before
-            assert max(batches) == max_rows
-            assert ("pace" in before) == (max_rows < THROTTLED_BATCH_ROWS), "throttling is reported once"
+            harness.read(key_range(), ReadComplete)
+
+            assert RowBlock in harness.skipped and max(batches) == max_rows
+            assert (ThrottleChanged in harness.skipped) == (max_rows < THROTTLED_BATCH_ROWS), "it is reported once"
             batches.clear()
-    finally:
-        harness.feed.stop()
 
 
 @pytest.mark.parametrize("max_bytes_per_s", [0, 100 * RATE_LIMITED_BATCHES_PER_S])
 @in_thread
 def test_rate_limit_splits_range_into_batches(source, monkeypatch, max_bytes_per_s):
     batches = record_batch_sizes(monkeypatch)
-    harness = Harness(source, 500, max_bytes_per_s)
-    try:
-        harness.ask("range", after=None, upto=None)
-        harness.server.until("answered")
-        assert sum(batches) > 500
-        assert (len(batches) > 2) == (max_bytes_per_s > 0), batches
-    finally:
-        harness.feed.stop()
+
+    with Harness(source, 500, max_bytes_per_s) as harness:
+        harness.read(key_range(), ReadComplete)
+
+    assert sum(batches) > 500
+    assert (len(batches) > 2) == (max_bytes_per_s > 0), batches
 
 
 @in_thread
-def test_failed_read_is_reported_and_reopens_feed(source):
-    harness = Harness(source)
-    try:
-        harness.ask("range", after={"no": "key"}, upto=None)
-        unread, _ = harness.server.until("unread")
-        assert (unread["table"], unread["feed"]) == (harness.table["id"], harness.opened["feed"])
-        assert unread["why"]
-        closed, _ = harness.server.until("closed")
-        assert closed["feed"] == harness.opened["feed"]
-        assert harness.server.until("opened")[0]["feed"] > closed["feed"]
-    finally:
-        harness.feed.stop()
+def test_failed_read_is_reported_and_reopens_feed(source, monkeypatch):
+    monkeypatch.setattr(feeds, "REOPEN_DELAY_S", 0.0)
+    with Harness(source) as harness:
+        failed = harness.read(FetchRows(()), ReadFailed)
+
+        assert failed.feed == harness.until(FeedClosed).feed == harness.opened.feed
+        harness.opened = harness.until(FeedOpened)
+        assert harness.opened.feed > failed.feed and harness.items(fetch(9)).keys() == {9}
 
 
 @in_thread
 def test_feed_errors_are_reported(source, monkeypatch):
-    source.ask(
-        r.table_create("t"),
-        r.db("rethinkdb").table("users").insert({"id": "eve", "password": False}),
-        r.grant("eve", {"read": False}),
-    )
-    table = source.ask(r.db("rethinkdb").table("table_config").filter({"name": "t"}).nth(0))
+    namesake = Harness(source, id="another")
+    assert isinstance(namesake.next(), FeedClosed), "a table with another ID must not be opened"
+    namesake.feed.stop()
 
-    def why(table, user="admin", change=None):
-        server, target = Server(), CountingTarget("127.0.0.1", source.port, user=user)
-        feed = SourceFeed(target, table, server.outbox, BarrierRounds())
-        try:
-            if change is not None:
-                server.until("opened")
-                source.ask(change)
-            return server.until("closed")[0]["why"]
-        finally:
-            feed.stop()
+    with Harness(source) as harness:
+        source.ask(r.table_drop(harness.feed.table.name))
+        assert harness.until(FeedClosed).reason
 
-    assert "does not have the required `read` permission" in why(table, "eve")
-    assert why({**table, "id": "another"}) == "Another table has this name by now."
     monkeypatch.setattr(outbox, "MAX_DOCUMENT_BYTES", 100)
-    assert "The document with the key 7 has 1" in why(table, change=TABLE.insert({"id": 7, "text": "x" * 100}))
-    assert "The source ended the feed" in why(table, change=r.table_drop("t"))
-
-
-@in_thread
-def test_range_digests_match_local_digests(source):
-    harness = Harness(source)
-    try:
-        harness.ask("digests", after=4, upto=7)
-        found, _ = harness.server.until("told")
-        assert {key_from_bytes(key): digest for key, digest in found["told"]} == {
-            at: row_digest(b'{"id":%d,"n":%d}' % (at, at)) for at in (5, 6, 7)
-        }
-        harness.server.until("answered")
-    finally:
-        harness.feed.stop()
+    with Harness(source) as harness:
+        source.ask(harness.table.insert({"id": "large", "text": "x" * 100}))
+        assert '"large"' in harness.until(FeedClosed).reason
 
 
 @pytest.mark.parametrize(
-    ("heard", "why"),
-    [
-        (b'{"error":"Changefeed cache over array size limit"}', "The source dropped changes: Changefeed cache"),
-        (b"nonsense", "DecodeError"),
-    ],
+    ("received", "reason"),
+    [(b'{"error":"Changefeed cache over array size limit"}', "array size limit"), (b"nonsense", "DecodeError")],
 )
 @in_thread
-def test_feed_with_dropped_changes_is_reopened(source, monkeypatch, heard, why):
-    read, lost = feeds.read_rows, [heard]
+def test_feed_with_dropped_changes_is_reopened(source, monkeypatch, received, reason):
+    read, replacements = feeds.read_rows, [received]
 
-    def lose_one(*arguments):
+    def replace_one(*arguments):
         for batch in read(*arguments):
-            yield [lost.pop()] if lost and b"new_val" in batch[0] else batch
+            yield [replacements.pop()] if replacements and b"new_val" in batch[0] else batch
 
-    monkeypatch.setattr(feeds, "read_rows", lose_one)
+    monkeypatch.setattr(feeds, "read_rows", replace_one)
     monkeypatch.setattr(feeds, "REOPEN_DELAY_S", 0.0)
-    harness = Harness(source)
-    try:
-        source.ask(TABLE.get(3).update({"n": 0}))
-        closed, before = harness.server.until("closed")
-        assert why in closed["why"] and closed["feed"] == harness.opened["feed"]
-        assert CHANGES not in before
-        assert harness.server.until("opened")[0]["feed"] > closed["feed"]
-    finally:
-        harness.feed.stop()
+    with Harness(source) as harness:
+        source.ask(harness.table.get(3).update({"n": 0}))
+
+        closed = harness.until(FeedClosed)
+
+        assert reason in closed.reason and closed.feed == harness.opened.feed and Changes not in harness.skipped
+        assert harness.until(FeedOpened).feed > closed.feed

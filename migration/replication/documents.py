@@ -1,0 +1,130 @@
+"""The system documents of replication: the source, its tables and users, their sync states and comparisons."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from msgspec import UNSET, UnsetType
+
+from rewinddb.backup.vaults.replication_gaps import COPY_STATES
+from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.effect import Effect
+from rewinddb.server.jobs.documents import Collection, Document, Number, Timestamp
+
+
+class SourceSettings(Document, frozen=True, kw_only=True):
+    """The fields of a source that the settings file can specify. A change restarts replication."""
+
+    url: str
+    password_file: str = ""
+    tls_ca_file: str = ""
+    only: list[str] = []
+    max_bytes_per_second: int = 0
+    full_speed: bool = False
+
+
+class ComparisonRequest(Document, frozen=True, kw_only=True):
+    names: list[str]
+    asked_ms: Number
+
+
+class SourceDocument(SourceSettings, frozen=True, kw_only=True):
+    """The replicated cluster. There is at most one.
+
+    Attributes:
+        databases: The IDs of the databases that it had, which identify the cluster.
+        configured: The settings at the last start, if they named this source.
+        replace: Whether local tables with the source's names become replicas. Reset once applied.
+    """
+
+    id: str
+    added: Timestamp | None = None
+    databases: list[str] = []
+    configured: SourceSettings | UnsetType = UNSET
+    compare: ComparisonRequest | None = None
+    replace: bool = False
+
+    @property
+    def settings(self) -> SourceSettings:
+        return SourceSettings(**{name: getattr(self, name) for name in SourceSettings.__struct_fields__})
+
+
+class ReplicaDocument(Document, frozen=True, kw_only=True):
+    """Links a table of the source to its local replica.
+
+    Attributes:
+        table: The local table's UUID.
+        indexes: The digests of the source's index functions, by name. "" marks a local index that is to be dropped.
+        write_hook: The same for the write hook.
+        faults: Why functions could not be replicated, by index name; "" is the write hook.
+        chosen: The name under which the table was selected, so that it stays selected after a rename.
+    """
+
+    source: str
+    table: str
+    indexes: dict[str, str] = {}
+    write_hook: str | None = None
+    faults: dict[str, str] = {}
+    chosen: str | None = None
+
+
+class ReplicatedUser(Document, frozen=True, kw_only=True):
+    source: str
+
+
+class SyncState(Document, frozen=True, kw_only=True):
+    """See `backup.vaults.replication_gaps`."""
+
+    in_step: bool
+    since_ms: Number
+    lost_ms: Number | UnsetType = UNSET
+
+
+class LeaderHeartbeat(Document, frozen=True, kw_only=True):
+    """The last time at which a leader with tables in sync was known to be running."""
+
+    seen_ms: Number
+
+
+class DifferingKey(Document, frozen=True, kw_only=True):
+    key: Any
+    difference: str
+
+
+class ComparisonOutcome(Document, frozen=True, kw_only=True):
+    """`keys` lists some of the `different` rows. `is_whole` is whether all rows were compared."""
+
+    rows: int
+    different: int
+    keys: list[DifferingKey]
+    is_whole: bool
+
+
+class ComparisonDocument(ComparisonOutcome, frozen=True, kw_only=True):
+    at_ms: Number
+
+
+SOURCES: Final = Collection("sources", SourceDocument)
+REPLICATED_TABLES: Final = Collection("followed_tables", ReplicaDocument)  # by the table's ID at the source
+REPLICATED_USERS: Final = Collection("followed_users", ReplicatedUser)  # by name
+SYNC_STATES: Final = Collection(COPY_STATES, SyncState)  # by local table ID; also holds the heartbeat, so avoid `all`
+HEARTBEATS: Final = Collection(COPY_STATES, LeaderHeartbeat)
+COMPARISONS: Final = Collection("copy_comparisons", ComparisonDocument)  # the last one, by local table ID
+
+NEVER_IN_SYNC: Final = SyncState(in_step=False, since_ms=0)
+
+
+def current_source(catalog: Catalog) -> SourceDocument | None:
+    return next(iter(SOURCES.all(catalog).values()), None)
+
+
+def replicas(catalog: Catalog) -> dict[str, Table]:
+    """Returns the local replicas by the IDs of their tables at the source."""
+    by_uuid = catalog.tables_by_uuid
+    return {key: by_uuid[link.table] for key, link in REPLICATED_TABLES.all(catalog).items() if link.table in by_uuid}
+
+
+def stop_replication_effects(catalog: Catalog) -> list[Effect]:
+    """Returns the effects that end replication. Replicated tables and users become ordinary ones."""
+    collections = (SOURCES, REPLICATED_TABLES, SYNC_STATES, COMPARISONS, REPLICATED_USERS)
+    return [collection.delete(key) for collection in collections for key in catalog.documents(collection.name)]
