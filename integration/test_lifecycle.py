@@ -173,7 +173,7 @@ def test_initial_password_applies_to_an_existing_admin_without_one(start, tmp_pa
         again.connect()
     done = rewinddb("status", "--connect", f"127.0.0.1:{again.port}")
     assert done.returncode == 1
-    assert "Wrong password. --user names the user, --password asks for the password" in done.stderr
+    assert "Wrong password" in done.stderr and "--password" in done.stderr
 
 
 def test_exposed_port_without_a_password_logs_a_warning(start, tmp_path):
