@@ -414,7 +414,7 @@ class Assembly:
     def _create_features(self, context: ServerContext) -> None:
         self.backups = create_backup_service(context, checkpoints=self.checkpoints, log_limit=self.space.log_limit)
 
-        history = self.backups.restores.past
+        history = self.backups.history
         self.time_travel = create_time_travel(context, history=history)
         self.branches = create_branch_service(
             context,

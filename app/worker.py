@@ -43,17 +43,17 @@ JOBS: Final = {
     "drill": "rewinddb.backup.vault_jobs",
     "synthesise": "rewinddb.backup.vault_jobs",
     "sync": "rewinddb.backup.vault_jobs",
-    "bring_back": "rewinddb.backup.recovery.restore_jobs",
+    "read_tables": "rewinddb.backup.recovery.restore_jobs",
     "find_versions": "rewinddb.backup.recovery.restore_jobs",
-    "compare_moments": "rewinddb.backup.recovery.restore_jobs",
-    "read_changes": "rewinddb.backup.recovery.row_histories",
-    "survey_moment": "rewinddb.backup.recovery.past_jobs",
+    "diff_targets": "rewinddb.backup.recovery.restore_jobs",
+    "read_row_histories": "rewinddb.backup.recovery.row_histories",
+    "read_catalog": "rewinddb.backup.service.time_travel.rebuild_jobs",
     "find_activity": "rewinddb.backup.recovery.activity",
     "find_writes": "rewinddb.backup.recovery.write_search",
     "follow": "rewinddb.migration.replication.worker.main",
     "write_back": "rewinddb.migration.cutover.worker.reverse_replication",
-    "open_table": "rewinddb.backup.service.time_travel.rebuild_jobs",
-    "rebuild_moment": "rewinddb.backup.service.time_travel.rebuild_jobs",
+    "rebuild_table": "rewinddb.backup.service.time_travel.rebuild_jobs",
+    "rebuild_all": "rewinddb.backup.service.time_travel.rebuild_jobs",
     "prepare_branch": "rewinddb.branches.prepare.job",
 }
 """Maps the tag of each request to the module that has a handler of that name."""
@@ -62,21 +62,21 @@ NICENESS_OF: Final = {
     "ship": LOW_LATENCY_NICENESS,
     "follow": LOW_LATENCY_NICENESS,
     "write_back": LOW_LATENCY_NICENESS,
-    "read_changes": LOW_LATENCY_NICENESS,  # bad rows stay visible until they are undone
-    "bring_back": INTERACTIVE_NICENESS,
+    "read_row_histories": LOW_LATENCY_NICENESS,  # bad rows stay visible until they are undone
+    "read_tables": INTERACTIVE_NICENESS,
     "find_versions": INTERACTIVE_NICENESS,
-    "compare_moments": INTERACTIVE_NICENESS,
-    "survey_moment": INTERACTIVE_NICENESS,
-    "open_table": INTERACTIVE_NICENESS,
-    "rebuild_moment": INTERACTIVE_NICENESS,
+    "diff_targets": INTERACTIVE_NICENESS,
+    "read_catalog": INTERACTIVE_NICENESS,
+    "rebuild_table": INTERACTIVE_NICENESS,
+    "rebuild_all": INTERACTIVE_NICENESS,
     "prepare_branch": INTERACTIVE_NICENESS,
     "find_activity": INTERACTIVE_NICENESS,
     "find_writes": INTERACTIVE_NICENESS,
 }
 
 LAZY_IMPORTS: Final = {
-    "open_table": ("rewinddb.backup.service.time_travel.indexes",),
-    "rebuild_moment": ("rewinddb.backup.service.time_travel.indexes",),
+    "rebuild_table": ("rewinddb.backup.service.time_travel.indexes",),
+    "rebuild_all": ("rewinddb.backup.service.time_travel.indexes",),
     "look": ("fsspec.core", "fsspec.implementations.chained", "cryptography.hazmat.primitives.poly1305"),
 }
 """Modules that jobs import on first use. The fork server imports them, so that each worker need not do so again.

@@ -19,7 +19,7 @@ from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.gap_report import format_gaps, resolve_target_time
 from rewinddb.backup.recovery.rebuild import TableSubset, rebuild
 from rewinddb.backup.recovery.restore_plan import RestorePlan
-from rewinddb.backup.recovery.target_scan import scan_to_target, select_tables
+from rewinddb.backup.recovery.target_scan import TableDefinition, scan_to_target, select_tables
 from rewinddb.backup.service.restore.request import check_definitions
 from rewinddb.backup.vaults.replication_gaps import GapReport
 from rewinddb.dump.archive_format import CONTENTS, MANIFEST, DumpContents, DumpManifest, encode_info, encode_member
@@ -88,7 +88,7 @@ def export(
     source = planned.source
     surveyed = scan_to_target(source)
     tables = select_tables(surveyed, options.wanted)
-    check_definitions([describe_table(surveyed.state.catalog, table) for table in tables])
+    check_definitions([TableDefinition.of(surveyed.state.catalog, table) for table in tables])
     names = {table.table_id: str(surveyed.table_name(table)) for table in tables}
     gaps = format_gaps(
         surveyed.state.replication_gaps, names, resolve_target_time(planned, surveyed.state, source.read)
@@ -105,17 +105,6 @@ def export(
         shutil.rmtree(scratch, ignore_errors=True)
     summary.seconds = time.monotonic() - began_s
     return summary, gaps
-
-
-def describe_table(catalog: Catalog, table: Table) -> dict[str, Any]:
-    """Describes a table in the form that `check_definitions` takes."""
-    return {
-        "db": catalog.databases_by_uuid[table.database].name,
-        "table": table.name,
-        "primary_key": table.primary_key,
-        "write_hook": table.write_hook,
-        "indexes": [{"name": index.name, "definition": index.definition} for index in table.indexes.values()],
-    }
 
 
 def _write(

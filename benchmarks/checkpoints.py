@@ -14,6 +14,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Iterable
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -24,8 +25,9 @@ from rethinkdb import r
 
 from rewinddb.app.server_process import COMMAND, ServerProcess
 from rewinddb.backup.recovery.checkpoints import list_checkpoints
+from rewinddb.backup.recovery.history_source import HistorySource
+from rewinddb.backup.recovery.local_log import LocalLogInfo
 from rewinddb.backup.recovery.rebuild import rebuild
-from rewinddb.backup.recovery.restore_jobs import plan_source
 
 HASTY = (sys.executable, "-m", "integration.altered_server", "hasty")
 TURN_S = 8.0
@@ -108,9 +110,9 @@ def time_rebuild(folder: Path, rows: int, changes: int) -> None:
         conn.noreply_wait()
         server.stop()
     now_ms = time.time_ns() // 1_000_000
-    kept = {"folder": str(data / "checkpoints"), "names": [name]}
-    log = {"folder": str(data / "log"), "last_index": 1 << 60, "databases": [], "now_ms": now_ms, "checkpoints": kept}
-    _, source = plan_source({"to": "latest", "names": [], "now_ms": now_ms, "log": log})
+    kept = tuple(one for one in list_checkpoints(data / "checkpoints") if one.name == name)
+    log = replace(LocalLogInfo.scan(data / "log", now_ms), checkpoints_folder=data / "checkpoints", checkpoints=kept)
+    source = HistorySource(log=log, now_ms=now_ms).plan("latest").source
     began = time.process_time()
     rebuilt = rebuild(source, folder / "then", lambda what, done, total: None)
     used = time.process_time() - began

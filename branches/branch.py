@@ -13,9 +13,10 @@ import logging
 import socket
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from rewinddb.branches.disk import BranchSize
+from rewinddb.branches.prepare.statements import StatementReport
 from rewinddb.branches.process import BranchProcess
 from rewinddb.branches.record import LOG_FILE, USED_FILE, BranchRecord
 
@@ -39,7 +40,7 @@ class Branch:
         self.folder = folder
         self.record = record
         self.size = BranchSize()
-        self.prepared: list[dict[str, Any]] = []  # results of the `prepare` statements; not stored
+        self.prepared: list[StatementReport] = []  # results of the `prepare` statements; not stored
         self.disabled_hooks: list[str] = []  # tables whose write hook runs on the server, but not here; not stored
         self.process: BranchProcess | None = None
         self._loop = loop

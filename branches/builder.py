@@ -12,7 +12,9 @@ from twisted.internet.defer import Deferred, TimeoutError, ensureDeferred
 from rewinddb.backup.recovery.checkpoints import Checkpoint
 from rewinddb.backup.service.checkpoints.manager import CheckpointManager
 from rewinddb.backup.service.restore.history_reader import HistoryReader
+from rewinddb.backup.service.time_travel.rebuild_jobs import RebuildAll
 from rewinddb.branches.initialization import initialize_branch
+from rewinddb.branches.prepare.statements import PrepareBranch, StatementReport
 from rewinddb.branches.record import DATA_DIR, BranchRequest
 from rewinddb.consensus.node import Node
 from rewinddb.model.errors import Overloaded, RewindError
@@ -69,7 +71,7 @@ class BuiltBranch(NamedTuple):
     """The log position of the rows, the results of the `prepare` statements, and the tables with a write hook."""
 
     checkpoint: Checkpoint
-    prepared: list[dict[str, Any]]
+    prepared: list[StatementReport]
     hooked_tables: list[str]
 
 
@@ -96,10 +98,12 @@ class BranchBuilder:
         data = folder / DATA_DIR
         try:
             data.mkdir(mode=0o700, parents=True)
-            checkpoint = await (
-                self._rebuild(request.at, data / "rows") if request.at else self._link(source, data / "rows")
-            )
-            prepared = await self._prepare(request, data / "rows") if request.prepare else []
+            rows = data / "rows"
+            if request.at:
+                checkpoint = await self._history.run(RebuildAll(to=request.at, folder=rows), request.at)
+            else:
+                checkpoint = await self._link(source, rows)
+            prepared = await self._prepare(request, rows) if request.prepare else []
             hooked = await self._in_thread(
                 initialize_branch, data, checkpoint.raft_term, request.credential, self._now_ms()
             )
@@ -108,17 +112,10 @@ class BranchBuilder:
             raise
         return BuiltBranch(checkpoint, prepared, hooked)
 
-    async def _prepare(self, request: BranchRequest, rows: Path) -> list[dict[str, Any]]:
-        """Runs the statements in a worker process. Raises ChildFailed."""
-        asked = {"prepare": request.prepare, "credential": request.credential, "now_ms": self._now_ms()}
-        job = {"job": "prepare_branch", "folder": str(rows), **asked}
-        done: list[dict[str, Any]] = (await self._launcher.start(job, lambda event: None).done)["prepared"]
-        return done
-
-    async def _rebuild(self, moment: str, rows: Path) -> Checkpoint:
-        """Rebuilds all rows at a recovery target. Raises WorkerFailed."""
-        result = await self._history.run_job({"job": "rebuild_moment", "to": moment, "folder": str(rows)})
-        return Checkpoint(result["log_index"], result["raft_term"], result["time_ms"])
+    async def _prepare(self, request: BranchRequest, rows: Path) -> list[StatementReport]:
+        """Runs the statements in a worker process. Raises WorkerFailed."""
+        job = PrepareBranch(folder=rows, prepare=request.prepare, credential=request.credential, now_ms=self._now_ms())
+        return await self._launcher.start(job).done
 
     async def _link(self, source: RowsSource, rows: Path) -> Checkpoint:
         for _ in range(MAX_LINK_RETRIES):

@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from rewinddb.backup.service.restore.request import target_text
-from rewinddb.backup.service.untyped_rows import RowParser, checked, refuse
 from rewinddb.backup.vaults.access import NAME
 from rewinddb.branches.prepare.statements import read_statements
 from rewinddb.branches.record import BranchRequest
@@ -16,6 +15,7 @@ from rewinddb.branches.settings import OPTIONAL_FEATURES
 from rewinddb.model import datum as d
 from rewinddb.model.datum_types import TIME
 from rewinddb.proxy.auth import make_credential
+from rewinddb.server.system_tables.row_parser import RowParser, checked, refuse
 
 BRANCHES: Final = "branches"
 EXPIRES: Final = "expires"

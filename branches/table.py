@@ -11,7 +11,6 @@ from typing import Any, Final, TypeVar
 from twisted.internet.defer import Deferred, ensureDeferred
 from twisted.python.failure import Failure
 
-from rewinddb.backup.service.untyped_rows import refuse, time_at
 from rewinddb.branches.branch import Branch
 from rewinddb.branches.initialization import has_passwords
 from rewinddb.branches.record import BranchRequest
@@ -21,7 +20,9 @@ from rewinddb.model.errors import ReqlOpFailedError, RewindError
 from rewinddb.reql.env import Env
 from rewinddb.reql.responses import DoneCallback, Interrupted
 from rewinddb.server.context import ServerContext
+from rewinddb.server.jobs.documents import time_at, to_datum
 from rewinddb.server.system_tables import Row, RowChange, SystemTable
+from rewinddb.server.system_tables.row_parser import refuse
 
 T = TypeVar("T")
 
@@ -96,7 +97,7 @@ def _wait(change: RowChange, work: Deferred[T]) -> T:
 
 def _creation_row(branch: Branch) -> Row:
     """Returns the row with the details that only the creating query gets."""
-    details = {"prepared": branch.prepared, "disabled_write_hooks": branch.disabled_hooks}
+    details = {"prepared": to_datum(branch.prepared), "disabled_write_hooks": branch.disabled_hooks}
     return _row(branch) | {name: value for name, value in details.items() if value}
 
 

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import click
 
+from rewinddb.backup.vaults.access import VaultRef
 from rewinddb.backup.vaults.replication_gaps import format_gap_lines
 from rewinddb.cli.admin_client import AdminClient, Row
 from rewinddb.cli.click_classes import SectionedCommand
@@ -17,6 +18,7 @@ from rewinddb.cli.vault_arguments import VaultArguments, now_ms, parse_target_in
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import plural
 from rewinddb.model.selection import parse_name
+from rewinddb.server.jobs.documents import to_datum
 from rewinddb.server.jobs.pipe import NullPipe
 
 MAX_ROW_CHARACTERS: Final = 200
@@ -48,15 +50,18 @@ def history(table: str, key: str, data_dir: Path | None, **flags: Any) -> None:
 
 
 def _read_history_locally(vault_args: VaultArguments, data_dir: Path | None, table: str, key: Any) -> Row:
-    from rewinddb.backup.recovery.restore_jobs import find_versions
+    from rewinddb.backup.recovery.history_source import HistorySource
+    from rewinddb.backup.recovery.local_log import LocalLogInfo
+    from rewinddb.backup.recovery.restore_jobs import FindVersions, find_versions
 
-    job: Row = {"table": table, "key": key}
+    vault = None
     if vault_args.vault is not None:
         vault_args.open()
-        job["vault"] = vault_args.access().as_plain()
-    if data_dir is not None:
-        job["log"] = {"folder": str(data_dir / "log"), "last_index": 1 << 62, "databases": [], "now_ms": now_ms()}
-    return find_versions(job, NullPipe())  # type: ignore[arg-type]
+        vault = VaultRef(vault_args.access())
+    log = None if data_dir is None else LocalLogInfo.scan(data_dir / "log", now_ms())
+    request = FindVersions(source=HistorySource(vault=vault, log=log), table=table, key=key)
+    result: Row = to_datum(find_versions(request, NullPipe()))
+    return result
 
 
 def _format_history(result: Row) -> list[str]:
@@ -102,12 +107,15 @@ def diff(names: tuple[str, ...], start: str, end: str, max_keys: int, **flags: A
                 table["more_keys"] += max(len(table["keys"]) - max_keys, 0)
                 del table["keys"][max_keys:]
         else:
-            from rewinddb.backup.recovery.restore_jobs import compare_moments
+            from rewinddb.backup.recovery.diff import DiffPage
+            from rewinddb.backup.recovery.history_source import HistorySource
+            from rewinddb.backup.recovery.restore_jobs import DiffTargets, diff_targets
 
             vault = vault_args.open()
             start, end = (parse_target_in_vault(vault, text).absolute_text for text in (start, end))
-            job = {"vault": vault_args.access().as_plain(), "from": start, "to": end, "names": list(names)}
-            result = compare_moments({**job, "most_keys": max_keys, "now_ms": now_ms()}, NullPipe())  # type: ignore[arg-type]
+            source = HistorySource(vault=VaultRef(vault_args.access()), now_ms=now_ms())
+            request = DiffTargets(source=source, first=start, second=end, names=list(names), page=DiffPage(0, max_keys))
+            result = to_datum(diff_targets(request, NullPipe()))
         output.done([*_format_diff(result), *format_gap_lines(result)], result)
 
 

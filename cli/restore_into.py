@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import NoReturn
 
 from rewinddb.backup.recovery.restore_plan import plan_from_vault
-from rewinddb.backup.service.restore.request import rename_tables
+from rewinddb.backup.service.restore.request import Affixes, rename_tables
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.replication_gaps import format_gap_lines, gaps_field
 from rewinddb.cli.admin_client import AdminClient, Row, system_table
@@ -48,8 +48,8 @@ def restore_into_remote(
     with _open_past_tables(output, vault_args, server, request) as tables:
         if not tables:
             raise ToolFailed("There were no tables at that time.")
-        sources = [{"db": table.name.database, "table": table.name.table} for table in tables]
-        names = [renamed.name for renamed in rename_tables(request, sources)]
+        affixes = Affixes(*(request.get(name, "") for name in Affixes._fields))
+        names = rename_tables([table.name for table in tables], request["as"], affixes)
         with closing(RemoteRestore(destination, list(zip(tables, names, strict=True)), keys)) as writer:
             _write(output, writer, remote.url, tables, request)
 

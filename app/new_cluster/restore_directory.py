@@ -14,13 +14,14 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from rewinddb.app.new_cluster.separation import successor_effects
 from rewinddb.backup.images.image_loading import Progress, max_worker_count
 from rewinddb.backup.recovery.partial_restore import MissingData, PartialRestorePlan, rebuild_from_partial_backups
 from rewinddb.backup.recovery.rebuild import RebuildResult, rebuild
 from rewinddb.backup.recovery.restore_plan import RestorePlan, suggesting_workarounds
+from rewinddb.backup.recovery.target_scan import TableDefinition
 from rewinddb.backup.service.restore.request import check_definitions
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import BadSetting, DiskFull
@@ -87,7 +88,8 @@ def restore_to_directory(
             with suggesting_workarounds(planned):
                 rebuilt = rebuild(planned.source, directory.rows, progress, workers=max_worker_count())
         catalog = _read_catalog(directory.rows)
-        check_definitions(_table_definitions(catalog))
+        sys.setrecursionlimit(max(sys.getrecursionlimit(), RECURSION_LIMIT))
+        check_definitions(TableDefinition.of(catalog, table) for table in catalog.tables.values())
         cluster_id = directory.identity.cluster_id
         if predecessor:
             effects = successor_effects(catalog, cluster_id, rebuilt.log_index, now_ms(), predecessor)
@@ -135,18 +137,3 @@ def _read_catalog(rows: Path) -> Catalog:
         return catalog
     finally:
         engine.close()
-
-
-def _table_definitions(catalog: Catalog) -> list[dict[str, Any]]:
-    """Describes the tables in the form that `check_definitions` takes."""
-    sys.setrecursionlimit(max(sys.getrecursionlimit(), RECURSION_LIMIT))
-    return [
-        {
-            "db": catalog.databases_by_uuid[table.database].name,
-            "table": table.name,
-            "primary_key": table.primary_key,
-            "write_hook": table.write_hook,
-            "indexes": [{"name": index.name, "definition": index.definition} for index in table.indexes.values()],
-        }
-        for table in catalog.tables.values()
-    ]

@@ -8,7 +8,7 @@ computed on request from a few minutes of log.
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -16,21 +16,20 @@ from typing import Any, Final
 
 import msgspec
 
-from rewinddb.backup.recovery.combined_log import with_local_fallback
-from rewinddb.backup.recovery.history import HistorySpan, combined_spans, is_placeholder, with_known_tables
+from rewinddb.backup.recovery.history import HistorySpan, is_placeholder, with_known_tables
+from rewinddb.backup.recovery.history_source import SimpleHistoryRequest
 from rewinddb.backup.recovery.image_rows import image_catalog
-from rewinddb.backup.recovery.large_writes import LargeWriteDetector, LargeWrites
-from rewinddb.backup.recovery.local_log import LocalLogInfo, local_history
+from rewinddb.backup.recovery.large_writes import LargeWriteDetector, LargeWriteRow, LargeWrites
 from rewinddb.backup.recovery.log_entries import rejecting_malformed_effects
-from rewinddb.backup.recovery.sources import job_vault_history
-from rewinddb.backup.vaults.recovery_target import LogWalk
-from rewinddb.model.catalog import Catalog
-from rewinddb.model.clock_steps import SkewedRange, corrected_ms, skewed_ranges
+from rewinddb.backup.recovery.query_scan import (
+    QueryScan,
+)
+from rewinddb.model.clock_steps import SkewedRange, corrected_ms
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Kind, decode_stored, packed_contents
 from rewinddb.model.formatting import format_time
-from rewinddb.model.scratch_databases import is_scratch
+from rewinddb.model.origin import OriginReader
 from rewinddb.os_calls import write_atomically
-from rewinddb.server.jobs.pipe import ServerPipe
+from rewinddb.server.jobs.pipe import SimplePipe
 from rewinddb.storage.catalog_documents import creation_effects
 
 MINUTE_MS: Final = 60_000
@@ -98,24 +97,22 @@ class ActivityCounter:
                 if step.last_index > cache.log_index
             ),
         )
-        walk = LogWalk(plan, span.read(plan), expand_rows=False)
-        dropped: list[tuple[str, str]] = []  # by the current entry, whose time is not known yet
-        walk.before = lambda log_index, effect: dropped.extend(_dropped_by(walk.catalog, effect))
+        origins, large = OriginReader(cache.large.origins), LargeWriteDetector(cache.large)
+        scan = QueryScan(plan, span.read(plan), origins, self.corrections)
         is_complete = True
-        large = LargeWriteDetector(cache.large)
         with rejecting_malformed_effects():
-            for step in walk:
-                time_ms = corrected_ms(self.corrections, step.log_index, walk.time_ms)
-                if step.time_ms:
-                    self._count(step.log_index, time_ms, step.effects)
-                while dropped:
-                    cache.drops.append(TableDrop(step.log_index, time_ms, *dropped.pop(0)))
-                large.read(step.log_index, time_ms, step.effects, walk.catalog)
+            for entry in scan:
+                if entry.effects:
+                    self._count(entry.log_index, entry.time_ms, entry.effects)
+                for table, name, was_scratch in entry.dropped:
+                    if not was_scratch:
+                        cache.drops.append(TableDrop(entry.log_index, entry.time_ms, str(name), table.uuid))
+                large.read(entry.log_index, entry.time_ms, entry.queries, scan.catalog)
                 if time.monotonic() > self.until_s:
                     is_complete = False
                     break
-        cache.log_index, cache.time_ms = walk.log_index, walk.time_ms
-        cache.catalog = [effect for effect in creation_effects(walk.catalog) if effect[0] in CACHED_KINDS]
+        cache.log_index, cache.time_ms, cache.large.origins = scan.walk.log_index, scan.walk.time_ms, origins.known
+        cache.catalog = [effect for effect in creation_effects(scan.catalog) if effect[0] in CACHED_KINDS]
         return is_complete
 
     def _count(self, log_index: int, time_ms: int, effects: Sequence[Any]) -> None:
@@ -126,21 +123,6 @@ class ActivityCounter:
             minute = self.cache.minutes.setdefault(time_ms // MINUTE_MS, [0, 0, log_index])
             minute[0] += written
             minute[1] += deleted
-
-
-def _dropped_by(catalog: Catalog, effect: Any) -> Iterator[tuple[str, str]]:
-    """Yields (name, UUID) of the tables that an effect is about to drop, except those of unfinished restores."""
-    databases = catalog.databases_by_uuid
-    if effect[0] == Kind.DROP_TABLE:
-        tables = [catalog.tables[effect[1]]]
-    elif effect[0] == Kind.DROP_DATABASE:
-        tables = list(databases[effect[1]].tables.values())
-    else:
-        return
-    for table in tables:
-        database = databases[table.database]
-        if not is_scratch(database):
-            yield f"{database.name}.{table.name}", table.uuid
 
 
 def _count_rows(effects: Sequence[Any]) -> tuple[int, int]:
@@ -156,39 +138,80 @@ def _count_rows(effects: Sequence[Any]) -> tuple[int, int]:
     return written, deleted
 
 
-def find_activity(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """Job: reports writes, deletions and drops between two times.
+class DropRow(msgspec.Struct, frozen=True):
+    log_index: int
+    time: str
+    table: str
+    uuid: str
 
-    Fields: from_ms, to_ms, step_ms, file, vault or None, log.
 
-    Returns:
+class ActivityReport(msgspec.Struct, frozen=True, kw_only=True):
+    """A row of `rethinkdb.activity`.
+
+    Attributes:
         since: the oldest restorable time.
         until, log_index: the end of the counted log.
         is_complete: whether the whole log was counted.
-        written, deleted: one number per step.
-        drops, large, gaps: dropped tables, large writes (see `LargeWrites`) and missing time ranges.
+        written, deleted: rows per step.
+        gaps: time ranges for which the log is missing.
     """
-    file = Path(job["file"])
-    cache, info = _load_cache(file), LocalLogInfo.parse(job["log"]) if job.get("log") else None
-    steps = () if info is None else info.clock_steps
-    corrections = skewed_ranges(steps)
-    vault = with_local_fallback(job_vault_history(job), info)
-    spans = combined_spans(vault, None if info is None else local_history(info))
+
+    since: str | None
+    until: str | None
+    log_index: int
+    is_complete: bool
+    written: list[int]
+    deleted: list[int]
+    drops: list[DropRow]
+    large: list[LargeWriteRow]
+    gaps: list[tuple[str, str]]
+
+
+class FindActivity(SimpleHistoryRequest[ActivityReport], tag="find_activity", frozen=True, kw_only=True):
+    """Reports writes, deletions and drops between two times, in steps of `step_ms`. `file` is the cache."""
+
+    from_ms: int
+    to_ms: int
+    step_ms: int
+    file: Path
+
+
+def find_activity(request: FindActivity, pipe: SimplePipe) -> ActivityReport:
+    history, cache = request.source.open(), _load_cache(request.file)
+    spans, corrections = history.spans(), history.corrections
     first, gaps = spans[0].plan.image.log_index, sum(not span.is_contiguous for span in spans[1:])
     if (
         cache.log_index > max(span.plan.last_index for span in spans)
         or cache.since_index > first
         or (cache.since_index == first and len(cache.gaps) > gaps)  # a gap has been filled
-        or cache.clock_steps != len(steps)
+        or cache.clock_steps != len(history.clock_steps)
     ):
-        cache = ActivityCache(counted_as=CACHE_VERSION, clock_steps=len(steps))
+        cache = ActivityCache(counted_as=CACHE_VERSION, clock_steps=len(history.clock_steps))
     is_complete = ActivityCounter(cache, corrections).count_spans(spans)
-    _save_cache(file, cache)
+    _save_cache(request.file, cache)
+    from_ms, to_ms = request.from_ms, request.to_ms
+    histogram = _Histogram(from_ms, to_ms, request.step_ms)
+    if request.step_ms < MINUTE_MS:
+        is_complete &= _count_seconds(histogram, cache, spans, corrections)
+    else:
+        for minute, (written, deleted, _) in _minutes_in(histogram, cache):
+            histogram.add(max(minute * MINUTE_MS, from_ms), written, deleted)
     since_ms = spans[0].plan.image.time_ms or cache.since_ms
-    result = _summary(cache, job["from_ms"], job["to_ms"], job["step_ms"])
-    if job["step_ms"] < MINUTE_MS:
-        is_complete &= _count_seconds(cache, spans, result, job["from_ms"], job["step_ms"], corrections)
-    return {"since": format_time(since_ms) if since_ms else None, **result, "is_complete": is_complete}
+    return ActivityReport(
+        since=format_time(since_ms) if since_ms else None,
+        until=format_time(cache.time_ms) if cache.time_ms else None,
+        log_index=cache.log_index,
+        is_complete=is_complete,
+        written=histogram.written,
+        deleted=histogram.deleted,
+        drops=[
+            DropRow(drop.log_index, format_time(drop.time_ms), drop.table, drop.uuid)
+            for drop in cache.drops
+            if from_ms <= drop.time_ms < to_ms
+        ],
+        large=cache.large.within(from_ms, to_ms),
+        gaps=[(format_time(low), format_time(high)) for low, high in cache.gaps if low < to_ms and high > from_ms],
+    )
 
 
 def _load_cache(file: Path) -> ActivityCache:
@@ -205,58 +228,40 @@ def _save_cache(file: Path, cache: ActivityCache) -> None:
     write_atomically(file, msgspec.msgpack.encode(cache), sync=False, temporary=temporary)
 
 
-def _summary(cache: ActivityCache, from_ms: int, to_ms: int, step_ms: int) -> dict[str, Any]:
-    steps = min(max(-(-(to_ms - from_ms) // step_ms), 1), MAX_STEPS)
-    written, deleted = [0] * steps, [0] * steps
-    for minute, (puts, removed, _) in _minutes_between(cache.minutes, from_ms, from_ms + steps * step_ms):
-        step = max(minute * MINUTE_MS - from_ms, 0) // step_ms
-        written[step] += puts
-        deleted[step] += removed
-    return {
-        "until": format_time(cache.time_ms) if cache.time_ms else None,
-        "log_index": cache.log_index,
-        "written": written,
-        "deleted": deleted,
-        "drops": [
-            {"log_index": drop.log_index, "time": format_time(drop.time_ms), "table": drop.table, "uuid": drop.uuid}
-            for drop in cache.drops
-            if from_ms <= drop.time_ms < to_ms
-        ],
-        "large": cache.large.within(from_ms, to_ms),
-        "gaps": [[format_time(low), format_time(high)] for low, high in cache.gaps if low < to_ms and high > from_ms],
-    }
+class _Histogram:
+    """Rows written and deleted per step. `to_ms` is the end of the last step."""
+
+    def __init__(self, from_ms: int, to_ms: int, step_ms: int) -> None:
+        steps = min(max(-(-(to_ms - from_ms) // step_ms), 1), MAX_STEPS)
+        self.from_ms, self.to_ms, self._step_ms = from_ms, from_ms + steps * step_ms, step_ms
+        self.written, self.deleted = [0] * steps, [0] * steps
+
+    def add(self, time_ms: int, written: int, deleted: int) -> None:
+        step = (time_ms - self.from_ms) // self._step_ms
+        self.written[step] += written
+        self.deleted[step] += deleted
 
 
-def _minutes_between(minutes: Mapping[int, list[int]], low_ms: int, high_ms: int) -> Iterator[tuple[int, list[int]]]:
-    for minute, counts in minutes.items():
-        if low_ms < (minute + 1) * MINUTE_MS and minute * MINUTE_MS < high_ms:
+def _minutes_in(histogram: _Histogram, cache: ActivityCache) -> Iterator[tuple[int, list[int]]]:
+    for minute, counts in cache.minutes.items():
+        if histogram.from_ms < (minute + 1) * MINUTE_MS and minute * MINUTE_MS < histogram.to_ms:
             yield minute, counts
 
 
 def _count_seconds(
-    cache: ActivityCache,
-    spans: Sequence[HistorySpan],
-    result: dict[str, Any],
-    from_ms: int,
-    step_ms: int,
-    corrections: Sequence[SkewedRange],
+    histogram: _Histogram, cache: ActivityCache, spans: Sequence[HistorySpan], corrections: Sequence[SkewedRange]
 ) -> bool:
     """Counts steps shorter than a minute from the log itself. Returns False if it ran out of time."""
-    steps = len(result["written"])
-    to_ms = from_ms + steps * step_ms
-    result["written"], result["deleted"] = [0] * steps, [0] * steps
-    first = min((index for _, (_, _, index) in _minutes_between(cache.minutes, from_ms, to_ms)), default=None)
+    first = min((index for _, (_, _, index) in _minutes_in(histogram, cache)), default=None)
     if first is None:
         return True
-    later = (index for minute, (_, _, index) in cache.minutes.items() if minute * MINUTE_MS >= to_ms)
+    later = (index for minute, (_, _, index) in cache.minutes.items() if minute * MINUTE_MS >= histogram.to_ms)
     last = min(later, default=cache.log_index + 1) - 1
     until_s = time.monotonic() + TIME_LIMIT_S
     for log_index, written_ms, payload in _entries(spans, first, last):
         time_ms = corrected_ms(corrections, log_index, written_ms)
-        if from_ms <= time_ms < to_ms and payload:
-            written, deleted = _count_rows(decode_stored(payload).effects)
-            result["written"][(time_ms - from_ms) // step_ms] += written
-            result["deleted"][(time_ms - from_ms) // step_ms] += deleted
+        if histogram.from_ms <= time_ms < histogram.to_ms and payload:
+            histogram.add(time_ms, *_count_rows(decode_stored(payload).effects))
         if time.monotonic() > until_s:
             return log_index == last
     return True

@@ -10,19 +10,30 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final
 
 from rewinddb.backup.recovery.row_chunks import RowChunk
+from rewinddb.server.jobs.messages import Command, Event
+from rewinddb.server.jobs.pipe import WorkerPipe
 
 MAX_PENDING_CHUNKS: Final = 8
 ACK_WAIT_S: Final = 60.0
 
 
-class ServerPipe(Protocol):
-    """The part of `server_pipe.ServerPipe` that this module uses."""
+class ChunkReady(Event, tag="chunk", frozen=True, kw_only=True):
+    """A chunk is in its file: `packed_bytes` compressed, followed by `plain_bytes` uncompressed."""
 
-    def send_event(self, event: str, **fields: object) -> None: ...
-    def latest_command(self, timeout_s: float) -> dict[str, int] | None: ...
+    number: int
+    table_id: int
+    row_bytes: int
+    packed_bytes: int
+    plain_bytes: int
+
+
+class ChunksTaken(Command, tag="taken", frozen=True):
+    """The server has read the first `count` chunks."""
+
+    count: int
 
 
 def chunk_file(folder: Path, number: int) -> Path:
@@ -30,31 +41,23 @@ def chunk_file(folder: Path, number: int) -> Path:
     return folder / f"{number % MAX_PENDING_CHUNKS}.rows"
 
 
-def send_chunks(line: ServerPipe, folder: Path, chunks: Iterable[RowChunk]) -> dict[int, tuple[int, int]]:
-    """Sends all chunks and returns table_id -> (rows, bytes of rows).
-
-    Each chunk is announced with {"event": "chunk", "number", "table_id", "bytes" (of rows), "packed", "plain" (sizes in
-    the file)}. The server acknowledges with {"taken": chunks so far}.
-    """
+def send_chunks(pipe: WorkerPipe[ChunkReady, ChunksTaken], folder: Path, chunks: Iterable[RowChunk]) -> None:
     folder.mkdir(parents=True, exist_ok=True)
     taken = 0
-    sums: dict[int, tuple[int, int]] = {}
     for number, chunk in enumerate(chunks):
         while number - taken >= MAX_PENDING_CHUNKS:
-            order = line.latest_command(ACK_WAIT_S)
-            taken = taken if order is None else order["taken"]
+            command = pipe.latest_command(ACK_WAIT_S)
+            taken = taken if command is None else command.count
         _write(chunk_file(folder, number), chunk)
-        line.send_event(
-            "chunk",
-            number=number,
-            table_id=chunk.table_id,
-            bytes=chunk.row_bytes,
-            packed=len(chunk.packed),
-            plain=len(chunk.plain),
+        pipe.send(
+            ChunkReady(
+                number=number,
+                table_id=chunk.table_id,
+                row_bytes=chunk.row_bytes,
+                packed_bytes=len(chunk.packed),
+                plain_bytes=len(chunk.plain),
+            )
         )
-        rows, size = sums.get(chunk.table_id, (0, 0))
-        sums[chunk.table_id] = (rows + chunk.rows, size + chunk.row_bytes)
-    return sums
 
 
 def _write(file: Path, chunk: RowChunk) -> None:

@@ -13,6 +13,8 @@ from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import Any, Final
 
+from msgspec import UNSET, Struct, UnsetType
+
 from rewinddb.backup.recovery.gap_report import format_gaps, scan_ahead_for_gaps
 from rewinddb.backup.recovery.history import documents_at
 from rewinddb.backup.recovery.log_entries import rejecting_malformed_effects
@@ -22,7 +24,7 @@ from rewinddb.backup.recovery.target_scan import TargetScan, narrow_plan, scan_t
 from rewinddb.backup.vaults.manifest import TableImage
 from rewinddb.backup.vaults.plan import StopPoint, plan_restore
 from rewinddb.backup.vaults.recovery_target import LogWalk
-from rewinddb.backup.vaults.replication_gaps import GapReport, gaps_field
+from rewinddb.backup.vaults.replication_gaps import GapReport
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Database, Table
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind, decode_for_tables
@@ -60,6 +62,43 @@ class DiffPage:
 ALL_KEYS: Final = DiffPage()
 
 
+class KeyChange(Struct, frozen=True):
+    """A changed row. Its values, and the paths of the fields that differ, are set only on request."""
+
+    key: Any
+    change: str
+    old_val: Any = UNSET
+    new_val: Any = UNSET
+    fields: list[tuple[str, ...]] | UnsetType = UNSET
+
+
+class TableReport(Struct, frozen=True, kw_only=True):
+    """One page of a `TableDiff`. `more_keys` counts the keys after it."""
+
+    before: str | None
+    after: str | None
+    inserted: int
+    deleted: int
+    changed: int
+    keys: list[KeyChange] = []
+    more_keys: int = 0
+
+
+class TargetPosition(Struct, frozen=True):
+    log_index: int
+    time: str | None  # None at the start of a log
+
+
+class DiffReport(Struct, frozen=True, kw_only=True, rename={"first": "from", "second": "to"}):
+    """A `DiffResult` as `rethinkdb.differences` shows it."""
+
+    first: TargetPosition
+    second: TargetPosition
+    tables: list[TableReport]
+    older_tables: int
+    not_in_step: list[GapReport] | UnsetType = UNSET
+
+
 @dataclass(slots=True)
 class TableDiff:
     """The changes to one table.
@@ -82,24 +121,24 @@ class TableDiff:
     def has_changes(self) -> bool:
         return bool(self.before != self.after or self.inserted or self.deleted or self.changed)
 
-    def as_plain(self, page: DiffPage = ALL_KEYS) -> dict[str, Any]:
+    def report(self, page: DiffPage = ALL_KEYS) -> TableReport:
         listed = self.keys[page.key_range]
-        return {
-            "before": None if self.before is None else str(self.before),
-            "after": None if self.after is None else str(self.after),
-            "inserted": self.inserted,
-            "deleted": self.deleted,
-            "changed": self.changed,
-            "keys": [{"key": key_from_bytes(key), "change": change, **self._values(key)} for key, change in listed],
-            "more_keys": max(len(self.keys) - page.skip - len(listed), 0),
-        }
+        return TableReport(
+            before=None if self.before is None else str(self.before),
+            after=None if self.after is None else str(self.after),
+            inserted=self.inserted,
+            deleted=self.deleted,
+            changed=self.changed,
+            keys=[self._key_change(key, change) for key, change in listed],
+            more_keys=max(len(self.keys) - page.skip - len(listed), 0),
+        )
 
-    def _values(self, key: bytes) -> dict[str, Any]:
+    def _key_change(self, key: bytes, change: str) -> KeyChange:
         if key not in self.rows:
-            return {}
+            return KeyChange(key_from_bytes(key), change)
         old, new = (None if row is None else d.loads(row) for row in self.rows[key])
-        fields = {"fields": [list(path) for path in changed_fields(old, new)]} if old and new else {}
-        return {"old_val": old, "new_val": new, **fields}
+        fields = list(changed_fields(old, new)) if old and new else UNSET
+        return KeyChange(key_from_bytes(key), change, old, new, fields)
 
 
 def changed_fields(old: Any, new: Any, path: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:
@@ -129,19 +168,18 @@ class DiffResult:
     older_tables: int
     not_in_step: Sequence[GapReport]
 
-    def as_plain(self, page: DiffPage = ALL_KEYS) -> dict[str, Any]:
-        return {
-            "from": _target_json(self.first),
-            "to": _target_json(self.second),
-            "tables": [table.as_plain(page) for table in self.tables],
-            "older_tables": self.older_tables,
-            **gaps_field(self.not_in_step),
-        }
+    def report(self, page: DiffPage = ALL_KEYS) -> DiffReport:
+        return DiffReport(
+            first=_position(self.first),
+            second=_position(self.second),
+            tables=[table.report(page) for table in self.tables],
+            older_tables=self.older_tables,
+            not_in_step=list(self.not_in_step) or UNSET,
+        )
 
 
-def _target_json(reached: TargetState) -> dict[str, Any]:
-    """Describes a target as JSON. The start of a log has no time."""
-    return {"log_index": reached.log_index, "time": format_time(reached.time_ms) if reached.time_ms else None}
+def _position(state: TargetState) -> TargetPosition:
+    return TargetPosition(state.log_index, format_time(state.time_ms) if state.time_ms else None)
 
 
 RowDigests = dict[int, dict[bytes, bytes | None]]  # table_id -> key -> digest of the final row, or None if deleted

@@ -10,9 +10,12 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
+from msgspec import Struct
+
 from rewinddb.backup.recovery.combined_log import check_same_history
 from rewinddb.backup.recovery.image_rows import RowReducer
 from rewinddb.backup.recovery.log_entries import LogEntry, rejecting_malformed_effects
+from rewinddb.backup.recovery.query_scan import QueryScan, table_name
 from rewinddb.backup.recovery.sources import AvailableHistory, RestoreSource
 from rewinddb.backup.recovery.target_scan import NotFoundAtTarget, TargetScan, narrow_plan
 from rewinddb.backup.vaults.manifest import OWN_LOG, ImageManifest
@@ -58,17 +61,32 @@ class DocumentVersion:
     query: str = ""
     origin: Origin = UNKNOWN
 
-    def as_plain(self) -> dict[str, Any]:
-        return {
-            "log_index": self.log_index,
-            "time": format_time(self.time_ms),
-            "change": self.change,
-            "table": str(self.table),
-            "row": None if self.row is None else d.loads(self.row),
-            "gap": self.gap,
-            "query": self.query or None,
-            **self.origin._asdict(),
-        }
+    def as_row(self) -> VersionRow:
+        return VersionRow(
+            self.log_index,
+            format_time(self.time_ms),
+            self.change,
+            str(self.table),
+            None if self.row is None else d.loads(self.row),
+            self.gap,
+            self.query or None,
+            *self.origin,
+        )
+
+
+class VersionRow(Struct, frozen=True):
+    """A version as `rethinkdb.history` shows it."""
+
+    log_index: int
+    time: str
+    change: str
+    table: str
+    row: Any
+    gap: bool
+    query: str | None
+    user: str
+    address: str
+    text: str
 
 
 def documents_at(
@@ -306,41 +324,38 @@ def _versions_in(
         earlier: the document before the span, by table, if the span's base backup does not have it.
         table_ids: IDs of the tables that have had the name; extended in place.
     """
-    walk = LogWalk(span.plan, span.read(span.plan), expand_rows=False)
-    table_ids.update(_ids_named(walk.catalog, name))
-    names = {table_id: _table_name(walk.catalog, table_id) for table_id in walk.catalog.tables}
+    scan = QueryScan(span.plan, span.read(span.plan), origins)
+    table_ids.update(_ids_named(scan.catalog, name))
+    names = _table_names(scan.catalog)
     first_names = dict(names)
     # Keyed by entry and table, since only an entry's final result is a version.
     writes: dict[tuple[int, int], tuple[int, bytes | None, bool, TableName]] = {}
     writers: dict[tuple[int, int], QueryEffects] = {}
     inserted: set[tuple[int, int]] = set()  # writes that the log marks as inserts
     image, find = span.plan.image, span.source.rows.find
-    restoring = [table for table in image.tables if _is_being_restored(walk.catalog, table.table_id)]
+    restoring = [table for table in image.tables if _is_being_restored(scan.catalog, table.table_id)]
     # table_id -> row, for tables that are still being restored
     unfinished: dict[int, bytes | None] = {
         table.table_id: row for table in restoring for row in find(table, (key,)).values()
     }
 
-    dropped: list[tuple[int, TableName]] = []
-    walk.before = lambda log_index, effect: dropped.extend(_dropped_by(walk.catalog, effect))
     with rejecting_malformed_effects():
-        for step in walk:
+        for step in scan:
             if step.catalog_effects:
-                table_ids.update(_ids_named(walk.catalog, name))
-                names = {table_id: _table_name(walk.catalog, table_id) for table_id in walk.catalog.tables}
-                for table_id, table_name in dropped:
-                    writes[step.log_index, table_id] = (step.time_ms, None, True, table_name)
-                dropped.clear()
-                for table_id in [table_id for table_id in unfinished if not _is_being_restored(walk.catalog, table_id)]:
+                table_ids.update(_ids_named(scan.catalog, name))
+                names = _table_names(scan.catalog)
+                for table, last_name, _ in step.dropped:
+                    writes[step.log_index, table.table_id] = (step.time_ms, None, True, last_name)
+                for table_id in [table_id for table_id in unfinished if not _is_being_restored(scan.catalog, table_id)]:
                     row = unfinished.pop(table_id)
                     if table_id in names:
                         writes[step.log_index, table_id] = (step.time_ms, row, False, names[table_id])
-            for part in origins.read(step.log_index, step.effects):
+            for part in step.queries:
                 for position, effect in enumerate(part.effects):
                     if effect[0] not in _ROW_KINDS or effect[1] not in names:
                         continue
                     for row in _rows_under(key, effect):
-                        if _is_being_restored(walk.catalog, effect[1]):
+                        if _is_being_restored(scan.catalog, effect[1]):
                             unfinished[effect[1]] = row
                         else:
                             writes[step.log_index, effect[1]] = (step.time_ms, row, False, names[effect[1]])
@@ -355,27 +370,19 @@ def _versions_in(
     ]
     now: dict[int, bytes | None] = {**earlier, **existing}
     unknown = first_names if is_placeholder(image) else {}  # tables in which the document may already have existed
-    for (log_index, table_id), (time_ms, row, is_drop, table_name) in writes.items():
+    for (log_index, table_id), (time_ms, row, is_drop, name_then) in writes.items():
         was = now.get(table_id)
         is_first = table_id in unknown and table_id not in now and not is_drop
         if table_id in table_ids and (row != was or is_first):
             is_new = was is None and (not is_first or (log_index, table_id) in inserted)
             change = (DROPPED if is_drop else DELETED) if row is None else CREATED if is_new else CHANGED
-            version = DocumentVersion(log_index, time_ms, change, table_id, table_name, row)
+            version = DocumentVersion(log_index, time_ms, change, table_id, name_then, row)
             by = writers.get((log_index, table_id))
             if by is not None and by.origin != UNKNOWN and not is_drop:
                 version = replace(version, query=str(by.query), origin=by.origin)
             found.append(version)
             now[table_id] = row
-    return found, walk
-
-
-def _dropped_by(catalog: Catalog, effect: Effect) -> list[tuple[int, TableName]]:
-    """Returns (ID, name) of the tables that an effect is about to drop."""
-    removed = [effect[1]] if effect[0] == Kind.DROP_TABLE else []
-    if effect[0] == Kind.DROP_DATABASE:
-        removed = [table.table_id for table in catalog.databases_by_uuid[effect[1]].tables.values()]
-    return [(table_id, _table_name(catalog, table_id)) for table_id in removed]
+    return found, scan.walk
 
 
 def _rows_under(key: bytes, effect: Effect) -> Iterator[bytes | None]:
@@ -398,6 +405,5 @@ def _is_being_restored(catalog: Catalog, table_id: int) -> bool:
     return table is not None and is_scratch(catalog.databases_by_uuid[table.database])
 
 
-def _table_name(catalog: Catalog, table_id: int) -> TableName:
-    table = catalog.tables[table_id]
-    return TableName(catalog.databases_by_uuid[table.database].name, table.name)
+def _table_names(catalog: Catalog) -> dict[int, TableName]:
+    return {table_id: table_name(catalog, table) for table_id, table in catalog.tables.items()}

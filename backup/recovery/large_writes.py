@@ -7,14 +7,21 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from operator import attrgetter
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
+from rewinddb.backup.recovery.query_scan import (
+    CHANGED,
+    DELETED,
+    ROW_KINDS,
+    count_rows,
+    table_name,
+    total_rows,
+)
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
 from rewinddb.model.formatting import format_time
-from rewinddb.model.origin import UNKNOWN, OriginReader, OriginReaderState, QueryEffects
+from rewinddb.model.origin import UNKNOWN, OriginReaderState, QueryEffects
 from rewinddb.model.scratch_databases import is_scratch
 
 MIN_ROWS: Final = 20  # rows that a query must change or delete to count as large
@@ -22,9 +29,21 @@ MAX_PER_DAY: Final = 20
 MAX_REPORTED: Final = 50
 IDLE_ENTRIES: Final = 4096  # a query counts as finished after this many entries without a write
 DAY_MS: Final = 86_400_000
-ROW_KINDS: Final = (PUT_ROW, DELETE_ROW)
 
-INSERTED, CHANGED, DELETED = range(3)
+
+class LargeWriteRow(msgspec.Struct, frozen=True):
+    """A `LargeWrite` as `rethinkdb.activity` shows it."""
+
+    query: str
+    time: str
+    user: str
+    address: str
+    text: str
+    tables: list[str]
+    times: int
+    inserted: int
+    changed: int
+    deleted: int
 
 
 class LargeWrite(msgspec.Struct, array_like=True):
@@ -49,20 +68,9 @@ class LargeWrite(msgspec.Struct, array_like=True):
         """The number of existing rows that were changed or deleted."""
         return sum(counts[CHANGED] + counts[DELETED] for counts in self.tables.values())
 
-    def as_plain(self) -> dict[str, Any]:
-        inserted, changed, deleted = (sum(counts[kind] for counts in self.tables.values()) for kind in range(3))
-        return {
-            "query": self.query,
-            "time": format_time(self.time_ms),
-            "user": self.user,
-            "address": self.address,
-            "text": self.text,
-            "tables": list(self.tables),
-            "inserted": inserted,
-            "changed": changed,
-            "deleted": deleted,
-            "times": self.times,
-        }
+    def as_row(self) -> LargeWriteRow:
+        origin, counts = (self.user, self.address, self.text), total_rows(self.tables.values())
+        return LargeWriteRow(self.query, format_time(self.time_ms), *origin, list(self.tables), self.times, *counts)
 
 
 class LargeWrites(msgspec.Struct):
@@ -78,7 +86,7 @@ class LargeWrites(msgspec.Struct):
     running: dict[str, LargeWrite] = {}
     days: dict[int, list[LargeWrite]] = {}
 
-    def within(self, from_ms: int, to_ms: int) -> list[dict[str, Any]]:
+    def within(self, from_ms: int, to_ms: int) -> list[LargeWriteRow]:
         """Returns the largest writes in a time range, largest first."""
         days = range(from_ms // DAY_MS, (to_ms - 1) // DAY_MS + 1)
         found = [
@@ -88,20 +96,19 @@ class LargeWrites(msgspec.Struct):
             for write in writes
             if from_ms <= write.time_ms < to_ms
         ]
-        return [write.as_plain() for write in sorted(found, key=attrgetter("rows"), reverse=True)[:MAX_REPORTED]]
+        return [write.as_row() for write in sorted(found, key=attrgetter("rows"), reverse=True)[:MAX_REPORTED]]
 
 
 class LargeWriteDetector:
-    """Updates `LargeWrites` entry by entry."""
+    """Updates `LargeWrites` entry by entry. The caller maintains its `origins`."""
 
     def __init__(self, state: LargeWrites) -> None:
         self._state = state
-        self._reader = OriginReader(state.origins)
 
-    def read(self, log_index: int, time_ms: int, effects: Sequence[Effect], catalog: Catalog) -> None:
+    def read(self, log_index: int, time_ms: int, queries: Sequence[QueryEffects], catalog: Catalog) -> None:
         """Processes the next entry. `catalog` is the catalog after it."""
         state = self._state
-        for part in self._reader.read(log_index, effects):
+        for part in queries:
             if part.origin == UNKNOWN:
                 continue  # older logs record neither the query nor which rows were new
             if part.query.entry == log_index and len(part.effects) == 1 and part.effects[0][0] in ROW_KINDS:
@@ -120,26 +127,17 @@ class LargeWriteDetector:
         if log_index % IDLE_ENTRIES == 0:
             over = log_index - IDLE_ENTRIES
             state.running = {name: write for name, write in state.running.items() if write.last_index > over}
-        state.origins = self._reader.known
 
 
 def _add(tables: dict[str, list[int]], part: QueryEffects, catalog: Catalog) -> None:
-    """Counts an entry's rows. If a query writes to several tables, inserts are attributed to the first."""
-    new = part.new
-    for effect in part.effects:
-        if effect[0] not in ROW_KINDS or (table := catalog.tables.get(effect[1])) is None:
-            continue
-        database = catalog.databases_by_uuid[table.database]
-        if is_scratch(database):
-            continue
-        counts = tables.setdefault(f"{database.name}.{table.name}", [0, 0, 0])
-        if effect[0] == DELETE_ROW:
-            counts[DELETED] += 1
-        elif new:
-            counts[INSERTED] += 1
-            new -= 1
-        else:
-            counts[CHANGED] += 1
+    """Adds a query's rows in one entry, except those of unknown tables and unfinished restores."""
+    visible = {
+        table_id: str(table_name(catalog, table))
+        for table_id in {effect[1] for effect in part.effects if effect[0] in ROW_KINDS}
+        if (table := catalog.tables.get(table_id)) and not is_scratch(catalog.databases_by_uuid[table.database])
+    }
+    for table_id, counts in count_rows(part, visible.__contains__).items():
+        tables[visible[table_id]] = total_rows([counts, tables.get(visible[table_id], (0, 0, 0))])
 
 
 def _record(of_day: list[LargeWrite], write: LargeWrite, was_large: bool) -> None:

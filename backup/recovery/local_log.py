@@ -10,21 +10,21 @@ corrects the databases from the log.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator
 from contextlib import closing
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-from rewinddb.backup.recovery.checkpoints import RETAINED_LOG_DIR, Checkpoint, parse_checkpoint_name
+from rewinddb.backup.recovery.checkpoints import RETAINED_LOG_DIR, Checkpoint
 from rewinddb.backup.recovery.image_rows import CheckpointRows, EmptyRows, ImageRows
 from rewinddb.backup.recovery.log_entries import LogEntry
 from rewinddb.backup.recovery.sources import AvailableHistory
 from rewinddb.backup.vaults.manifest import OWN_LOG, ImageManifest, SliceName, TableImage
 from rewinddb.backup.vaults.plan import IdleMark, ReplayPlan, ReplayStep
 from rewinddb.backup.vaults.vault_contents import VaultContents
-from rewinddb.model.clock_steps import ClockStep, parse_steps
+from rewinddb.model.clock_steps import ClockStep
 from rewinddb.model.effect import Effect, Kind, time_of
 from rewinddb.model.errors import RewindError
 from rewinddb.storage.catalog_documents import creation_effects
@@ -73,28 +73,11 @@ class LocalLogInfo:
     checkpoints: tuple[Checkpoint, ...] = ()
 
     @classmethod
-    def parse(cls, plain: Mapping[str, Any]) -> LocalLogInfo:
-        """Parses the field `log` of a job. Without `terms`, the WAL is scanned for its extent."""
-        folder, last, kept = Path(plain["folder"]), int(plain["last_index"]), plain.get("checkpoints")
-        if "terms" in plain:
-            first, terms = int(plain["first_index"]), [(int(entry), int(term)) for entry, term in plain["terms"]]
-        else:
-            log_state = scan(folder).log_state
-            first, last = log_state.first_index, min(last, log_state.last_index)
-            terms = log_state.terms.runs(first - 1, last)
-        found = () if kept is None else map(parse_checkpoint_name, kept["names"])
-        return cls(
-            folder,
-            first,
-            last,
-            tuple(terms),
-            int(plain["now_ms"]),
-            tuple((str(uuid), str(name)) for uuid, name in plain["databases"]),
-            str(plain.get("cluster_id", "")),
-            tuple(parse_steps(plain.get("clock_steps", ()))),
-            None if kept is None else Path(kept["folder"]),
-            tuple(sorted(checkpoint for checkpoint in found if checkpoint is not None)),
-        )
+    def scan(cls, folder: Path, now_ms: int) -> LocalLogInfo:
+        """Describes a WAL from its files alone, without help from its server."""
+        state = scan(folder).log_state
+        terms = tuple(state.terms.runs(state.first_index - 1, state.last_index))
+        return cls(folder, state.first_index, state.last_index, terms, now_ms)
 
 
 class LocalLog:

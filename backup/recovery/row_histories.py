@@ -19,33 +19,32 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from rewinddb.backup.images.image_loading import Progress
-from rewinddb.backup.recovery.chunk_transfer import send_chunks
-from rewinddb.backup.recovery.combined_log import with_local_fallback
-from rewinddb.backup.recovery.history import HistorySpan, combined_spans
+from rewinddb.backup.recovery.chunk_transfer import ChunkReady, ChunksTaken, send_chunks
+from rewinddb.backup.recovery.history import HistorySpan
+from rewinddb.backup.recovery.history_source import CombinedHistory, HistoryRequest
 from rewinddb.backup.recovery.key_sorter import ITEM_BYTES, KeySorter, RowWrite
-from rewinddb.backup.recovery.local_log import LocalLogInfo, local_history
 from rewinddb.backup.recovery.log_entries import rejecting_malformed_effects
-from rewinddb.backup.recovery.restore_plan import reporting_damaged_images
-from rewinddb.backup.recovery.row_chunks import RowChunk
-from rewinddb.backup.recovery.sources import job_vault_history
-from rewinddb.backup.recovery.table_lineage import TableFamily
-from rewinddb.backup.recovery.undo_targets import (
+from rewinddb.backup.recovery.query_scan import (
     PROGRESS_EVERY,
     ROW_KINDS,
+)
+from rewinddb.backup.recovery.restore_plan import reporting_damaged_images
+from rewinddb.backup.recovery.row_chunks import RowChunk
+from rewinddb.backup.recovery.table_lineage import TableFamily
+from rewinddb.backup.recovery.undo_targets import (
     NotInLog,
+    TargetsFound,
     UndoFilter,
     UndoTargets,
     write_position,
 )
 from rewinddb.backup.vaults.plan import StopPoint
 from rewinddb.model import datum as d
-from rewinddb.model.clock_steps import skewed_ranges
 from rewinddb.model.effect import PUT_ROW, Effect, Kind, decode_for_tables
 from rewinddb.model.formatting import format_time
-from rewinddb.model.origin import WINDOW_ENTRIES
 from rewinddb.model.packed_rows import encode_rows
 from rewinddb.model.undo_rules import HistoryBuilder, Reverted, RowHistory
-from rewinddb.server.jobs.pipe import ServerPipe
+from rewinddb.server.jobs.pipe import WorkerPipe
 
 CHUNK_ROWS: Final = 500
 CHUNK_BYTES: Final = 1 << 20
@@ -63,39 +62,46 @@ class _RowWrites(NamedTuple):
     rest: Iterable[RowWrite]
 
 
-def read_changes(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """Job: sends the histories of the targeted rows to the server, by table and key. `decode_history` decodes them.
+class ReadRowHistories(
+    HistoryRequest[None, TargetsFound | ChunkReady, ChunksTaken], tag="read_row_histories", frozen=True, kw_only=True
+):
+    """Sends `TargetsFound`, then the histories of the targeted rows as chunks, by table and key.
 
-    Before the first row it sends {"event": "surveyed", "log_index", ...} with `UndoTargets.as_plain`. Tables that
-    replaced each other are sent as one, under the lowest ID that the queries wrote to.
+    Tables that replaced each other are sent as one, under the lowest ID that the queries wrote to.
 
-    Fields, in addition to those of `UndoFilter`, scratch, vault or None, and log:
+    Attributes:
+        scratch: the directory for chunks and sorted runs.
         successors: UUID of a current or replaced table -> ID of the current one.
-        done: (table, key in hex) of the last row already processed, or None.
+        done: (table, key) of the last row that was already processed.
     """
-    undo_filter = UndoFilter.parse(job)
-    spans = _spans_for_filter(job, undo_filter)
+
+    filter: UndoFilter
+    scratch: Path
+    successors: dict[str, int] = {}
+    done: tuple[int, bytes] | None = None
+
+
+def read_row_histories(request: ReadRowHistories, pipe: WorkerPipe[TargetsFound | ChunkReady, ChunksTaken]) -> None:
+    history = request.source.open()
+    spans = _spans_for_filter(history, request.filter)
     last_index = spans[-1].plan.last_index
-    targets = UndoTargets(undo_filter, skewed_ranges(LocalLogInfo.parse(job["log"]).clock_steps))
-    targets.read(spans, last_index, line.step)
-    line.send_event("surveyed", log_index=last_index, **targets.as_plain())
+    targets = UndoTargets(request.filter, history.corrections)
+    targets.read(spans, last_index, pipe.step)
+    pipe.send(targets.summary(last_index))
     if not targets.positions:
-        return {"log_index": last_index}
-    scratch = Path(job["scratch"])
-    scratch.mkdir(parents=True, exist_ok=True)
+        return
+    request.scratch.mkdir(parents=True, exist_ok=True)
     spans = _spans_from_first_target(spans, targets)
-    families = targets.lineage.families(targets.tables, job.get("successors", {}))
-    sorter = KeySorter(scratch)
-    _sort_writes(spans, targets, families, sorter, line.step)
-    done = None if job["done"] is None else (job["done"][0], bytes.fromhex(job["done"][1]))
-    rows = (row for row in sorter.rows() if done is None or row[:2] > done)
+    families = targets.lineage.families(targets.tables, request.successors)
+    sorter = KeySorter(request.scratch)
+    _sort_writes(spans, targets, families, sorter, pipe.step)
+    rows = (row for row in sorter.rows() if request.done is None or row[:2] > request.done)
     with rejecting_malformed_effects(), reporting_damaged_images():
-        send_chunks(line, scratch, _chunks(_histories(rows, families, spans[0])))
-    return {"log_index": last_index}
+        send_chunks(pipe, request.scratch, _chunks(_histories(rows, families, spans[0])))
 
 
 def decode_history(row: bytes) -> RowHistory:
-    """Decodes a row that `read_changes` sent."""
+    """Decodes a row that `read_row_histories` sent."""
     return _DECODER.decode(row)
 
 
@@ -115,14 +121,14 @@ _ENCODER: Final = msgspec.msgpack.Encoder()
 _DECODER: Final = msgspec.msgpack.Decoder(RowHistory)
 
 
-def _spans_for_filter(job: Mapping[str, Any], undo_filter: UndoFilter) -> list[HistorySpan]:
-    """Returns the spans from CHAPTER_ENTRIES before the queries, so that their origins are known.
+def _spans_for_filter(history: CombinedHistory, undo_filter: UndoFilter) -> list[HistorySpan]:
+    """Returns the spans that have the targeted queries and their origins.
 
     For a filter by time, raises NotInLog unless the log is complete since `from_ms`.
     """
     first = undo_filter.first_index
     if not undo_filter.names:
-        spans = _spans(job, StopPoint(time_ms=undo_filter.from_ms))
+        spans = history.spans(StopPoint(time_ms=undo_filter.from_ms))
         first = spans[0].plan.image.log_index
         begin_ms = [spans[0], *(span for span in spans[1:] if not span.is_contiguous)][-1].plan.image.time_ms
         if begin_ms > undo_filter.from_ms:
@@ -130,12 +136,7 @@ def _spans_for_filter(job: Mapping[str, Any], undo_filter: UndoFilter) -> list[H
                 f"The log before {format_time(begin_ms)} is incomplete, so earlier writes cannot be undone.",
                 "Use a later `since`, or undo single queries by their IDs.",
             )
-    return _spans(job, StopPoint(index=max(first - WINDOW_ENTRIES, 0)))
-
-
-def _spans(job: Mapping[str, Any], since: StopPoint) -> list[HistorySpan]:
-    info = LocalLogInfo.parse(job["log"])
-    return combined_spans(with_local_fallback(job_vault_history(job), info), local_history(info), since)
+    return history.spans_with_origins(first)
 
 
 def _spans_from_first_target(spans: list[HistorySpan], targets: UndoTargets) -> list[HistorySpan]:

@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any
 
 from rewinddb.backup.recovery.image_rows import ImageRows, VaultRows
 from rewinddb.backup.recovery.log_entries import read_entries
-from rewinddb.backup.vaults.access import open_job_vault
-from rewinddb.backup.vaults.history_choice import common_prefix
 from rewinddb.backup.vaults.manifest import ImageManifest
-from rewinddb.backup.vaults.plan import NoBaseImage, ReadEntries, ReplayPlan, StopPoint, plan_restore
+from rewinddb.backup.vaults.plan import ReadEntries, ReplayPlan, StopPoint, plan_restore
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import VaultContents, list_contents
 
@@ -61,21 +58,6 @@ class AvailableHistory:
 def vault_history(vault: Vault, contents: VaultContents | None = None) -> AvailableHistory:
     """Returns a vault's history. Pass `contents` to reuse a listing."""
     return AvailableHistory(contents or list_contents(vault), partial(read_entries, vault), partial(VaultRows, vault))
-
-
-def job_vault_history(job: Mapping[str, Any]) -> AvailableHistory | None:
-    """Returns the history in a job's vault, except the damaged backups in `without`; None if it has no vault.
-
-    Of a forked log only the common part is used; the rest is in the server's local log. Raises NoBaseImage if no base
-    backup remains.
-    """
-    if not job.get("vault"):
-        return None
-    vault, without = open_job_vault(job), job.get("without", ())
-    contents = common_prefix(list_contents(vault)).without(without)
-    if without and not contents.images:
-        raise NoBaseImage("All base backups in the vault are damaged.")
-    return vault_history(vault, contents)
 
 
 def vault_source(vault: Vault, plan: ReplayPlan, is_own: bool = False) -> RestoreSource:

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
-from rewinddb.backup.vaults.recovery_target import DecodedEntry
+from rewinddb.backup.recovery.query_scan import (
+    ScannedEntry,
+)
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
 from rewinddb.model.scratch_databases import is_scratch
@@ -41,12 +43,12 @@ class TableLineage:
         for table_id in catalog.tables:
             self._add_table(table_id, catalog)
 
-    def add_entry(self, step: DecodedEntry, catalog: Catalog) -> None:
+    def add_entry(self, entry: ScannedEntry, catalog: Catalog) -> None:
         """Processes an entry. `catalog` is the catalog after it."""
-        for effect in step.catalog_effects:
+        for effect in entry.catalog_effects:
             is_new = effect[0] in (Kind.CREATE_TABLE, Kind.ALTER_TABLE) and self._add_table(effect[1], catalog)
             if is_new and effect[0] == Kind.ALTER_TABLE:
-                self._restores.append(InPlaceRestore(step.log_index, effect[1]))
+                self._restores.append(InPlaceRestore(entry.log_index, effect[1]))
             elif effect[0] == Kind.PUT_SYSTEM and effect[1] == RESTORES and effect[3].get("finished"):
                 source_index = effect[3].get("log_index") or 0  # restores run one at a time
                 unfinished = self._restores[self._unfinished :]

@@ -7,14 +7,17 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Final
+from typing import Any, Final
+
+from msgspec import Struct
 
 from rewinddb.backup.recovery.log_entries import rejecting_malformed_effects
+from rewinddb.backup.recovery.query_scan import table_name
 from rewinddb.backup.recovery.restore_plan import TargetState, final_state
 from rewinddb.backup.recovery.sources import RestoreSource
 from rewinddb.backup.vaults.plan import ReplayPlan
 from rewinddb.backup.vaults.recovery_target import LogWalk
-from rewinddb.model.catalog import Table
+from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Kind
 from rewinddb.model.errors import RewindError
 from rewinddb.model.scratch_databases import is_scratch
@@ -48,7 +51,33 @@ class TargetScan:
 
     def table_name(self, table: Table) -> TableName:
         """Returns a table's name at the target."""
-        return TableName(self.state.catalog.databases_by_uuid[table.database].name, table.name)
+        return table_name(self.state.catalog, table)
+
+
+class TableDefinition(Struct, frozen=True, kw_only=True):
+    """A table at a recovery target. It may come from an untrusted vault; see `restore.request.check_definitions`."""
+
+    table_id: int
+    uuid: str
+    name: TableName
+    database_uuid: str
+    primary_key: str
+    options: dict[str, Any] = {}
+    write_hook: Any = None
+    indexes: dict[str, Any] = {}  # name -> definition
+
+    @classmethod
+    def of(cls, catalog: Catalog, table: Table) -> TableDefinition:
+        return cls(
+            table_id=table.table_id,
+            uuid=str(table.uuid),
+            name=table_name(catalog, table),
+            database_uuid=str(table.database),
+            primary_key=table.primary_key,
+            options=table.options,
+            write_hook=table.write_hook,
+            indexes={index.name: index.definition for index in table.indexes.values()},
+        )
 
 
 def scan_to_target(source: RestoreSource) -> TargetScan:

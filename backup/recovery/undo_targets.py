@@ -7,29 +7,36 @@ from __future__ import annotations
 
 import mmap
 from array import array
-from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
+
+from msgspec import Struct
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.history import HistorySpan
 from rewinddb.backup.recovery.log_entries import rejecting_malformed_effects
+from rewinddb.backup.recovery.query_scan import (
+    PROGRESS_EVERY,
+    ROW_KINDS,
+    QueryScan,
+    ScannedEntry,
+    table_name,
+)
 from rewinddb.backup.recovery.table_lineage import TableLineage
-from rewinddb.backup.vaults.recovery_target import DecodedEntry, LogWalk
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.clock_steps import SkewedRange, corrected_ms
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect
+from rewinddb.model.clock_steps import SkewedRange
+from rewinddb.model.effect import PUT_ROWS, Effect
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import UNKNOWN, WINDOW_ENTRIES, Origin, OriginReader, QueryEffects, QueryId
-from rewinddb.model.selection import TableName, parse_name
+from rewinddb.model.selection import TableName
+from rewinddb.server.jobs.messages import Event
 
-ROW_KINDS: Final = (PUT_ROW, DELETE_ROW)
 FILTER_SLOTS: Final = 1 << 24  # slots in the `TouchedKeys` filter; a million rows fill 6 % of them
 ENTRY_ROWS: Final = 1 << 24  # more than an entry can write
 MAX_SUMMARIES: Final = 1000  # origins that are summarized
 MAX_LISTED: Final = 20  # queries that are described one by one
-PROGRESS_EVERY: Final = 1000  # entries
 
 
 class NotInLog(RewindError):
@@ -53,25 +60,10 @@ class UndoFilter:
     address: str | None = None
     from_ms: int = 0
     to_ms: int = 0
-    tables: Collection[TableName] = ()
-    table_uuids: Collection[str] = ()
-    keys: Collection[bytes] = ()
+    tables: frozenset[TableName] = frozenset()
+    table_uuids: frozenset[str] = frozenset()
+    keys: frozenset[bytes] = frozenset()
     owner: str | None = None
-
-    @classmethod
-    def parse(cls, job: Mapping[str, Any]) -> UndoFilter:
-        """Parses the fields of a job. Raises BadSetting."""
-        return cls(
-            tuple(QueryId.parse(name) for name in job["queries"]),
-            job["user"],
-            job["address"],
-            job["from_ms"],
-            job["to_ms"],
-            frozenset(map(parse_name, job.get("tables", ()))),
-            frozenset(job.get("table_uuids", ())),
-            frozenset(map(bytes.fromhex, job.get("keys", ()))),
-            job.get("owner"),
-        )
 
     @property
     def first_index(self) -> int:
@@ -93,6 +85,46 @@ class TouchedKeys:
         return self._slots[hash(key) % FILTER_SLOTS] == 1
 
 
+class WrittenTable(Struct, frozen=True):
+    """A table that the targeted queries wrote to, as it was then."""
+
+    uuid: str
+    database_uuid: str
+    name: TableName
+    primary_key: str
+
+
+class UndoneQuery(Struct, frozen=True):
+    """A `QuerySummary` as the field `taken_back` of an undo shows it."""
+
+    query: str
+    time: str
+    until: str
+    user: str
+    address: str
+    text: str
+    queries: int
+    rows: int
+
+
+class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
+    """What an undo will revert.
+
+    Attributes:
+        log_index: the last entry that was read.
+        more_queries: the number of queries that are not in `queries`.
+        changes: the number of targeted writes.
+        unattributed: the IDs of writes that have no recorded origin.
+    """
+
+    log_index: int
+    queries: list[UndoneQuery]
+    more_queries: int
+    tables: dict[int, WrittenTable]
+    changes: int
+    unattributed: list[str]
+
+
 @dataclass(slots=True)
 class QuerySummary:
     """The summary of one query ID, or of all queries of one origin."""
@@ -105,30 +137,21 @@ class QuerySummary:
     queries: int = 0
     rows: int = 0
 
-    def as_plain(self) -> dict[str, Any]:
-        user, address, text = self.origin
-        return {
-            "query": self.query,
-            "time": format_time(self.first_ms),
-            "until": format_time(self.last_ms),
-            "user": user,
-            "address": address,
-            "text": text,
-            "queries": self.queries,
-            "rows": self.rows,
-        }
+    def as_row(self) -> UndoneQuery:
+        times = format_time(self.first_ms), format_time(self.last_ms)
+        return UndoneQuery(self.query, *times, *self.origin, self.queries, self.rows)
 
 
 class UndoTargets:
-    """Collects the targeted writes. `positions` holds their positions (see `write_position`)."""
+    """Collects the targeted writes. `positions` is in log order; see `write_position`."""
 
     def __init__(self, undo_filter: UndoFilter, corrections: Sequence[SkewedRange]) -> None:
         self.positions = array("Q")
         self.touched = TouchedKeys()
-        self.tables: dict[int, dict[str, Any]] = {}  # as of the time of the writes
+        self.tables: dict[int, WrittenTable] = {}
         self.lineage = TableLineage()
         self._summaries: dict[Hashable, QuerySummary] = {}
-        self._more_queries = 0  # queries beyond MOST_KNOWN, which are only counted
+        self._more_queries = 0  # queries beyond MAX_SUMMARIES, which are only counted
         self._filter = undo_filter
         self._corrections = corrections
         self._singles: dict[QueryId, list[QueryId]] = {}  # query -> the IDs that name it
@@ -146,38 +169,37 @@ class UndoTargets:
         """Reads the log. Raises NotInLog unless every query ID refers to row writes."""
         origins, first = OriginReader(), max(self._filter.first_index - WINDOW_ENTRIES, 0)
         for span in spans:
-            walk = LogWalk(span.plan, span.read(span.plan), expand_rows=False)
-            self.lineage.add_tables(walk.catalog)
+            scan = QueryScan(span.plan, span.read(span.plan), origins, self._corrections, first_index=first)
+            self.lineage.add_tables(scan.catalog)
             with rejecting_malformed_effects():
-                for step in walk:
-                    if step.catalog_effects:
-                        self.lineage.add_entry(step, walk.catalog)
+                for entry in scan:
+                    if entry.catalog_effects:
+                        self.lineage.add_entry(entry, scan.catalog)
                         self._selected.clear()
-                    if step.log_index >= first:
-                        self._match_entry(step, origins.read(step.log_index, step.effects), walk.catalog)
-                    if step.log_index % PROGRESS_EVERY == 0:
-                        progress("log", step.log_index - first, last_index - first)
+                    self._match_entry(entry, scan.catalog)
+                    if entry.log_index % PROGRESS_EVERY == 0:
+                        progress("log", entry.log_index - first, last_index - first)
         for name in self._filter.names:
             if name not in self._with_rows or (name.last and name in self._packed):
                 raise self._not_found(name)
 
-    def as_plain(self) -> dict[str, Any]:
-        """The summary for the server."""
-        known = list(self._summaries.values())
-        return {
-            "queries": [summary.as_plain() for summary in known[:MAX_LISTED]],
-            "more_queries": self._more_queries + sum(summary.queries for summary in known[MAX_LISTED:]),
-            "tables": self.tables,
-            "changes": len(self.positions),
-            "unattributed": [summary.query for summary in known if summary.origin == UNKNOWN][:MAX_LISTED],
-        }
+    def summary(self, last_index: int) -> TargetsFound:
+        summaries = list(self._summaries.values())
+        return TargetsFound(
+            log_index=last_index,
+            queries=[summary.as_row() for summary in summaries[:MAX_LISTED]],
+            more_queries=self._more_queries + sum(summary.queries for summary in summaries[MAX_LISTED:]),
+            tables=self.tables,
+            changes=len(self.positions),
+            unattributed=[summary.query for summary in summaries if summary.origin == UNKNOWN][:MAX_LISTED],
+        )
 
-    def _match_entry(self, step: DecodedEntry, parts: Sequence[QueryEffects], catalog: Catalog) -> None:
-        time_ms = corrected_ms(self._corrections, step.log_index, step.time_ms) if self._corrections else step.time_ms
+    def _match_entry(self, entry: ScannedEntry, catalog: Catalog) -> None:
+        parts, time_ms = entry.queries, entry.time_ms
         matches = [self._matching_ids(part, time_ms) for part in parts]
         if not any(matches):
             return
-        position = write_position(step.log_index, 0)
+        position = write_position(entry.log_index, 0)
         for part, names in zip(parts, matches, strict=True):
             rows = list(enumerate((effect for effect in part.effects if effect[0] in ROW_KINDS), position))
             position += len(rows)
@@ -189,9 +211,9 @@ class UndoTargets:
                     self._packed.update(names)
             targeted: dict[int, Effect] = {}
             for name in names:
-                found = self._matching_rows(name, rows, step.log_index, catalog)
+                found = self._matching_rows(name, rows, entry.log_index, catalog)
                 if new := [(at, effect) for at, effect in found if at not in targeted]:  # IDs may overlap
-                    self._summarize(name, part, time_ms, len(new), step.log_index)
+                    self._summarize(name, part, time_ms, len(new), entry.log_index)
                     targeted.update(new)
             self.positions.extend(sorted(targeted))
             self._touch(targeted.values(), catalog, part.query)
@@ -256,19 +278,12 @@ class UndoTargets:
     def _touch(self, rows: Iterable[Effect], catalog: Catalog, query: QueryId) -> None:
         for effect in rows:
             self.touched.add(effect[2])
-            known = self.tables.get(effect[1])
-            if known is None:
+            if effect[1] not in self.tables:
                 table = catalog.tables.get(effect[1])
                 if table is None:
                     raise NotInLog(f"The rows before query {query} are not in the available history.")
-                self.tables[effect[1]] = known = {
-                    "uuid": table.uuid,
-                    "database": table.database,
-                    "name": str(_names_of_table(catalog, table)[0]),
-                    "primary_key": table.primary_key,
-                    "rows": 0,
-                }
-            known["rows"] += 1
+                name = table_name(catalog, table)
+                self.tables[effect[1]] = WrittenTable(table.uuid, table.database, name, table.primary_key)
 
     def _not_found(self, name: QueryId) -> NotInLog:
         if name in self._seen:

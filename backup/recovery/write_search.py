@@ -3,39 +3,43 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import chain, islice
 from typing import Any, Final
 
-from rewinddb.backup.recovery.combined_log import with_local_fallback
-from rewinddb.backup.recovery.history import HistorySpan, combined_spans, is_placeholder, with_known_tables
+from msgspec import UNSET, Struct
+
+from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.history import HistorySpan, is_placeholder, with_known_tables
+from rewinddb.backup.recovery.history_source import SimpleHistoryRequest
 from rewinddb.backup.recovery.image_rows import image_catalog
-from rewinddb.backup.recovery.local_log import LocalLogInfo, local_history
 from rewinddb.backup.recovery.log_entries import LogEntry, rejecting_malformed_effects
-from rewinddb.backup.recovery.sources import job_vault_history
+from rewinddb.backup.recovery.query_scan import (
+    PROGRESS_EVERY,
+    QueryScan,
+    ScannedEntry,
+    count_rows,
+    table_name,
+    total_rows,
+)
 from rewinddb.backup.recovery.write_groups import QueryShape, WriteGroup, WriteGrouper
 from rewinddb.backup.vaults.plan import NoBaseImage, StopPoint
-from rewinddb.backup.vaults.recovery_target import DecodedEntry, LogWalk
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.catalog_changes import DATABASE, DROPPED, INDEX, TABLE, CatalogChange, describe_change
-from rewinddb.model.clock_steps import SkewedRange, corrected_ms, skewed_ranges
-from rewinddb.model.effect import DELETE_ROW, PUT_ROWS, Effect, Kind, has_row_effects, packed_contents
+from rewinddb.model.catalog_changes import DATABASE, DROPPED, INDEX, TABLE, CatalogChange
+from rewinddb.model.clock_steps import SkewedRange, corrected_ms
+from rewinddb.model.effect import PUT_ROWS, Kind, has_row_effects
 from rewinddb.model.errors import RewindError
 from rewinddb.model.formatting import format_time
-from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import UNKNOWN, WINDOW_BYTES, WINDOW_ENTRIES, Origin, OriginReader, QueryEffects, QueryId
 from rewinddb.model.scratch_databases import is_scratch
-from rewinddb.model.selection import TableName, parse_name
-from rewinddb.server.jobs.pipe import ServerPipe
+from rewinddb.model.selection import TableName
+from rewinddb.server.jobs.pipe import SimplePipe
 
-PROGRESS_EVERY: Final = 1000  # entries
 LOOK_AHEAD_ENTRIES: Final = 4096  # entries read after the time range, to find queries that continued
 
 UNDOS: Final = "undos"  # an undo is listed by the rows that it writes; a dry run writes none
-
-INSERTED, CHANGED, DELETED = range(3)
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,16 +50,16 @@ class WritesFilter:
         tables: table and database names; empty for all.
         table_uuids: tables that are selected whatever their name was at the time.
         readable: UUIDs of the tables that may be shown. None allows all, and catalog changes too.
-        is_each: one line per query.
+        is_each: one group per query.
         largest: sort by rows instead of time.
         only_drops: list only drops of tables and databases.
     """
 
     from_ms: int
     to_ms: int
-    tables: Collection[TableName] = ()
+    tables: tuple[TableName, ...] = ()
     table_uuids: frozenset[str] = frozenset()
-    readable: Collection[str] | None = None
+    readable: frozenset[str] | None = None
     user: str | None = None
     address: str | None = None
     key: bytes | None = None
@@ -64,57 +68,64 @@ class WritesFilter:
     limit: int = 1000
     only_drops: bool = False
 
-    @classmethod
-    def parse(cls, job: Mapping[str, Any]) -> WritesFilter:
-        """Parses the fields of a job. Raises BadSetting."""
-        return cls(
-            job["from_ms"],
-            job["to_ms"],
-            [parse_name(name) for name in job["tables"]],
-            frozenset(job.get("table_uuids", ())),
-            None if job.get("readable") is None else frozenset(job["readable"]),
-            job["user"],
-            job["address"],
-            None if job["key"] is None else primary_key_bytes(job["key"][0]),
-            job["each"],
-            job["largest"],
-            job["limit"],
-            job.get("drops", False),
-        )
-
     def has_table(self, name: TableName) -> bool:
         return not self.tables or name in self.tables or TableName(name.database) in self.tables
 
 
-def find_writes(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """Job: lists the queries that wrote in a time range.
+class ChangeRow(Struct, frozen=True):
+    """A `CatalogChange`. The server replaces `definition` by `bring_back`, the command that reverses a drop."""
 
-    Fields: those of `WritesFilter`, with `key` as [key] or None and `each` for `is_each`; vault or None; log. Raises
-    NoBaseImage if a requested table may be older than the known history.
+    change: str
+    what: str
+    name: str
+    log_index: int
+    definition: Any = UNSET
+    bring_back: str | None = None
 
-    Returns:
-        since: the start of the complete history, if that is later than requested.
-        writes: the lines.
-        more: the number of lines omitted.
-    """
-    writes_filter = WritesFilter.parse(job)
-    info = LocalLogInfo.parse(job["log"])
-    vault = with_local_fallback(job_vault_history(job), info)
-    own = local_history(info)
-    spans = combined_spans(vault, own, StopPoint(time_ms=writes_filter.from_ms))
-    first = spans[0].plan.image.log_index
-    if first:  # the origins of queries are defined up to CHAPTER_ENTRIES earlier
-        spans = combined_spans(vault, own, StopPoint(index=max(first - WINDOW_ENTRIES, 0)))
-    found = WriteSearch(writes_filter, skewed_ranges(info.clock_steps))
-    found.read(spans, line)
+
+class WriteRow(Struct, frozen=True, kw_only=True):
+    """A `WriteGroup` as `rethinkdb.writes` shows it."""
+
+    query: str
+    time: str
+    until: str
+    user: str
+    address: str
+    text: str
+    queries: int
+    tables: list[str]
+    inserted: int
+    changed: int
+    deleted: int
+    changes: list[ChangeRow]
+
+
+class WritesReport(Struct, frozen=True):
+    since: str | None  # the start of the complete history, if that is later than requested
+    writes: list[WriteRow]
+    more: int  # groups that were omitted
+
+
+class FindWrites(SimpleHistoryRequest[WritesReport], tag="find_writes", frozen=True, kw_only=True):
+    """Lists the queries that wrote in a time range. Fails with NoBaseImage if a table may predate the history."""
+
+    filter: WritesFilter
+
+
+def find_writes(request: FindWrites, pipe: SimplePipe) -> WritesReport:
+    writes_filter, history = request.filter, request.source.open()
+    spans = history.spans(StopPoint(time_ms=writes_filter.from_ms))
+    if first := spans[0].plan.image.log_index:
+        spans = history.spans_with_origins(first)
+    found = WriteSearch(writes_filter, history.corrections)
+    found.read(spans, pipe.step)
     if renamed := found.renamed_tables():  # renamed, then dropped, so the server does not know them
-        found = WriteSearch(
-            replace(writes_filter, table_uuids=writes_filter.table_uuids | renamed), skewed_ranges(info.clock_steps)
-        )
-        found.read(spans, line)
+        writes_filter = replace(writes_filter, table_uuids=writes_filter.table_uuids | renamed)
+        found = WriteSearch(writes_filter, history.corrections)
+        found.read(spans, pipe.step)
     if is_placeholder(spans[0].plan.image) and (unknown := found.unknown_table()):
         raise NoBaseImage(f"Writes to {unknown} cannot be identified: the table may be older than this server's log.")
-    return found.as_plain()
+    return found.report()
 
 
 class WriteSearch:
@@ -134,11 +145,11 @@ class WriteSearch:
         # The writer of each table's packed rows, which have no origin marks.
         self._bulk: dict[int, tuple[QueryId | None, Origin]] = {}
 
-    def read(self, spans: Iterable[HistorySpan], line: ServerPipe) -> None:
+    def read(self, spans: Iterable[HistorySpan], progress: Progress) -> None:
         """Reads the log of the spans, which are in order."""
         spans = list(spans)
         first, last = spans[0].plan.image.log_index, spans[-1].plan.last_index
-        for span in reversed(spans):  # where a server's own log begins late, only later base backups have the names
+        for span in reversed(spans):  # if the local log is truncated, only later base backups have the names
             self._record_names(image_catalog(span.plan.image))
         is_over, ended = False, Catalog()
         for span in spans:
@@ -146,51 +157,48 @@ class WriteSearch:
                 self._complete_since_ms = span.plan.image.time_ms
             if is_placeholder(span.plan.image):
                 span = with_known_tables(span, ended)
-            walk = LogWalk(span.plan, self._skip_old_rows(span.read(span.plan)), expand_rows=False)
-            changes: list[CatalogChange] = []
-
-            def before(log_index: int, effect: Effect, walk: LogWalk = walk, changes: list[Any] = changes) -> None:
-                change = describe_change(walk.catalog, effect)
-                if change is not None:
-                    changes.append(change)
-
-            walk.before = before
-            self._record_names(walk.catalog)
-            steps = iter(walk)
+            entries = self._skip_old_rows(span.read(span.plan))
+            scan = QueryScan(span.plan, entries, self._origins, self._corrections, describe_changes=True)
+            self._record_names(scan.catalog)
+            scanned = iter(scan)
             with rejecting_malformed_effects():
-                for step in steps:
-                    if step.catalog_effects:
-                        self._record_names(walk.catalog)
-                    if not self._process_entry(step, changes):
+                for entry in scanned:
+                    if entry.catalog_effects:
+                        self._record_names(scan.catalog)
+                    if entry.time_ms > self._filter.to_ms:
                         if not is_over:
-                            self._look_ahead(step, steps, last)
+                            self._look_ahead(chain((entry,), scanned), last)
                         is_over = True
                         break
-                    changes.clear()
-                    if step.log_index % PROGRESS_EVERY == 0:
-                        line.step("log", step.log_index - first, last - first)
-            ended = walk.catalog
+                    self._process_entry(entry)
+                    if entry.log_index % PROGRESS_EVERY == 0:
+                        progress("log", entry.log_index - first, last - first)
+            ended = scan.catalog
 
-    def as_plain(self) -> dict[str, Any]:
-        """Returns the job's result."""
+    def report(self) -> WritesReport:
         groups, more = self._groups.ranked()
         since = format_time(self._complete_since_ms) if self._complete_since_ms > self._filter.from_ms else None
-        return {"since": since, "writes": list(map(self._group_json, groups)), "more": more}
+        return WritesReport(since, list(map(self._row, groups)), more)
 
-    def _group_json(self, group: WriteGroup) -> dict[str, Any]:
-        counts = [sum(of_table[kind] for of_table in group.tables.values()) for kind in range(3)]
-        return {
-            "query": str(group.query_id(self._filter.key)),
-            "time": format_time(group.first_ms),
-            "until": format_time(group.last_ms),
-            **group.origin._asdict(),
-            "queries": group.queries,
-            "tables": sorted({str(self._names[table_id]) for table_id in group.tables if table_id in self._names}),
-            "inserted": counts[INSERTED],
-            "changed": counts[CHANGED],
-            "deleted": counts[DELETED],
-            "changes": [{**change._asdict(), "log_index": log_index} for log_index, change in group.changes.values()],
-        }
+    def _row(self, group: WriteGroup) -> WriteRow:
+        inserted, changed, deleted = total_rows(group.tables.values())
+        return WriteRow(
+            query=str(group.query_id(self._filter.key)),
+            time=format_time(group.first_ms),
+            until=format_time(group.last_ms),
+            user=group.origin.user,
+            address=group.origin.address,
+            text=group.origin.text,
+            queries=group.queries,
+            tables=sorted({str(self._names[table_id]) for table_id in group.tables if table_id in self._names}),
+            inserted=inserted,
+            changed=changed,
+            deleted=deleted,
+            changes=[
+                ChangeRow(change.change, change.what, change.name, log_index, change.definition)
+                for log_index, change in group.changes.values()
+            ],
+        )
 
     def renamed_tables(self) -> set[str]:
         """The UUIDs of tables whose writes were hidden under an earlier name, though their last name is requested."""
@@ -225,42 +233,35 @@ class WriteSearch:
         for table_id, table in catalog.tables.items():
             database = catalog.databases_by_uuid[table.database]
             if not is_scratch(database):
-                self._names[table_id] = TableName(database.name, table.name)
+                self._names[table_id] = table_name(catalog, table)
             self._uuids[table_id] = table.uuid
         self._listed_tables.clear()
 
-    def _process_entry(self, step: DecodedEntry, changes: Sequence[CatalogChange]) -> bool:
-        """Processes an entry. Returns False if it is after the time range."""
-        writes_filter = self._filter
-        time_ms = corrected_ms(self._corrections, step.log_index, step.time_ms) if self._corrections else step.time_ms
-        if time_ms > writes_filter.to_ms:
-            return False
-        is_within = time_ms >= writes_filter.from_ms
+    def _process_entry(self, entry: ScannedEntry) -> None:
+        is_within = entry.time_ms >= self._filter.from_ms
         if is_within and not self._since_index:
-            self._since_index = step.log_index
-        for part in self._origins.read(step.log_index, step.effects):
+            self._since_index = entry.log_index
+        for part in entry.queries:
             form = QueryShape.ONE_ROW if len(part.effects) == 1 else QueryShape.MANY_ROWS
             if part.effects and part.effects[0][0] == PUT_ROWS:
                 query, origin = self._bulk.get(part.effects[0][1], (None, UNKNOWN))
                 part = part._replace(query=query or part.query, origin=origin)
                 form = QueryShape.PACKED if query is None else QueryShape.ALONE
-            elif not part.origin.user or step.catalog_effects:
+            elif not part.origin.user or entry.catalog_effects:
                 self._record_bulk_writer(part)
             if is_within and self._has_origin(part.origin):
-                is_alone = writes_filter.is_each or step.catalog_effects or part.origin == UNKNOWN
-                listed = changes if step.catalog_effects else ()
-                self._count_query(part, time_ms, step.log_index, listed, QueryShape.ALONE if is_alone else form)
+                is_alone = self._filter.is_each or entry.catalog_effects or part.origin == UNKNOWN
+                self._count_query(part, entry, QueryShape.ALONE if is_alone else form)
         self._groups.trim()
-        return True
 
-    def _look_ahead(self, first: DecodedEntry, later: Iterator[DecodedEntry], last_index: int) -> None:
-        """Marks the lines whose queries wrote after the time range; all of them if too much log follows to check."""
+    def _look_ahead(self, later: Iterator[ScannedEntry], last_index: int) -> None:
+        """Marks the groups whose queries wrote after the time range; all of them if too much log follows to check."""
         reached = 0
         with suppress(RewindError):  # the listing needs none of these entries, so damage only makes it conservative
-            for step in islice(chain((first,), later), LOOK_AHEAD_ENTRIES):
-                for part in self._origins.read(step.log_index, step.effects):
+            for entry in islice(later, LOOK_AHEAD_ENTRIES):
+                for part in entry.queries:
                     self._groups.truncate(part.query, part.origin)
-                reached = step.log_index
+                reached = entry.log_index
         if reached < last_index:
             self._groups.truncate_all()
 
@@ -276,13 +277,11 @@ class WriteSearch:
         writes_filter = self._filter
         return writes_filter.user in (None, origin.user) and writes_filter.address in (None, origin.address)
 
-    def _count_query(
-        self, part: QueryEffects, time_ms: int, log_index: int, changes: Sequence[CatalogChange], form: QueryShape
-    ) -> None:
+    def _count_query(self, part: QueryEffects, entry: ScannedEntry, form: QueryShape) -> None:
         """Counts what a query did in an entry."""
-        writes_filter = self._filter
-        counts = {} if writes_filter.only_drops else self._counts(part)
-        listed = [change for change in changes if self._is_listed(change, part.origin)]
+        writes_filter, log_index, time_ms = self._filter, entry.log_index, entry.time_ms
+        counts = {} if writes_filter.only_drops else count_rows(part, self._has_table, writes_filter.key)
+        listed = [change for change in entry.changes if self._is_listed(change, part.origin)]
         if counts or listed:
             group = self._groups.group_for(part.query, part.origin, form, log_index, time_ms)
             group.count(log_index, time_ms, counts, listed)
@@ -292,28 +291,9 @@ class WriteSearch:
             if sum(map(sum, counts.values())) < rows:
                 self._groups.hide(part.query, part.origin, part.query.entry == log_index and not counts and not listed)
 
-    def _counts(self, part: QueryEffects) -> dict[int, list[int]]:
-        """Counts a query's inserts, changes and deletes in an entry by table. Inserts are attributed to the first."""
-        counts: dict[int, list[int]] = {}
-        new, key, listed = part.new, self._filter.key, self._listed_tables
-        for effect in part.effects:
-            kind, table_id = effect[0], effect[1]
-            if kind >= Kind.CREATE_DATABASE:
-                continue
-            if not (listed[table_id] if table_id in listed else self._has_table(table_id)):
-                continue
-            if kind == PUT_ROWS:
-                keys = packed_contents(effect)[0]
-                rows, column = len(keys) if key is None else keys.count(key), INSERTED
-            else:
-                rows = key is None or effect[2] == key
-                column = DELETED if kind == DELETE_ROW else INSERTED if new else CHANGED
-                new -= column == INSERTED
-            if rows:
-                counts.setdefault(table_id, [0, 0, 0])[column] += rows
-        return counts
-
     def _has_table(self, table_id: int) -> bool:
+        if (cached := self._listed_tables.get(table_id)) is not None:
+            return cached
         writes_filter, name, uuid = self._filter, self._names.get(table_id), self._uuids.get(table_id)
         is_named = (
             not writes_filter.tables

@@ -1,67 +1,124 @@
-"""System tables that query history, with rows computed on request.
+"""System tables that query history.
 
-    history       get([db, table, key])                         the versions of a document
-    differences   get([from, to]) or get([from, to, [names]])   what changed between two recovery targets
-                  get([from, to, [names], {rows, skip, limit}]) the same with the rows, page by page
-    activity      get([from, to]) or get([from, to, seconds])   writes and drops over time
-    writes        get([since, until, {...}])                    who wrote what, by query (writes_table)
-    vault_contents   get(name)                                  what a vault holds now
+    history          get([db, table, key])                           the versions of a document
+    differences      get([from, to]), get([from, to, [names]])       what changed between two recovery targets
+                     get([from, to, [names], {rows, skip, limit}])   the same with the rows, page by page
+    activity         get([from, to]), get([from, to, seconds])       writes and drops over time
+    writes           get([since, until]), get([since, until, {...}]) who wrote what, by query
+    vault_contents   get(name)                                       what a vault holds now
 
 A worker process computes each row from its key, so these tables support `get` but are empty when scanned.
+
+Only `writes` is open to all users. They see the writes to the tables that they may read, and `admin` also sees catalog
+changes. It shows no row values, not even keys.
 """
 
 from __future__ import annotations
 
+import dataclasses
+from collections.abc import Callable
+from pathlib import Path
 from typing import Any, Final
 
+from msgspec import UNSET
+
+from rewinddb.backup.recovery.activity import MAX_STEPS, FindActivity
+from rewinddb.backup.recovery.diff import DiffPage
+from rewinddb.backup.recovery.restore_jobs import DiffTargets, FindVersions
+from rewinddb.backup.recovery.write_search import ChangeRow, FindWrites, WritesFilter, WritesReport
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.restore.request import time_to_text
-from rewinddb.backup.service.writes_table import writes_table
+from rewinddb.backup.service.table_successors import successors, uuids_named
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
-from rewinddb.model.errors import BadSetting, ReqlOpFailedError, RewindError
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.catalog_changes import DATABASE, DROPPED, INDEX, TABLE
+from rewinddb.model.errors import ReqlOpFailedError, RewindError
+from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.rethinkdb.function_blob import from_func_term
+from rewinddb.model.rethinkdb.pretty_query import index_query
 from rewinddb.model.selection import parse_name
 from rewinddb.reql.env import Env
+from rewinddb.reql.historical_permissions import current_grants
+from rewinddb.reql.terms.indexes import TERM_NAMES
+from rewinddb.server.jobs.documents import replace, to_datum
 from rewinddb.server.system_tables import SystemTable
+from rewinddb.server.system_tables.row_parser import RowParser
 from rewinddb.server.system_tables.server_info import Row
 
 MAX_KEYS: Final = 1000  # keys listed per table; the counts include all
 MAX_ROWS: Final = 200  # the same limit when rows are included
-MAX_STEPS: Final = 2000
 MAX_FINE_RANGE_MS: Final = 15 * 60_000  # the longest range for which `activity` allows steps below a minute
 
 
-def history_tables(past: HistoryReader) -> list[SystemTable]:
+MAX_WRITES: Final = 1000
+ACTIVITY_FILE: Final = "activity"  # next to the scratch directory, which is emptied at startup
+WRITES_USAGE: Final = (
+    "A row of `writes` is read with get([since, until]) or with a third item, such as "
+    "{tables: ['db.table'], user: 'anna'}."
+)
 
-    def history(env: Env, key: Any, form: str) -> Row:
-        if not isinstance(key, list) or len(key) != 3 or not all(isinstance(name, str) for name in key[:2]):
-            raise ReqlOpFailedError("A row of `history` is read with get([database, table, primary key]).")
-        primary_key_bytes(key[2])
-        return _wait_for_row(env, key, lambda: past.versions(f"{key[0]}.{_table(key)}", key[2]))
 
-    def differences(env: Env, key: Any, form: str) -> Row:
-        first, second, names, page = _parse_diff_key(key)
-        return _wait_for_row(env, key, lambda: past.differences(first, second, names, *page))
+def history_tables(reader: HistoryReader) -> list[SystemTable]:
+    def history(env: Env, key: Any) -> object:
+        return env.fibers.wait(reader.run(parse_history_key(key)))
 
-    def activity(env: Env, key: Any, form: str) -> Row:
-        from_ms, to_ms, step_ms = _parse_activity_key(key, past.now_ms())
-        return _wait_for_row(env, key, lambda: past.activity(from_ms, to_ms, step_ms))
+    def differences(env: Env, key: Any) -> object:
+        request = parse_diff_key(key)
+        return env.fibers.wait(reader.run(request, request.first, request.second))
 
-    def contents(env: Env, key: Any, form: str) -> Row | None:
-        access = past.vault_access(key)
-        return None if access is None else _wait_for_row(env, key, lambda: past.look(access))
+    def activity(env: Env, key: Any) -> object:
+        request = parse_activity_key(key, reader.now_ms(), reader.scratch_dir.parent / ACTIVITY_FILE)
+        return env.fibers.wait(reader.run(request))
+
+    def writes(env: Env, key: Any) -> object:
+        writes_filter, catalog = parse_writes_key(key, reader.now_ms()), env.data.catalog
+        writes_filter = dataclasses.replace(
+            writes_filter,
+            readable=None if env.permissions is None else _readable_tables(catalog, env.user),
+            table_uuids=frozenset(uuids_named(catalog, writes_filter.tables)),
+        )
+        work = reader.run(FindWrites(filter=writes_filter), format_time(writes_filter.from_ms))
+        report: WritesReport = env.fibers.wait(work)
+        rows = [replace(row, changes=list(map(_with_restore_command, row.changes))) for row in report.writes]
+        return replace(report, writes=rows)
+
+    def vault_contents(env: Env, key: Any) -> object:
+        work = reader.list_vault(key)
+        return None if work is None else env.fibers.wait(work)
 
     return [
-        SystemTable("vault_contents", lambda env, form: (), row=contents, admin_only=True),
-        SystemTable("history", lambda env, form: (), row=history, admin_only=True),
-        SystemTable("differences", lambda env, form: (), row=differences, admin_only=True),
-        SystemTable("activity", lambda env, form: (), row=activity, admin_only=True),
-        writes_table(past.writes, past.now_ms, _wait_for_row),
+        _computed_table("vault_contents", vault_contents),
+        _computed_table("history", history),
+        _computed_table("differences", differences),
+        _computed_table("activity", activity),
+        _computed_table("writes", writes, is_open=True),
     ]
 
 
-def _parse_diff_key(key: Any) -> tuple[str, str, list[str], tuple[int, int, bool]]:
-    """Parses a key of `differences` into (from, to, names, (limit, skip, rows))."""
+def _computed_table(name: str, compute: Callable[[Env, Any], object], is_open: bool = False) -> SystemTable:
+    def row(env: Env, key: Any, form: str) -> Row | None:
+        try:
+            result = compute(env, key)
+        except RewindError as error:
+            raise ReqlOpFailedError(str(error)) from error
+        return None if result is None else {"id": key, **to_datum(result)}
+
+    return SystemTable(name, lambda env, form: (), row=row, admin_only=not is_open, is_open=is_open)
+
+
+# -- parsing keys; all raise ReqlError or BadSetting
+
+
+def parse_history_key(key: Any) -> FindVersions:
+    if not isinstance(key, list) or len(key) != 3 or not all(isinstance(name, str) for name in key[:2]):
+        raise ReqlOpFailedError("A row of `history` is read with get([database, table, primary key]).")
+    primary_key_bytes(key[2])
+    parse_name(table := f"{key[0]}.{key[1]}")
+    return FindVersions(table=table, key=key[2])
+
+
+def parse_diff_key(key: Any) -> DiffTargets:
     parts: list[Any] = key if isinstance(key, list) and 2 <= len(key) <= 4 else [None, None]
     default: list[Any] = [[], {}]
     first, second, names, page = [*map(time_to_text, parts[:2]), *parts[2:], *default[len(parts) - 2 :]]
@@ -71,11 +128,10 @@ def _parse_diff_key(key: Any) -> tuple[str, str, list[str], tuple[int, int, bool
             "A row of `differences` is read with get([from, to]), get([from, to, names]) or "
             "get([from, to, names, {rows: true, skip: 0, limit: 100}])."
         )
-    return first, second, names, _parse_page(page)
+    return DiffTargets(first=first, second=second, names=names, page=_parse_page(page))
 
 
-def _parse_page(page: dict[str, Any]) -> tuple[int, int, bool]:
-    """Parses the page options of `differences` into (limit, skip, rows)."""
+def _parse_page(page: dict[str, Any]) -> DiffPage:
     has_rows = page.get("rows", False)
     skip, limit = (
         page.get(name, default) for name, default in (("skip", 0), ("limit", MAX_ROWS if has_rows else MAX_KEYS))
@@ -85,11 +141,10 @@ def _parse_page(page: dict[str, Any]) -> tuple[int, int, bool]:
         raise ReqlOpFailedError("A page of `differences` has the fields `rows` (true or false), `skip` and `limit`.")
     if skip.__class__ is not int or limit.__class__ is not int or skip < 0 or not 0 <= limit <= maximum:
         raise ReqlOpFailedError(f"`skip` must be an integer from 0, and `limit` one from 0 to {maximum}.")
-    return limit, skip, has_rows
+    return DiffPage(skip, limit, has_rows)
 
 
-def _parse_activity_key(key: Any, now_ms: int) -> tuple[int, int, int]:
-    """Parses a key of `activity` into (from, to, step) in milliseconds."""
+def parse_activity_key(key: Any, now_ms: int, file: Path) -> FindActivity:
     ends = list(map(time_to_text, key[:2])) if isinstance(key, list) else []
     is_valid = isinstance(key, list) and 2 <= len(key) <= 3 and all(isinstance(end, str) for end in ends)
     step_s = key[2] if is_valid and len(key) == 3 else 60
@@ -97,31 +152,67 @@ def _parse_activity_key(key: Any, now_ms: int) -> tuple[int, int, int]:
         raise ReqlOpFailedError(
             "A row of `activity` is read with get([from, to]) or get([from, to, seconds]), a positive integer."
         )
-    try:
-        moments = [parse_recovery_target(end, now_ms) for end in ends]
-    except BadSetting as error:
-        raise ReqlOpFailedError(str(error)) from error
-    low, high = (now_ms if moment.newest else moment.time_ms for moment in moments)
+    low, high = _times(ends, now_ms)
     if low is None or high is None or low >= high:
         raise ReqlOpFailedError("The range of `activity` must be two times, the earlier one first.")
     if step_s < 60 and high - low > MAX_FINE_RANGE_MS:
         raise ReqlOpFailedError("Steps below 60 seconds require a range of up to 15 minutes.")
     if (high - low) // (step_s * 1000) >= MAX_STEPS:
         raise ReqlOpFailedError(f"The range has more than {MAX_STEPS} steps of {step_s} seconds. Use longer steps.")
-    return low, high, step_s * 1000
+    return FindActivity(from_ms=low, to_ms=high, step_ms=step_s * 1000, file=file)
 
 
-def _table(key: Any) -> str:
-    try:
-        parse_name(f"{key[0]}.{key[1]}")
-    except BadSetting as error:
-        raise ReqlOpFailedError(str(error)) from error
-    return str(key[1])
+def _readable_tables(catalog: Catalog, user: str) -> frozenset[str]:
+    """The UUIDs of the tables that a user may read, and of those that they replaced."""
+    permissions = current_grants(catalog, user)
+    tables = successors(catalog).items()
+    return frozenset(uuid for uuid, table in tables if permissions.has("read", table.database, table.uuid))
 
 
-def _wait_for_row(env: Env, key: Any, ask: Any) -> Row:
-    try:
-        found: Row = env.fibers.wait(ask())
-    except RewindError as error:
-        raise ReqlOpFailedError(str(error)) from error
-    return {"id": key, **found}
+def parse_writes_key(key: Any, now_ms: int) -> WritesFilter:
+    ends = list(map(time_to_text, key[:2])) if isinstance(key, list) else []
+    if not isinstance(key, list) or not 2 <= len(key) <= 3 or not all(isinstance(end, str) for end in ends):
+        raise ReqlOpFailedError(WRITES_USAGE)
+    options = key[2] if len(key) == 3 else {}
+    if not isinstance(options, dict):
+        raise ReqlOpFailedError(WRITES_USAGE)
+    from_ms, to_ms = _times(ends, now_ms)
+    if from_ms is None or to_ms is None or from_ms > to_ms:
+        raise ReqlOpFailedError("The range of `writes` must be two times, the earlier one first.")
+    fields = RowParser("writes", options)
+    document = fields.any("key")
+    found = WritesFilter(
+        from_ms,
+        to_ms,
+        tables=tuple(map(parse_name, fields.names("tables", "table"))),
+        user=fields.text("user"),
+        address=fields.text("address"),
+        key=None if document is None else primary_key_bytes(document),
+        is_each=fields.flag("each", False),
+        largest=fields.flag("largest", False),
+        only_drops=fields.flag("drops", False),
+        limit=fields.number("limit", MAX_WRITES, 1, MAX_WRITES),
+    )
+    fields.end()
+    if document is not None and (len(found.tables) != 1 or found.tables[0].table is None):
+        raise ReqlOpFailedError("`key` requires exactly one table in `tables`.")
+    return found
+
+
+def _times(targets: list[str], now_ms: int) -> list[int | None]:
+    """Returns the time of each recovery target, or None if it is not a time."""
+    parsed = (parse_recovery_target(target, now_ms) for target in targets)
+    return [now_ms if target.newest else target.time_ms for target in parsed]
+
+
+def _with_restore_command(change: ChangeRow) -> ChangeRow:
+    """Adds to a drop the command that reverses it, or for an index the query."""
+    command = None
+    if change.change == DROPPED and change.what in (TABLE, DATABASE):
+        command = f"rewinddb undrop {change.name} --drop {change.log_index}"
+    elif change.change == DROPPED and change.what == INDEX:
+        database, table, index = change.name.split(".", 2)
+        options = {name: bool(change.definition.get(name)) for name in ("multi", "geo")}
+        query = index_query(index, from_func_term(change.definition["function"], **options), TERM_NAMES)
+        command = f'r.db("{database}").table("{table}").{query}'
+    return replace(change, definition=UNSET, bring_back=command)

@@ -28,13 +28,15 @@ from rewinddb.backup.service.images.remote_requests import ImageRequestHandler
 from rewinddb.backup.service.issues import BackupIssues
 from rewinddb.backup.service.peers import BackupPeers
 from rewinddb.backup.service.recovery_window import RecoveryWindow, compute_recovery_window, recovery_window_issues
-from rewinddb.backup.service.restore.restore_runner import RestoreRunner, restore_log_event
+from rewinddb.backup.service.restore.history_reader import HistoryReader
+from rewinddb.backup.service.restore.request import RESTORES
+from rewinddb.backup.service.restore.restore_runner import RestoreRunner, describe_restore
 from rewinddb.backup.service.restore.row_receiver import RestorePorts
 from rewinddb.backup.service.scheduler import BackupScheduler
 from rewinddb.backup.service.summary import BackupSummary, VaultSummary
 from rewinddb.backup.service.tables import backup_tables
-from rewinddb.backup.service.undo.undo_runner import UndoRunner, undo_log_event
-from rewinddb.backup.service.untyped_rows import RESTORES, UNDOS
+from rewinddb.backup.service.undo.request import UNDOS
+from rewinddb.backup.service.undo.undo_runner import UndoRunner, describe_undo
 from rewinddb.backup.service.vault_checks import VaultChecks
 from rewinddb.backup.service.vault_inventory import VaultInventory
 from rewinddb.backup.service.vault_tasks import VaultTaskRunner, describe_task
@@ -43,7 +45,6 @@ from rewinddb.server import VERSION
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.shared_status import SharedStatus
 from rewinddb.server.context import ServerContext
-from rewinddb.server.jobs import untyped_queue
 from rewinddb.server.jobs.documents import Row
 from rewinddb.server.jobs.queue import Job, JobQueue
 from rewinddb.server.jobs.sleeper import Sleeper
@@ -122,26 +123,43 @@ class BackupService:
         self._image_requests: ImageRequestHandler | None = None
         self._listed: dict[str, tuple[float, str]] = {}  # vault ID -> (time of the last listing, state then)
 
-        ports = RestorePorts(server.replica, server.fibers, launcher, COMPACTIONS, context.sleeper, context.stall_s)
-        self.restores = RestoreRunner(
-            ports, documents, self.archiver, self.state, checkpoints, in_thread, context.work_dir, server.log_time.check
+        self.history = HistoryReader(
+            documents=documents,
+            launcher=launcher,
+            archiver=self.archiver,
+            state=self.state,
+            checkpoints=checkpoints,
+            sleeper=context.sleeper,
+            scratch_dir=context.work_dir,
+            check_time=server.log_time.check,
         )
-        self.undos = UndoRunner(ports, self.restores.past, in_thread, context.work_dir)
+        ports = RestorePorts(
+            data=server.replica,
+            fibers=server.fibers,
+            launcher=launcher,
+            compactions=COMPACTIONS,
+            sleeper=context.sleeper,
+            stall_s=context.stall_s,
+            history=self.history,
+            in_thread=in_thread,
+        )
+        self.restores = RestoreRunner(ports, documents)
+        self.undos = UndoRunner(ports)
 
         seconds = launcher.seconds
         self.backup_queue = JobQueue(BACKUPS, documents, seconds=seconds, work=self._back_up, describe=describe_backup)
         self.task_queue = JobQueue(TASKS, documents, seconds=seconds, work=self._tasks.run_task, describe=describe_task)
-        self.restore_queue = untyped_queue.JobQueue(
-            RESTORES, documents, seconds, self.restores.restore, restore_log_event
+        self.restore_queue = JobQueue(
+            RESTORES, documents, seconds=seconds, work=self.restores.restore, describe=describe_restore
         )
-        self.undo_queue = untyped_queue.JobQueue(
-            UNDOS, documents, seconds, self.undos.undo, undo_log_event, is_resumable=True
+        self.undo_queue = JobQueue(
+            UNDOS, documents, seconds=seconds, work=self.undos.undo, describe=describe_undo, is_resumable=True
         )
-        self.job_queues: dict[str, Any] = {
+        self.job_queues: dict[str, JobQueue[Any]] = {
             BACKUPS.name: self.backup_queue,
             TASKS.name: self.task_queue,
-            RESTORES: self.restore_queue,
-            UNDOS: self.undo_queue,
+            RESTORES.name: self.restore_queue,
+            UNDOS.name: self.undo_queue,
         }
 
     # -- lifecycle

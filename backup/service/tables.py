@@ -25,22 +25,15 @@ from rewinddb.backup.service.documents import (
     parse_schedule,
     parse_task,
     parse_vault,
-    vault_names,
 )
 from rewinddb.backup.service.history_tables import history_tables
 from rewinddb.backup.service.recovery_window import restorable_table
-from rewinddb.backup.service.restore.request import restore_fields
-from rewinddb.backup.service.undo.request import restrict_to_user, undo_fields, undo_name
-from rewinddb.backup.service.undo.totals import INITIAL_FIELDS
-from rewinddb.backup.service.undo.undo_runner import without_record
-from rewinddb.backup.service.untyped_rows import UNDOS, restore_document
+from rewinddb.backup.service.restore.request import restores_table
+from rewinddb.backup.service.undo.request import undos_table
 from rewinddb.backup.vaults.access import ACCESS_FIELDS, FILE_FIELDS, check_no_secrets
 from rewinddb.backup.vaults.locations import directory_creation_error, location_conflict
 from rewinddb.reql.env import Env
-from rewinddb.reql.historical_permissions import current_grants
-from rewinddb.reql.permissions import ADMIN
 from rewinddb.reql.responses import WaitTimeout
-from rewinddb.server.jobs import untyped_table
 from rewinddb.server.jobs.documents import EVENT_LOG, Row, Timestamp, replace
 from rewinddb.server.jobs.table import job_table
 from rewinddb.server.system_tables import RowChange, SystemTable
@@ -74,36 +67,13 @@ def backup_tables(service: BackupService, is_enabled: bool = True) -> list[Syste
         for key, stored in records.catalog().documents(VAULTS.name).items():
             yield {**_visible_fields(stored), **service.vault_status(key)}
 
-    def restore(change: RowChange) -> tuple[Row, bool]:
-        if change.env.permissions is not None:  # a restore would bypass the user's permissions
-            raise change.env.permissions.refusal(ADMIN)
-        now_ms, vaults = records.now_ms(), vault_names(change.catalog)
-        document, waits = restore_document(
-            change.key, _new(change), lambda asked: restore_fields(asked, vaults, now_ms), now_ms, change.env.user
-        )
-        return {**document, "requested_from": change.env.query.client[1]}, waits
-
-    def undo(change: RowChange) -> tuple[Row, bool]:
-        if change.document(UNDOS) is not None:
-            raise refuse(f"There is an undo `{change.key}` already.")  # another user's, hidden from this one
-        now_ms, user = records.now_ms(), change.env.user
-        document, waits = restore_document(
-            change.key, _new(change), lambda asked: undo_fields(asked, now_ms), now_ms, user, UNDOS, undo_name
-        )
-        if change.env.permissions is not None:
-            document = restrict_to_user(document, user, records.documents(UNDOS).values())
-        return {**document, **INITIAL_FIELDS, "requested_from": change.env.query.client[1]}, waits
-
-    def undo_rows(env: Env, form: str) -> Iterator[Row]:
-        return (_redact_undo(row, env) for row in service.undo_queue.rows() if _is_visible(row, env))
-
     return [
         job_table(service.backup_queue, backup, failed="backup failed", rows=backup_rows),
         job_table(service.task_queue, task, failed="task failed"),
-        untyped_table.job_table(service.restore_queue, records, restore, "restore failed"),
-        untyped_table.job_table(service.undo_queue, records, undo, "undo failed", undo_rows, True),
-        service.undos.conflicts.table(lambda: records.documents(UNDOS)),
-        *history_tables(service.restores.past),
+        restores_table(service.restore_queue),
+        undos_table(service.undo_queue),
+        service.undos.conflicts.table(),
+        *history_tables(service.history),
         restorable_table(service.recovery_window, records.now_ms),
         _table(VAULTS.name, vault_rows, partial(_write_vault, service) if is_enabled else _reject_write),
         _table(
@@ -111,26 +81,6 @@ def backup_tables(service: BackupService, is_enabled: bool = True) -> list[Syste
         ),
         SystemTable(EVENT_LOG, lambda env, form: records.catalog().documents(EVENT_LOG).values(), admin_only=False),
     ]
-
-
-def _is_visible(row: Row, env: Env) -> bool:
-    """Whether the querying user may see a job."""
-    return env.permissions is None or row["requested_by"] == env.user
-
-
-def _redact_undo(row: Row, env: Env) -> Row:
-    """Returns an undo's row without the values from tables that the user can no longer read."""
-    row = without_record(row)
-    if env.permissions is None or not (row["conflicts"] or row["returned"]):
-        return row
-    rights, databases = current_grants(env.data.catalog, env.user), env.data.catalog.databases
-
-    def may_read(value: Row) -> bool:
-        database, _, name = value["table"].partition(".")
-        table = databases[database].tables.get(name) if database in databases else None
-        return table is not None and rights.has("read", table.database, table.uuid)
-
-    return {**row, **{field: list(filter(may_read, row[field])) for field in ("conflicts", "returned")}}
 
 
 def _table(name: str, rows: Callable[[], Iterable[Row]], write: Callable[[RowChange], Row | None]) -> SystemTable:

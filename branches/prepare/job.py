@@ -10,12 +10,20 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
+from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.service.time_travel.indexes import build_indexes
 from rewinddb.branches.initialization import detach_effects
 from rewinddb.branches.prepare.audit import WriteAudit, no_change_warning
 from rewinddb.branches.prepare.masking import rewrite_table
 from rewinddb.branches.prepare.offline_reql import OfflineWorld
-from rewinddb.branches.prepare.statements import Statement, TableChange, plan_steps, read_statements
+from rewinddb.branches.prepare.statements import (
+    PrepareBranch,
+    Statement,
+    StatementReport,
+    TableChange,
+    plan_steps,
+    read_statements,
+)
 from rewinddb.branches.prepare.table_changes import PrepareFailed, RowChange
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import encode
@@ -23,46 +31,39 @@ from rewinddb.model.errors import FolderInUse, ReqlError
 from rewinddb.reql.ids import Term
 from rewinddb.reql.index_functions import index_function
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
-from rewinddb.server.jobs.pipe import ServerPipe
+from rewinddb.server.jobs.pipe import SimplePipe
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks_options import RocksSettings
 from rewinddb.storage.wiping import WipingEngine
 
 SETTINGS: Final = RocksSettings(cache_bytes=128 << 20, memtable_bytes=32 << 20)
 
-Done = dict[str, Any]
 
-
-def prepare_branch(job: Mapping[str, Any], line: ServerPipe) -> Done:
-    """Runs statements on the rows in `folder`, and leaves nothing of what they replace. -> {"prepared": [...]}
-
-    Fields: folder, prepare (see `statements`), credential (of all users; None: they keep theirs). The rows get rid of
-    what belongs to their server, too: its users' passwords and its vaults are not to be found in the files either.
-    """
+def prepare_branch(request: PrepareBranch, pipe: SimplePipe) -> list[StatementReport]:
     sys.setrecursionlimit(RECURSION_LIMIT)
-    folder = Path(job["folder"])
-    preparing = BranchPreparer(folder, line)
-    with preparing.opened() as machine:
-        effects = detach_effects(machine.catalog, "", job["credential"])
-        machine.apply([(machine.applied_index + 1, encode(effects, job["now_ms"]))])
-    for step in plan_steps(read_statements(job["prepare"])):
+    folder = request.folder
+    preparer = BranchPreparer(folder, pipe.step)
+    with preparer.opened() as machine:
+        effects = detach_effects(machine.catalog, "", request.credential)
+        machine.apply([(machine.applied_index + 1, encode(effects, request.now_ms))])
+    for step in plan_steps(read_statements(request.prepare)):
         if isinstance(step, Statement):
-            preparing.run(step)
+            preparer.run(step)
         else:
-            preparing.change_tables(step)
+            preparer.change_tables(step)
     _release_iterators()
-    build_indexes(folder, line.step)
+    build_indexes(folder, pipe.step)
     WipingEngine(folder, SETTINGS).close_erased()
-    return {"prepared": preparing.done}
+    return preparer.reports
 
 
 class BranchPreparer:
-    """Runs statements on a storage directory. `done` collects their results."""
+    """Runs statements on a storage directory. `reports` collects their results."""
 
-    def __init__(self, folder: Path, line: ServerPipe) -> None:
+    def __init__(self, folder: Path, progress: Progress) -> None:
         self._folder = folder
-        self._line = line
-        self.done: list[Done] = []
+        self._progress = progress
+        self.reports: list[StatementReport] = []
 
     @contextmanager
     def opened(self) -> Iterator[Machine]:
@@ -108,13 +109,8 @@ class BranchPreparer:
             self._report(statement.place, counts, change.counts, [warning] if warning else [])
 
     def _report(self, place: str, result: Any, totals: Mapping[str, int], warnings: Iterable[str]) -> None:
-        """Adds an entry to `done`. It has `totals` only if the result does not show them, and `warnings` if any."""
-        done = {"statement": place, "result": result}
-        if totals and not (isinstance(result, dict) and totals.items() <= result.items()):
-            done["totals"] = dict(totals)
-        if listed := list(warnings):
-            done["warnings"] = listed
-        self.done.append(done)
+        shows_totals = isinstance(result, dict) and totals.items() <= result.items()
+        self.reports.append(StatementReport(place, result, {} if shows_totals else dict(totals), list(warnings)))
 
     def _change(self, machine: Machine, table: Table, changes: Sequence[RowChange]) -> None:
         scratch = self._folder.with_name("masked")
@@ -124,7 +120,7 @@ class BranchPreparer:
         def progress(rows: int) -> None:
             nonlocal read
             read += rows
-            self._line.step("rows", read, total)
+            self._progress("rows", read, total)
 
         engine = machine.engine
         assert isinstance(engine, WipingEngine)

@@ -7,16 +7,19 @@ Statements that change each row of a table independently are recognized, so that
 
 from __future__ import annotations
 
+import pathlib
 from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import Any, Final, NamedTuple
 
 import orjson
+from msgspec import Struct
 
 from rewinddb.model.errors import BadSetting, Path
 from rewinddb.proxy.query_analysis import iter_terms
 from rewinddb.reql.ids import Term
 from rewinddb.reql.permissions import SYSTEM_DB
+from rewinddb.server.jobs.messages import SimpleRequest
 
 DEFAULT_DATABASE: Final = "test"
 IGNORED_OPTIONS: Final = frozenset({"durability", "ignore_write_hook", "non_atomic"})  # no effect offline
@@ -119,3 +122,24 @@ def _split_term(raw: Any) -> tuple[Any, list[Any], dict[str, Any]]:
     kind, *rest = raw
     arguments = next((part for part in rest if isinstance(part, list)), [])
     return kind, arguments, next((part for part in rest if isinstance(part, dict)), {})
+
+
+class StatementReport(Struct, frozen=True, omit_defaults=True):
+    """The outcome of one statement. `totals` has its row counts, unless `result` shows them."""
+
+    statement: str
+    result: Any
+    totals: dict[str, int] = {}
+    warnings: list[str] = []
+
+
+class PrepareBranch(SimpleRequest[list[StatementReport]], tag="prepare_branch", frozen=True, kw_only=True):
+    """Runs statements on the storage directory `folder`, and erases the values that they replace.
+
+    The server's passwords and vault settings are erased too. For `prepare` and `credential`, see `BranchRequest`.
+    """
+
+    folder: pathlib.Path
+    prepare: str
+    credential: dict[str, Any] | None
+    now_ms: int

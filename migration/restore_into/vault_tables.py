@@ -12,12 +12,12 @@ from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from rewinddb.backup.dump_export import RebuiltTable, describe_table, encode_table_info
+from rewinddb.backup.dump_export import RebuiltTable, encode_table_info
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.gap_report import format_gaps, resolve_target_time
 from rewinddb.backup.recovery.rebuild import TableSubset, rebuild
 from rewinddb.backup.recovery.restore_plan import RestorePlan
-from rewinddb.backup.recovery.target_scan import scan_to_target, select_tables
+from rewinddb.backup.recovery.target_scan import TableDefinition, scan_to_target, select_tables
 from rewinddb.backup.service.restore.request import check_definitions
 from rewinddb.dump.archive_format import parse_info
 from rewinddb.migration.restore_into.target_tables import TableAtTarget
@@ -67,7 +67,7 @@ def rebuilt_tables(
     surveyed = scan_to_target(source)
     tables = select_tables(surveyed, wanted)
     reached = surveyed.state
-    check_definitions([describe_table(reached.catalog, table) for table in tables])
+    check_definitions([TableDefinition.of(reached.catalog, table) for table in tables])
     time_ms = resolve_target_time(planned, reached, source.read)
     scratch = Path(tempfile.mkdtemp(prefix="rewinddb-restore-"))
     try:

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from rewinddb.backup.recovery.checkpoints import Checkpoint
-from rewinddb.backup.recovery.chunk_transfer import chunk_file
+from rewinddb.backup.recovery.chunk_transfer import ChunkReady, ChunksTaken, chunk_file
 from rewinddb.backup.recovery.local_log import LocalLogInfo
 from rewinddb.backup.recovery.restore_plan import plan_from_vault
 from rewinddb.backup.recovery.sources import RestoreSource
@@ -37,8 +37,10 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import OriginMarks, WritingQuery
 from rewinddb.model.packed_rows import decode_rows, encode_rows, pack_rows
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
+from rewinddb.server.jobs.messages import Event
 from rewinddb.storage.bulk_load import BulkLoad
 from rewinddb.storage.catalog_documents import creation_effects
+from tests.backup.history_requests import as_json, log_info
 from tests.backup.random_history import CLUSTER, SETTINGS, Rows
 
 HIDDEN = f"{SCRATCH_UUID}1"  # the database of a restore that is under way
@@ -80,7 +82,7 @@ def second(number: float) -> str:
     return format_time(round(number * 1000))
 
 
-class SmallPast:
+class ScriptedHistory:
     """Entry 1 makes the tables `shop.orders` (1) and `shop.notes` (2). Time: 1 s per entry, and `later_ms` more."""
 
     def __init__(self, folder: Path) -> None:
@@ -116,7 +118,7 @@ class SmallPast:
         query.began(self.last_index + 1, 0)
         return self.write((*first, mark), *others)
 
-    def fill(self, last_index: int) -> SmallPast:
+    def fill(self, last_index: int) -> ScriptedHistory:
         """Each entry up to that one writes its number into the order 1."""
         while self.last_index < last_index:
             self.write(put_row(1, 1, self.last_index + 1))
@@ -227,29 +229,30 @@ class SmallPast:
         }
 
     def place(self, first: int = 1, last: int = 0, checkpoints: Iterable[int] = ()) -> LocalLogInfo:
-        return LocalLogInfo.parse(self.own_log(first, last, checkpoints))
+        return log_info(self.own_log(first, last, checkpoints))
 
 
-class Listener:
-    """In the place of the line to a server: what a child says, and the rows that it hands over in `scratch`."""
+class RecordingPipe:
+    """A worker's pipe that records its events and progress, and reads the chunks that it leaves in `scratch`."""
 
     def __init__(self, scratch: Path | None = None) -> None:
         self.scratch = scratch
-        self.events: list[tuple[str, dict[str, Any]]] = []
+        self.events: list[tuple[str, dict[str, Any]]] = []  # (tag, fields as JSON)
         self.steps: list[tuple[str, int, int]] = []
         self.rows: dict[int, Rows] = {}
 
-    def told(self, event: str) -> list[dict[str, Any]]:
-        return [fields for name, fields in self.events if name == event]
+    def sent(self, tag: str) -> list[dict[str, Any]]:
+        return [fields for name, fields in self.events if name == tag]
 
-    def send_event(self, event: str, **fields: Any) -> None:
-        self.events.append((event, fields))
-        if event == "chunk" and self.scratch is not None:
-            plain = chunk_file(self.scratch, fields["number"]).read_bytes()[fields["packed"] :][: fields["plain"]]
-            self.rows.setdefault(fields["table_id"], {}).update(zip(*decode_rows(plain), strict=True))
+    def send(self, event: Event) -> None:
+        fields = as_json(event)
+        self.events.append((fields.pop(event.__struct_config__.tag_field), fields))
+        if isinstance(event, ChunkReady) and self.scratch is not None:
+            plain = chunk_file(self.scratch, event.number).read_bytes()[event.packed_bytes :][: event.plain_bytes]
+            self.rows.setdefault(event.table_id, {}).update(zip(*decode_rows(plain), strict=True))
 
-    def latest_command(self, timeout_s: float) -> dict[str, int]:
-        return {"taken": len(self.told("chunk"))}
+    def latest_command(self, timeout_s: float) -> ChunksTaken:
+        return ChunksTaken(len(self.sent("chunk")))
 
     def step(self, what: str, done: int, total: int) -> None:
         self.steps.append((what, done, total))
@@ -257,7 +260,7 @@ class Listener:
     progress = step
 
 
-def unheard(*told: Any) -> None:
+def ignore_progress(*told: Any) -> None:
     """Nobody wants to know how far it is."""
 
 

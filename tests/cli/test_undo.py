@@ -4,8 +4,9 @@ import re
 
 import pytest
 
-from rewinddb.backup.service.undo.totals import INITIAL_FIELDS
+from rewinddb.backup.service.undo.request import UndoJob
 from rewinddb.cli.undo import format_undo
+from rewinddb.server.jobs.documents import Timestamp, to_datum
 
 QUERY = {
     "query": "56",
@@ -17,7 +18,11 @@ QUERY = {
     "queries": 1,
     "rows": 2300,
 }
-ROW = {**INITIAL_FIELDS, "dry_run": False, "into": None, "taken_back": [QUERY], "undo": "812"}
+ROW = {
+    **to_datum(UndoJob(id="u", name="undo", requested=Timestamp.at(0), requested_by="admin")),
+    "taken_back": [QUERY],
+    "undo": "812",
+}
 
 
 def output(**fields):

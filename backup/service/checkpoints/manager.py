@@ -13,7 +13,7 @@ from datetime import datetime
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from twisted.internet.defer import Deferred, ensureDeferred
 from twisted.internet.threads import deferToThread
@@ -73,6 +73,15 @@ class CheckpointClocks:
     retention_ms: Callable[[], int]
     written_ms: Callable[[int], int]
     began_ms: int = 0
+
+
+class RetainedHistory(NamedTuple):
+    """The checkpoints, and the log that is complete from `first_index` on; see `LocalLogInfo`."""
+
+    first_index: int
+    terms: tuple[tuple[int, int], ...]
+    directory: Path
+    checkpoints: tuple[Checkpoint, ...]
 
 
 class CheckpointManager:
@@ -147,15 +156,10 @@ class CheckpointManager:
             return None
         return max(self._clocks.began_ms, self._clocks.retention_ms() - min(self._limits.keep_ms, DAY_MS))
 
-    def as_plain(self) -> dict[str, Any]:
-        """Describes the checkpoints and their log for worker processes; see `own_log.LocalLogInfo.parse`."""
+    def retained(self) -> RetainedHistory:
         self._record_terms()
-        names = [checkpoint.name for checkpoint in self.available if checkpoint != EMPTY_STATE]
-        return {
-            "first_index": self._first_index(),
-            "terms": self._directory.terms,
-            "checkpoints": {"folder": str(self._directory.path), "names": names},
-        }
+        checkpoints = tuple(checkpoint for checkpoint in self.available if checkpoint != EMPTY_STATE)
+        return RetainedHistory(self._first_index(), tuple(self._directory.terms), self._directory.path, checkpoints)
 
     def replaced(self) -> None:
         """Called after a snapshot has replaced the applied state."""

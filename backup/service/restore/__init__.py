@@ -1,12 +1,11 @@
 """Restores into the running server: past tables are built next to the live ones and then renamed into place.
 
-    request          a restore's document, and validation of a new one
+    request          the table `restores`, its documents and their validation
     restore_runner   runs the jobs of the table `restores`
     history_reader   chooses the source: local checkpoints or a vault
     row_receiver     receives rows from the worker process
     writing          writes them through the log into a scratch database
     grants           permissions on restored tables
-    dry_run          what a restore would change
 
 No live table changes before the last step.
 """

@@ -1,19 +1,23 @@
-"""Validates a row of `rethinkdb.restores` and computes the names of the restored tables.
+"""The table `restores`: a restore's document, validation of a new one, and the names of the restored tables.
 
-It does no I/O, so an invalid request is rejected before anything is read or written.
+An invalid request is rejected before anything is read or written.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
-from rewinddb.backup.service.untyped_rows import RESTORES, Row, RowParser, refuse
+from msgspec import UNSET, UnsetType
+
+from rewinddb.backup.recovery.target_scan import TableDefinition
+from rewinddb.backup.service.documents import check_key_and_name, vault_names
 from rewinddb.backup.vaults.access import access_for_url, check_no_secrets, parse_access
 from rewinddb.backup.vaults.recovery_target import check_time_range, parse_recovery_target
+from rewinddb.backup.vaults.replication_gaps import GapReport
 from rewinddb.model import datum as d
-from rewinddb.model.catalog import Catalog
+from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.datum_types import TIME
 from rewinddb.model.errors import BadSetting, UnfitArchive
 from rewinddb.model.formatting import format_time, plural
@@ -22,23 +26,111 @@ from rewinddb.model.selection import NAME, SYSTEM_DATABASE, Renames, TableName, 
 from rewinddb.model.suggestions import did_you_mean
 from rewinddb.reql import terms as _terms  # noqa: F401  (registers the ReQL terms)
 from rewinddb.reql.index_functions import compile_function
+from rewinddb.reql.permissions import ADMIN
+from rewinddb.server.jobs.documents import (
+    Collection,
+    Document,
+    Row,
+    Timestamp,
+)
+from rewinddb.server.jobs.queue import JobDocument, JobQueue
+from rewinddb.server.jobs.table import job_table
+from rewinddb.server.system_tables import RowChange, SystemTable
+from rewinddb.server.system_tables.row_parser import RowParser, checked, refuse
 
-AFFIXES: Final = ("db_prefix", "db_suffix", "table_prefix", "table_suffix")
 MAX_KEYS: Final = 10_000
 SHOWN_TARGETS: Final = 3  # tables named in the query text
 
 
-def restore_fields(request: Row, vaults: Collection[str], now_ms: int) -> Row:
-    """Validates a request and returns the fields of its document. Raises BadSetting or ReqlOpFailedError.
+class Affixes(NamedTuple):
+    """Added to the names of the tables that `as` does not rename."""
 
-    Fields: to (text or time), or undrop ("db" or "db.table"); vault (name, URL or settings), image, history; databases,
-    tables; as {"from": "to"}, db_prefix, db_suffix, table_prefix, table_suffix; keys; replace, dry_run.
+    db_prefix: str = ""
+    db_suffix: str = ""
+    table_prefix: str = ""
+    table_suffix: str = ""
+
+
+class TablePreview(Document, frozen=True, kw_only=True, rename={"source": "from"}):
+    """What a restore would do to one table. `rows` is the number of rows that it has at the target."""
+
+    table: str
+    source: str
+    rows: int
+    inserted: int
+    changed: int
+    deleted: int
+
+
+class RestoreJob(JobDocument, frozen=True, kw_only=True, rename={"renames": "as"}):
+    """A row of `rethinkdb.restores`.
+
+    Attributes:
+        to: the recovery target, with a relative time made absolute.
+        vault: the name of one of the server's vaults, or the settings of another (`VaultAccess`).
+        keys: restore only these documents of a single table.
+        moment: the time of the last entry at the target.
+        plan, lines: the restore plan as JSON and, for a dry run, as text.
+        effects: the outcome of a dry run.
+        opened: see `grants.exposure_warnings`.
+        not_there: the `keys` that had no document at the target.
     """
-    fields = RowParser(RESTORES, request)
+
+    to: str
+    vault: str | dict[str, Any] | None = None
+    image: str | None = None
+    history: str | None = None
+    databases: list[str] = []
+    tables: list[str] = []
+    renames: dict[str, str] = {}
+    db_prefix: str = ""
+    db_suffix: str = ""
+    table_prefix: str = ""
+    table_suffix: str = ""
+    keys: list[Any] | None = None
+    replace: bool = False
+    dry_run: bool = False
+    requested_from: str = ""
+    phase: str | None = None
+    plan: dict[str, Any] | None = None
+    restored: list[str] = []
+    moment: str | UnsetType | None = UNSET
+    warnings: list[str] | UnsetType = UNSET
+    not_in_step: list[GapReport] | UnsetType = UNSET
+    lines: list[str] | UnsetType = UNSET
+    effects: list[TablePreview] | UnsetType = UNSET
+    opened: list[str] | UnsetType = UNSET
+    not_there: list[Any] | UnsetType = UNSET
+
+    @property
+    def affixes(self) -> Affixes:
+        return Affixes(self.db_prefix, self.db_suffix, self.table_prefix, self.table_suffix)
+
+
+RESTORES: Final = Collection("restores", RestoreJob)
+
+
+def restores_table(queue: JobQueue[RestoreJob]) -> SystemTable:
+    def make(change: RowChange) -> tuple[RestoreJob, bool]:
+        if change.env.permissions is not None:  # a restore would bypass the user's permissions
+            raise change.env.permissions.refusal(ADMIN)
+        row, vaults, now_ms = change.new or {}, vault_names(change.catalog), queue.documents.now_ms()
+        return checked(lambda: parse_restore(change.key, row, vaults, now_ms, change.env.query.client))
+
+    return job_table(queue, make, failed="restore failed")
+
+
+def parse_restore(
+    key: Any, row: Mapping[str, Any], vaults: Sequence[str], now_ms: int, client: tuple[str, str]
+) -> tuple[RestoreJob, bool]:
+    """Returns the job, and whether the insert waits for it. Raises BadSetting or ReqlOpFailedError.
+
+    `undrop` ("db" or "db.table") is short for `to` and the selection. `client` is the user and their address.
+    """
+    fields = RowParser(RESTORES.name, row)
+    fields.any("id")
     undrop = fields.text("undrop")
     to = _recovery_target(fields.any("to"), undrop, now_ms)
-    vault = _vault(fields.any("vault"), vaults)
-    image, history = fields.text("image"), fields.text("history")
     databases, tables = fields.names("databases", "database"), fields.names("tables", "table")
     if undrop is not None:
         if databases or tables:
@@ -47,32 +139,33 @@ def restore_fields(request: Row, vaults: Collection[str], now_ms: int) -> Row:
     for name, is_table in [*((name, False) for name in databases), *((name, True) for name in tables)]:
         if (parse_name(name).table is not None) != is_table:
             raise refuse(f"`{name}` is not of the form {'DATABASE.TABLE' if is_table else 'DATABASE'}.")
-    renames = _renames(fields.any("as"))
-    affixes = {name: fields.text(name, "") for name in AFFIXES}
-    keys = _keys(fields)
-    if keys is not None and (len(tables) != 1 or databases):
+    job = RestoreJob(
+        id=key,
+        name=fields.text("name") or f"restore-{now_ms}",
+        requested=Timestamp.at(now_ms),
+        requested_by=client[0],
+        requested_from=client[1],
+        to=to,
+        vault=_vault(fields.any("vault"), vaults),
+        image=fields.text("image"),
+        history=fields.text("history"),
+        databases=databases,
+        tables=tables,
+        renames=_renames(fields.any("as")),
+        keys=parse_keys(fields, MAX_KEYS),
+        replace=fields.flag("replace", False),
+        dry_run=fields.flag("dry_run", False),
+        **{name: fields.text(name, "") for name in Affixes._fields},
+    )
+    if job.keys is not None and (len(tables) != 1 or databases):
         raise refuse("`keys` requires exactly one table.")
-    document = {
-        "to": to,
-        "vault": vault,
-        "image": image,
-        "history": history,
-        "databases": databases,
-        "tables": tables,
-        "as": renames,
-        **affixes,
-        "keys": keys,
-        "replace": fields.flag("replace", False),
-        "dry_run": fields.flag("dry_run", False),
-        "phase": None,
-        "plan": None,
-        "restored": [],
-    }
+    waits = fields.flag("wait", False)
     fields.end()
-    return document
+    check_key_and_name(RESTORES.name, key, job.name)
+    return job, waits
 
 
-def _vault(given: Any, vaults: Collection[str]) -> str | Row | None:
+def _vault(given: Any, vaults: Sequence[str]) -> str | Row | None:
     """Resolves `vault`: the name of one of the server's vaults, or another by URL or settings (`VaultAccess`)."""
     if given is None or (isinstance(given, str) and given in vaults):
         return given
@@ -93,9 +186,9 @@ def _recovery_target(to: Any, undrop: str | None, now_ms: int) -> str:
     return target_text(to, now_ms)
 
 
-def time_to_text(moment: Any) -> Any:
+def time_to_text(value: Any) -> Any:
     """Converts a ReQL time to text, and returns anything else unchanged."""
-    return format_time(check_time_range(round(moment["epoch_time"] * 1000))) if d.is_ptype(moment, TIME) else moment
+    return format_time(check_time_range(round(value["epoch_time"] * 1000))) if d.is_ptype(value, TIME) else value
 
 
 def target_text(to: Any, now_ms: int, field: str = "to") -> str:
@@ -107,7 +200,7 @@ def target_text(to: Any, now_ms: int, field: str = "to") -> str:
     return parse_recovery_target(to, now_ms).absolute_text
 
 
-def _renames(given: Any) -> Row:
+def _renames(given: Any) -> dict[str, str]:
     if given is None:
         return {}
     if not isinstance(given, dict) or not all(isinstance(name, str) for name in given.values()):
@@ -116,57 +209,62 @@ def _renames(given: Any) -> Row:
     return given
 
 
-def _keys(fields: RowParser) -> list[Any] | None:
-    many, one = fields.any("keys"), fields.any("key")
+def values_of(fields: RowParser, name: str, single: str) -> list[Any] | None:
+    """Reads a list from the field `name` and from its singular form `single`. Returns None if neither is given."""
+    many, one = fields.any(name), fields.any(single)
     if many is None and one is None:
         return None
-    keys = [*(many if isinstance(many, list) else [] if many is None else [many]), *([] if one is None else [one])]
-    if not keys or len(keys) > MAX_KEYS:
-        raise refuse(f"`keys` must be 1 to {MAX_KEYS} primary keys.")
+    return [*(many if isinstance(many, list) else [] if many is None else [many]), *([] if one is None else [one])]
+
+
+def parse_keys(fields: RowParser, max_keys: int) -> list[Any] | None:
+    keys = values_of(fields, "keys", "key")
+    if keys is not None and not 0 < len(keys) <= max_keys:  # an empty list must not stand for all rows
+        raise refuse(f"`keys` must be 1 to {max_keys} primary keys.")
     return keys
 
 
 @dataclass(frozen=True, slots=True)
 class TableToRestore:
-    """A table to restore: `source` as the worker described it, and its new name."""
+    """A table to restore: its definition at the target, and its new name."""
 
-    source: Row
+    source: TableDefinition
     name: TableName
 
 
-def rename_tables(document: Row, tables: Sequence[Row]) -> list[TableToRestore]:
-    """Returns the tables with their new names. Raises BadSetting for an invalid or duplicate name."""
-    renames = Renames.parse(f"{old}={new}" for old, new in document["as"].items())
-    renames.check_all_match([TableName(table["db"], table["table"]) for table in tables])
-    targets: dict[TableName, TableToRestore] = {}
-    for table in tables:
-        old = TableName(table["db"], table["table"])
+def rename_tables(names: Sequence[TableName], given: Mapping[str, str], affixes: Affixes) -> list[TableName]:
+    """Applies `as` and the affixes to the names. Raises BadSetting for an invalid or duplicate result."""
+    renames = Renames.parse(f"{old}={new}" for old, new in given.items())
+    renames.check_all_match(names)
+    renamed: dict[TableName, None] = {}
+    for old in names:
         new = renames.table(old)
         if new == old:
             new = TableName(
-                f"{document['db_prefix']}{old.database}{document['db_suffix']}",
-                f"{document['table_prefix']}{old.table}{document['table_suffix']}",
+                f"{affixes.db_prefix}{old.database}{affixes.db_suffix}",
+                f"{affixes.table_prefix}{old.table}{affixes.table_suffix}",
             )
         if not NAME.fullmatch(new.database) or not NAME.fullmatch(new.table or "") or new.database == SYSTEM_DATABASE:
             raise BadSetting(f"{old} cannot be renamed to {new}.")
-        if new in targets:
+        if new in renamed:
             raise BadSetting(f"Two tables would both become {new}.")
-        targets[new] = TableToRestore(table, new)
-    return list(targets.values())
+        renamed[new] = None
+    return list(renamed)
 
 
-def validate_tables(request: Row, tables: Sequence[Row], catalog: Catalog) -> list[TableToRestore]:
-    """Like `rename_tables`, and also validates the definitions and rejects overwrites that were not requested."""
+def validate_tables(job: RestoreJob, tables: Sequence[TableDefinition], catalog: Catalog) -> list[TableToRestore]:
+    """Validates the definitions, renames the tables, and rejects overwrites that were not requested."""
     check_definitions(tables)
-    targets = rename_tables(request, tables)
-    if request["keys"] is None and not request["replace"]:
+    names = rename_tables([table.name for table in tables], job.renames, job.affixes)
+    targets = list(map(TableToRestore, tables, names))
+    if job.keys is None and not job.replace:
         check_names_free(catalog, targets)
     return targets
 
 
 def check_names_free(catalog: Catalog, targets: Sequence[TableToRestore]) -> None:
     """Raises BadSetting if a name is taken."""
-    taken = [target.name for target in targets if table_exists(catalog, target.name)]
+    taken = [target.name for target in targets if find_table(catalog, target.name)]
     if taken:
         more = f", and {len(taken) - 1} more" if len(taken) > 1 else ""
         raise BadSetting(
@@ -175,27 +273,26 @@ def check_names_free(catalog: Catalog, targets: Sequence[TableToRestore]) -> Non
         )
 
 
-def table_exists(catalog: Catalog, name: TableName) -> bool:
-    """Whether the table exists."""
+def find_table(catalog: Catalog, name: TableName) -> Table | None:
     database = catalog.databases.get(name.database)
-    return database is not None and name.table in database.tables
+    return None if database is None else database.tables.get(str(name.table))
 
 
-def check_definitions(tables: Sequence[Row]) -> None:
+def check_definitions(tables: Iterable[TableDefinition]) -> None:
     """Validates names and compiles every index and hook function. Raises UnfitArchive.
 
     An invalid function would crash the server that applies it.
     """
     for table in tables:
-        name = f"{table['db']}.{table['table']}"
-        if not all(isinstance(part, str) and NAME.fullmatch(part) for part in (table["db"], table["table"])):
+        name = f"{table.name.database}.{table.name.table}"
+        if not all(isinstance(part, str) and NAME.fullmatch(part) for part in table.name):
             raise UnfitArchive(f"{name!r} is not a valid table name.")
-        if not isinstance(table["primary_key"], str) or not table["primary_key"]:
+        if not isinstance(table.primary_key, str) or not table.primary_key:
             raise UnfitArchive(f"The primary key of {name} has no name.")
-        for index in table["indexes"]:
-            _check_function(f"the index `{index['name']}` of {name}", index["definition"])
-        if table["write_hook"] is not None:
-            _check_function(f"the write hook of {name}", table["write_hook"])
+        for index, definition in table.indexes.items():
+            _check_function(f"the index `{index}` of {name}", definition)
+        if table.write_hook is not None:
+            _check_function(f"the write hook of {name}", table.write_hook)
 
 
 def _check_function(what: str, definition: Any) -> None:
@@ -208,10 +305,9 @@ def _check_function(what: str, definition: Any) -> None:
         raise UnfitArchive(f"The function of {what} cannot be used: {error}.") from error
 
 
-def restore_origin(document: Row, targets: Sequence[TableToRestore]) -> WritingQuery:
+def restore_origin(job: RestoreJob, targets: Sequence[TableToRestore]) -> WritingQuery:
     """Returns the origin under which a restore's writes are logged."""
     names = ", ".join(str(target.name) for target in targets[:SHOWN_TARGETS])
     more = f" and {len(targets) - SHOWN_TARGETS} more" if len(targets) > SHOWN_TARGETS else ""
-    what = names + more if document["keys"] is None else f"{plural(len(document['keys']), 'row', 'rows')} of {names}"
-    address = document.get("requested_from", "")  # missing in rows of earlier versions
-    return WritingQuery(document["requested_by"], address, f"restore of {what} to {document['to']}")
+    what = names + more if job.keys is None else f"{plural(len(job.keys), 'row', 'rows')} of {names}"
+    return WritingQuery(job.requested_by, job.requested_from, f"restore of {what} to {job.to}")

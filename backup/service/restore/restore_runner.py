@@ -13,77 +13,77 @@ import secrets
 import shutil
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
-from twisted.internet.defer import Deferred
+from msgspec import UNSET
+from twisted.python.failure import Failure
 
-from rewinddb.backup.service.archiver import Archiver, LogState
-from rewinddb.backup.service.checkpoints.manager import CheckpointManager
-from rewinddb.backup.service.restore.dry_run import preview_documents, preview_tables
-from rewinddb.backup.service.restore.history_reader import HistoryReader
-from rewinddb.backup.service.restore.request import TableToRestore, restore_origin, validate_tables
+from rewinddb.backup.recovery.diff import DiffPage, TableReport
+from rewinddb.backup.recovery.history_source import HistorySource
+from rewinddb.backup.recovery.restore_jobs import (
+    DiffTargets,
+    PastDocument,
+    ReadTables,
+    RowsCounted,
+    TablesFound,
+    TablesRead,
+)
+from rewinddb.backup.service.restore.request import (
+    RestoreJob,
+    TablePreview,
+    TableToRestore,
+    find_table,
+    restore_origin,
+    validate_tables,
+)
 from rewinddb.backup.service.restore.row_receiver import RestorePorts, RowReceiver
 from rewinddb.backup.service.restore.writing import TableRestore, put_documents
-from rewinddb.backup.service.untyped_rows import SUCCESSFUL, Row
+from rewinddb.backup.vaults.access import parse_access
 from rewinddb.backup.vaults.plan import LATEST
-from rewinddb.backup.vaults.replication_gaps import gaps_field
-from rewinddb.model.catalog import Catalog
+from rewinddb.model.catalog import Catalog, Database
+from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.scratch_databases import scratch_databases
-from rewinddb.server.jobs.documents import SystemDocuments
+from rewinddb.reql.env import RowReader
+from rewinddb.server.jobs.documents import LogEvent, SystemDocuments, replace
 from rewinddb.server.jobs.launcher import WorkerFailed
-from rewinddb.server.jobs.untyped_queue import Job
+from rewinddb.server.jobs.messages import Event, Progress
+from rewinddb.server.jobs.queue import SUCCESSFUL, Job
 from rewinddb.server.system_tables.db_config import drop_effects
 from rewinddb.storage.compactions import Compactions
 
 log = logging.getLogger("rewinddb.backup")
 
-COMPACTION_PAUSE_BYTES: Final = (
-    1 << 30
-)  # compactions pause for this many bytes of rows: 16 level-0 files; writes slow down at 30
+COMPACTION_PAUSE_BYTES: Final = 1 << 30  # of rows: 16 level-0 files; writes slow down at 30
 READ_PERCENT: Final = 40  # percentage of the progress that reading stands for
 CLEANUP_QUERY: Final = "cleanup of an unfinished restore"  # the query text in the log
 
 
 class RestoreRunner:
-    """Runs one server's restores. `folder` holds scratch files, which are removed at startup."""
+    """Runs one server's restores."""
 
-    def __init__(
-        self,
-        ports: RestorePorts,
-        records: SystemDocuments,
-        archiver: Archiver,
-        state: LogState,
-        kept: CheckpointManager,
-        in_thread: Callable[..., Deferred[Any]],
-        folder: Path,
-        check_time: Callable[[int], None],
-    ) -> None:
+    def __init__(self, ports: RestorePorts, documents: SystemDocuments) -> None:
         self._ports = ports
-        self._data = data = ports.data
-        self._records = records
-        self._in_thread = in_thread
-        self._folder = folder
-        parts = archiver, state, kept, ports.sleeper, folder, check_time
-        self.past = HistoryReader(lambda: data.catalog, records, ports.launcher, *parts)
+        self._data = ports.data
+        self._documents = documents
         self._tables: TableRestore | None = None  # the restore in progress
         self._has_cleaned_up = False
 
-    async def restore(self, job: Job) -> Row:
-        """Runs a restore and returns the final fields of its row."""
-        scratch = self._folder / f"restore-{secrets.token_hex(6)}"
-        self._folder.mkdir(parents=True, exist_ok=True)
+    async def restore(self, job: Job[RestoreJob]) -> RestoreJob:
+        """Runs a restore and returns its final document."""
+        scratch = self._ports.history.scratch_dir / f"restore-{secrets.token_hex(6)}"
+        scratch.parent.mkdir(parents=True, exist_ok=True)
         try:
             return await self._restore(job, scratch)
         finally:
-            await self._in_thread(shutil.rmtree, scratch, True)
+            await self._ports.in_thread(shutil.rmtree, scratch, True)
 
     def tick(self) -> None:
         """Called once per second. A new leader drops the leftovers of unfinished restores."""
-        if not self._records.is_leader():
+        if not self._documents.is_leader():
             self._has_cleaned_up = False
             return
         if self._has_cleaned_up:
@@ -96,136 +96,143 @@ class RestoreRunner:
 
     # -- one restore
 
-    async def _restore(self, job: Job, scratch: Path) -> Row:
+    async def _restore(self, job: Job[RestoreJob], scratch: Path) -> RestoreJob:
         """Tries each source in turn until one succeeds."""
-        request = job.row
+        history, vault = self._ports.history, job.row.vault
         warnings: list[str] = []
 
-        async def from_source(name: str, source: Row) -> _Attempt:
-            if job.cancelled:
-                raise RewindError(job.cancelled)
-            job.update(phase=f"reading from {name}")
+        async def from_source(name: str, source: HistorySource) -> _Attempt:
+            job.check_cancelled()
+            job.row = replace(job.row, phase=f"reading from {name}")
             try:
                 return await self._from_source(job, scratch, source)
             except WorkerFailed as error:
                 warnings.append(f"{name} could not be used: {error.message}")
                 raise
 
-        sources = await self.past.sources([request["to"]], request["vault"])
-        if request["image"] is not None:
-            sources = [(name, source) for name, source in sources if source["vault"] is not None]
+        sources = await history.sources([job.row.to], parse_access(vault) if isinstance(vault, dict) else vault)
+        if job.row.image is not None:
+            sources = [named for named in sources if named.source.vault is not None]
         try:
-            restored = await self.past.try_sources(sources, from_source)
+            row, found, read, targets = await history.try_sources(sources, from_source)
         except WorkerFailed as error:
             raise RewindError(job.cancelled or str(error)) from error
-        found, targets = restored.found, restored.targets
-        fields: Row = {
-            "log_index": found["log_index"],
-            "moment": format_time(found["time_ms"]) if found["time_ms"] else None,
-            "plan": restored.surveyed["plan"],
-            "restored": [str(target.name) for target in targets],
-            "warnings": warnings,
-            **gaps_field(found.get("not_in_step", ())),
-        }
-        if request["dry_run"]:
-            effects = await self._preview(request, targets, found)
-            return {**fields, "phase": "planned", "rows": 0, "lines": restored.surveyed["lines"], "effects": effects}
-        job.disable_cancel()  # a cancellation after the first write would report a failure for rows that are restored
-        written = (
-            restored.written if request["keys"] is None else await self._restore_documents(request, targets[0], found)
+        row = replace(
+            row,
+            log_index=read.log_index,
+            moment=format_time(read.time_ms) if read.time_ms else None,
+            plan=found.plan,
+            restored=[str(target.name) for target in targets],
+            warnings=warnings,
+            not_in_step=read.not_in_step or UNSET,
+            phase=None,
         )
-        return {**fields, "phase": None, **written}
+        if row.dry_run:
+            effects = await self._preview(row, targets, read)
+            return replace(row, phase="planned", rows=0, lines=found.lines, effects=effects)
+        job.disable_cancel()  # a cancellation after the first write would report a failure for rows that are restored
+        return row if row.keys is None else await self._restore_documents(row, targets[0], read.documents)
 
-    async def _from_source(self, job: Job, scratch: Path, source: Row) -> _Attempt:
+    async def _from_source(self, job: Job[RestoreJob], scratch: Path, source: HistorySource) -> _Attempt:
         """One attempt. Tables are written as they are read; single documents and dry runs are handled afterwards."""
-        request, ports = job.row, self._ports
-        order, progress = {**_order(request, scratch), **source}, _RestoreProgress(job, ports.compactions)
-        reader = RowReceiver(ports, job, scratch, progress.hear, ports.compactions.resume)
-        written: Row = {}
+        row, ports = job.row, self._ports
+        writes_tables = not row.dry_run and row.keys is None
+        request = ReadTables(
+            source=source,
+            to=row.to,
+            names=[*row.databases, *row.tables],
+            image=row.image,
+            history=row.history,
+            keys=row.keys,
+            scratch=scratch if writes_tables else None,
+        )
+        progress = _RestoreProgress(job, ports.compactions)
+        receiver: RowReceiver[TablesRead] = RowReceiver(
+            ports, job, scratch, on_progress=progress.read, on_event=progress.on_event, on_read=ports.compactions.resume
+        )
         try:
-            scan = await reader.survey(order, is_watched=request["keys"] is None)
-            targets = validate_tables(request, scan["tables"], ports.data.catalog)
-            if not request["dry_run"] and request["keys"] is None:
+            found = await receiver.start(request, TablesFound, is_watched=row.keys is None)
+            targets = validate_tables(row, found.tables, ports.data.catalog)
+            if writes_tables:
                 ports.compactions.pause()
-                query, take = restore_origin(request, targets), reader.next_chunk
                 self._tables = tables = TableRestore(
-                    ports.data, ports.fibers, targets, take, request["replace"], job, progress.wrote, query
+                    ports.data,
+                    ports.fibers,
+                    targets=targets,
+                    take=receiver.next_chunk,
+                    job=job,
+                    on_rows=progress.wrote,
+                    query=restore_origin(row, targets),
                 )
-                rows, size = await reader.write(tables.run)
-                written = {"rows": rows, "bytes": size, "opened": tables.opened}
-            return _Attempt(scan, await reader.result(), targets, written)
+                rows, size = await receiver.write(tables.run)
+                row = replace(row, rows=rows, bytes=size, opened=tables.opened)
+            return _Attempt(row, found, await receiver.result(), targets)
         finally:
             self._tables = None
-            await reader.close()
+            await receiver.close()
 
-    async def _preview(self, request: Row, targets: Sequence[TableToRestore], found: Row) -> list[Row]:
-        """Counts the rows that a restore would insert, change and delete in each table."""
-        if request["keys"] is not None:
-            return [preview_documents(self._data, targets[0], found["documents"])]
-        names = [f"{target.source['db']}.{target.source['table']}" for target in targets]
-        differences = await self.past.differences(f"index:{found['log_index']}", LATEST, names, 0)
-        return [preview_tables(self._data, target, differences["tables"]) for target in targets]
+    async def _preview(
+        self, row: RestoreJob, targets: Sequence[TableToRestore], read: TablesRead
+    ) -> list[TablePreview]:
+        if row.keys is not None:
+            return [preview_documents(self._data, targets[0], read.documents)]
+        names, first = [str(target.source.name) for target in targets], f"index:{read.log_index}"
+        request = DiffTargets(first=first, second=LATEST, names=names, page=DiffPage(limit=0))
+        diff = await self._ports.history.run(request, first, LATEST)
+        return [preview_table(self._data, target, diff.tables) for target in targets]
 
-    async def _restore_documents(self, request: Row, target: TableToRestore, found: Row) -> Row:
+    async def _restore_documents(
+        self, row: RestoreJob, target: TableToRestore, documents: Sequence[PastDocument]
+    ) -> RestoreJob:
         """Restores single documents. Those that did not exist at the target are left alone and reported."""
-        documents = found["documents"]
-        rows = [
-            (primary_key_bytes(document["key"]), document["row"].encode())
-            for document in documents
-            if document["row"] is not None
-        ]
-        missing = [document["key"] for document in documents if document["row"] is None]
-        query = restore_origin(request, [target])
+        rows, query = _encoded(documents), restore_origin(row, [target])
         try:
             opened = await self._ports.fibers.run_task(lambda: put_documents(self._data, target, rows, query))
         except ReqlError as error:
             raise RewindError(error.message) from error
-        size = sum(len(row) for _, row in rows)
-        return {"rows": len(rows), "bytes": size, "not_there": missing, "opened": opened}
+        missing = [document.key for document in documents if document.row is None]
+        return replace(row, rows=len(rows), bytes=sum(len(text) for _, text in rows), not_there=missing, opened=opened)
 
     # -- crash cleanup
 
-    def _leftovers(self, catalog: Catalog) -> list[Any]:
+    def _leftovers(self, catalog: Catalog) -> list[Database]:
         mine = None if self._tables is None else self._tables.scratch_uuid
         return [database for database in scratch_databases(catalog) if database.uuid != mine]
 
-    def _cleanup_effects(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Any], None]:
+    def _cleanup_effects(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
         effects = []
         for database in self._leftovers(catalog):
             log.info("dropping %s, left by an unfinished restore", database.name)
             effects += drop_effects(database)
         return effects, None
 
-    def _on_cleanup_failed(self, failure: Any) -> None:
+    def _on_cleanup_failed(self, failure: Failure) -> None:
         self._has_cleaned_up = False
         log.warning("cleanup of an unfinished restore failed: %s", failure.value)
 
 
 class _Attempt(NamedTuple):
-    """The result of one attempt. `surveyed` and `found` come from `restore_jobs.bring_back`; `written` has totals."""
-
-    surveyed: Row
-    found: Row
+    row: RestoreJob  # with the totals of the tables that were written
+    found: TablesFound
+    read: TablesRead
     targets: Sequence[TableToRestore]
-    written: Row
 
 
 class _RestoreProgress:
     """Reports a restore's progress: first the worker's reading, then the rows written."""
 
-    def __init__(self, job: Job, compactions: Compactions) -> None:
+    def __init__(self, job: Job[RestoreJob], compactions: Compactions) -> None:
         self._job = job
         self._compactions = compactions
         self._rows = 0
-        self._read_percent = 0.0
+        self._read_percent: float = 0
 
-    def hear(self, event: Row) -> None:
-        """Handles the worker's progress events."""
-        if event["event"] == "progress":
-            done, _, total = event["what"].rpartition(" ")[2].partition("/")
-            self._job.progress(READ_PERCENT * int(done) / max(int(total), 1), 0, 0)
-        elif event["event"] == "counted":
-            self._rows, self._read_percent = event["rows"], self._job.row["percent"] or 0
+    def read(self, progress: Progress) -> None:
+        self._job.progress(READ_PERCENT * (progress.percent or 0) / 100, 0, 0)
+
+    def on_event(self, event: Event) -> None:
+        if isinstance(event, RowsCounted):
+            self._rows, self._read_percent = event.rows, self._job.row.percent
 
     def wrote(self, rows: int, size: int) -> None:
         """Reports the total rows and bytes written."""
@@ -235,19 +242,42 @@ class _RestoreProgress:
         self._job.progress(self._read_percent + (100 - self._read_percent) * share, rows, size)
 
 
-def _order(request: Row, scratch: Path) -> Row:
-    """Returns the worker's job, without the source."""
-    same = {name: request[name] for name in ("to", "image", "keys", "dry_run")}
-    names = [*request["databases"], *request["tables"]]
-    return {"job": "bring_back", **same, "history": request.get("history"), "names": names, "scratch": str(scratch)}
+def _encoded(documents: Sequence[PastDocument]) -> list[tuple[bytes, bytes]]:
+    """Returns (key, row) of the documents that existed."""
+    return [(primary_key_bytes(one.key), one.row.encode()) for one in documents if one.row is not None]
 
 
-def restore_log_event(row: Row) -> tuple[str, str, Row]:
+def preview_table(data: RowReader, target: TableToRestore, diff: Sequence[TableReport]) -> TablePreview:
+    """Counts what restoring a table would change. `diff` leads from the recovery target to the present."""
+    since = next((table for table in diff if table.before == str(target.source.name)), None)
+    inserted, changed, deleted = (0, 0, 0) if since is None else (since.inserted, since.changed, since.deleted)
+    current, replaced = data.catalog.tables_by_uuid.get(target.source.uuid), find_table(data.catalog, target.name)
+    rows = deleted if current is None else data.count(current.table_id) - inserted + deleted
+    if replaced is not None and replaced is current:
+        return _preview(target, rows, deleted, changed, inserted)
+    return _preview(target, rows, rows, 0, 0 if replaced is None else data.count(replaced.table_id))
+
+
+def preview_documents(data: RowReader, target: TableToRestore, documents: Sequence[PastDocument]) -> TablePreview:
+    """Counts the documents that a restore would insert and change."""
+    table, rows = find_table(data.catalog, target.name), _encoded(documents)
+    pairs = [(None if table is None else data.get(table.table_id, key), row) for key, row in rows]
+    inserted, changed = sum(now is None for now, _ in pairs), sum(now not in (None, row) for now, row in pairs)
+    return _preview(target, len(rows), inserted, changed, 0)
+
+
+def _preview(target: TableToRestore, rows: int, inserted: int, changed: int, deleted: int) -> TablePreview:
+    table, source = str(target.name), str(target.source.name)
+    return TablePreview(table=table, source=source, rows=rows, inserted=inserted, changed=changed, deleted=deleted)
+
+
+def describe_restore(job: RestoreJob) -> LogEvent:
     """Describes a finished restore for `backup_log`."""
-    fields = {name: row[name] for name in ("name", "rows", "bytes", "log_index", "seconds", "error")}
-    fields["restore"] = row["id"]
-    if row["state"] != SUCCESSFUL:
-        return "restore failed", f"restore failed: {row['name']}: {row['error']}", fields
-    if row.get("dry_run"):
-        return "restore planned", f"restore planned: {row['name']}", fields
-    return "restore successful", f"restore successful: {row['name']}: {row['rows']} rows in {row['seconds']} s", fields
+    if job.state != SUCCESSFUL:
+        event, details = "restore failed", f": {job.error}"
+    elif job.dry_run:
+        event, details = "restore planned", ""
+    else:
+        event, details = "restore successful", f": {job.rows} rows in {job.seconds} s"
+    fields = {name: getattr(job, name) for name in ("name", "rows", "bytes", "log_index", "seconds", "error")}
+    return LogEvent(event, f"{event}: {job.name}{details}", {**fields, "restore": job.id})

@@ -1,6 +1,6 @@
 """Receives past rows from a worker process, for restores and undos.
 
-    survey   the worker reports what it found, which the job checks before anything is written
+    start    the worker reports what it found, which the job checks before anything is written
     write    a fiber writes rows while the worker reads the next ones
     result   the worker's final result
 
@@ -12,34 +12,37 @@ server's own code.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
-from rewinddb.backup.recovery.chunk_transfer import chunk_file
+from rewinddb.backup.recovery.chunk_transfer import ChunkReady, ChunksTaken, chunk_file
+from rewinddb.backup.recovery.history_source import HistoryRequest
+from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.restore.writing import PipelinedData, ReceivedChunk
-from rewinddb.backup.service.untyped_rows import Row
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.packed_rows import decode_rows
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.reql.responses import DoneCallback, Fibers
 from rewinddb.server.jobs.launcher import Worker, WorkerFailed, WorkerLauncher, kill_stalled
+from rewinddb.server.jobs.messages import Event, Progress, ResultT
+from rewinddb.server.jobs.queue import Job
 from rewinddb.server.jobs.sleeper import Sleeper
-from rewinddb.server.jobs.untyped_queue import Job
 from rewinddb.storage.compactions import Compactions
 
 STALL_CHECK_S: Final = 1.0
 
 T = TypeVar("T")
+FoundT = TypeVar("FoundT", bound=Event)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class RestorePorts:
-    """The server components that restores use. `stall_s` is the timeout for a silent worker."""
+    """The server components that restores and undos use. `stall_s` is the timeout for a silent worker."""
 
     data: PipelinedData
     fibers: FiberPool
@@ -47,59 +50,77 @@ class RestorePorts:
     compactions: Compactions
     sleeper: Sleeper
     stall_s: float
+    history: HistoryReader
+    in_thread: Callable[..., Deferred[Any]]
 
 
-class RowReceiver:
+class RowReceiver(Generic[ResultT]):
     """Runs one worker process and receives its rows.
 
     Args:
         scratch: directory for the chunk files.
-        hear: receives the worker's other events.
+        on_progress: receives the worker's progress reports.
+        on_event: receives its events other than chunks and the first one.
         on_read: called when the worker has exited; rows may still be being written.
     """
 
     def __init__(
         self,
         ports: RestorePorts,
-        job: Job,
+        job: Job[Any],
         scratch: Path,
-        hear: Callable[[Row], None],
+        *,
+        on_progress: Callable[[Progress], None],
+        on_event: Callable[[Event], None] = lambda event: None,
         on_read: Callable[[], object] = lambda: None,
     ) -> None:
         self._ports = ports
         self._job = job
-        self._on_progress = hear
+        self._on_progress = on_progress
+        self._on_other_event = on_event
         self._on_read = on_read
         self._rows = ChunkQueue(scratch, ports.fibers, self._acknowledge)
         self.next_chunk = self._rows.next_chunk
         self._is_writing = False
-        self._surveyed: Deferred[Row] = Deferred()
+        self._found: Deferred[Any] = Deferred()
         self._ended: Deferred[None] = Deferred()
-        self._outcome: Row | WorkerFailed
-        self._worker: Worker
+        self._outcome: ResultT | WorkerFailed
+        self._worker: Worker[ResultT, ChunksTaken]
 
-    async def survey(self, order: Mapping[str, Any], is_watched: bool = True) -> Row:
-        """Starts the job `order` and returns its `surveyed` event. Raises ChildFailed.
+    async def start(
+        self, request: HistoryRequest[ResultT, Any, ChunksTaken], found: type[FoundT], is_watched: bool = True
+    ) -> FoundT:
+        """Starts the worker and returns its event of the type `found`. Raises WorkerFailed.
 
         With `is_watched`, the worker is killed if it stalls.
         """
-        self._worker = worker = self._ports.launcher.start(order, self._on_event)
+
+        def on_event(event: Event) -> None:
+            if isinstance(event, ChunkReady):
+                self._rows.arrived(event)
+            elif isinstance(event, found):
+                self._found.callback(event)
+            else:
+                self._on_other_event(event)
+
+        self._worker = worker = self._ports.launcher.start(request, on_event, on_progress=self._on_progress)
         self._job.on_cancel = worker.kill
         worker.done.addBoth(self._on_end)
         if is_watched:
             self._ports.launcher.call_later(STALL_CHECK_S, self._check_stall)
-        return await self._surveyed
+        event: FoundT = await self._found
+        return event
 
     async def write(self, work: Callable[[], T]) -> T:
-        """Runs `work` in a fiber, where it reads rows with `next_chunk`. Raises ChildFailed or RewindError."""
+        """Runs `work` in a fiber, where it reads rows with `next_chunk`. Raises WorkerFailed or RewindError."""
         self._is_writing = True
         try:
             return await self._ports.fibers.run_task(work)
         except ReqlError as error:
             raise RewindError(error.message) from error
 
-    async def result(self) -> Row:
-        """Waits for the worker's result. Raises ChildFailed."""
+    async def result(self) -> ResultT:
+        """Waits for the worker's result. Raises WorkerFailed."""
         await self._ended
         if isinstance(self._outcome, WorkerFailed):
             raise self._outcome
@@ -113,15 +134,7 @@ class RowReceiver:
 
     # -- worker events
 
-    def _on_event(self, event: Row) -> None:
-        if event["event"] == "chunk":
-            self._rows.arrived(event)
-        elif event["event"] == "surveyed":
-            self._surveyed.callback(event)
-        else:
-            self._on_progress(event)
-
-    def _on_end(self, outcome: Row | Failure) -> None:
+    def _on_end(self, outcome: ResultT | Failure) -> None:
         self._job.on_cancel = None
         self._on_read()
         if isinstance(outcome, Failure):
@@ -132,8 +145,8 @@ class RowReceiver:
         error = self._outcome if isinstance(self._outcome, WorkerFailed) else None
         self._rows.ended(error)
         self._ended.callback(None)
-        if not self._surveyed.called:
-            self._surveyed.errback(error or WorkerFailed("The worker process exited before it had scanned the log."))
+        if not self._found.called:
+            self._found.errback(error or WorkerFailed("The worker process exited before it had scanned the log."))
 
     def _check_stall(self) -> None:
         """Kills a worker that is silent while it is awaited, so that the next source is tried."""
@@ -145,7 +158,7 @@ class RowReceiver:
         launcher.call_later(STALL_CHECK_S, self._check_stall)
 
     def _acknowledge(self, count: int) -> None:
-        self._worker.send({"taken": count})
+        self._worker.send(ChunksTaken(count))
         self._worker.last_output_s = self._ports.launcher.seconds()  # until now the worker was waiting for the server
 
 
@@ -156,7 +169,7 @@ class ChunkQueue:
         self._folder = folder
         self._fibers = fibers
         self._taken = taken
-        self._waiting: deque[dict[str, Any]] = deque()
+        self._waiting: deque[ChunkReady] = deque()
         self._waiter: DoneCallback | None = None
         self._is_over = False
         self._error: RewindError | None = None
@@ -164,8 +177,7 @@ class ChunkQueue:
 
     # -- worker events
 
-    def arrived(self, event: dict[str, Any]) -> None:
-        """Handles a `chunk` event."""
+    def arrived(self, event: ChunkReady) -> None:
         self._waiting.append(event)
         self._wake()
 
@@ -175,9 +187,9 @@ class ChunkQueue:
         self._wake()
 
     def _wake(self) -> None:
-        more, self._waiter = self._waiter, None
-        if more is not None:
-            more(None)
+        waiter, self._waiter = self._waiter, None
+        if waiter is not None:
+            waiter(None)
 
     @property
     def is_awaited(self) -> bool:
@@ -195,9 +207,9 @@ class ChunkQueue:
                 return None
             self._fibers.wait_for(self._set_waiter)
         event = self._waiting.popleft()
-        packed, (keys, rows) = self._read(chunk_file(self._folder, event["number"]), event["packed"], event["plain"])
-        self._taken(event["number"] + 1)
-        return ReceivedChunk(event["table_id"], packed, keys, rows, event["bytes"])
+        packed, (keys, rows) = self._read(chunk_file(self._folder, event.number), event.packed_bytes, event.plain_bytes)
+        self._taken(event.number + 1)
+        return ReceivedChunk(event.table_id, packed, keys, rows, event.row_bytes)
 
     def _read(self, file: Path, packed_bytes: int, plain_bytes: int) -> tuple[bytes, tuple[list[bytes], list[bytes]]]:
         if len(self._plain) < plain_bytes:
@@ -209,5 +221,5 @@ class ChunkQueue:
                 raise RewindError(f"{file.name} is shorter than the worker process announced.")
         return packed, decode_rows(plain)
 
-    def _set_waiter(self, more: DoneCallback) -> None:
-        self._waiter = more
+    def _set_waiter(self, waiter: DoneCallback) -> None:
+        self._waiter = waiter

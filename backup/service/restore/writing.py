@@ -15,17 +15,17 @@ from typing import Any, Final, NamedTuple, Protocol
 from uuid import uuid4
 
 from rewinddb.backup.service.restore.grants import TableCopy, exposure_warnings, grant_effects
-from rewinddb.backup.service.restore.request import TableToRestore, check_names_free, table_exists
+from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore, check_names_free, find_table
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Effect, Kind, with_rows
 from rewinddb.model.errors import BadSetting, Overloaded, ReqlError, RewindError
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
-from rewinddb.model.selection import TableName
 from rewinddb.reql.env import Data
 from rewinddb.reql.historical_permissions import HistoricalTable
 from rewinddb.reql.responses import Fibers, WaitTimeout
-from rewinddb.server.jobs.untyped_queue import Job
+from rewinddb.server.jobs.documents import replace
+from rewinddb.server.jobs.queue import Job
 from rewinddb.server.system_tables.db_config import drop_effects
 
 MAX_IN_FLIGHT: Final = 4  # unapplied entries in flight, so that writing overlaps with reading
@@ -66,10 +66,10 @@ class TableRestore:
         self,
         data: PipelinedData,
         fibers: Fibers,
+        *,
         targets: Sequence[TableToRestore],
         take: Callable[[], ReceivedChunk | None],
-        replace: bool,
-        job: Job,
+        job: Job[RestoreJob],
         on_rows: Callable[[int, int], None],
         query: WritingQuery,
     ) -> None:
@@ -77,7 +77,6 @@ class TableRestore:
         self._fibers = fibers
         self._targets = targets
         self._take = take
-        self._replace = replace
         self._job = job
         self._on_rows = on_rows
         self.scratch_uuid = SCRATCH_UUID + str(uuid4())[len(SCRATCH_UUID) :]
@@ -91,12 +90,12 @@ class TableRestore:
         self._data.change_catalog(self._begin, self._query)
         try:
             written = self._write_rows()
-            self._job.update(phase="indexes")
+            self._job.row = replace(self._job.row, phase="indexes")
             self._build_indexes()
             self._data.change_catalog(self._finish, self._query)
         except BaseException:
             with suppress(ReqlError, RewindError):  # the next leader drops any leftovers
-                self._data.change_catalog(self._undo, self._query)
+                self._data.change_catalog(self._rollback, self._query)
             raise
         return written
 
@@ -109,36 +108,36 @@ class TableRestore:
         ]
         for at, target in enumerate(self._targets):
             source = target.source
-            table_id = self._ids[source["table_id"]] = allocate_id()
-            uuid = source["uuid"] if self._may_keep_uuid(catalog, target) else str(uuid4())
-            options = table_options(source["options"])
-            name = f"{at}_{source['table']}"
+            table_id = self._ids[source.table_id] = allocate_id()
+            uuid = source.uuid if self._may_keep_uuid(catalog, target) else str(uuid4())
+            options = table_options(source.options)
+            name = f"{at}_{source.name.table}"
             effects.append(
-                (int(Kind.CREATE_TABLE), table_id, uuid, self.scratch_uuid, name, source["primary_key"], options)
+                (int(Kind.CREATE_TABLE), table_id, uuid, self.scratch_uuid, name, source.primary_key, options)
             )
         return effects, None
 
     def _check(self, catalog: Catalog) -> None:
-        if not self._replace:
+        if not self._job.row.replace:
             check_names_free(catalog, self._targets)
 
     def _may_keep_uuid(self, catalog: Catalog, target: TableToRestore) -> bool:
         """A table restored under its own name keeps its UUID, if that is free, and with it its grants."""
         source = target.source
-        is_same = target.name == TableName(source["db"], source["table"])
-        return is_same and _is_uuid(source["uuid"]) and source["uuid"] not in catalog.tables_by_uuid
+        is_same = target.name == source.name
+        return is_same and _is_uuid(source.uuid) and source.uuid not in catalog.tables_by_uuid
 
     def _write_rows(self) -> tuple[int, int]:
         rows = size = 0
-        names = {target.source["table_id"]: target.name for target in self._targets}
+        names = {target.source.table_id: target.name for target in self._targets}
         in_flight: deque[tuple[Callable[[], None], int]] = deque()
         bytes_in_flight = 0
         table_id = None
         while (chunk := self._take()) is not None:
             if chunk.table_id != table_id:
                 table_id = chunk.table_id
-                self._job.update(phase=f"rows of {names[table_id]}")
-            self._stop_if_cancelled()
+                self._job.row = replace(self._job.row, phase=f"rows of {names[table_id]}")
+            self._job.check_cancelled()
             while in_flight and (
                 len(in_flight) == MAX_IN_FLIGHT or bytes_in_flight + chunk.row_bytes > MAX_BYTES_IN_FLIGHT
             ):
@@ -163,24 +162,24 @@ class TableRestore:
             try:
                 return self._data.commit_later([effect], self._query, [made])
             except Overloaded:
-                self._stop_if_cancelled()
+                self._job.check_cancelled()
                 self._pause()
 
     def _build_indexes(self) -> None:
         self._data.change_catalog(self._declare_indexes, self._query)
         for index_id in self._sindexes:
             while not self._data.index_ready(index_id):
-                self._stop_if_cancelled()
+                self._job.check_cancelled()
                 self._pause()
 
     def _declare_indexes(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
         effects: list[Effect] = []
         for target in self._targets:
-            for index in target.source["indexes"]:
+            for name, definition in target.source.indexes.items():
                 index_id = allocate_id()
                 self._sindexes.append(index_id)
-                table_id = self._ids[target.source["table_id"]]
-                effects.append((int(Kind.CREATE_INDEX), table_id, index_id, index["name"], index["definition"]))
+                table_id = self._ids[target.source.table_id]
+                effects.append((int(Kind.CREATE_INDEX), table_id, index_id, name, definition))
         return effects, None
 
     def _finish(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
@@ -196,32 +195,25 @@ class TableRestore:
                 effects.append((int(Kind.CREATE_DATABASE), databases[database], database))
         moved: dict[str, str] = {}
         for target in self._targets:
-            table_id = self._ids[target.source["table_id"]]
-            if table_exists(catalog, target.name):
-                old = catalog.databases[target.name.database].tables[str(target.name.table)]
+            table_id = self._ids[target.source.table_id]
+            if (old := find_table(catalog, target.name)) is not None:
                 effects.append((int(Kind.DROP_TABLE), old.table_id))
                 moved[old.uuid] = catalog.tables[table_id].uuid
             place = {"database": databases[target.name.database], "name": target.name.table}
             effects.append((int(Kind.ALTER_TABLE), table_id, place))
-            if target.source["write_hook"] is not None:
-                effects.append((int(Kind.SET_WRITE_HOOK), table_id, target.source["write_hook"]))
+            if target.source.write_hook is not None:
+                effects.append((int(Kind.SET_WRITE_HOOK), table_id, target.source.write_hook))
         effects.append((int(Kind.DROP_DATABASE), self.scratch_uuid))
         copies = [
-            table_copy(
-                target, databases[target.name.database], catalog.tables[self._ids[target.source["table_id"]]].uuid
-            )
+            table_copy(target, databases[target.name.database], catalog.tables[self._ids[target.source.table_id]].uuid)
             for target in self._targets
         ]
         grants, self.opened = grant_effects(catalog, copies, moved)
         return [*effects, *grants], None
 
-    def _undo(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
+    def _rollback(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
         database = catalog.databases_by_uuid.get(self.scratch_uuid)
         return ([] if database is None else drop_effects(database)), None
-
-    def _stop_if_cancelled(self) -> None:
-        if self._job.cancelled:
-            raise RewindError(self._job.cancelled)
 
     def _pause(self) -> None:
         with suppress(WaitTimeout):
@@ -239,21 +231,21 @@ def table_options(given: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def _is_uuid(text: Any) -> bool:
-    return isinstance(text, str) and len(text) == 36
+def _is_uuid(text: str) -> bool:
+    return len(text) == 36
 
 
 def _database_uuid(catalog: Catalog, target: TableToRestore, taken: set[str]) -> str:
     """A database restored under its own name keeps its UUID, if that is free."""
-    uuid = target.source["db_uuid"]
-    is_free = target.source["db"] == target.name.database and uuid not in catalog.databases_by_uuid
+    uuid = target.source.database_uuid
+    is_free = target.source.name.database == target.name.database and uuid not in catalog.databases_by_uuid
     return uuid if is_free and _is_uuid(uuid) and uuid not in taken else str(uuid4())
 
 
 def table_copy(target: TableToRestore, database: str, table: str) -> TableCopy:
     """Describes a target, with its new database and table UUIDs, for `grants`."""
     source = target.source
-    original = HistoricalTable(source["db_uuid"], source["db"], source["uuid"], source["table"])
+    original = HistoricalTable(source.database_uuid, source.name.database, source.uuid, str(source.name.table))
     return TableCopy(original, str(target.name), database, table)
 
 
@@ -264,17 +256,16 @@ def put_documents(
 
     Raises BadSetting if the table is missing or has another primary key.
     """
-    database = data.catalog.databases.get(target.name.database)
-    table = None if database is None else database.tables.get(str(target.name.table))
+    table = find_table(data.catalog, target.name)
     if table is None:
         raise BadSetting(
             f"Table {target.name} does not exist, so documents cannot be restored into it.",
             "Restore the whole table, or name another one with `as`.",
         )
-    if table.primary_key != target.source["primary_key"]:
+    if table.primary_key != target.source.primary_key:
         raise BadSetting(
             f"The primary key of {target.name} is `{table.primary_key}`; at the recovery target it was "
-            f"`{target.source['primary_key']}`."
+            f"`{target.source.primary_key}`."
         )
     effects: list[Effect] = [(PUT_ROW, table.table_id, key, row) for key, row in rows]
     if effects:

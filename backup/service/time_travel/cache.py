@@ -23,6 +23,7 @@ from twisted.internet.threads import deferToThread
 
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.restore.request import target_text
+from rewinddb.backup.service.time_travel.rebuild_jobs import PastCatalog, ReadCatalog, RebuildTable
 from rewinddb.backup.service.time_travel.rows import PointInTimeRows, SharedResult
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.model.catalog import Catalog
@@ -61,7 +62,7 @@ class _PointInTime:
     def __init__(self, folder: Path, user: str) -> None:
         self.folder = folder
         self.user = user  # the user who opened it
-        self.survey: SharedResult
+        self.catalog: SharedResult
         self.used_s = 0.0
         self.rows: PointInTimeRows | None = None
         self.queries: WeakSet[ViewData] = WeakSet()  # one per running query
@@ -123,7 +124,7 @@ class TimeTravelCache:
             point = self._open_point(key, target, run.user)
         point.used_s = self._now_s()
         try:
-            result = point.survey.wait(self._fibers)
+            result = point.catalog.wait(self._fibers)
         except ReqlOpFailedError:
             self._close(key, point)
             raise
@@ -187,17 +188,17 @@ class TimeTravelCache:
             self._close(idlest, self._open[idlest])
         self._slots.acquire(user)
         point = self._open[key] = _PointInTime(self._folder / f"past-{next(self._numbers)}", user)
-        point.survey = SharedResult(point.track(self._history.run_job({"job": "survey_moment", "to": target})))
+        point.catalog = SharedResult(point.track(self._history.run(ReadCatalog(to=target), target)))
         return point
 
-    def _rows(self, point: _PointInTime, result: Row) -> PointInTimeRows:
+    def _rows(self, point: _PointInTime, result: PastCatalog) -> PointInTimeRows:
         catalog = Catalog()
-        for effect in result["effects"]:
-            catalog.apply(tuple(effect))
-        log_index = result["log_index"]
-        if result["time_ms"] and not result["has_copies"]:  # whether a copy was in sync depends on the exact time
-            point.entry_ms = result["time_ms"]
-        for table_id, first_index in result["unchanged_since"]:
+        for effect in result.effects:
+            catalog.apply(effect)
+        log_index = result.log_index
+        if result.time_ms and not result.has_copies:  # whether a copy was in sync depends on the exact time
+            point.entry_ms = result.time_ms
+        for table_id, first_index in result.unchanged_since.items():
             index_ids = frozenset(index.index_id for index in catalog.tables[table_id].indexes.values())
             point.versions[table_id] = _TableVersion(first_index, log_index, index_ids)
 
@@ -206,9 +207,9 @@ class TimeTravelCache:
 
         def build(table_id: int, folder: Path) -> Deferred[Any]:
             folder.parent.mkdir(parents=True, exist_ok=True)
-            build = point.track(Deferred.fromCoroutine(self._build_table(point, table_id, folder)))
-            point.builds[table_id] = once = SharedResult(build.addBoth(on_built))
-            return once.result()
+            job = point.track(Deferred.fromCoroutine(self._build_table(point, table_id, folder)))
+            point.builds[table_id] = shared = SharedResult(job.addBoth(on_built))
+            return shared.result()
 
         def on_built(outcome: Any) -> Any:
             if rows.is_closed:
@@ -234,8 +235,8 @@ class TimeTravelCache:
                     return
             except (RewindError, OSError):  # the job below reports the cause if it affects this point too
                 shutil.rmtree(folder, ignore_errors=True)
-        order = {"job": "open_table", "to": f"index:{version.last_index}", "table_id": table_id, "folder": str(folder)}
-        await self._history.run_job(order)
+        to = f"index:{version.last_index}"
+        await self._history.run(RebuildTable(to=to, table_id=table_id, folder=folder), to)
 
     def _close(self, key: str, point: _PointInTime) -> None:
         if self._open.get(key) is point:

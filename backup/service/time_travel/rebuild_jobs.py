@@ -1,82 +1,153 @@
-"""Worker jobs that rebuild one table, or all, at a recovery target, with indexes.
+"""Worker jobs for time-travel queries and branches: read the catalog at a recovery target, or rebuild tables there.
 
-The directory gets its final name only after its indexes are built.
+A rebuilt directory gets its final name only after its indexes are built.
 """
 
 from __future__ import annotations
 
 import shutil
-from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from msgspec import Struct
+
+from rewinddb.backup.recovery.checkpoints import Checkpoint
+from rewinddb.backup.recovery.gap_report import format_gap, resolve_target_time
+from rewinddb.backup.recovery.history_source import SimpleHistoryRequest
 from rewinddb.backup.recovery.rebuild import TableSubset, rebuild
-from rewinddb.backup.recovery.restore_jobs import plan_source, progress_reporter
 from rewinddb.backup.recovery.restore_plan import suggesting_workarounds
 from rewinddb.backup.recovery.sources import RestoreSource
-from rewinddb.backup.recovery.target_scan import NotFoundAtTarget, TargetScan, narrow_plan, scan_to_target
+from rewinddb.backup.recovery.target_scan import (
+    NotFoundAtTarget,
+    TargetScan,
+    narrow_plan,
+    scan_to_target,
+    select_tables,
+)
+from rewinddb.backup.vaults.replication_gaps import ReplicationGap
 from rewinddb.model.catalog import Table
+from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import NoSpace
 from rewinddb.model.formatting import format_size
+from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName
-from rewinddb.server.jobs.pipe import ServerPipe
+from rewinddb.server.jobs.pipe import SimplePipe
+from rewinddb.storage.catalog_documents import creation_effects
+
+_TABLE_KINDS: Final = (Kind.CREATE_TABLE, Kind.SET_WRITE_HOOK, Kind.CREATE_INDEX)
+
 
 COMPRESSION_RATIO: Final = 4  # assumed compression ratio of the archived log
 
 
-def open_table(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """Job: rebuilds one table with its indexes in `folder`, and returns {"rows"}.
+class PastCatalog(Struct, frozen=True, kw_only=True):
+    """The catalog at a recovery target.
 
-    Fields: to, table_id, folder, now_ms, vault or log.
+    Attributes:
+        log_index, time_ms: of the last entry.
+        effects: create the databases, tables and indexes. A replicated table that was out of sync gets the option
+            `not_in_step`, which `info` shows.
+        unchanged_since: table ID -> a log index since which its rows have not changed.
+        has_copies: whether any table is replicated from another server.
     """
-    planned, source = plan_source({**job, "names": []})
-    folder = Path(job["folder"])
+
+    log_index: int
+    time_ms: int
+    effects: list[tuple[Any, ...]]
+    unchanged_since: dict[int, int]
+    has_copies: bool
+
+
+class ReadCatalog(SimpleHistoryRequest[PastCatalog], tag="read_catalog", frozen=True, kw_only=True):
+    to: str
+
+
+class RebuildTable(SimpleHistoryRequest[None], tag="rebuild_table", frozen=True, kw_only=True):
+    """Creates the storage directory `folder` with one table and its indexes."""
+
+    to: str
+    table_id: int
+    folder: Path
+
+
+class RebuildAll(SimpleHistoryRequest[Checkpoint], tag="rebuild_all", frozen=True, kw_only=True):
+    """Creates the storage directory `folder` with all rows and indexes, hard-linking a local checkpoint if possible."""
+
+    to: str
+    folder: Path
+
+
+def read_catalog(request: ReadCatalog, pipe: SimplePipe) -> PastCatalog:
+    planned = request.source.plan(request.to)
+    source = planned.source
     with suggesting_workarounds(planned):
-        found = scan_to_target(source)
-        table = found.state.catalog.tables.get(job["table_id"])
+        scan = scan_to_target(source)
+        time_ms = resolve_target_time(planned, scan.state, source.read)
+    effects, gaps = _visible_effects(scan), scan.state.replication_gaps
+    tables = [effect[1] for effect in effects if effect[0] == Kind.CREATE_TABLE]
+    effects += [_gap_effect(table_id, gap) for table_id in tables for gap in gaps.between(table_id, time_ms, time_ms)]
+    return PastCatalog(
+        log_index=scan.state.log_index,
+        time_ms=scan.state.time_ms,
+        effects=effects,
+        unchanged_since={key: scan.last_written.get(key, planned.plan.image.log_index) for key in tables},
+        has_copies=bool(gaps.tables),
+    )
+
+
+def _gap_effect(table_id: int, gap: ReplicationGap) -> Effect:
+    return (int(Kind.ALTER_TABLE), table_id, {"not_in_step": format_gap(gap)})
+
+
+def _visible_effects(scan: TargetScan) -> list[Effect]:
+    """Returns the catalog's effects without system documents and unfinished restores."""
+    catalog = scan.state.catalog
+    tables = {table.table_id for table in select_tables(scan, ())}
+    hidden = {database.uuid for database in catalog.databases.values() if is_scratch(database)}
+    return [
+        effect
+        for effect in creation_effects(catalog)
+        if (effect[0] == Kind.CREATE_DATABASE and effect[1] not in hidden)
+        or (effect[0] in _TABLE_KINDS and effect[1] in tables)
+    ]
+
+
+def rebuild_table(request: RebuildTable, pipe: SimplePipe) -> None:
+    planned, folder = request.source.plan(request.to), request.folder
+    source = planned.source
+    with suggesting_workarounds(planned):
+        scan = scan_to_target(source)
+        table = scan.state.catalog.tables.get(request.table_id)
         if table is None:
             raise NotFoundAtTarget("The table did not exist at the recovery target.")
-        check_free_space(folder.parent, found.table_name(table), estimate_table_bytes(source, found, table))
+        check_free_space(folder.parent, scan.table_name(table), estimate_table_bytes(source, scan, table))
         building = folder.with_name(f"{folder.name}.building")
-        chosen = TableSubset(found, [table])
+        chosen = TableSubset(scan, [table])
         if table.indexes:
             from rewinddb.backup.service.time_travel.indexes import rebuild_with_indexes  # the import takes 0.3 s
 
-            rebuilt = rebuild_with_indexes(source, building, progress_reporter(line), chosen)
+            rebuild_with_indexes(source, building, pipe.step, chosen)
         else:
-            rebuilt = rebuild(source, building, progress_reporter(line), chosen)
+            rebuild(source, building, pipe.step, chosen)
     building.rename(folder)
-    return {"rows": rebuilt.rows}
 
 
-def rebuild_moment(job: Mapping[str, Any], line: ServerPipe) -> dict[str, Any]:
-    """Job: creates the storage directory `folder` with all rows and indexes at a target.
-
-    Files from a local checkpoint are hard-linked if it is on the data's disk. Start it with `Past.run_job({"job":
-    "rebuild_moment", "to": ..., "folder": ...})`, which adds the other fields: now_ms, vault or log. Returns
-    {"log_index", "raft_term", "time_ms", "rows"}.
-    """
+def rebuild_all(request: RebuildAll, pipe: SimplePipe) -> Checkpoint:
     from rewinddb.backup.service.time_travel.indexes import rebuild_with_indexes
 
-    planned, source = plan_source({**job, "names": []})
-    folder = Path(job["folder"])
+    planned, folder = request.source.plan(request.to), request.folder
     building = folder.with_name(f"{folder.name}.building")
     shutil.rmtree(building, ignore_errors=True)
     with suggesting_workarounds(planned):
-        rebuilt = rebuild_with_indexes(source, building, progress_reporter(line))
+        rebuilt = rebuild_with_indexes(planned.source, building, pipe.step)
     building.rename(folder)
-    return {
-        "log_index": rebuilt.log_index,
-        "raft_term": rebuilt.raft_term,
-        "time_ms": rebuilt.time_ms,
-        "rows": rebuilt.rows,
-    }
+    return Checkpoint(rebuilt.log_index, rebuilt.raft_term, rebuilt.time_ms)
 
 
-def estimate_table_bytes(source: RestoreSource, found: TargetScan, table: Table) -> int:
+def estimate_table_bytes(source: RestoreSource, scan: TargetScan, table: Table) -> int:
     """Estimates a table's size from its rows in the base backup and the log segments that change it."""
     in_image = sum(image.row_bytes for image in source.plan.image.tables if image.uuid == table.uuid)
-    in_log = sum(step.segment.stored_bytes for step in narrow_plan(source, found, [table.table_id]).replays)
+    in_log = sum(step.segment.stored_bytes for step in narrow_plan(source, scan, [table.table_id]).replays)
     return in_image + COMPRESSION_RATIO * in_log
 
 

@@ -1,6 +1,6 @@
 """Undo: jobs of the table `undos`.
 
-    request             an undo's document; validates a request and its user's permissions
+    request             the table `undos`, its documents, their validation and permissions
     undo_runner         runs one undo, from the first source that has the log
     writing             merges and writes the rows
     concurrent_writes   tracks what other queries write meanwhile

@@ -8,16 +8,18 @@ Only complete lists are served. An undo that was resumed after a crash or failov
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from rewinddb.backup.service.untyped_rows import Row
+from msgspec import to_builtins
+
+from rewinddb.backup.service.undo.request import UNDOS, FieldSample
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.reql.env import Env
-from rewinddb.server.system_tables import SystemTable
+from rewinddb.server.system_tables import Row, SystemTable
 
 KEEP_S: Final = 3600.0
 MAX_FILES: Final = 10
@@ -26,17 +28,17 @@ PAGE_BYTES: Final = 1 << 20
 
 @dataclass(slots=True)
 class ConflictFile:
-    """One conflict per line, as JSON. tables: the UUIDs of the tables whose values it holds."""
+    """One conflict per line, as JSON. `tables` has the UUIDs of the tables whose values it holds."""
 
     path: Path
     user: str
     tables: set[str] = field(default_factory=set)
 
-    def append(self, table_uuid: str, conflicts: Collection[Row]) -> None:
+    def append(self, table_uuid: str, conflicts: Collection[FieldSample]) -> None:
         if conflicts:
             self.tables.add(table_uuid)
             with self.path.open("ab") as handle:
-                handle.writelines(d.dumps(conflict) + b"\n" for conflict in conflicts)
+                handle.writelines(d.dumps(to_builtins(conflict)) + b"\n" for conflict in conflicts)
 
     def page(self, offset: int) -> Row:
         """Reads one page. Raises ValueError if no line starts at `offset`."""
@@ -78,14 +80,18 @@ class ConflictFiles:
         self._complete = {undo_id: other for undo_id, other in self._complete.items() if other is not file}
         file.path.unlink(missing_ok=True)
 
-    def table(self, undos: Callable[[], Mapping[str, Row]]) -> SystemTable:
-        """Builds `undo_conflicts`. `undos` returns the documents of all undos."""
+    def table(self) -> SystemTable:
+        """Builds `undo_conflicts`."""
 
         def row(env: Env, key: Any, form: str) -> Row | None:
             if not isinstance(key, list) or list(map(type, key)) != [str, int] or key[1] < 0:
                 raise ReqlOpFailedError("A row of `undo_conflicts` is read with get([undo id, offset]), from offset 0.")
             file = self._complete.get(key[0])
-            if file is None or key[0] not in undos() or (env.permissions is not None and file.user != env.user):
+            if (
+                file is None
+                or key[0] not in env.data.catalog.documents(UNDOS.name)
+                or (env.permissions is not None and file.user != env.user)
+            ):
                 return None
             _require_read(env, file.tables)
             try:

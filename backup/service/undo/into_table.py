@@ -10,10 +10,11 @@ from collections.abc import Callable, Collection
 from typing import Final
 from uuid import uuid4
 
+from rewinddb.backup.recovery.undo_targets import WrittenTable
 from rewinddb.backup.service.restore.grants import TableCopy, exposure_warnings, grant_effects
+from rewinddb.backup.service.restore.request import find_table
 from rewinddb.backup.service.restore.writing import table_options
 from rewinddb.backup.service.undo.request import check_table_permissions
-from rewinddb.backup.service.untyped_rows import Row
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import BadSetting, RewindError
@@ -28,20 +29,20 @@ def create_into_table(
     catalog: Catalog,
     allocate_id: Callable[[], int],
     into: str,
-    tables: Collection[Row],
+    tables: Collection[WrittenTable],
     user: str,
     count: Callable[[int], int],
 ) -> tuple[list[Effect], list[str]]:
     """Returns the effects that create the table if it is missing, and warnings about who can read it.
 
     Args:
-        tables: those that the queries wrote to, as `read_changes` describes them.
+        tables: those that the queries wrote to.
         count: returns a table's row count.
 
     Raises BadSetting.
     """
     if len(tables) > 1:
-        names = ", ".join(sorted(past_table["name"] for past_table in tables))
+        names = ", ".join(sorted(str(past_table.name) for past_table in tables))
         raise BadSetting(f"`into` takes the rows of one table; the queries wrote to {names}.")
     [past_table] = tables
     name = parse_name(into)
@@ -50,16 +51,12 @@ def create_into_table(
         raise BadSetting(f"Database `{name.database}` does not exist.")
     existing = database.tables.get(str(name.table))
     uuid = str(uuid4()) if existing is None else existing.uuid
-    original = HistoricalTable(
-        past_table["database"],
-        past_table["name"].partition(".")[0],
-        past_table["uuid"],
-        past_table["name"].partition(".")[2],
-    )
+    database_name, table_name = past_table.name
+    original = HistoricalTable(past_table.database_uuid, database_name, past_table.uuid, str(table_name))
     copies = [TableCopy(original, str(name), database.uuid, uuid)]
     if existing is not None:
         check_table_permissions(catalog, user, existing, into)
-        if existing.primary_key != past_table["primary_key"] or count(existing.table_id):
+        if existing.primary_key != past_table.primary_key or count(existing.table_id):
             raise BadSetting(
                 f"Table {name} already exists.", "Name a new table, or an empty one with the same primary key."
             )
@@ -67,16 +64,14 @@ def create_into_table(
     for permission in REQUIRED_PERMISSIONS if user != ADMIN else ():
         if not current_grants(catalog, user).has(permission, database.uuid, uuid):
             raise BadSetting(f"User `{user}` does not have the required `{permission}` permission on {name}.")
-    table = (uuid, database.uuid, name.table, past_table["primary_key"], table_options({}))
+    table = (uuid, database.uuid, name.table, past_table.primary_key, table_options({}))
     grants, opened = grant_effects(catalog, copies, {})
     return [(int(Kind.CREATE_TABLE), allocate_id(), *table), *grants], opened
 
 
 def get_into_table(catalog: Catalog, name: str, primary_key: str, user: str) -> Table:
     """Returns the `into` table. Raises RewindError if it was dropped or the user may no longer write to it."""
-    parsed = parse_name(name)
-    database = catalog.databases.get(parsed.database)
-    table = None if database is None else database.tables.get(str(parsed.table))
+    table = find_table(catalog, parse_name(name))
     if table is None or table.primary_key != primary_key:
         raise RewindError(f"Table {name} was dropped while rows were written to it.")
     check_table_permissions(catalog, user, table, name)

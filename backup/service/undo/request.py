@@ -1,4 +1,4 @@
-"""Validates a row of `rethinkdb.undos`, and its user's permissions.
+"""The table `undos`: an undo's document, validation of a new one, and its user's permissions.
 
 Users may undo their own queries on tables that they may read and write; `admin` may undo any. As with
 `ignore_write_hook`, bypassing a write hook takes `config`.
@@ -6,10 +6,14 @@ Users may undo their own queries on tables that they may read and write; `admin`
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
-from rewinddb.backup.service.untyped_rows import ACTIVE, UNDOS, Row, RowParser, refuse, time_at
+from msgspec import UNSET, UnsetType
+
+from rewinddb.backup.recovery.undo_targets import UndoneQuery
+from rewinddb.backup.service.documents import check_key_and_name
+from rewinddb.backup.service.restore.request import find_table, parse_keys, values_of
 from rewinddb.backup.vaults.recovery_target import check_time_range, parse_recovery_target
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Table
@@ -17,10 +21,22 @@ from rewinddb.model.datum_types import TIME
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import QueryId
-from rewinddb.model.selection import SYSTEM_DATABASE, parse_name
+from rewinddb.model.selection import SYSTEM_DATABASE, TableName, parse_name
 from rewinddb.model.undo_rules import EVERYTHING
+from rewinddb.reql.env import Env
 from rewinddb.reql.historical_permissions import current_grants
 from rewinddb.reql.permissions import ADMIN
+from rewinddb.server.jobs.documents import (
+    Collection,
+    Document,
+    Row,
+    Timestamp,
+    replace,
+)
+from rewinddb.server.jobs.queue import ACTIVE, JobDocument, JobQueue
+from rewinddb.server.jobs.table import job_table
+from rewinddb.server.system_tables import RowChange, SystemTable
+from rewinddb.server.system_tables.row_parser import RowParser, checked, refuse
 
 MAX_QUERIES: Final = 1000
 MAX_KEYS: Final = 1000
@@ -30,20 +46,118 @@ MAX_SHOWN_ID: Final = 50  # characters; the name of a job has up to 200
 MAX_TEXT: Final = 300
 
 
-def undo_fields(request: Row, now_ms: int) -> Row:
-    """Validates a request and returns the fields of its document. Raises BadSetting or ReqlOpFailedError.
+class FieldSample(Document, frozen=True, kw_only=True):
+    """A field of a row, or the whole row if `field` is "". A value that did not exist is unset.
 
-    Fields: queries or query, or user, address or both with since and until; dry_run, into ("db.table"), overwrite
-    (field names, or "*"), delta (field names), tables or table, keys or key, keep_conflicts.
+    A conflict has the values `before` and `after` the query, and `now`. A preview has `now` and the future `then`.
     """
-    fields = RowParser(UNDOS, request)
+
+    table: str
+    key: Any
+    field: str
+    before: Any = UNSET
+    after: Any = UNSET
+    now: Any = UNSET
+    then: Any = UNSET
+
+
+class UndoJob(JobDocument, frozen=True, kw_only=True):
+    """A row of `rethinkdb.undos`. It selects either `queries`, or a `user` or `address` between two times.
+
+    Attributes:
+        into: the table that receives the rows instead of the original.
+        overwrite, delta: see `undo_row`.
+        undo: its own query ID.
+        taken_back, more_queries: the first queries that it reverts, and the number of others.
+        left_out: dropped table -> skipped rows.
+        fields, returned: for a dry run, field -> rows that would change, and samples.
+        in_conflict, conflicts: field -> rows with a conflict, and samples.
+        opened: see `restore.grants.exposure_warnings`.
+        done: (table ID, key in hex) of the last row processed.
+        reverted: see `encode_reverted`. Only the log needs it.
+    """
+
+    queries: list[str] = []
+    user: str | None = None
+    address: str | None = None
+    since: Timestamp | None = None
+    until: Timestamp | None = None
+    dry_run: bool = False
+    into: str | None = None
+    overwrite: list[str] = []
+    delta: list[str] = []
+    tables: list[str] = []
+    keys: list[Any] = []
+    keep_conflicts: bool = False
+    requested_from: str = ""
+    attempt: int = 1
+    phase: str | None = None
+    undo: str | None = None
+    taken_back: list[UndoneQuery] = []
+    more_queries: int = 0
+    changed: int = 0
+    inserted: int = 0
+    deleted: int = 0
+    unchanged: int = 0
+    left_out: dict[str, int] = {}
+    fields: dict[str, int] = {}
+    returned: list[FieldSample] = []
+    in_conflict: dict[str, int] = {}
+    conflicts: list[FieldSample] = []
+    opened: list[str] = []
+    warnings: list[str] = []
+    done: tuple[int, str] | None = None
+    reverted: str | UnsetType = UNSET
+
+
+UNDOS: Final = Collection("undos", UndoJob)
+
+
+def undos_table(queue: JobQueue[UndoJob]) -> SystemTable:
+    """Builds the table. Every user may insert into it, and all but `admin` see only their own rows."""
+
+    def make(change: RowChange) -> tuple[UndoJob, bool]:
+        if change.document(UNDOS.name) is not None:
+            raise refuse(f"Undo `{change.key}` already exists.")  # another user's, hidden from this one
+        row, now_ms = change.new or {}, queue.documents.now_ms()
+        job, waits = checked(lambda: parse_undo(change.key, row, now_ms, change.env.query.client))
+        if change.env.permissions is not None:
+            job = restrict_to_user(job, UNDOS.all(change.catalog).values())
+        return job, waits
+
+    def rows(env: Env, form: str) -> Iterator[Row]:
+        for job in queue.jobs():
+            if env.permissions is None or job.requested_by == env.user:
+                yield UNDOS.row(queue.documents.catalog(), job.id, _redact(job, env))
+
+    return job_table(queue, make, failed="undo failed", rows=rows, is_open=True)
+
+
+def _redact(job: UndoJob, env: Env) -> UndoJob:
+    """Removes `reverted`, and the values from tables that the user can no longer read."""
+    job = replace(job, reverted=UNSET)
+    if env.permissions is None or not (job.conflicts or job.returned):
+        return job
+    grants = current_grants(env.data.catalog, env.user)
+
+    def may_read(sample: FieldSample) -> bool:
+        table = find_table(env.data.catalog, TableName(*sample.table.split(".", 1)))
+        return table is not None and grants.has("read", table.database, table.uuid)
+
+    return replace(job, conflicts=list(filter(may_read, job.conflicts)), returned=list(filter(may_read, job.returned)))
+
+
+def parse_undo(key: Any, row: Mapping[str, Any], now_ms: int, client: tuple[str, str]) -> tuple[UndoJob, bool]:
+    """Returns the job, and whether the insert waits for it. Raises BadSetting or ReqlOpFailedError."""
+    fields = RowParser(UNDOS.name, row)
+    fields.any("id")
     queries = [str(QueryId.parse(name)) for name in _queries(fields)]
-    who = {name: fields.text(name) for name in ("user", "address")}
+    user, address = fields.text("user"), fields.text("address")
     since, until = (_time(fields.any(name), name, now_ms) for name in ("since", "until"))
     if queries:
-        if any(who.values()) or since or until:
+        if user or address or since or until:
             raise refuse("`queries` cannot be combined with `user`, `address`, `since` or `until`.")
-    elif not any(who.values()):
+    elif not user and not address:
         raise refuse("An undo requires `queries`, a `user` or an `address`.")
     elif since is None:
         raise refuse("An undo by `user` or `address` requires `since`.")
@@ -51,39 +165,50 @@ def undo_fields(request: Row, now_ms: int) -> Row:
         until = until or now_ms
         if since > until:
             raise refuse("`since` is later than `until`.")
-    document = {
-        "queries": queries,
-        **who,
-        "since": None if since is None else time_at(since),
-        "until": None if until is None else time_at(until),
-        "dry_run": fields.flag("dry_run", False),
-        "into": _into(fields.text("into")),
-        **{name: _field_names(fields.any(name), name) for name in ("overwrite", "delta")},
-        "tables": [str(parse_name(name)) for name in fields.names("tables", "table")],
-        "keys": _keys(fields),
-        "keep_conflicts": fields.flag("keep_conflicts", False),
-    }
+    job = UndoJob(
+        id=key,
+        name=fields.text("name"),
+        requested=Timestamp.at(now_ms),
+        requested_by=client[0],
+        requested_from=client[1],
+        queries=queries,
+        user=user,
+        address=address,
+        since=None if since is None else Timestamp.at(since),
+        until=None if until is None else Timestamp.at(until),
+        dry_run=fields.flag("dry_run", False),
+        into=_into(fields.text("into")),
+        overwrite=_field_names(fields.any("overwrite"), "overwrite"),
+        delta=_field_names(fields.any("delta"), "delta"),
+        tables=[str(parse_name(name)) for name in fields.names("tables", "table")],
+        keys=parse_keys(fields, MAX_KEYS) or [],
+        keep_conflicts=fields.flag("keep_conflicts", False),
+    )
+    waits = fields.flag("wait", False)
     fields.end()
-    if EVERYTHING in document["delta"]:
+    for row_key in job.keys:
+        primary_key_bytes(row_key)
+    if EVERYTHING in job.delta:
         raise refuse("`delta` takes the names of counters; '*' is not one.")
-    return document
+    job = replace(job, name=job.name or undo_name(job))
+    check_key_and_name(UNDOS.name, key, job.name)
+    return job, waits
 
 
-def restrict_to_user(document: Row, user: str, undos: Iterable[Row]) -> Row:
+def restrict_to_user(job: UndoJob, undos: Iterable[UndoJob]) -> UndoJob:
     """Restricts a non-admin's undo to their own queries, and limits their pending `undos`. Raises ReqlOpFailedError."""
-    if sum(undo["state"] in ACTIVE and undo["requested_by"] == user for undo in undos) >= MAX_PENDING:
+    user = job.requested_by
+    if sum(undo.state in ACTIVE and undo.requested_by == user for undo in undos) >= MAX_PENDING:
         raise refuse(f"{MAX_PENDING} undos of user `{user}` are not finished; wait for them.")
-    if document["queries"]:
-        return document
-    if document["user"] not in (None, user):
+    if job.queries:
+        return job
+    if job.user not in (None, user):
         raise refuse(f"Only `{ADMIN}` may undo queries of others.")
-    return {**document, "user": user}
+    return replace(job, user=user)
 
 
 def _queries(fields: RowParser) -> list[str]:
-    many, one = fields.any("queries"), fields.any("query")
-    listed = [*(many if isinstance(many, list) else [] if many is None else [many]), *([] if one is None else [one])]
-    names = [str(name) if name.__class__ is int else name for name in listed]
+    names = [str(name) if name.__class__ is int else name for name in values_of(fields, "queries", "query") or ()]
     if not all(isinstance(name, str) for name in names) or len(names) > MAX_QUERIES:
         raise refuse(f"`queries` must be up to {MAX_QUERIES} query IDs, such as '48210'.")
     return list(dict.fromkeys(names))
@@ -97,12 +222,12 @@ def _time(given: Any, field: str, now_ms: int) -> int | None:
         return check_time_range(round(given["epoch_time"] * 1000))
     if not isinstance(given, str):
         raise refuse(f"`{field}` must be a time, or text such as '-2h'.")
-    moment = parse_recovery_target(given, now_ms)
-    if moment.newest:
+    target = parse_recovery_target(given, now_ms)
+    if target.newest:
         return now_ms
-    if moment.time_ms is None:
+    if target.time_ms is None:
         raise refuse(f"`{field}` must be a time, not {given!r}.")
-    return moment.time_ms
+    return target.time_ms
 
 
 def _field_names(given: Any, field: str) -> list[str]:
@@ -110,18 +235,6 @@ def _field_names(given: Any, field: str) -> list[str]:
     if not isinstance(names, list) or not all(isinstance(name, str) for name in names):
         raise refuse(f"`{field}` must be a list of field names.")
     return names
-
-
-def _keys(fields: RowParser) -> list[Any]:
-    many, one = fields.any("keys"), fields.any("key")
-    if many is None and one is None:
-        return []
-    keys = [*(many if isinstance(many, list) else [] if many is None else [many]), *([] if one is None else [one])]
-    if not 0 < len(keys) <= MAX_KEYS:  # an empty list must not stand for all rows
-        raise refuse(f"`keys` must be 1 to {MAX_KEYS} primary keys.")
-    for key in keys:
-        primary_key_bytes(key)
-    return keys
 
 
 def _into(given: str | None) -> str | None:
@@ -133,19 +246,19 @@ def _into(given: str | None) -> str | None:
     return str(name)
 
 
-def undo_name(document: Row) -> str:
+def undo_name(job: UndoJob) -> str:
     """Returns a short name for an undo."""
-    queries = document["queries"]
+    queries = job.queries
     if queries:
         more = f" and {len(queries) - SHOWN_QUERIES} more" if len(queries) > SHOWN_QUERIES else ""
         shown = (name if len(name) <= MAX_SHOWN_ID else f"{name[:MAX_SHOWN_ID]}..." for name in queries[:SHOWN_QUERIES])
         return f"undo {', '.join(shown)}{more}"
-    return f"undo all of {'@'.join(filter(None, (document['user'], document['address'])))}"
+    return f"undo all of {'@'.join(filter(None, (job.user, job.address)))}"
 
 
-def undo_text(document: Row, queries: Sequence[Row]) -> str:
-    """Returns the query text logged for the undo's own writes. `queries` are as the worker described them."""
-    text = f"{undo_name(document)}: {queries[0]['text']}" if len(queries) == 1 else undo_name(document)
+def undo_text(job: UndoJob, queries: Sequence[UndoneQuery]) -> str:
+    """Returns the query text logged for the undo's own writes."""
+    text = f"{undo_name(job)}: {queries[0].text}" if len(queries) == 1 else undo_name(job)
     return text if len(text) <= MAX_TEXT else f"{text[: MAX_TEXT - 3]}..."
 
 

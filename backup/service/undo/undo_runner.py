@@ -9,22 +9,23 @@ from __future__ import annotations
 
 import secrets
 import shutil
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from contextlib import closing
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-from twisted.internet.defer import Deferred
+from msgspec import UNSET
 
-from rewinddb.backup.recovery.row_histories import REVERTED
-from rewinddb.backup.service.restore.history_reader import POLL_S, HistoryReader
+from rewinddb.backup.recovery.history_source import HistorySource
+from rewinddb.backup.recovery.row_histories import ReadRowHistories
+from rewinddb.backup.recovery.undo_targets import TargetsFound, UndoFilter, WrittenTable
+from rewinddb.backup.service.restore.history_reader import POLL_S, NamedSource
 from rewinddb.backup.service.restore.row_receiver import RestorePorts, RowReceiver
 from rewinddb.backup.service.table_successors import successors, uuids_named
 from rewinddb.backup.service.undo.concurrent_writes import ConcurrentWrites, LogReleased
 from rewinddb.backup.service.undo.conflict_files import ConflictFile, ConflictFiles
-from rewinddb.backup.service.undo.request import check_table_permissions, undo_text
+from rewinddb.backup.service.undo.request import UndoJob, check_table_permissions, undo_text
 from rewinddb.backup.service.undo.writing import RowUndo, UndoInput, current_table
-from rewinddb.backup.service.untyped_rows import SUCCESSFUL, Row
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.formatting import format_time
@@ -32,35 +33,31 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import QueryId, WritingQuery
 from rewinddb.model.selection import TableName, parse_name
 from rewinddb.reql.permissions import ADMIN
-from rewinddb.server.jobs.untyped_queue import Job
+from rewinddb.server.jobs.documents import LogEvent, Timestamp, replace
+from rewinddb.server.jobs.messages import Progress
+from rewinddb.server.jobs.queue import SUCCESSFUL, Job
 
 READ_PERCENT: Final = 40  # the percentage of an undo that reading the log stands for
 PHASES: Final = {"log": ("finding the queries", 0), "rows": ("reading the rows", READ_PERCENT // 2)}
 """The worker's phases: their description, and the percentage at which each begins"""
 
 MAX_READS: Final = 3  # attempts without progress while the log is released faster than it is read
-OLDER_DEFAULTS: Final[Row] = {"delta": [], "tables": [], "keys": [], "keep_conflicts": False, "warnings": []}
-"""Fields that an undo lacks if an earlier version began it"""
 
 
 class UndoRunner:
-    """Runs the undos of one server. `folder` holds scratch files and is emptied at startup."""
+    """Runs the undos of one server."""
 
-    def __init__(
-        self, ports: RestorePorts, past: HistoryReader, in_thread: Callable[..., Deferred[Any]], folder: Path
-    ) -> None:
+    def __init__(self, ports: RestorePorts) -> None:
         self._ports = ports
-        self._past = past
-        self._in_thread = in_thread
-        self._folder = folder
-        self.conflicts = ConflictFiles(folder, ports.launcher.call_later)
+        self._history = ports.history
+        self.conflicts = ConflictFiles(ports.history.scratch_dir, ports.launcher.call_later)
 
-    async def undo(self, job: Job) -> Row:
-        """Runs an undo and returns the final fields of its row."""
-        job.row = {**OLDER_DEFAULTS, **without_record(job.row)}
+    async def undo(self, job: Job[UndoJob]) -> UndoJob:
+        """Runs an undo and returns its final document."""
+        job.row = replace(job.row, reverted=UNSET)
         self.conflicts.forget(job.id)
-        is_exported = job.row["keep_conflicts"] and job.row["done"] is None
-        conflicts = self.conflicts.create(job.row["requested_by"]) if is_exported else None
+        is_exported = job.row.keep_conflicts and job.row.done is None
+        conflicts = self.conflicts.create(job.row.requested_by) if is_exported else None
         try:
             await self._run(job, conflicts)
         except BaseException as error:
@@ -71,103 +68,108 @@ class UndoRunner:
             raise
         if conflicts is not None:
             self.conflicts.keep(job.id, conflicts)
-        return {"phase": None}
+        return replace(job.row, phase=None)
 
-    async def _run(self, job: Job, conflicts: ConflictFile | None) -> None:
-        scratch = self._folder / f"undo-{secrets.token_hex(6)}"
+    async def _run(self, job: Job[UndoJob], conflicts: ConflictFile | None) -> None:
+        scratch = self._history.scratch_dir / f"undo-{secrets.token_hex(6)}"
 
-        async def from_source(name: str, source: Row) -> None:
+        async def from_source(name: str, source: HistorySource) -> None:
             _stop_if_cancelled(job)
             try:
                 await self._from_source(job, scratch, source, conflicts)
             finally:
-                await self._in_thread(shutil.rmtree, scratch, True)
+                await self._ports.in_thread(shutil.rmtree, scratch, True)
 
         reads = 0
         while True:
-            done = job.row["done"]
+            done = job.row.done
             try:
-                return await self._past.try_sources(await self._sources(job), from_source)
+                return await self._history.try_sources(await self._sources(job), from_source)
             except LogReleased:
-                reads = reads + 1 if job.row["done"] == done else 0
+                reads = reads + 1 if job.row.done == done else 0
                 if reads == MAX_READS:
                     raise
 
-    async def _sources(self, job: Job) -> list[tuple[str, Row]]:
+    async def _sources(self, job: Job[UndoJob]) -> list[NamedSource]:
         """Returns sources that include every applied entry, so that no earlier undo is taken for an ordinary write."""
         applied = self._ports.data.applied_index
         while True:
-            sources = await self._past.sources([_history_start(job.row)])
-            if sources[0][1]["log"]["last_index"] >= applied:
+            sources = await self._history.sources([_history_start(job.row)])
+            log = sources[0].source.log
+            if log is not None and log.last_index >= applied:
                 return sources
             _stop_if_cancelled(job)
             await self._ports.sleeper.sleep(POLL_S)
 
-    async def _from_source(self, job: Job, scratch: Path, source: Row, conflicts: ConflictFile | None) -> None:
+    async def _from_source(
+        self, job: Job[UndoJob], scratch: Path, source: HistorySource, conflicts: ConflictFile | None
+    ) -> None:
         """Makes one attempt with one source."""
         ports, row = self._ports, job.row
 
-        def hear(event: Row) -> None:
-            if event["event"] == "progress":
-                phase, begin = PHASES[event["phase"]]
-                job.update(phase=phase, percent=round(begin + event["percent"] * READ_PERCENT / 200, 1))
+        def on_progress(progress: Progress) -> None:
+            phase, begin = PHASES[progress.what]
+            percent = round(begin + (progress.percent or 0) * READ_PERCENT / 200, 1)
+            job.row = replace(job.row, phase=phase, percent=percent)
 
-        reader = RowReceiver(ports, job, scratch, hear)
-        order = _order(row, ports.data.catalog)
+        receiver: RowReceiver[None] = RowReceiver(ports, job, scratch, on_progress=on_progress)
+        request = _worker_request(row, ports.data.catalog, source, scratch)
         try:
-            found = await reader.survey({**order, **source, "scratch": str(scratch)})
-            tables = {int(table_id): past_table for table_id, past_table in found["tables"].items()}
+            found = await receiver.start(request, TargetsFound)
 
             def check() -> None:
                 """Permissions may be revoked, and the undo be cancelled, while it runs."""
                 _stop_if_cancelled(job)
                 catalog = ports.data.catalog
-                for past_table in tables.values():
-                    if (table := current_table(catalog, past_table)) is not None:
-                        check_table_permissions(
-                            catalog, row["requested_by"], table, past_table["name"], is_written=row["into"] is None
-                        )
+                for written in found.tables.values():
+                    if (table := current_table(catalog, written)) is not None:
+                        check_table_permissions(catalog, row.requested_by, table, str(written.name), row.into is None)
 
-            def wrote(rows: int) -> None:
-                job.update(phase="undoing")
-                job.progress(READ_PERCENT + (100 - READ_PERCENT) * min(rows / found["changes"], 1), rows, 0)
+            def on_rows(rows: int) -> None:
+                job.row = replace(job.row, phase="undoing")
+                job.progress(READ_PERCENT + (100 - READ_PERCENT) * min(rows / found.changes, 1), rows, 0)
 
             check()
-            _check_filter(row, tables, order["successors"], ports.data.catalog)
-            warnings = [_unattributed_warning(name) for name in found["unattributed"]]
-            job.update(taken_back=found["queries"], more_queries=found["more_queries"], warnings=warnings)
-            if found["changes"]:
-                query = WritingQuery(row["requested_by"], row["requested_from"], undo_text(row, found["queries"]))
-                with closing(ConcurrentWrites(ports.data, found["log_index"], scratch / "later-writes")) as later:
-                    rows = UndoInput(reader.next_chunk, tables, order["successors"], later)
-                    await reader.write(RowUndo(ports.data, ports.fibers, rows, job, query, check, wrote, conflicts).run)
-            await reader.result()
+            _check_filter(row, found.tables, request.successors, ports.data.catalog)
+            warnings = list(map(_unattributed_warning, found.unattributed))
+            job.row = replace(job.row, taken_back=found.queries, more_queries=found.more_queries, warnings=warnings)
+            if found.changes:
+                with closing(ConcurrentWrites(ports.data, found.log_index, scratch / "later-writes")) as later:
+                    undo = RowUndo(
+                        ports.data,
+                        ports.fibers,
+                        source=UndoInput(receiver.next_chunk, found.tables, request.successors, later),
+                        job=job,
+                        query=WritingQuery(row.requested_by, row.requested_from, undo_text(row, found.queries)),
+                        check=check,
+                        on_rows=on_rows,
+                        conflicts=conflicts,
+                    )
+                    await receiver.write(undo.run)
+            await receiver.result()
         finally:
-            await reader.close()
+            await receiver.close()
 
 
-def without_record(row: Row) -> Row:
-    """An undo's document without the record of what its last log entry reverted, which only the log needs."""
-    return {name: value for name, value in row.items() if name != REVERTED}
-
-
-def _stop_if_cancelled(job: Job) -> None:
+def _stop_if_cancelled(job: Job[UndoJob]) -> None:
     if job.cancelled or job.is_deleted:
         raise RewindError(job.cancelled or "It was cancelled.")
 
 
-def _check_filter(row: Row, tables: Mapping[int, Row], present: Mapping[str, int], catalog: Catalog) -> None:
+def _check_filter(
+    row: UndoJob, tables: Mapping[int, WrittenTable], present: Mapping[str, int], catalog: Catalog
+) -> None:
     """Raises BadSetting if the filter's `tables` or `keys` look mistyped or ambiguous, given the matched `tables`."""
-    written = [parse_name(past_table["name"]) for past_table in tables.values()]
-    for name in map(parse_name, row["tables"]):
+    written = [past_table.name for past_table in tables.values()]
+    for name in map(parse_name, row.tables):
         if not uuids_named(catalog, [name]) and not any(name in (one, TableName(one.database)) for one in written):
             raise BadSetting(f"There is no table or database {name} that the queries could have written to.")
-    if row["queries"] and not tables:
+    if row.queries and not tables:
         raise BadSetting(
             "The queries wrote to none of the given tables and keys.",
             "`rewinddb writes DB.TABLE --key KEY` lists those that did. The keys 5 and '\"5\"' differ.",
         )
-    if row["keys"] and len({present.get(past_table["uuid"], past_table["uuid"]) for past_table in tables.values()}) > 1:
+    if row.keys and len({present.get(past_table.uuid, past_table.uuid) for past_table in tables.values()}) > 1:
         names = ", ".join(sorted(set(map(str, written))))
         raise BadSetting(f"The queries wrote to these keys in several tables: {names}.", "Name one with `table`.")
 
@@ -179,47 +181,56 @@ def _unattributed_warning(name: str) -> str:
     )
 
 
-def _partial_undo_note(row: Row) -> str:
+def _partial_undo_note(row: UndoJob) -> str:
     """Returns the note to append to the error of an undo that failed after writing rows."""
-    done = sum(row[kind] for kind in ("changed", "inserted", "deleted"))
-    if row["undo"] is None or row["into"] is not None or not done:
+    done = row.changed + row.inserted + row.deleted
+    if row.undo is None or row.into is not None or not done:
         return ""
     return f" Rows that were already reverted: {done}. The same undo reverts the rest."
 
 
-def _history_start(row: Row) -> str:
+def _history_start(row: UndoJob) -> str:
     """Returns the recovery target from which the history must be known."""
-    if row["queries"]:
-        return f"index:{min(QueryId.parse(name).entry for name in row['queries'])}"
-    return format_time(_ms(row["since"]))
+    if row.queries:
+        return f"index:{min(QueryId.parse(name).entry for name in row.queries)}"
+    return format_time(_ms(row.since))
 
 
-def _order(row: Row, catalog: Catalog) -> Row:
-    """Returns the worker's job."""
-    times = {f"{to}_ms": _ms(row[name]) for to, name in (("from", "since"), ("to", "until"))}
-    return {
-        "job": "read_changes",
-        **{name: row[name] for name in ("queries", "user", "address", "tables", "done")},
-        **times,
-        "keys": [primary_key_bytes(key).hex() for key in row["keys"]],
-        "table_uuids": uuids_named(catalog, [parse_name(name) for name in row["tables"]]),
-        "successors": {uuid: table.table_id for uuid, table in successors(catalog).items()},
-        "owner": None if row["requested_by"] == ADMIN else row["requested_by"],
-    }
+def _worker_request(row: UndoJob, catalog: Catalog, source: HistorySource, scratch: Path) -> ReadRowHistories:
+    tables = list(map(parse_name, row.tables))
+    undo_filter = UndoFilter(
+        names=tuple(map(QueryId.parse, row.queries)),
+        user=row.user,
+        address=row.address,
+        from_ms=_ms(row.since),
+        to_ms=_ms(row.until),
+        tables=frozenset(tables),
+        table_uuids=frozenset(uuids_named(catalog, tables)),
+        keys=frozenset(map(primary_key_bytes, row.keys)),
+        owner=None if row.requested_by == ADMIN else row.requested_by,
+    )
+    return ReadRowHistories(
+        source=source,
+        filter=undo_filter,
+        scratch=scratch,
+        successors={uuid: table.table_id for uuid, table in successors(catalog).items()},
+        done=None if row.done is None else (row.done[0], bytes.fromhex(row.done[1])),
+    )
 
 
-def _ms(time: Row | None) -> int:
-    return 0 if time is None else round(time["epoch_time"] * 1000)
+def _ms(time: Timestamp | None) -> int:
+    return 0 if time is None else round(time.epoch_time * 1000)
 
 
-def undo_log_event(row: Row) -> tuple[str, str, Row]:
+def describe_undo(job: UndoJob) -> LogEvent:
     """Describes a finished undo for `backup_log`."""
-    fields = {name: row[name] for name in ("name", "rows", "changed", "inserted", "deleted", "seconds", "error")}
-    fields |= {"undo": row["id"], "query": row["undo"]}
-    if row["state"] != SUCCESSFUL:
-        event = "undo preview failed" if row["dry_run"] else "undo failed"
-        return event, f"{event}: {row['name']}: {row['error']}", fields
-    if row["dry_run"]:
-        return "undo planned", f"undo planned: {row['name']}", fields
-    done = ", ".join(f"{row[count]} {count}" for count in ("changed", "inserted", "deleted"))
-    return "undo successful", f"undo successful: {row['name']}: rows {done} in {row['seconds']} s", fields
+    if job.state != SUCCESSFUL:
+        event, details = "undo preview failed" if job.dry_run else "undo failed", f": {job.error}"
+    elif job.dry_run:
+        event, details = "undo planned", ""
+    else:
+        counts = f"{job.changed} changed, {job.inserted} inserted, {job.deleted} deleted"
+        event, details = "undo successful", f": rows {counts} in {job.seconds} s"
+    names = ("name", "rows", "changed", "inserted", "deleted", "seconds", "error")
+    fields = {name: getattr(job, name) for name in names}
+    return LogEvent(event, f"{event}: {job.name}{details}", {**fields, "undo": job.id, "query": job.undo})

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from rewinddb.backup.recovery import activity
-from rewinddb.backup.recovery.activity import MAX_STEPS, find_activity
+from rewinddb.backup.recovery.activity import MAX_STEPS
 from rewinddb.backup.vaults.access import access_for_url
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import list_segments
@@ -14,9 +14,19 @@ from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.packed_rows import pack_rows
+from tests.backup.history_requests import find_activity
 from tests.backup.random_history import History
 from tests.backup.recovery.test_row_histories import Server
-from tests.backup.scripted_history import HIDDEN, HIDE, SmallPast, delete_row, drop_table, make_table, put_row, second
+from tests.backup.scripted_history import (
+    HIDDEN,
+    HIDE,
+    ScriptedHistory,
+    delete_row,
+    drop_table,
+    make_table,
+    put_row,
+    second,
+)
 
 MINUTE = 60_000
 
@@ -155,7 +165,7 @@ def test_times_are_corrected_by_clock_steps(past):
 
 @pytest.fixture
 def small(tmp_path):
-    return SmallPast(tmp_path)
+    return ScriptedHistory(tmp_path)
 
 
 def asked(small, from_ms=0, to_ms=4 * MINUTE, step_ms=MINUTE, **source):

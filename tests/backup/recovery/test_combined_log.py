@@ -24,9 +24,10 @@ from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import list_contents
 from rewinddb.model.clock_steps import ClockStep
 from rewinddb.model.errors import RewindError, UnfitArchive
+from tests.backup.history_requests import log_info
 from tests.backup.random_history import CLUSTER
 from tests.backup.recovery.test_row_histories import Server
-from tests.backup.scripted_history import SmallPast, put_row, second
+from tests.backup.scripted_history import ScriptedHistory, put_row, second
 
 IMAGE = 20  # the entry that the vault's image is of
 
@@ -50,7 +51,7 @@ def vault(tmp_path: Path) -> Vault:
 
 
 def own(server: Server, folder: Path, first: int = 1) -> LocalLogInfo:
-    return LocalLogInfo.parse(server.own_log(folder / f"log{first}", first))
+    return log_info(server.own_log(folder / f"log{first}", first))
 
 
 def plan(vault: Vault, words: str, place: LocalLogInfo | None) -> RestorePlan:
@@ -147,7 +148,7 @@ def test_diverged_vault_is_not_continued(tmp_path: Path, vault: Vault, differs_i
 def test_vault_of_another_cluster_is_read_alone(tmp_path: Path, vault: Vault) -> None:
     server = written(tmp_path, vault, 60, 40)
     plain = server.own_log(tmp_path / "log")
-    place = LocalLogInfo.parse({**plain, "cluster_id": "another"})
+    place = log_info({**plain, "cluster_id": "another"})
     assert entries_of(plan(vault, "latest", place)) == expected(server, 40)
     with pytest.raises(LogEndsEarly):
         plan(vault, "index:50", place)
@@ -155,14 +156,14 @@ def test_vault_of_another_cluster_is_read_alone(tmp_path: Path, vault: Vault) ->
 
 
 @pytest.fixture
-def holes(tmp_path: Path) -> SmallPast:
+def holes(tmp_path: Path) -> ScriptedHistory:
     """Of 16 entries the vault lacks 6 and 7, 10 and 11, and those from 14 on."""
-    past = SmallPast(tmp_path).fill(16)
+    past = ScriptedHistory(tmp_path).fill(16)
     past.ship((3, 4), (5, 5), (8, 9), (12, 13))
     return past
 
 
-def from_the_server(past: SmallPast, place: LocalLogInfo, *moments: str) -> list[tuple[int, int]]:
+def from_the_server(past: ScriptedHistory, place: LocalLogInfo, *moments: str) -> list[tuple[int, int]]:
     known = extend_with_local_log(
         vault_history(past.vault), place, *(parse_recovery_target(words, 0) for words in moments)
     )
@@ -171,7 +172,7 @@ def from_the_server(past: SmallPast, place: LocalLogInfo, *moments: str) -> list
     return [(part.first_index, part.last_index) for part in parts]
 
 
-def test_only_missing_ranges_are_read_locally(holes: SmallPast) -> None:
+def test_only_missing_ranges_are_read_locally(holes: ScriptedHistory) -> None:
     holes.image(2)
     place, everything = holes.place(), [(6, 7), (10, 11), (14, 16)]
     for moments, parts in (
@@ -195,13 +196,13 @@ def test_only_missing_ranges_are_read_locally(holes: SmallPast) -> None:
         assert from_the_server(holes, place, *moments) == parts, moments
 
 
-def test_local_ranges_are_limited_to_local_log(holes: SmallPast) -> None:
+def test_local_ranges_are_limited_to_local_log(holes: ScriptedHistory) -> None:
     holes.image(2)
     for first, last, parts in ((7, 16, [(7, 7), (10, 11), (14, 16)]), (8, 10, [(10, 10)]), (1, 5, [])):
         assert from_the_server(holes, holes.place(first, last), "latest") == parts
 
 
-def test_gaps_before_newest_full_image_are_ignored(holes: SmallPast) -> None:
+def test_gaps_before_newest_full_image_are_ignored(holes: ScriptedHistory) -> None:
     place = holes.place()
     holes.image(2, "shop.orders")
     holes.image(13, "shop.notes")
@@ -212,7 +213,7 @@ def test_gaps_before_newest_full_image_are_ignored(holes: SmallPast) -> None:
         assert from_the_server(holes, place, moment) == parts
 
 
-def test_local_log_supplies_current_time_and_clock_steps(holes: SmallPast) -> None:
+def test_local_log_supplies_current_time_and_clock_steps(holes: ScriptedHistory) -> None:
     holes.image(13)
     place = holes.place()
     assert plan(holes.vault, second(16.5), place).plan.last_index == 16
@@ -228,7 +229,7 @@ def test_local_log_supplies_current_time_and_clock_steps(holes: SmallPast) -> No
 
 
 def test_image_is_continued_only_with_matching_term(tmp_path: Path) -> None:
-    past = SmallPast(tmp_path).fill(5)
+    past = ScriptedHistory(tmp_path).fill(5)
     image = past.image(3)
     for first in (1, 4):
         assert [entry[0] for entry in entries_of(plan(past.vault, "latest", past.place(first)))] == [4, 5]
@@ -240,7 +241,7 @@ def test_image_is_continued_only_with_matching_term(tmp_path: Path) -> None:
 
 def test_reading_stops_at_first_entry_after_target(tmp_path: Path) -> None:
     """What only the server has is the entry of a new leader, which has no time."""
-    past = SmallPast(tmp_path).fill(5)
+    past = ScriptedHistory(tmp_path).fill(5)
     past.image(1)
     past.ship((2, 2), (3, 5))
     past.write()
@@ -251,7 +252,7 @@ def test_reading_stops_at_first_entry_after_target(tmp_path: Path) -> None:
 
 def test_each_entry_is_yielded_once_despite_damaged_segment(tmp_path: Path) -> None:
     for number in range(3):
-        past = SmallPast(tmp_path).fill(8)
+        past = ScriptedHistory(tmp_path).fill(8)
         past.image(1)
         names = past.ship((2, 3), (4, 4), (5, 8))
         known, first = vault_history(past.vault), (2, 4, 5)[number]
@@ -267,7 +268,7 @@ def test_each_entry_is_yielded_once_despite_damaged_segment(tmp_path: Path) -> N
 
 def test_histories_are_compared_at_last_common_entry(tmp_path: Path) -> None:
     """The vault has the entries 1 to 6, and from 4 on the server has others."""
-    other, server = SmallPast(tmp_path).fill(6), SmallPast(tmp_path).fill(3)
+    other, server = ScriptedHistory(tmp_path).fill(6), ScriptedHistory(tmp_path).fill(3)
     names = other.ship((1, 3), (4, 6))
     for _ in range(5):
         server.write(put_row(2, 1))

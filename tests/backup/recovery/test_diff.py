@@ -19,7 +19,6 @@ from rewinddb.backup.recovery.diff import (
     changed_fields,
     compare,
 )
-from rewinddb.backup.recovery.restore_jobs import compare_moments
 from rewinddb.backup.recovery.sources import vault_history
 from rewinddb.backup.recovery.target_scan import NotFoundAtTarget
 from rewinddb.backup.vaults.plan import StopPoint
@@ -29,12 +28,13 @@ from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.selection import TableName
+from tests.backup.history_requests import as_json, diff_targets
 from tests.backup.random_history import History, Model, random_history
 from tests.backup.scripted_history import (
     HIDDEN,
     HIDE,
-    Listener,
-    SmallPast,
+    RecordingPipe,
+    ScriptedHistory,
     delete_row,
     drop_table,
     make_table,
@@ -101,7 +101,7 @@ def test_json_form_and_errors(tmp_path: Path) -> None:
     for number in range(3):
         history.write((PUT_ROW, 1, primary_key_bytes(number), b'{"id":%d}' % number))
     history.ship(vault)
-    shown = difference(vault, 3, 5).as_plain(DiffPage(limit=1))
+    shown = as_json(difference(vault, 3, 5).report(DiffPage(limit=1)))
     assert shown == {
         "from": {"log_index": 3, "time": "1970-01-01T00:00:03.000Z"},
         "to": {"log_index": 5, "time": "1970-01-01T00:00:05.000Z"},
@@ -143,13 +143,13 @@ def test_page_includes_rows_and_changed_fields(tmp_path: Path) -> None:
     history.ship(vault)
     page = DiffPage(skip=0, limit=2, rows=True)
     found = compare(vault_history(vault), StopPoint(index=2), StopPoint(index=3), (), page)
-    [table] = found.as_plain(page)["tables"]
+    [table] = as_json(found.report(page))["tables"]
     assert (table["inserted"], table["changed"], table["deleted"], table["more_keys"]) == (1, 1, 1, 1)
     first, second = table["keys"]
     assert first["fields"] == [["a", "c"], ["d"]]
     assert (first["old_val"]["a"], first["new_val"]["a"]) == ({"b": 1, "c": 2}, {"b": 1, "c": 3})
     assert second == {"key": 2, "change": DELETED, "old_val": {"id": 2}, "new_val": None}
-    [last] = found.as_plain(DiffPage(skip=2, limit=2))["tables"][0]["keys"]
+    [last] = as_json(found.report(DiffPage(skip=2, limit=2)))["tables"][0]["keys"]
     assert last == {"key": 4, "change": INSERTED}
     history.close()
 
@@ -170,7 +170,7 @@ def test_too_many_keys_are_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPa
 
 
 def test_memory_is_independent_of_row_size(tmp_path: Path) -> None:
-    past, count, size = SmallPast(tmp_path), 100, 100_000
+    past, count, size = ScriptedHistory(tmp_path), 100, 100_000
     past.image(1)
 
     def write_all(letter: bytes) -> int:
@@ -190,9 +190,9 @@ def test_memory_is_independent_of_row_size(tmp_path: Path) -> None:
     assert peak < count * size / 2
 
 
-def compared(past: SmallPast, first: int, last: int, *names: str, **fields: object) -> dict:
+def compared(past: ScriptedHistory, first: int, last: int, *names: str, **fields: object) -> dict:
     job = {"vault": past.access, "from": f"index:{first}", "to": f"index:{last}", "names": names, "now_ms": 0}
-    return compare_moments({**job, **fields}, Listener())
+    return diff_targets({**job, **fields}, RecordingPipe())
 
 
 def counts(found: dict) -> list[tuple]:
@@ -200,7 +200,7 @@ def counts(found: dict) -> list[tuple]:
 
 
 def test_names_match_at_either_target_and_sort_by_later_name(tmp_path: Path) -> None:
-    past = SmallPast(tmp_path)
+    past = ScriptedHistory(tmp_path)
     past.image(past.write((int(Kind.CREATE_DATABASE), "s", "stock"), make_table(3, "items", "s"), put_row(2, 1)))
     past.write(rename_table(1, "old", "s"), make_table(4, "orders"), put_row(4, 1), put_row(3, 1), drop_table(2))
     past.ship()
@@ -216,7 +216,7 @@ def test_names_match_at_either_target_and_sort_by_later_name(tmp_path: Path) -> 
 
 
 def test_dropped_table_counts_rows_at_first_target(tmp_path: Path) -> None:
-    past = SmallPast(tmp_path)
+    past = ScriptedHistory(tmp_path)
     past.image(past.write(*(put_row(table_id, number) for table_id in (1, 2) for number in range(4 + table_id))))
     past.write(put_row(1, 0, 1), delete_row(1, 1), delete_row(1, 9), put_row(2, 8), (int(Kind.ALTER_TABLE), 1, {}))
     past.write(put_packed(1, 5, 6, 7))
@@ -228,7 +228,7 @@ def test_dropped_table_counts_rows_at_first_target(tmp_path: Path) -> None:
 
 
 def test_rows_missing_from_restored_table_count_as_deleted(tmp_path: Path) -> None:
-    past = SmallPast(tmp_path)
+    past = ScriptedHistory(tmp_path)
     past.image(past.write(put_row(1, 1), put_row(1, 2), put_row(1, 3)))
     first = past.write(put_row(1, 4), delete_row(1, 3))
     past.write(drop_table(1))
@@ -239,7 +239,7 @@ def test_rows_missing_from_restored_table_count_as_deleted(tmp_path: Path) -> No
 
 
 def test_restore_in_progress_at_first_target(tmp_path: Path) -> None:
-    past = SmallPast(tmp_path)
+    past = ScriptedHistory(tmp_path)
     past.image(1)
     past.write(HIDE, make_table(8, "0_copy", HIDDEN))
     past.write(put_row(8, 1), put_row(8, 2), put_row(1, 1))
@@ -249,7 +249,7 @@ def test_restore_in_progress_at_first_target(tmp_path: Path) -> None:
 
 
 def test_truncated_log_counts_older_changed_tables(tmp_path: Path) -> None:
-    past = SmallPast(tmp_path)
+    past = ScriptedHistory(tmp_path)
     past.write(*(make_table(table_id, f"t{table_id}") for table_id in (3, 4, 5)))
     past.write(put_row(1, 1), rename_table(2, "early"), HIDE, make_table(8, "0_copy", HIDDEN))
     for effect in (rename_table(3, "late"), drop_table(4), put_row(5, 1), put_row(3, 1), drop_table(8)):
@@ -260,7 +260,7 @@ def test_truncated_log_counts_older_changed_tables(tmp_path: Path) -> None:
 
 
 def test_pages_list_each_key_once(tmp_path: Path) -> None:
-    past = SmallPast(tmp_path)
+    past = ScriptedHistory(tmp_path)
     past.image(1)
     past.write(*(put_row(1, number) for number in reversed(range(5))))
     past.ship()

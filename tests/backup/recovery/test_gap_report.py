@@ -8,13 +8,12 @@ from typing import Any
 import pytest
 
 from rewinddb.backup.recovery.gap_report import LOOK_AHEAD_MS, gaps_at_restore, scan_ahead_for_gaps
-from rewinddb.backup.recovery.past_jobs import survey_moment
 from rewinddb.backup.recovery.rebuild import RebuildResult
-from rewinddb.backup.recovery.restore_jobs import bring_back, compare_moments
 from rewinddb.backup.vaults.replication_gaps import COPY_STATES, ReplicationGaps
 from rewinddb.backup.vaults.vault_contents import list_contents
 from rewinddb.model.effect import Effect, Kind
-from tests.backup.scripted_history import Listener, SmallPast, drop_table, put_row, second
+from tests.backup.history_requests import diff_targets, read_catalog, read_tables
+from tests.backup.scripted_history import RecordingPipe, ScriptedHistory, drop_table, put_row, second
 
 
 def in_step(table_id: int, lost_ms: int, since_ms: int) -> Effect:
@@ -27,21 +26,21 @@ def lost(table_id: int, since_ms: int) -> Effect:
 
 
 @pytest.fixture
-def past(tmp_path: Path) -> SmallPast:
+def past(tmp_path: Path) -> ScriptedHistory:
     """Both tables are copies, which are in step at entry 3."""
-    past = SmallPast(tmp_path)
+    past = ScriptedHistory(tmp_path)
     past.image(past.write(in_step(1, 0, 500), in_step(2, 0, 500)))
     return past.fill(3)
 
 
-def not_in_step(past: SmallPast, to: str) -> list[dict[str, Any]]:
+def not_in_step(past: ScriptedHistory, to: str) -> list[dict[str, Any]]:
     """What a restore tells; a look at the catalog and a whole rebuild say the same."""
     job = {"vault": past.access, "to": to, "names": [], "now_ms": 0, "dry_run": True}
-    found = bring_back(job, Listener())
+    found = read_tables(job, RecordingPipe())
     told, index = found.get("not_in_step", []), found["log_index"]
     rebuilt = RebuildResult(index, 1, found["time_ms"], 0, past.state(index)[0], {})
     assert gaps_at_restore(rebuilt, past.source(to), list_contents(past.vault).segments) == told
-    effects = survey_moment(job, Listener())["effects"]
+    effects = read_catalog(job, RecordingPipe())["effects"]
     marked = [{"table": ("shop.orders", "shop.notes")[one[1] - 1], **one[2]["not_in_step"]} for one in effects[3:]]
     assert marked[::-1] == told
     return told
@@ -49,7 +48,7 @@ def not_in_step(past: SmallPast, to: str) -> list[dict[str, Any]]:
 
 @pytest.mark.parametrize("pause_ms", [0, 3_600_000])
 @pytest.mark.parametrize("too_late_ms", [0, 1])
-def test_gap_recorded_within_look_ahead_is_reported(past: SmallPast, pause_ms: int, too_late_ms: int) -> None:
+def test_gap_recorded_within_look_ahead_is_reported(past: ScriptedHistory, pause_ms: int, too_late_ms: int) -> None:
     """The server may have been down until that entry. One of a new leader has no time."""
     past.write()
     past.later_ms = pause_ms
@@ -67,21 +66,21 @@ def test_gap_recorded_within_look_ahead_is_reported(past: SmallPast, pause_ms: i
     ] * (not too_late_ms)
 
 
-def test_requested_time_is_used_instead_of_entry_time(past: SmallPast) -> None:
+def test_requested_time_is_used_instead_of_entry_time(past: ScriptedHistory) -> None:
     past.write(in_step(1, 3200, 3800))
     past.ship()
     gap = {"table": "shop.orders", "since": second(3.2), "until": second(3.8)}
     assert [not_in_step(past, to) for to in ("index:3", second(3.5), second(3.8))] == [[], [gap], []]
 
 
-def test_earlier_state_changes_are_not_applied_twice(past: SmallPast) -> None:
+def test_earlier_state_changes_are_not_applied_twice(past: ScriptedHistory) -> None:
     past.write(in_step(1, 3100, 3200))
     past.write(in_step(1, 3300, 3400), lost(1, 4000))
     past.fill(6).ship((1, 4), (5, 6))
     assert not_in_step(past, "index:5") == [{"table": "shop.orders", "since": second(4), "until": None}]
 
 
-def test_diff_reports_gaps_between_targets(past: SmallPast) -> None:
+def test_diff_reports_gaps_between_targets(past: ScriptedHistory) -> None:
     past.write(in_step(2, 3200, 3400))
     past.write(drop_table(2))
     past.write(in_step(1, 5200, 5400))
@@ -95,10 +94,10 @@ def test_diff_reports_gaps_between_targets(past: SmallPast) -> None:
         ("index:3", second(5.3), ["shop.orders"], [orders]),
     ):
         job = {"vault": past.access, "from": first, "to": last, "names": names, "now_ms": 0}
-        assert compare_moments(job, Listener()).get("not_in_step", []) == told
+        assert diff_targets(job, RecordingPipe()).get("not_in_step", []) == told
 
 
-def test_damage_after_target_does_not_fail_restore(past: SmallPast, caplog: Any) -> None:
+def test_damage_after_target_does_not_fail_restore(past: ScriptedHistory, caplog: Any) -> None:
     past.write(lost(1, 2500))
     past.damage(past.fill(5).ship((1, 3), (4, 4), (5, 5))[-1])
     assert not_in_step(past, "index:3") == [{"table": "shop.orders", "since": second(2.5), "until": None}]
@@ -106,7 +105,7 @@ def test_damage_after_target_does_not_fail_restore(past: SmallPast, caplog: Any)
 
 
 def test_no_look_ahead_without_replicated_tables(tmp_path: Path) -> None:
-    past = SmallPast(tmp_path).fill(3)
+    past = ScriptedHistory(tmp_path).fill(3)
     image = past.image(1)
     past.ship()
     scan_ahead_for_gaps(

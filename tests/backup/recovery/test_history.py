@@ -30,7 +30,6 @@ from rewinddb.backup.recovery.history import (
 )
 from rewinddb.backup.recovery.image_rows import VaultRows
 from rewinddb.backup.recovery.local_log import LocalLogInfo, local_history
-from rewinddb.backup.recovery.restore_jobs import bring_back, compare_moments
 from rewinddb.backup.recovery.sources import vault_history, vault_source
 from rewinddb.backup.recovery.target_scan import NotFoundAtTarget, scan_to_target, select_tables
 from rewinddb.backup.vaults.manifest import ImageBlock, TableImage
@@ -44,11 +43,13 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
 from rewinddb.model.selection import TableName
+from tests.backup.history_requests import as_json, diff_targets, log_info, read_tables
 from tests.backup.random_history import History, random_history
 from tests.backup.scripted_history import (
     HIDDEN,
     HIDE,
-    SmallPast,
+    RecordingPipe,
+    ScriptedHistory,
     delete_row,
     drop_table,
     make_table,
@@ -106,9 +107,7 @@ def expected_versions(history: History, oldest: int, name: tuple[str, str], key:
 
 def place(folder: Path, last_index: int, databases: Any, now_ms: int) -> LocalLogInfo:
     """A log as a server names it that tells no more than this."""
-    return LocalLogInfo.parse(
-        {"folder": str(folder), "last_index": last_index, "databases": databases, "now_ms": now_ms}
-    )
+    return log_info({"folder": str(folder), "last_index": last_index, "databases": databases, "now_ms": now_ms})
 
 
 def small_history(folder: Path, vault: Vault) -> History:
@@ -141,7 +140,7 @@ def test_lifecycle_of_one_document(tmp_path: Path) -> None:
         (7, CREATED),
         (8, DROPPED),
     ]
-    assert told[1].as_plain() == {
+    assert as_json(told[1].as_row()) == {
         "log_index": 4,
         "time": "1970-01-01T00:00:04.000Z",
         "change": "changed",
@@ -324,7 +323,7 @@ def test_local_log_handles_reused_database_name(tmp_path: Path) -> None:
     assert tables(16) == tables(17) == {"test": ["t2"], "shop": []}
     order = {"log": {"folder": str(tmp_path), "last_index": 17, "databases": databases, "now_ms": 20_000}}
     order |= {"from": "index:15", "to": "latest", "now_ms": 20_000, "names": [], "most_keys": None}
-    [changed] = compare_moments(order, None)["tables"]
+    [changed] = diff_targets(order, None)["tables"]
     assert (changed["after"], changed["inserted"]) == ("test.people", 1)
 
 
@@ -399,27 +398,17 @@ def test_truncated_log_rejects_full_and_database_restores(tmp_path: Path, names:
     asked = {"to": "latest", "image": None, "keys": None, "dry_run": True, "now_ms": 20_000}
     job = {**asked, "log": late_log(tmp_path / "log")}
     with pytest.raises(NoBaseImage, match="begins with entry 11"):
-        bring_back({**job, "names": names}, Told())
-    told = Told()
-    bring_back({**job, "names": ["shop.notes"]}, told)
-    assert [table["table"] for table in told.events["surveyed"]["tables"]] == ["notes"]
+        read_tables({**job, "names": names})
+    told = RecordingPipe()
+    read_tables({**job, "names": ["shop.notes"]}, told)
+    assert [table["name"][1] for table in told.sent("tables")[-1]["tables"]] == ["notes"]
 
 
 def test_truncated_log_counts_incomparable_tables(tmp_path: Path) -> None:
     job = {"from": "index:10", "to": "latest", "names": [], "now_ms": 20_000, "log": late_log(tmp_path / "log")}
-    found = compare_moments(job, Told())
+    found = diff_targets(job)
     assert [(table["after"], table["inserted"]) for table in found["tables"]] == [("shop.notes", 1)]
     assert found["older_tables"] == 1
-
-
-class Told:
-    """In place of the line to a server."""
-
-    def __init__(self) -> None:
-        self.events: dict[str, Any] = {}
-
-    def send_event(self, event: str, **fields: Any) -> None:
-        self.events[event] = fields
 
 
 @pytest.mark.parametrize("seed", range(50, 52))
@@ -464,8 +453,8 @@ def test_find_works_for_any_block_layout(blocks: list[list[int]], wanted: list[i
 
 
 @pytest.fixture
-def small(tmp_path: Path) -> SmallPast:
-    return SmallPast(tmp_path)
+def small(tmp_path: Path) -> ScriptedHistory:
+    return ScriptedHistory(tmp_path)
 
 
 def extent(found: list[HistorySpan]) -> list[tuple[int, int, bool]]:
@@ -476,7 +465,7 @@ def extent(found: list[HistorySpan]) -> list[tuple[int, int, bool]]:
     return [(span.plan.image.log_index, span.plan.last_index, span.is_contiguous) for span in found]
 
 
-def test_local_log_fills_gaps_around_vault_spans(small: SmallPast) -> None:
+def test_local_log_fills_gaps_around_vault_spans(small: ScriptedHistory) -> None:
     small.fill(16).ship((4, 5), (6, 6), (11, 13))
     for index in (3, 5, 6, 10):
         small.image(index)
@@ -501,7 +490,7 @@ def test_local_log_fills_gaps_around_vault_spans(small: SmallPast) -> None:
     assert extent(combined_spans(None, local_history(small.place(8, 16, [9])))) == [(7, 9, False), (9, 16, True)]
 
 
-def test_spans_start_at_last_image_before_since(small: SmallPast) -> None:
+def test_spans_start_at_last_image_before_since(small: ScriptedHistory) -> None:
     small.fill(9).ship()
     for index in (2, 4, 6):
         small.image(index)
@@ -511,10 +500,10 @@ def test_spans_start_at_last_image_before_since(small: SmallPast) -> None:
             assert extent(combined_spans(vault, late, since)) == [(begin, 9, False)], "a late log lacks the tables"
 
 
-def test_diverged_vault_is_not_combined_with_local_log(small: SmallPast) -> None:
+def test_diverged_vault_is_not_combined_with_local_log(small: ScriptedHistory) -> None:
     small.image(1)
     small.fill(3).ship()
-    server = SmallPast(small.folder).fill(2)
+    server = ScriptedHistory(small.folder).fill(2)
     server.write(put_row(2, 1))
     with pytest.raises(DivergedHistory):
         combined_spans(vault_history(small.vault), local_history(server.place()))
@@ -525,7 +514,7 @@ def story(found: list[HistorySpan], number: int, table: str = "orders") -> list[
     return [(version.log_index, version.change, version.gap) for version in told]
 
 
-def test_gap_is_flagged_on_first_later_version(small: SmallPast) -> None:
+def test_gap_is_flagged_on_first_later_version(small: ScriptedHistory) -> None:
     """Entry 4 is lost, and there is an image of it."""
     small.write(*(put_row(1, number) for number in range(1, 6)), put_row(2, 1))
     small.write(delete_row(1, 4), delete_row(1, 5))
@@ -547,7 +536,7 @@ def test_gap_is_flagged_on_first_later_version(small: SmallPast) -> None:
     assert story(found, 1, "notes") == [stood, (4, DROPPED, True)]
 
 
-def test_truncated_log_after_gap_keeps_known_tables_and_rows(small: SmallPast) -> None:
+def test_truncated_log_after_gap_keeps_known_tables_and_rows(small: ScriptedHistory) -> None:
     """Entry 3 is lost. Whether a row was there that is not known from before, only the log's marks tell."""
     small.image(small.write(put_row(1, 1), put_row(1, 2), put_row(1, 3), put_row(2, 1)))
     small.write(put_row(1, 5), put_row(1, 6))
@@ -568,7 +557,7 @@ def test_truncated_log_after_gap_keeps_known_tables_and_rows(small: SmallPast) -
     assert story(found, 1, "new") == [(6, CREATED, False)]
 
 
-def test_checkpoint_after_truncated_log_adds_only_missing_versions(small: SmallPast) -> None:
+def test_checkpoint_after_truncated_log_adds_only_missing_versions(small: ScriptedHistory) -> None:
     """Entry 3 is lost; the server's log has 4 and 5, and a checkpoint of 4."""
     small.image(small.write(put_row(1, 1), put_row(1, 2), put_row(1, 3)))
     small.write(put_row(1, 2, 1), delete_row(1, 3))
@@ -585,7 +574,7 @@ def test_checkpoint_after_truncated_log_adds_only_missing_versions(small: SmallP
     ]
 
 
-def test_unknown_table_may_predate_history(small: SmallPast) -> None:
+def test_unknown_table_may_predate_history(small: ScriptedHistory) -> None:
     small.fill(4).image(2)
     vault, whole, late = vault_history(small.vault), local_history(small.place()), local_history(small.place(3))
     for found, kind, is_late in (
@@ -601,7 +590,7 @@ def test_unknown_table_may_predate_history(small: SmallPast) -> None:
     assert story([], 1) == []
 
 
-def test_version_is_final_result_of_entry_under_name_at_that_time(small: SmallPast) -> None:
+def test_version_is_final_result_of_entry_under_name_at_that_time(small: ScriptedHistory) -> None:
     small.image(1)
     small.write(put_packed(1, 0, 1, 2))
     small.write(put_row(1, 1, 1), put_row(1, 1, 0))
@@ -621,7 +610,7 @@ def test_version_is_final_result_of_entry_under_name_at_that_time(small: SmallPa
         ]
 
 
-def test_lookup_ignores_same_keys_in_other_tables(small: SmallPast) -> None:
+def test_lookup_ignores_same_keys_in_other_tables(small: ScriptedHistory) -> None:
     small.image(small.write(put_row(1, 1), put_row(1, 2), put_row(1, 3), put_row(2, 1, 7), put_row(2, 4, 7)))
     small.write(delete_row(1, 2), put_row(1, 9), delete_row(2, 1), put_row(2, 3, 7), (int(Kind.ALTER_TABLE), 1, {}))
     small.write(put_packed(1, 5))
@@ -632,7 +621,7 @@ def test_lookup_ignores_same_keys_in_other_tables(small: SmallPast) -> None:
     assert found == dict(zip(keys, (row_of(1), None, row_of(3), None, row_of(5)), strict=True))
 
 
-def test_table_of_database_dropped_in_gap_is_forgotten(small: SmallPast) -> None:
+def test_table_of_database_dropped_in_gap_is_forgotten(small: ScriptedHistory) -> None:
     small.image(small.write(put_row(1, 1)))
     small.write(drop_table(1), drop_table(2), (int(Kind.DROP_DATABASE), "d"), (int(Kind.CREATE_DATABASE), "e", "shop"))
     small.write(make_table(7, "orders", "e"), put_row(7, 1))

@@ -13,19 +13,27 @@ from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.storage.checkpoint_reader import CheckpointReader
-from tests.backup.scripted_history import SmallPast, drop_table, make_table, open_in, put_row, row_of, unheard
+from tests.backup.scripted_history import (
+    ScriptedHistory,
+    drop_table,
+    ignore_progress,
+    make_table,
+    open_in,
+    put_row,
+    row_of,
+)
 
 
 @pytest.fixture
-def past(tmp_path: Path) -> SmallPast:
+def past(tmp_path: Path) -> ScriptedHistory:
     """After entry 2 the orders have the even numbers below 128, and the notes 1 and 2."""
-    past = SmallPast(tmp_path)
+    past = ScriptedHistory(tmp_path)
     orders = [put_row(1, number) for number in range(0, 128, 2)]
     past.write(*orders, put_row(2, 1, 5), put_row(2, 2, 5), make_table(7, "gone"), drop_table(7))
     return past
 
 
-def test_few_keys_use_binary_search_without_rereading(past: SmallPast) -> None:
+def test_few_keys_use_binary_search_without_rereading(past: ScriptedHistory) -> None:
     image, fetched = past.image(2, block_rows=2), []
 
     class Watched(Vault):
@@ -41,21 +49,21 @@ def test_few_keys_use_binary_search_without_rereading(past: SmallPast) -> None:
         assert len(set(fetched)) == len(fetched) <= 6 * len(numbers), "of 32 blocks"
 
 
-def test_only_selected_tables_are_read(past: SmallPast, tmp_path: Path) -> None:
+def test_only_selected_tables_are_read(past: ScriptedHistory, tmp_path: Path) -> None:
     image, tables = past.image(2), past.state(2)[0].tables
     past.damage(image.tables[0].blocks[0].name)
-    VaultRows(past.vault, image).load_into(tmp_path / "notes", [tables[2]], 0, unheard)
+    VaultRows(past.vault, image).load_into(tmp_path / "notes", [tables[2]], 0, ignore_progress)
     with CheckpointReader(tmp_path / "notes") as found:
         assert (found.count(1), found.count(2), found.applied_index, found.catalog.next_id) == (0, 2, 2, 8)
     with pytest.raises(UnfitArchive, match="damaged"):
-        VaultRows(past.vault, image).load_into(tmp_path / "all", None, 0, unheard)
+        VaultRows(past.vault, image).load_into(tmp_path / "all", None, 0, ignore_progress)
     assert list(tmp_path.glob("all*")) == []
 
 
-def test_checkpoint_links_only_immutable_files(past: SmallPast, tmp_path: Path) -> None:
+def test_checkpoint_links_only_immutable_files(past: ScriptedHistory, tmp_path: Path) -> None:
     kept = past.folder / "checkpoints" / past.checkpoint(2).name
     rows, folder = CheckpointRows(kept), tmp_path / "not yet" / "there"
-    rows.load_into(folder, None, 0, unheard)
+    rows.load_into(folder, None, 0, ignore_progress)
     assert stat.S_IMODE(folder.stat().st_mode) == 0o700
     linked = {path.name: path.samefile(kept / path.name) for path in folder.iterdir()}
     assert linked == {name: name.endswith(".sst") for name in linked} and {*linked.values()} == {True, False}
@@ -68,17 +76,17 @@ def test_checkpoint_links_only_immutable_files(past: SmallPast, tmp_path: Path) 
     assert open_in(past.folder) == []
 
 
-def test_empty_state_has_catalog_but_no_rows(past: SmallPast, tmp_path: Path) -> None:
+def test_empty_state_has_catalog_but_no_rows(past: ScriptedHistory, tmp_path: Path) -> None:
     image = past.image(2)
     rows = EmptyRows(image)
     assert rows.blocks(image.tables[0]) is None
     assert rows.find(image.tables[0], [primary_key_bytes(2)]) == {}
-    rows.load_into(tmp_path / "rows", None, 0, unheard)
+    rows.load_into(tmp_path / "rows", None, 0, ignore_progress)
     with CheckpointReader(tmp_path / "rows") as found:
         assert (found.applied_index, set(found.catalog.tables), found.count(1)) == (2, {1, 2}, 0)
 
 
-def test_full_load_is_compressed(past: SmallPast, tmp_path: Path) -> None:
+def test_full_load_is_compressed(past: ScriptedHistory, tmp_path: Path) -> None:
     image = past.image(past.write(*(put_row(2, number, "1" * 1000) for number in range(200))))
-    VaultRows(past.vault, image).load_into(tmp_path / "all", None, 0, unheard)
+    VaultRows(past.vault, image).load_into(tmp_path / "all", None, 0, ignore_progress)
     assert sum(path.stat().st_size for path in (tmp_path / "all").glob("*.sst")) < image.row_bytes / 2

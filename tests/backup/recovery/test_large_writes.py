@@ -11,7 +11,8 @@ from rewinddb.backup.recovery import large_writes
 from rewinddb.backup.recovery.large_writes import DAY_MS, MAX_PER_DAY, MIN_ROWS, LargeWriteDetector, LargeWrites
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind
-from rewinddb.model.origin import OriginMarks, WritingQuery, catalog_mark, with_mark
+from rewinddb.model.origin import OriginMarks, OriginReader, WritingQuery, catalog_mark, with_mark
+from tests.backup.history_requests import as_json
 from tests.backup.scripted_history import HIDDEN, HIDE, make_table
 
 HOUR_MS = 3_600_000
@@ -30,7 +31,7 @@ class Log:
         ):
             self.catalog.apply(effect)
         self._marks = OriginMarks()
-        self._reader = LargeWriteDetector(self.known)
+        self._reader, self._origins = LargeWriteDetector(self.known), OriginReader(self.known.origins)
         self._looks = looks
         self.log_index = 0
 
@@ -41,20 +42,24 @@ class Log:
         effects += [(DELETE_ROW, table, b"%d" % at) for at in range(deletes)]
         effects[0] = with_mark(effects[0], self._marks.mark(query, new))
         query.began(self.log_index, 0)
-        self._reader.read(self.log_index, time_ms, effects, self.catalog)
+        self.read(self.log_index, time_ms, effects)
         if self.log_index % self._looks == 0:
             kept = msgspec.msgpack.encode(self.known)
             self.known = msgspec.msgpack.decode(kept, type=LargeWrites)
-            self._reader = LargeWriteDetector(self.known)
+            self._reader, self._origins = LargeWriteDetector(self.known), OriginReader(self.known.origins)
 
     def begin(self, query: WritingQuery, effect: tuple[Any, ...]) -> None:
         """A query that changes the catalog first."""
         self.log_index += 1
-        self._reader.read(self.log_index, 0, [catalog_mark(query), effect], self.catalog)
+        self.read(self.log_index, 0, [catalog_mark(query), effect])
         query.began(self.log_index, 0)
 
-    def told(self, from_ms: int = 0, to_ms: int = 10 * DAY_MS):
-        return self.known.within(from_ms, to_ms)
+    def reported(self, from_ms: int = 0, to_ms: int = 10 * DAY_MS):
+        return as_json(self.known.within(from_ms, to_ms))
+
+    def read(self, log_index: int, time_ms: int, effects) -> None:
+        self._reader.read(log_index, time_ms, self._origins.read(log_index, effects), self.catalog)
+        self.known.origins = self._origins.known
 
 
 @pytest.mark.parametrize("looks", [1, 2, 7, 1000])
@@ -66,7 +71,7 @@ def test_large_update_is_found_among_single_writes(looks):
             log.write(WritingQuery("app", "10.0.0.1", "r.table(…).get(…).update(…)"), minute * 60_000, puts=1)
         if 20 <= minute < 25:
             log.write(mistake, minute * 60_000, puts=460)
-    [told] = log.told()
+    [told] = log.reported()
     assert told == {
         "query": "106",
         "time": "1970-01-01T00:20:00.000Z",
@@ -79,7 +84,7 @@ def test_large_update_is_found_among_single_writes(looks):
         "deleted": 0,
         "times": 1,
     }
-    assert log.told(from_ms=21 * 60_000) == log.told(to_ms=20 * 60_000) == []
+    assert log.reported(from_ms=21 * 60_000) == log.reported(to_ms=20 * 60_000) == []
 
 
 @pytest.mark.parametrize("looks", [1, 1000])
@@ -88,7 +93,7 @@ def test_row_by_row_query_is_summed(looks):
     slow = WritingQuery("anna", "", "r.table(…).for_each(…)")
     for at in range(30):
         log.write(slow, at, deletes=1, table=1 + at % 2)
-    [told] = log.told()
+    [told] = log.reported()
     assert (told["deleted"], told["tables"]) == (30, ["shop.orders", "shop.items"])
 
 
@@ -97,14 +102,14 @@ def test_query_may_start_with_catalog_change():
     undo = WritingQuery("anna", "", "undo 5")
     log.begin(undo, (int(Kind.PUT_SYSTEM), "undos", "u", {}))
     log.write(undo, 0, puts=50)
-    assert [told["changed"] for told in log.told()] == [50]
+    assert [told["changed"] for told in log.reported()] == [50]
 
 
 def test_inserts_do_not_count():
     log = Log()
     log.write(WritingQuery("anna", "", "import"), 0, puts=5000, new=5000)
     log.write(WritingQuery("anna", "", "import again"), 0, puts=5000, new=5000 - MIN_ROWS)
-    assert [(told["inserted"], told["changed"]) for told in log.told()] == [(5000 - MIN_ROWS, MIN_ROWS)]
+    assert [(told["inserted"], told["changed"]) for told in log.reported()] == [(5000 - MIN_ROWS, MIN_ROWS)]
 
 
 def test_hourly_job_is_reported_once_per_day():
@@ -113,7 +118,7 @@ def test_hourly_job_is_reported_once_per_day():
         log.write(WritingQuery("cron", "", "clean"), hour * HOUR_MS, deletes=1000 + hour % 24)
         if hour == 30:
             log.write(WritingQuery("anna", "", "mistake"), hour * HOUR_MS, puts=100)
-    assert [(told["user"], told["deleted"], told["times"]) for told in log.told()] == [
+    assert [(told["user"], told["deleted"], told["times"]) for told in log.reported()] == [
         ("cron", 1023, 24),
         ("cron", 1023, 24),
         ("anna", 0, 1),
@@ -124,7 +129,7 @@ def test_only_largest_of_a_day_are_kept():
     log = Log()
     for number in range(3 * MAX_PER_DAY):
         log.write(WritingQuery("app", "", f"form {number}"), number, puts=MIN_ROWS + (number * 7) % (3 * MAX_PER_DAY))
-    rows = [told["changed"] for told in log.told()]
+    rows = [told["changed"] for told in log.reported()]
     assert rows == sorted(range(MIN_ROWS + 2 * MAX_PER_DAY, MIN_ROWS + 3 * MAX_PER_DAY), reverse=True)
 
 
@@ -141,14 +146,13 @@ def test_finished_queries_are_evicted(monkeypatch):
 
 def test_log_without_origins_reports_nothing():
     log = Log()
-    reader = LargeWriteDetector(log.known)
     for log_index in range(1, 5):
-        reader.read(log_index, 0, [(PUT_ROW, 1, b"%d" % at, b"{}") for at in range(500)], log.catalog)
-    assert log.told() == []
+        log.read(log_index, 0, [(PUT_ROW, 1, b"%d" % at, b"{}") for at in range(500)])
+    assert log.reported() == []
 
 
 def brief(log: Log, *times: int) -> list[tuple[Any, ...]]:
-    return [(one["query"], one["changed"], one["deleted"], one["times"]) for one in log.told(*times)]
+    return [(one["query"], one["changed"], one["deleted"], one["times"]) for one in log.reported(*times)]
 
 
 def test_threshold_counts_changed_and_deleted_rows():
@@ -167,9 +171,9 @@ def test_time_range_selects_by_query_start(monkeypatch):
     for from_ms in times:
         for to_ms in (*times, *(time_ms + 1 for time_ms in times)):
             rows = [30 - number for number, time_ms in enumerate(times) if from_ms <= time_ms < to_ms]
-            assert [one["changed"] for one in log.told(from_ms, to_ms)] == rows
+            assert [one["changed"] for one in log.reported(from_ms, to_ms)] == rows
     monkeypatch.setattr(large_writes, "MAX_REPORTED", 2)
-    assert [one["changed"] for one in log.told()] == [30, 29]
+    assert [one["changed"] for one in log.reported()] == [30, 29]
 
 
 @pytest.mark.parametrize("looks", [1, 1000])
@@ -186,7 +190,7 @@ def test_queries_of_one_origin_are_merged_into_largest(looks):
         log.write(query, 0, puts=rows)
         assert brief(log) == [told]
     log.write(WritingQuery("anna", "a", "clean"), 0, puts=MIN_ROWS)
-    assert [(one["user"], one["times"]) for one in log.told()] == [("cron", 2), ("anna", 1)]
+    assert [(one["user"], one["times"]) for one in log.reported()] == [("cron", 2), ("anna", 1)]
 
 
 def test_scratch_and_unknown_tables_are_ignored():
@@ -195,8 +199,10 @@ def test_scratch_and_unknown_tables_are_ignored():
         log.catalog.apply(effect)
     effects = [(DELETE_ROW, table_id, b"%d" % at) for at in range(MIN_ROWS) for table_id in (8, 9, 2)]
     effects += [(int(Kind.ALTER_TABLE), 1, {"durability": "soft"})]
-    LargeWriteDetector(log.known).read(1, 0, [catalog_mark(query), *effects], log.catalog)
-    assert [(one["tables"], one["changed"], one["deleted"]) for one in log.told()] == [(["shop.orders"], 0, MIN_ROWS)]
+    log.read(1, 0, [catalog_mark(query), *effects])
+    assert [(one["tables"], one["changed"], one["deleted"]) for one in log.reported()] == [
+        (["shop.orders"], 0, MIN_ROWS)
+    ]
 
 
 def test_only_multi_row_queries_are_tracked_until_idle(monkeypatch):
@@ -219,5 +225,5 @@ def test_skipped_first_write_counts_as_one_row():
 def test_large_query_is_found_in_shared_entry():
     log, marks, row = Log(), OriginMarks(), (DELETE_ROW, 1, b"1")
     single, large = (with_mark(row, marks.mark(WritingQuery("anna", "", text), 0)) for text in ("single", "large"))
-    LargeWriteDetector(log.known).read(1, 0, [row, single, large, *[row] * MIN_ROWS], log.catalog)
+    log.read(1, 0, [row, single, large, *[row] * MIN_ROWS])
     assert brief(log) == [("1.2", 0, MIN_ROWS + 1, 1)]

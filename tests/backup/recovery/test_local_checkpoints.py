@@ -13,9 +13,8 @@ import pytest
 
 from rewinddb.backup.recovery.checkpoints import Checkpoint, CheckpointDeleted, lock_checkpoint, rename_for_deletion
 from rewinddb.backup.recovery.history import CREATED, EXISTED, combined_spans, document_versions
-from rewinddb.backup.recovery.local_log import LocalLogInfo, local_history
+from rewinddb.backup.recovery.local_log import local_history
 from rewinddb.backup.recovery.rebuild import TableSubset, rebuild
-from rewinddb.backup.recovery.restore_jobs import plan_source
 from rewinddb.backup.recovery.row_chunks import table_chunks
 from rewinddb.backup.recovery.sources import vault_history
 from rewinddb.backup.recovery.target_scan import scan_to_target, select_tables
@@ -31,6 +30,7 @@ from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.wal.segment import parse_name
+from tests.backup.history_requests import log_info, plan_of
 from tests.backup.random_history import SETTINGS, History
 from tests.backup.recovery.test_row_chunks import rows_in
 from tests.storage.scans import index_entries
@@ -96,7 +96,7 @@ def test_every_target_matches_model(tmp_path: Path, seed: int) -> None:
     for index in history.dice.sample(range(oldest, history.last_index + 1), 12):
         model = history.states[index]
         words = history.dice.choice([f"index:{index}", f"1970-01-01T00:{index // 60:02}:{index % 60:02}.500Z"])
-        _, source = plan_source(history.job(words))
+        source = plan_of(history.job(words)).source
         assert source.plan.image.log_index == max(one.log_index for one in history.kept if one.log_index <= index)
         folder = tmp_path / f"at{index}"
         rebuilt = rebuild(source, folder, nothing, index_functions=index_function)
@@ -121,7 +121,7 @@ def test_checkpoint_on_another_file_system_is_copied(tmp_path: Path, monkeypatch
     for checkpoint in history.kept:
         for name in ("LOCK", "LOG", "LOG.old.1"):
             (history.folder / checkpoint.name / name).write_text("of the checkpoint")
-    _, source = plan_source(history.job("latest"))
+    source = plan_of(history.job("latest")).source
 
     def refuse(*arguments: Any) -> None:
         raise OSError(errno.EXDEV, "Invalid cross-device link")
@@ -145,7 +145,7 @@ def test_selected_tables_match_model_and_checkpoints_are_unchanged(tmp_path: Pat
         model = history.states[index]
         if not model.tables:
             continue
-        _, source = plan_source(history.job(f"index:{index}"))
+        source = plan_of(history.job(f"index:{index}")).source
         surveyed = scan_to_target(source)
         tables = history.dice.sample(select_tables(surveyed, []), 1 + history.dice.randrange(len(model.tables)))
         rebuild(source, tmp_path / f"at{index}", nothing, TableSubset(surveyed, tables))
@@ -185,7 +185,7 @@ def test_time_target_is_corrected_for_clock_steps(tmp_path: Path, seed: int) -> 
     assert any(150 <= one.log_index < 220 for one in history.kept)
     for index in history.dice.sample(range(max(history.kept[0].log_index, 110), 300), 15):
         words = f"1970-01-01T00:{index // 60:02}:{index % 60:02}.500Z"  # as it was by the right clock
-        _, source = plan_source(history.job(words))
+        source = plan_of(history.job(words)).source
         folder = tmp_path / f"at{index}"
         reached = rebuild(source, folder, nothing).log_index
         assert not any(payload for _, _, _, payload in history.log[min(index, reached) : max(index, reached)]), index
@@ -223,7 +223,7 @@ def test_descriptor_is_closed_if_checkpoint_is_deleted_before_lock(
 
 def test_versions_start_at_oldest_checkpoint(tmp_path: Path) -> None:
     history = KeptHistory(tmp_path, 80)
-    [span] = combined_spans(None, local_history(LocalLogInfo.parse(history.job("latest")["log"])))[-1:]
+    [span] = combined_spans(None, local_history(log_info(history.job("latest")["log"])))[-1:]
     assert span.plan.image.log_index == history.kept[0].log_index
     names = {name for at in range(history.kept[0].log_index, 301) for name in history.states[at].by_name()}
     changes = {
@@ -249,7 +249,7 @@ class Backed(KeptHistory):
 
 def test_vault_is_read_only_before_oldest_checkpoint(tmp_path: Path) -> None:
     history = Backed(tmp_path, 82)
-    own, oldest = local_history(LocalLogInfo.parse(history.job("latest")["log"])), history.kept[0].log_index
+    own, oldest = local_history(log_info(history.job("latest")["log"])), history.kept[0].log_index
     for since in (StopPoint(index=oldest - 1), StopPoint(time_ms=history.time_ms(oldest) - 1)):
         spans = combined_spans(vault_history(history.vault), own, since)
         assert spans[0].plan.image.log_index == 40
@@ -278,7 +278,7 @@ class Abandoned(KeptHistory):
 
 def test_local_log_adjacent_to_vault_leaves_no_gap(tmp_path: Path) -> None:
     history = Abandoned(tmp_path, 83)
-    own = local_history(LocalLogInfo.parse(history.job("latest")["log"]))
+    own = local_history(log_info(history.job("latest")["log"]))
     [span] = combined_spans(vault_history(history.vault), own)
     assert (span.plan.image.log_index, span.plan.last_index) == (40, history.last_index)
     history.close()
@@ -287,5 +287,5 @@ def test_local_log_adjacent_to_vault_leaves_no_gap(tmp_path: Path) -> None:
 def test_target_before_oldest_checkpoint_is_rejected(tmp_path: Path) -> None:
     history = KeptHistory(tmp_path, 81)
     with pytest.raises(NoBaseImage, match=r"1970-01-01T00:0\d:\d\d"):
-        plan_source(history.job(f"index:{history.kept[0].log_index - 1}"))
+        plan_of(history.job(f"index:{history.kept[0].log_index - 1}"))
     history.close()

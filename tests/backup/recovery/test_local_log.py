@@ -16,16 +16,16 @@ from rewinddb.backup.recovery.checkpoints import (
 from rewinddb.backup.recovery.local_log import LocalLog, LocalLogInfo, LocalSegment, local_history
 from rewinddb.backup.vaults.manifest import OWN_LOG
 from rewinddb.backup.vaults.plan import IdleMark, StopPoint
-from rewinddb.model.clock_steps import ClockStep
 from rewinddb.model.effect import Kind
+from tests.backup.history_requests import log_info
 from tests.backup.random_history import CLUSTER
-from tests.backup.scripted_history import SmallPast, drop_table, make_table, open_in, put_row
+from tests.backup.scripted_history import ScriptedHistory, drop_table, make_table, open_in, put_row
 
 
 @pytest.fixture
-def past(tmp_path: Path) -> SmallPast:
+def past(tmp_path: Path) -> ScriptedHistory:
     """Entries 4 and 8 are of new leaders and 5 changes the members, so that they have no time."""
-    past = SmallPast(tmp_path).fill(3)
+    past = ScriptedHistory(tmp_path).fill(3)
     past.raft_term = 2
     past.write()
     past.write_members()
@@ -35,21 +35,15 @@ def past(tmp_path: Path) -> SmallPast:
     return past
 
 
-def test_log_info_from_job() -> None:
-    older, newer = Checkpoint(9, 1, 9000), Checkpoint(16, 2, 16_000)
-    plain = {"folder": "log", "first_index": 3, "last_index": 20, "terms": [[3, 1], [12, 2]], "now_ms": 7}
-    plain |= {"databases": [["d", "shop"]]}
-    least = LocalLogInfo(Path("log"), 3, 20, ((3, 1), (12, 2)), 7, (("d", "shop"),))
-    assert LocalLogInfo.parse(plain) == least
-    plain |= {"cluster_id": "c", "clock_steps": [{"first_index": 1, "doubted_index": 2, "last_index": 3, "by_ms": 4}]}
-    plain |= {"checkpoints": {"folder": "kept", "names": [newer.name, "log", older.name]}}
-    kept = {"checkpoints_folder": Path("kept"), "checkpoints": (older, newer)}
-    assert LocalLogInfo.parse(plain) == replace(least, cluster_id="c", clock_steps=(ClockStep(1, 2, 3, 4),), **kept)
+def test_log_info_is_scanned_from_files(past: ScriptedHistory) -> None:
+    described = past.place(4)
+    scanned = LocalLogInfo.scan(described.folder, 7)
+    assert scanned == LocalLogInfo(described.folder, 4, past.last_index, described.terms, 7)
 
 
-def test_scanned_log_ends_at_its_files_or_earlier(past: SmallPast) -> None:
+def test_scanned_log_ends_at_its_files_or_earlier(past: ScriptedHistory) -> None:
     for told, last in ((6, 6), (99, 8)):
-        place = LocalLogInfo.parse({**past.own_log(4), "last_index": told})
+        place = log_info({**past.own_log(4), "last_index": told})
         assert (place.first_index, place.last_index) == (4, last)
 
 
@@ -62,7 +56,7 @@ def test_checkpoints_are_listed_by_directory_name(tmp_path: Path) -> None:
     assert parse_checkpoint_name("000000000000001f-00000002-0000000003e8") == Checkpoint(31, 2, 1000)
 
 
-def test_entry_and_term_lookup(past: SmallPast) -> None:
+def test_entry_and_term_lookup(past: ScriptedHistory) -> None:
     log = LocalLog(past.place(4, 7))
     assert [log.term(index) for index in range(2, 9)] == [None, 1, 2, 2, 2, 2, None]
     assert [log.entry(index) for index in range(3, 9)] == [
@@ -76,21 +70,21 @@ def test_entry_and_term_lookup(past: SmallPast) -> None:
     assert open_in(past.folder) == []
 
 
-def test_segment_times_skip_entries_without_timestamp(past: SmallPast) -> None:
+def test_segment_times_skip_entries_without_timestamp(past: ScriptedHistory) -> None:
     log = LocalLog(past.place())
     for part in ((2, 3, 2000, 3000), (4, 8, 6000, 7000), (3, 5, 3000, 3000), (6, 6, 6000, 6000), (4, 5, 0, 0)):
         assert log.segment(*part[:2]) == LocalSegment(*part)
     assert [LocalLog(past.place(first)).first_time_ms() for first in (1, 4, 8)] == [1000, 6000, 0]
 
 
-def test_reading_stops_at_first_entry_after_target(past: SmallPast) -> None:
+def test_reading_stops_at_first_entry_after_target(past: ScriptedHistory) -> None:
     known = local_history(past.place())
     whole = known.plan(StopPoint(newest=True))
     for until_ms, last in ((None, 8), (2999, 2), (3000, 5), (6000, 6)):
         assert [entry[0] for entry in known.read(replace(whole, until_ms=until_ms))] == list(range(1, last + 1))
 
 
-def test_checkpoints_are_images_and_split_the_log(past: SmallPast) -> None:
+def test_checkpoints_are_images_and_split_the_log(past: ScriptedHistory) -> None:
     three, six, eight = Checkpoint(3, 1, 3000), Checkpoint(6, 2, 6000), Checkpoint(8, 5, 7000)
     for first, kept, beginning, segments in (
         (1, (), (0, 0), [(1, 8, 0, 7500)]),
@@ -115,12 +109,12 @@ def test_checkpoints_are_images_and_split_the_log(past: SmallPast) -> None:
     assert [one.image for one in damaged.contents.images] == [OWN_LOG, six.name]
 
 
-def test_only_truncated_log_assumes_current_databases(past: SmallPast) -> None:
+def test_only_truncated_log_assumes_current_databases(past: ScriptedHistory) -> None:
     assert local_history(past.place(1)).contents.images[0].catalog == ()
     assert local_history(past.place(2)).contents.images[0].catalog == ((Kind.CREATE_DATABASE, "d", "shop"),)
 
 
-def test_checkpoint_is_described_and_locked(past: SmallPast) -> None:
+def test_checkpoint_is_described_and_locked(past: ScriptedHistory) -> None:
     index = past.write(make_table(7, "gone"), drop_table(7), put_row(1, 2))
     known = local_history(past.place(index, checkpoints=[index]))
     folder = past.folder / "checkpoints" / past.checkpoint(index).name

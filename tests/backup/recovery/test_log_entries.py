@@ -12,11 +12,11 @@ from rewinddb.backup.recovery.log_entries import READ_AHEAD, read_entries, rejec
 from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_segment
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model.errors import UnfitArchive
-from tests.backup.scripted_history import SmallPast
+from tests.backup.scripted_history import ScriptedHistory
 
 
 def test_entries_have_terms_and_times_and_config_changes_no_payload(tmp_path: Path) -> None:
-    past = SmallPast(tmp_path).fill(3)
+    past = ScriptedHistory(tmp_path).fill(3)
     past.raft_term = 4
     past.write_members()
     past.fill(7)
@@ -29,7 +29,7 @@ def test_entries_have_terms_and_times_and_config_changes_no_payload(tmp_path: Pa
 
 
 def test_reading_stops_at_first_entry_after_target(tmp_path: Path) -> None:
-    past = SmallPast(tmp_path).fill(4)
+    past = ScriptedHistory(tmp_path).fill(4)
     past.write()
     past.image(1)
     past.ship((2, 4), (5, 5))
@@ -37,7 +37,7 @@ def test_reading_stops_at_first_entry_after_target(tmp_path: Path) -> None:
 
 
 def test_each_segment_is_fetched_once_with_bounded_prefetch(tmp_path: Path) -> None:
-    past, fetched = SmallPast(tmp_path).fill(12), []
+    past, fetched = ScriptedHistory(tmp_path).fill(12), []
     past.image(1)
     names = past.ship(*((index, index) for index in range(2, 13)))
 
@@ -53,7 +53,7 @@ def test_each_segment_is_fetched_once_with_bounded_prefetch(tmp_path: Path) -> N
 
 @pytest.mark.parametrize("cluster", ["a", "z"])
 def test_log_of_another_cluster_is_rejected(tmp_path: Path, cluster: str) -> None:
-    past = SmallPast(tmp_path).fill(2)
+    past = ScriptedHistory(tmp_path).fill(2)
     past.image(1)
     past.vault.put(SliceName(2, 2, 2000, 2000).name, encode_segment(ArchivedSegment(cluster, past.log[1:])))
     with pytest.raises(UnfitArchive, match=rf"cluster \({cluster}\)"):

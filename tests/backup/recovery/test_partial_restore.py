@@ -26,7 +26,7 @@ from rewinddb.model.effect import PUT_ROW, Effect, Kind
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from tests.backup.random_history import History
-from tests.backup.scripted_history import SmallPast, drop_table, make_table, open_in, put_row, rename_table
+from tests.backup.scripted_history import ScriptedHistory, drop_table, make_table, open_in, put_row, rename_table
 
 LATEST = parse_recovery_target("latest", 0)
 
@@ -205,7 +205,7 @@ def test_damaged_backup_leaves_nothing_and_suggests_older_one(tmp_path: Path, va
 
 def test_each_table_comes_from_newest_backup(tmp_path: Path) -> None:
     """The older one may be damaged there. What is missed has the newest name that a backup tells."""
-    past = SmallPast(tmp_path)
+    past = ScriptedHistory(tmp_path)
     older = past.image(past.write(put_row(1, 1), put_row(2, 1), make_table(3, "logs")), "shop.notes", "shop.orders")
     past.damage(older.tables[0].blocks[0].name)
     past.write(rename_table(3, "events"), make_table(5, "empty"), make_table(7, "gone"), drop_table(7))

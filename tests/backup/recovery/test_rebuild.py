@@ -31,7 +31,7 @@ from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from tests.backup.random_history import FIELD_B, History, random_history
-from tests.backup.scripted_history import SmallPast, delete_row, open_in, put_packed, put_row, unheard
+from tests.backup.scripted_history import ScriptedHistory, delete_row, ignore_progress, open_in, put_packed, put_row
 from tests.memory_engine import MemoryEngine
 
 
@@ -246,7 +246,7 @@ def moment_of(rebuilt: RebuildResult) -> tuple[int, int, int, int]:
 
 
 def test_result_position_is_last_entry_or_image(tmp_path: Path) -> None:
-    past = SmallPast(tmp_path)
+    past = ScriptedHistory(tmp_path)
     past.raft_term = 3
     past.image(past.write(put_row(1, 1)))
     past.raft_term = 4
@@ -254,12 +254,14 @@ def test_result_position_is_last_entry_or_image(tmp_path: Path) -> None:
     past.fill(4).write()
     past.ship()
     for moment in ((2, 3, 2000, 0), (3, 4, 2000, 1), (5, 4, 4000, 3)):
-        assert moment_of(rebuild(past.source(f"index:{moment[0]}"), tmp_path / str(moment[0]), unheard)) == moment
+        assert (
+            moment_of(rebuild(past.source(f"index:{moment[0]}"), tmp_path / str(moment[0]), ignore_progress)) == moment
+        )
     assert open_in(tmp_path) == []
 
 
 def test_unselected_tables_are_not_written(tmp_path: Path) -> None:
-    past = SmallPast(tmp_path)
+    past = ScriptedHistory(tmp_path)
     past.image(1)
     past.write(put_row(1, 1), put_row(2, 1), put_row(2, 2))
     past.write(put_packed(1, 2, 3))
@@ -274,17 +276,17 @@ def test_unselected_tables_are_not_written(tmp_path: Path) -> None:
 
 
 def test_leftovers_of_interrupted_rebuild_are_removed(tmp_path: Path) -> None:
-    past = SmallPast(tmp_path).fill(2)
+    past = ScriptedHistory(tmp_path).fill(2)
     past.image(2)
     (tmp_path / "back.rebuilding").mkdir()
     (tmp_path / "back.rebuilding" / "CURRENT").write_text("MANIFEST-000099\n")
-    assert rebuild(past.source(), tmp_path / "back", unheard).rows == 1
+    assert rebuild(past.source(), tmp_path / "back", ignore_progress).rows == 1
     assert list(tmp_path.glob("back*")) == [tmp_path / "back"]
 
 
 def test_failed_flush_fails_rebuild(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """An engine that is closed only warns of that, since a server has its log."""
-    past, flush = SmallPast(tmp_path).fill(2), RocksEngine.flush
+    past, flush = ScriptedHistory(tmp_path).fill(2), RocksEngine.flush
     past.image(1)
     past.ship()
 
@@ -295,13 +297,13 @@ def test_failed_flush_fails_rebuild(tmp_path: Path, monkeypatch: pytest.MonkeyPa
 
     monkeypatch.setattr(RocksEngine, "flush", full_behind_the_image)
     with pytest.raises(DiskFull):
-        rebuild(past.source(), tmp_path / "back", unheard)
+        rebuild(past.source(), tmp_path / "back", ignore_progress)
     assert list(tmp_path.glob("back*")) == open_in(tmp_path) == []
 
 
 def test_only_untrusted_rows_are_validated(tmp_path: Path) -> None:
     """Others are, and there have to be as many as are counted."""
-    past = SmallPast(tmp_path).fill(2)
+    past = ScriptedHistory(tmp_path).fill(2)
     known = local_history(past.place(checkpoints=[2]))
     surveyed = scan_to_target(source := known.source(known.plan(StopPoint(newest=True))))
     chosen, told = TableSubset(surveyed, select_tables(surveyed, [])), []
@@ -311,4 +313,4 @@ def test_only_untrusted_rows_are_validated(tmp_path: Path) -> None:
         with pytest.MonkeyPatch.context() as patched:
             patched.setattr(CheckpointReader, "count", lambda image, table_id, count=count: count)
             with pytest.raises(UnfitArchive, match=rf"shop\.orders has 1 rows, but {count} were counted"):
-                rebuild(replace(source, is_trusted=False), tmp_path / "other", unheard, chosen)
+                rebuild(replace(source, is_trusted=False), tmp_path / "other", ignore_progress, chosen)

@@ -20,7 +20,6 @@ import zstandard
 
 from rewinddb.backup.recovery.image_rows import VaultRows
 from rewinddb.backup.recovery.rebuild import TableSubset, rebuild
-from rewinddb.backup.recovery.restore_jobs import bring_back
 from rewinddb.backup.recovery.row_chunks import table_chunks
 from rewinddb.backup.recovery.sources import RestoreSource, vault_source
 from rewinddb.backup.recovery.target_scan import TargetScan, scan_to_target, select_tables
@@ -43,6 +42,8 @@ from rewinddb.model.effect import encode as encode_batch
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.packed_rows import pack_rows
+from tests.backup.history_requests import read_tables
+from tests.backup.scripted_history import RecordingPipe
 
 KEY = primary_key_bytes(1)
 ROW = b'{"id":1}'
@@ -116,19 +117,6 @@ class Forge:
 @pytest.fixture
 def forge(tmp_path: Path) -> Forge:
     return Forge(tmp_path)
-
-
-class Line:
-    """A server that takes all that is handed over."""
-
-    def __init__(self) -> None:
-        self.pieces = 0
-
-    def send_event(self, event: str, **fields: Any) -> None:
-        self.pieces += event == "chunk"
-
-    def latest_command(self, timeout_s: float) -> dict[str, int]:
-        return {"taken": self.pieces}
 
 
 def packed(keys: Any, rows: Any) -> bytes:
@@ -323,13 +311,13 @@ def test_rows_are_trusted_only_with_matching_manifest_hash(forge: Forge) -> None
     job = {"vault": {"name": "v", "url": forge.vault.url}, "to": "latest", "image": None, "names": [], "now_ms": 0}
     job["scratch"] = str(forge.folder / "scratch")
     for own_images in ({}, {"other": sha256}, {"i": digest(b"another")}):
-        line = Line()
+        line = RecordingPipe()
         with pytest.raises(UnfitArchive, match="invalid row"):
-            bring_back({**job, "own_images": own_images}, line)
-        assert not line.pieces
-    line = Line()
-    bring_back({**job, "own_images": {"i": sha256}}, line)
-    assert line.pieces == 1
+            read_tables({**job, "own_images": own_images}, line)
+        assert not len(line.sent("chunk"))
+    line = RecordingPipe()
+    read_tables({**job, "own_images": {"i": sha256}}, line)
+    assert len(line.sent("chunk")) == 1
     [manifest] = list_contents(forge.vault).images
     assert is_stored_as(forge.vault, manifest, sha256)
     assert not is_stored_as(forge.vault, replace(manifest, log_index=6), sha256), "it was another when it was read"
@@ -343,7 +331,7 @@ def test_damaged_blocks_of_own_images_are_rejected(forge: Forge) -> None:
     whole = file.read_bytes()
     for at in range(len(whole)):
         file.write_bytes(whole[:at] + bytes((whole[at] ^ 1,)) + whole[at + 1 :])
-        line = Line()
+        line = RecordingPipe()
         with pytest.raises(UnfitArchive, match="damaged"):
-            bring_back({**job, "own_images": own, "scratch": str(forge.folder / "scratch")}, line)
-        assert not line.pieces
+            read_tables({**job, "own_images": own, "scratch": str(forge.folder / "scratch")}, line)
+        assert not len(line.sent("chunk"))

@@ -19,15 +19,15 @@ from rewinddb.backup.vaults.plan import NoBaseImage
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.vault import VaultUnavailable
 from rewinddb.model.errors import RewindError, UnfitArchive
-from tests.backup.scripted_history import SmallPast, second, unheard
+from tests.backup.scripted_history import ScriptedHistory, ignore_progress, second
 
 
 @pytest.fixture
-def past(tmp_path: Path) -> SmallPast:
-    return SmallPast(tmp_path).fill(MAX_SHOWN + 4)
+def past(tmp_path: Path) -> ScriptedHistory:
+    return ScriptedHistory(tmp_path).fill(MAX_SHOWN + 4)
 
 
-def plan(past: SmallPast, to: str = "latest", base: str | None = None, *wanted: str) -> RestorePlan:
+def plan(past: ScriptedHistory, to: str = "latest", base: str | None = None, *wanted: str) -> RestorePlan:
     return plan_from_vault(past.vault, parse_recovery_target(to, 0), base, wanted)
 
 
@@ -40,7 +40,7 @@ def hinted(planned: RestorePlan, error: RewindError) -> tuple[str | None, str]:
 
 
 @pytest.mark.parametrize("kind", [UnfitArchive, VaultUnavailable])
-def test_suggested_image_is_newest_older_one_that_reaches_target(past: SmallPast, kind: type) -> None:
+def test_suggested_image_is_newest_older_one_that_reaches_target(past: ScriptedHistory, kind: type) -> None:
     def other(image: str, *wanted: str) -> tuple[str | None, str]:
         found, hint = hinted(plan(past, "latest", None, *wanted), kind(f"images/{image}/t1/0 is damaged."))
         return found, hint.rpartition("--image ")[2]
@@ -61,7 +61,7 @@ def test_suggested_image_is_newest_older_one_that_reaches_target(past: SmallPast
     assert other("image-9", "shop.orders") == ("image-9", "image-7).")
 
 
-def test_damaged_segment_suggests_preceding_index(past: SmallPast) -> None:
+def test_damaged_segment_suggests_preceding_index(past: ScriptedHistory) -> None:
     past.image(2)
     names = past.ship((1, 4), (5, 9), (10, 12))
     for name, index in zip(names, (2, 4, 9), strict=True):
@@ -70,7 +70,7 @@ def test_damaged_segment_suggests_preceding_index(past: SmallPast) -> None:
     assert hinted(plan(past), UnfitArchive("Something else.", "Its hint.")) == (None, "Its hint.")
 
 
-def test_damage_outside_images_is_not_retried(past: SmallPast) -> None:
+def test_damage_outside_images_is_not_retried(past: ScriptedHistory) -> None:
     plans = []
 
     def work(planned: None) -> None:
@@ -78,14 +78,14 @@ def test_damage_outside_images_is_not_retried(past: SmallPast) -> None:
         raise DamagedImage("Nobody knows of which.")
 
     with pytest.raises(DamagedImage):
-        retry_with_older_image(plans.append, work, unheard)
+        retry_with_older_image(plans.append, work, ignore_progress)
     for message, image in (("images/a/t1/0 is gone.", "a"), ("log/0001 is gone.", None)):
         with pytest.raises(RewindError) as caught, reporting_damaged_images():
             raise VaultUnavailable(message, "Look.")
         assert (str(caught.value), caught.value.as_plain().get("image")) == (f"{message} Look.", image)
 
 
-def test_many_segments_are_summarized(past: SmallPast) -> None:
+def test_many_segments_are_summarized(past: ScriptedHistory) -> None:
     past.image(2)
     past.ship(*((index, index) for index in range(3, past.last_index + 1)))
     last, stop = MAX_SHOWN + 2, "stop before the first entry that is later than the wanted time"
@@ -97,7 +97,7 @@ def test_many_segments_are_summarized(past: SmallPast) -> None:
     ]
 
 
-def test_target_before_all_images_keeps_its_hint(past: SmallPast) -> None:
+def test_target_before_all_images_keeps_its_hint(past: ScriptedHistory) -> None:
     past.image(2)
     with pytest.raises(NoBaseImage, match=r"after the wanted moment\. `rewinddb backups`"):
         plan(past, "index:1")

@@ -6,13 +6,12 @@ import random
 import stat
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from rewinddb.backup.images import capture_tables
 from rewinddb.backup.recovery import row_chunks
-from rewinddb.backup.recovery.chunk_transfer import MAX_PENDING_CHUNKS, chunk_file, send_chunks
+from rewinddb.backup.recovery.chunk_transfer import MAX_PENDING_CHUNKS, ChunkReady, ChunksTaken, chunk_file, send_chunks
 from rewinddb.backup.recovery.rebuild import check_rows
 from rewinddb.backup.recovery.restore_plan import plan_from_vault
 from rewinddb.backup.recovery.row_chunks import CHUNK_BYTES, RowChunk, table_chunks
@@ -30,7 +29,7 @@ from rewinddb.model.packed_rows import compress_rows, unpack_rows
 from rewinddb.model.packed_rows import decode_rows as rows_in_plain
 from rewinddb.model.selection import TableName
 from tests.backup.random_history import History, random_history
-from tests.backup.scripted_history import Listener, SmallPast, make_table, put_row, row_of
+from tests.backup.scripted_history import RecordingPipe, ScriptedHistory, make_table, put_row, row_of
 
 
 def no_progress(what: str, done: int, total: int) -> None:
@@ -177,25 +176,25 @@ class Server:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.told: list[dict[str, Any]] = []
+        self.told: list[ChunkReady] = []
         self.taken: list[bytes] = []
         self.most_waiting = 0
 
-    def send_event(self, event: str, **fields: object) -> None:
-        self.told.append({"event": event, **fields})
+    def send(self, event: ChunkReady) -> None:
+        self.told.append(event)
         self.most_waiting = max(self.most_waiting, len(self.told) - len(self.taken))
 
-    def latest_command(self, timeout_s: float) -> dict[str, int] | None:
+    def latest_command(self, timeout_s: float) -> ChunksTaken | None:
         if len(self.told) % 2 and len(self.taken) % 3 == 0:
             self.take()
             return None  # nothing came in time
         self.take()
-        return {"taken": len(self.taken)}
+        return ChunksTaken(len(self.taken))
 
     def take(self) -> None:
         event = self.told[len(self.taken)]
-        size = event["packed"] + event["plain"]
-        self.taken.append(chunk_file(self.folder, event["number"]).read_bytes()[:size])
+        size = event.packed_bytes + event.plain_bytes
+        self.taken.append(chunk_file(self.folder, event.number).read_bytes()[:size])
 
 
 def test_pending_chunks_are_bounded(tmp_path: Path) -> None:
@@ -203,19 +202,18 @@ def test_pending_chunks_are_bounded(tmp_path: Path) -> None:
     plain = [b"%d" % at * (70 - at) for at in range(60)]
     server = Server(tmp_path / "scratch")
     pieces = [RowChunk(1 + at % 2, compress_rows(part), part, 1, 2) for at, part in enumerate(plain)]
-    sums = send_chunks(server, tmp_path / "scratch", pieces)
+    send_chunks(server, tmp_path / "scratch", pieces)
     while len(server.taken) < len(server.told):
         server.take()
     assert server.taken == [piece.packed + piece.plain for piece in pieces]
-    assert sums == {1: (30, 60), 2: (30, 60)}
     assert 1 < server.most_waiting <= MAX_PENDING_CHUNKS
     assert len(list((tmp_path / "scratch").iterdir())) == MAX_PENDING_CHUNKS
     assert MAX_PENDING_CHUNKS * 2 * CHUNK_BYTES <= 64 << 20
-    sizes = {"packed": len(pieces[3].packed), "plain": len(plain[3])}
-    assert server.told[3] == {"event": "chunk", "number": 3, "table_id": 2, "bytes": 2, **sizes}
+    sizes = {"packed_bytes": len(pieces[3].packed), "plain_bytes": len(plain[3])}
+    assert server.told[3] == ChunkReady(number=3, table_id=2, row_bytes=2, **sizes)
 
 
-def pieces_of(past: SmallPast, *blocks: list[int], is_own: bool = False) -> list[RowChunk]:
+def pieces_of(past: ScriptedHistory, *blocks: list[int], is_own: bool = False) -> list[RowChunk]:
     """Of an image whose orders are in these blocks."""
     image = past.image(past.write())
     rows = [[(primary_key_bytes(number), row_of(number)) for number in block] for block in blocks]
@@ -227,7 +225,7 @@ def pieces_of(past: SmallPast, *blocks: list[int], is_own: bool = False) -> list
 
 
 def test_keys_must_ascend_and_empty_blocks_are_skipped(tmp_path: Path) -> None:
-    past = SmallPast(tmp_path)
+    past = ScriptedHistory(tmp_path)
     for is_own in (False, True):
         assert [piece.rows for piece in pieces_of(past, [1, 2], [], [3], is_own=is_own)] == [2, 1]
     for blocks in (([2, 1],), ([1, 3, 2],), ([1, 2], [2, 3]), ([1, 3], [2, 4]), ([3], [], [2])):
@@ -237,7 +235,7 @@ def test_keys_must_ascend_and_empty_blocks_are_skipped(tmp_path: Path) -> None:
 
 def test_rebuilt_rows_fill_chunks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(row_chunks, "CHUNK_BYTES", 3 * len(row_of(1)))
-    past = SmallPast(tmp_path)
+    past = ScriptedHistory(tmp_path)
     past.image(1)
     past.write(put_row(1, 0, "9" * 100), *(put_row(1, number) for number in range(1, 8)))
     past.write(make_table(3, "empty"))
@@ -258,5 +256,5 @@ def test_row_under_wrong_key_is_detected() -> None:
 
 def test_chunk_files_are_private(tmp_path: Path) -> None:
     folder = tmp_path / "not yet" / "there"
-    send_chunks(Listener(), folder, [RowChunk(1, b"packed", b"plain", 1, 2)])
+    send_chunks(RecordingPipe(), folder, [RowChunk(1, b"packed", b"plain", 1, 2)])
     assert stat.S_IMODE(chunk_file(folder, 0).stat().st_mode) == 0o600

@@ -9,14 +9,14 @@ from typing import Any
 
 import pytest
 
-from rewinddb.backup.recovery import row_histories, undo_targets
+from rewinddb.backup.recovery import history_source, row_histories, undo_targets
 from rewinddb.backup.recovery.checkpoints import Checkpoint
-from rewinddb.backup.recovery.chunk_transfer import chunk_file
+from rewinddb.backup.recovery.chunk_transfer import ChunkReady, ChunksTaken, chunk_file
 from rewinddb.backup.recovery.image_rows import VaultRows
 from rewinddb.backup.recovery.key_sorter import ITEM_BYTES, KeySorter
 from rewinddb.backup.recovery.local_log import LogSegmentReleased
 from rewinddb.backup.recovery.restore_plan import DamagedImage
-from rewinddb.backup.recovery.row_histories import decode_history, read_changes
+from rewinddb.backup.recovery.row_histories import decode_history
 from rewinddb.backup.recovery.undo_targets import NotInLog
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.consensus.logstore import LogStore
@@ -26,8 +26,9 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import OriginMarks, WritingQuery, catalog_mark
 from rewinddb.model.packed_rows import decode_rows, pack_rows
 from rewinddb.model.undo_rules import HistoryBuilder, RowHistory
+from tests.backup.history_requests import as_json, read_row_histories
 from tests.backup.random_history import CLUSTER, History
-from tests.backup.scripted_history import Listener, SmallPast, delete_row, put_row, row_of
+from tests.backup.scripted_history import RecordingPipe, ScriptedHistory, delete_row, put_row, row_of
 
 ANNA, BOB = ("anna", "10.0.0.1"), ("bob", "10.0.0.2")
 Versions = dict[tuple[int, bytes], list[tuple[bytes | None, Any]]]
@@ -128,10 +129,11 @@ class Reader:
         self.taken = 0
         self.chunks: list[int] = []
 
-    def send_event(self, event: str, **fields: Any) -> None:
-        self.events[event] = fields
-        if event == "chunk":
-            keys, rows = decode_rows(chunk_file(self.scratch, fields["number"]).read_bytes()[: fields["plain"]])
+    def send(self, event: Any) -> None:
+        fields = as_json(event)
+        self.events[fields.pop(event.__struct_config__.tag_field)] = fields
+        if isinstance(event, ChunkReady):
+            keys, rows = decode_rows(chunk_file(self.scratch, fields["number"]).read_bytes()[: event.plain_bytes])
             found = {
                 (fields["table_id"], key): unplaced(decode_history(row)) for key, row in zip(keys, rows, strict=True)
             }
@@ -141,8 +143,8 @@ class Reader:
             self.chunks.append(len(keys))
             self.taken = fields["number"] + 1
 
-    def latest_command(self, timeout_s: float) -> dict[str, int]:
-        return {"taken": self.taken}
+    def latest_command(self, timeout_s: float) -> ChunksTaken:
+        return ChunksTaken(self.taken)
 
     def step(self, what: str, done: int, total: int) -> None:
         assert 0 <= done <= total
@@ -152,7 +154,7 @@ def read(folder: Path, log: dict[str, Any], *queries: Any, **fields: Any) -> Rea
     reader = Reader(folder / "scratch")
     who = {"user": None, "address": None, "from_ms": 0, "to_ms": 0}
     job = {"queries": list(map(str, queries)), **who, "done": None, "scratch": str(reader.scratch), "log": log}
-    read_changes({**job, **fields}, reader)  # type: ignore[arg-type]
+    read_row_histories({**job, **fields}, reader)
     return reader
 
 
@@ -228,13 +230,13 @@ def put(number: int, value: int) -> Effect:
 
 def test_summary_names_origin_and_tables(server, tmp_path):
     log = server.own_log(tmp_path / "log")
-    told = read(tmp_path, log, name_of(server.wrong)).events["surveyed"]
+    told = read(tmp_path, log, name_of(server.wrong)).events["targets"]
     times = {"time": "1970-01-01T00:00:05.000Z", "until": "1970-01-01T00:00:07.000Z"}
     who = {"user": "anna", "address": "10.0.0.1", "text": "wrong"}
     assert told["queries"] == [{"query": "5", **times, **who, "queries": 1, "rows": 10}]
     assert (told["changes"], told["more_queries"]) == (10, 0)
     assert told["tables"] == {
-        1: {"uuid": "t1", "database": "d", "name": "shop.table1", "primary_key": "id", "rows": 10}
+        "1": {"uuid": "t1", "database_uuid": "d", "name": ["shop", "table1"], "primary_key": "id"}
     }
 
 
@@ -245,7 +247,7 @@ def test_range_covers_queries_of_one_origin(server, tmp_path):
     name = f"{single[1].entry}.1..{single[3].entry}"
     found = read(tmp_path, server.own_log(tmp_path / "log"), name)
     assert found.rows == server.expected(*single[1:4])
-    [told] = found.events["surveyed"]["queries"]
+    [told] = found.events["targets"]["queries"]
     assert (told["query"], told["queries"], told["rows"]) == (name, 3, 3)
 
 
@@ -300,7 +302,7 @@ def test_origin_defined_before_image_is_known(server, tmp_path):
 
 def test_no_matching_writes(server, tmp_path):
     found = read(tmp_path, server.own_log(tmp_path / "log"), user="carl", to_ms=1 << 40)
-    assert (found.events["surveyed"]["queries"], found.rows) == ([], {})
+    assert (found.events["targets"]["queries"], found.rows) == ([], {})
 
 
 def test_unlisted_queries_are_counted_and_targeted(server, tmp_path, monkeypatch):
@@ -310,7 +312,7 @@ def test_unlisted_queries_are_counted_and_targeted(server, tmp_path, monkeypatch
         server.entry((query, [put(number, 9)]))
     since = {"user": "bob", "from_ms": server.time_ms(queries[0].entry), "to_ms": 1 << 40}
     found = read(tmp_path, server.own_log(tmp_path / "log"), **since)
-    told = found.events["surveyed"]
+    told = found.events["targets"]
     assert (len(told["queries"]), told["more_queries"], told["changes"]) == (3, 5, 8)
     assert found.rows == server.expected(*queries)
 
@@ -401,10 +403,10 @@ def test_chunks_are_bounded(server, tmp_path, monkeypatch):
 
 @pytest.fixture
 def small(tmp_path):
-    return SmallPast(tmp_path)
+    return ScriptedHistory(tmp_path)
 
 
-def read_small(small: SmallPast, first: int, *queries: Any, **fields: Any) -> Reader:
+def read_small(small: ScriptedHistory, first: int, *queries: Any, **fields: Any) -> Reader:
     """With the vault, and the server's log from an entry on."""
     return read(small.folder / "not yet", small.own_log(first), *queries, vault=small.access, **fields)
 
@@ -490,20 +492,20 @@ def test_only_touched_rows_are_sorted(small, monkeypatch):
     small.fill(7)
     job = {"user": None, "address": None, "from_ms": 0, "to_ms": 0, "done": None, "scratch": str(small.folder / "s")}
     job |= {"queries": [str(index)], "vault": small.access, "log": small.own_log(3)}
-    line = Listener()
-    assert read_changes(job, line) == {"log_index": 7}
+    line = RecordingPipe()
+    assert read_row_histories(job, line) is None
     assert len(list((small.folder / "s").glob("*.sorted"))) in (5, 6), "by chance another row may be taken for one"
     assert line.steps == [("rows", 2, 5), ("rows", 4, 5)]
-    assert read_changes({**job, "queries": [], "user": "bob", "from_ms": 1000}, line) == {"log_index": 7}
+    assert read_row_histories({**job, "queries": [], "user": "bob", "from_ms": 1000}, line) is None
 
 
-def test_log_is_read_from_image_a_chapter_before_query(small, monkeypatch):
-    monkeypatch.setattr(row_histories, "WINDOW_ENTRIES", 2)
+def test_log_is_read_from_image_one_origin_window_before_query(small, monkeypatch):
+    monkeypatch.setattr(history_source, "WINDOW_ENTRIES", 2)
     small.fill(3).by(WritingQuery(*ANNA, "update"), put_row(1, 1))
     small.fill(5).by(WritingQuery(*ANNA, "update"), put_row(1, 1))
     for index in (1, 3, 5):
         small.image(index)
     small.damage(small.ship((2, 3), (4, 6))[0])
     for found in (read_small(small, 6, 6), read_small(small, 6, user="anna", from_ms=6000, to_ms=6000)):
-        assert found.events["surveyed"]["queries"][0]["user"] == "anna"
+        assert found.events["targets"]["queries"][0]["user"] == "anna"
         assert found.rows == {(1, primary_key_bytes(1)): one_write(row_of(1, 5), row_of(1, 0))}

@@ -19,7 +19,7 @@ from rewinddb.model.selection import parse_name
 from tests.backup.scripted_history import (
     HIDDEN,
     HIDE,
-    SmallPast,
+    ScriptedHistory,
     delete_row,
     drop_table,
     make_table,
@@ -30,10 +30,10 @@ from tests.backup.scripted_history import (
 
 
 @pytest.fixture
-def past(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SmallPast:
+def past(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ScriptedHistory:
     """Each two entries are a bucket."""
     monkeypatch.setattr("rewinddb.backup.recovery.target_scan.BUCKET_ENTRIES", 2)
-    past = SmallPast(tmp_path)
+    past = ScriptedHistory(tmp_path)
     past.image(1)
     past.write(put_row(1, 1))
     past.write(make_table(3, "logs"))
@@ -46,7 +46,7 @@ def past(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SmallPast:
     return past
 
 
-def test_scan_records_touched_buckets(past: SmallPast) -> None:
+def test_scan_records_touched_buckets(past: ScriptedHistory) -> None:
     found = scan_to_target(past.source())
     assert found.touched == {1: {1, 2, 3, 5, 6}, 2: {2}, 3: {4, 5, 7}}
     assert (found.catalog_buckets, found.dropped) == ({1, 4}, {2})
@@ -54,7 +54,7 @@ def test_scan_records_touched_buckets(past: SmallPast) -> None:
 
 
 @pytest.mark.parametrize("last", [14, 10, 8, 4])
-def test_narrowed_plan_keeps_only_touched_segments(past: SmallPast, last: int) -> None:
+def test_narrowed_plan_keeps_only_touched_segments(past: ScriptedHistory, last: int) -> None:
     source = past.source(second(last))
     found = scan_to_target(source)
     for table_ids in (ids for count in range(4) for ids in combinations((1, 2, 3), count)):
@@ -69,7 +69,7 @@ def test_narrowed_plan_keeps_only_touched_segments(past: SmallPast, last: int) -
 
 
 def test_names_select_each_table_once(tmp_path: Path) -> None:
-    past = SmallPast(tmp_path)
+    past = ScriptedHistory(tmp_path)
     past.write((int(Kind.CREATE_DATABASE), "s", "stock"), make_table(4, "orders", "s"), make_table(3, "items", "s"))
     past.image(past.write((int(Kind.CREATE_DATABASE), "e", "empty"), HIDE, make_table(5, "orders", HIDDEN)))
     found = scan_to_target(past.source())
@@ -84,7 +84,7 @@ def test_names_select_each_table_once(tmp_path: Path) -> None:
 
 
 def test_unknown_name_suggests_existing_ones(tmp_path: Path) -> None:
-    past = SmallPast(tmp_path)
+    past = ScriptedHistory(tmp_path)
     names = [f"t{number:02}" for number in range(MAX_SUGGESTED + 1)]
     past.write(*((int(Kind.CREATE_DATABASE), name, name) for name in ("many", "some", "empty")), HIDE)
     past.write(*(make_table(at, name, "many") for at, name in enumerate(reversed(names), 10)))

@@ -14,15 +14,24 @@ from rewinddb.backup.recovery.undo_targets import NotInLog, TouchedKeys, UndoFil
 from rewinddb.model.clock_steps import SkewedRange
 from rewinddb.model.effect import Kind
 from rewinddb.model.origin import QueryId, WritingQuery, catalog_mark
-from tests.backup.scripted_history import Listener, SmallPast, delete_row, drop_table, put_row, second, unheard
+from tests.backup.history_requests import as_json
+from tests.backup.scripted_history import (
+    RecordingPipe,
+    ScriptedHistory,
+    delete_row,
+    drop_table,
+    ignore_progress,
+    put_row,
+    second,
+)
 
 ANNA, BOB, ANNA_AT_HOME = ("anna", "10.0.0.1"), ("bob", "10.0.0.1"), ("anna", "10.0.0.2")
 
 
 @pytest.fixture
-def past(tmp_path: Path) -> SmallPast:
+def past(tmp_path: Path) -> ScriptedHistory:
     """Query 2 goes on in entry 5, and 7 is another one of its origin. Nobody is known for entry 6."""
-    past, long = SmallPast(tmp_path), WritingQuery(*ANNA, "update")
+    past, long = ScriptedHistory(tmp_path), WritingQuery(*ANNA, "update")
     past.image(1)
     past.by(long, put_row(1, 1), delete_row(2, 1))
     past.by(WritingQuery(*BOB, "update"), put_row(1, 2))
@@ -34,17 +43,19 @@ def past(tmp_path: Path) -> SmallPast:
     return past
 
 
-def meant(past: SmallPast, *names: str, wrong: Any = (), progress: Any = unheard, **who: Any) -> UndoTargets:
+def meant(
+    past: ScriptedHistory, *names: str, wrong: Any = (), progress: Any = ignore_progress, **who: Any
+) -> UndoTargets:
     found = UndoTargets(UndoFilter(tuple(map(QueryId.parse, names)), **who), wrong)
     found.read(history_spans(vault_history(past.vault)), past.last_index, progress)
     return found
 
 
 def brief(found: UndoTargets) -> list[tuple[Any, ...]]:
-    return [(one["query"], one["queries"], one["rows"]) for one in found.as_plain()["queries"]]
+    return [(one["query"], one["queries"], one["rows"]) for one in as_json(found.summary(0))["queries"]]
 
 
-def test_user_address_and_times_must_all_match(past: SmallPast) -> None:
+def test_user_address_and_times_must_all_match(past: ScriptedHistory) -> None:
     for who, entries, told in (
         ({}, [2, 2, 3, 4, 5, 7], [("2", 2, 4), ("3", 1, 1), ("4", 1, 1)]),
         ({"user": "anna"}, [2, 2, 4, 5, 7], [("2", 2, 4), ("4", 1, 1)]),
@@ -59,51 +70,55 @@ def test_user_address_and_times_must_all_match(past: SmallPast) -> None:
         assert (list(found.positions), brief(found)) == (places, told), who
 
 
-def test_summary_fields(past: SmallPast) -> None:
+def test_summary_fields(past: ScriptedHistory) -> None:
     def query(name: str, last: int, user: str, queries: int, rows: int) -> dict[str, Any]:
         times = {"time": second(int(name[0])), "until": second(last)}
         who = {"user": user, "address": "10.0.0.1", "text": "update"}
         return {"query": name, **times, **who, "queries": queries, "rows": rows}
 
-    def table(uuid: str, name: str, rows: int) -> dict[str, Any]:
-        return {"uuid": uuid, "database": "d", "name": name, "primary_key": "id", "rows": rows}
+    def table(uuid: str, name: str) -> dict[str, Any]:
+        return {"uuid": uuid, "database_uuid": "d", "name": ["shop", name], "primary_key": "id"}
 
-    assert meant(past, "3", "2..7").as_plain() == {
+    assert as_json(meant(past, "3", "2..7").summary(0)) == {
         "queries": [query("2..7", 7, "anna", 2, 4), query("3", 3, "bob", 1, 1)],
         "more_queries": 0,
         "unattributed": [],
-        "tables": {1: table("t1", "shop.orders", 3), 2: table("t2", "shop.notes", 2)},
+        "tables": {"1": table("t1", "orders"), "2": table("t2", "notes")},
+        "event": "targets",
+        "log_index": 0,
         "changes": 5,
     }
 
 
-def test_times_are_corrected_by_clock_steps(past: SmallPast) -> None:
-    [told] = meant(past, from_ms=60_000, to_ms=70_000, wrong=[SkewedRange(3, 3, -60_000)]).as_plain()["queries"]
+def test_times_are_corrected_by_clock_steps(past: ScriptedHistory) -> None:
+    [told] = as_json(meant(past, from_ms=60_000, to_ms=70_000, wrong=[SkewedRange(3, 3, -60_000)]).summary(0))[
+        "queries"
+    ]
     assert (told["query"], told["time"], told["until"]) == ("3", second(63), second(63))
 
 
-def test_unlisted_queries_are_counted(past: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unlisted_queries_are_counted(past: ScriptedHistory, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(undo_targets, "MAX_SUMMARIES", 1)
-    told = meant(past, to_ms=9000).as_plain()
+    told = as_json(meant(past, to_ms=9000).summary(0))
     assert (len(told["queries"]), told["more_queries"]) == (1, 2)
     monkeypatch.setattr(undo_targets, "MAX_LISTED", 2)
-    told = meant(past, "2", "3", "4", "7").as_plain()
+    told = as_json(meant(past, "2", "3", "4", "7").summary(0))
     assert ([one["query"] for one in told["queries"]], told["more_queries"]) == (["2", "3"], 2)
 
 
-def test_scan_starts_a_chapter_before_oldest_query(past: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_scan_starts_a_chapter_before_oldest_query(past: ScriptedHistory, monkeypatch: pytest.MonkeyPatch) -> None:
     """Entry 2 describes anna, and the others refer to that."""
     monkeypatch.setattr(undo_targets, "WINDOW_ENTRIES", 5)
     assert meant(past, "7", owner="anna").positions
     monkeypatch.setattr(undo_targets, "WINDOW_ENTRIES", 1)
     assert brief(meant(past, "7", "2")) == [("2", 1, 3), ("7", 1, 1)]
     monkeypatch.setattr(undo_targets, "PROGRESS_EVERY", 2)
-    line = Listener()
+    line = RecordingPipe()
     assert meant(past, "3", progress=line.step, owner="bob").positions
     assert line.steps == [("log", 0, 5), ("log", 2, 5), ("log", 4, 5)]
 
 
-def test_positions_count_all_rows_of_entry(past: SmallPast) -> None:
+def test_positions_count_all_rows_of_entry(past: ScriptedHistory) -> None:
     anna, bob = (past.marks.mark(WritingQuery(*who, "update"), 0) for who in (ANNA, BOB))
     note = (int(Kind.PUT_SYSTEM), "notes", "a", {})
     past.write(put_row(1, 1), put_row(1, 2), (*put_row(1, 3), bob), note, (*put_row(1, 4), anna), note, put_row(1, 5))
@@ -113,7 +128,7 @@ def test_positions_count_all_rows_of_entry(past: SmallPast) -> None:
     assert write_position(8, 1_000_000) < write_position(9, 0)
 
 
-def test_each_id_must_have_written_rows(past: SmallPast) -> None:
+def test_each_id_must_have_written_rows(past: ScriptedHistory) -> None:
     bob = past.marks.mark(WritingQuery(*BOB, "update"), 0)
     past.write((*put_row(1, 1), bob), catalog_mark(WritingQuery(*ANNA, "drop")), drop_table(2))
     past.ship((8, 8))

@@ -31,12 +31,12 @@ from rewinddb.backup.vaults.vault_contents import list_contents
 from rewinddb.model.errors import DiskFull, UnfitArchive
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from tests.backup.random_history import CLUSTER
-from tests.backup.scripted_history import Listener, SmallPast, put_row, unheard
+from tests.backup.scripted_history import RecordingPipe, ScriptedHistory, ignore_progress, put_row
 
 
 @pytest.fixture
-def past(tmp_path: Path) -> SmallPast:
-    return SmallPast(tmp_path).fill(6)
+def past(tmp_path: Path) -> ScriptedHistory:
+    return ScriptedHistory(tmp_path).fill(6)
 
 
 @pytest.fixture
@@ -55,16 +55,16 @@ def test_a_report_has_only_so_many_problems_and_all_damaged_images() -> None:
     assert (len(report.problems), report.damaged) == (MAX_PROBLEMS, {"last"})
 
 
-def test_a_hole_says_whether_an_image_begins_anew_behind_it(past: SmallPast) -> None:
+def test_a_hole_says_whether_an_image_begins_anew_behind_it(past: ScriptedHistory) -> None:
     past.image(1)
     past.ship((2, 2), (5, 6))
     hole = "the log lacks the entries 3 to 4: moments in between cannot be restored"
     for index, selection, more in ((3, [], ""), (5, ["shop.notes"], ""), (4, [], "; later images begin anew after it")):
         past.image(index, *selection)
-        assert verify(past.vault, MANIFEST, unheard).problems == [hole + more]
+        assert verify(past.vault, MANIFEST, ignore_progress).problems == [hole + more]
 
 
-def test_what_does_not_belong_into_a_vault_is_told(past: SmallPast, tmp_path: Path) -> None:
+def test_what_does_not_belong_into_a_vault_is_told(past: ScriptedHistory, tmp_path: Path) -> None:
     past.vault = Vault(f"file://{tmp_path}/vault")
     past.image(1)
     _, cut = past.ship((2, 5), (6, 6))
@@ -73,7 +73,7 @@ def test_what_does_not_belong_into_a_vault_is_told(past: SmallPast, tmp_path: Pa
     past.vault.put_stored(LABEL, b"{")
     past.damage(f"images/{past.image(2).image}/manifest")
     (tmp_path / "vault").chmod(0o755)
-    report = verify(past.vault, MANIFEST, unheard)
+    report = verify(past.vault, MANIFEST, ignore_progress)
     manifest, label, short = report.problems
     assert manifest.count("images/image-2/manifest") == 1 and label.startswith(f"{LABEL} in ")
     assert short == f"{cut} has 3 bytes, so it does not hold what its name says"
@@ -81,26 +81,28 @@ def test_what_does_not_belong_into_a_vault_is_told(past: SmallPast, tmp_path: Pa
     assert strange == "log/readme is no slice of the log" and "is open to other accounts" in exposed
 
 
-def test_each_damaged_object_is_told_once_and_its_image_counts_no_more(past: SmallPast) -> None:
+def test_each_damaged_object_is_told_once_and_its_image_counts_no_more(past: ScriptedHistory) -> None:
     images = [past.image(index) for index in (2, 3, 4)]
-    assert find_damaged(past.vault, images, unheard) == {}
+    assert find_damaged(past.vault, images, ignore_progress) == {}
     gone, damaged, sound = (image.tables[0].blocks[0] for image in images)
     first, _ = past.ship((3, 4), (5, 6))
     past.vault.delete(gone.name)
     for name in (damaged.name, first):
         past.damage(name)
-    assert verify(past.vault, MANIFEST, unheard).damaged == {"image-2"}
-    line = Listener()
+    assert verify(past.vault, MANIFEST, ignore_progress).damaged == {"image-2"}
+    line = RecordingPipe()
     report = verify(past.vault, FILES, line.step)
     names = (gone.name, damaged.name, first)
     assert [problem.count(name) for problem, name in zip(report.problems, names, strict=True)] == [1, 1, 1]
     assert (report.objects, report.rows) == (4, 1)
     assert report.bytes == sound.stored_bytes + list_contents(past.vault).segments[1].stored_bytes
     assert line.steps == [("files", done, 4) for done in range(1, 5)]
-    assert report.damaged == set(find_damaged(past.vault, images, unheard)) == {"image-2", "image-3"}
+    assert report.damaged == set(find_damaged(past.vault, images, ignore_progress)) == {"image-2", "image-3"}
 
 
-def test_an_image_is_blamed_only_for_what_differs_when_it_is_rebuilt_alone(past: SmallPast, scratch: Path) -> None:
+def test_an_image_is_blamed_only_for_what_differs_when_it_is_rebuilt_alone(
+    past: ScriptedHistory, scratch: Path
+) -> None:
     """The log leads from the first to the second, the third is of the same entry, and the last is behind a hole."""
     past.ship((3, 3))
     for index, names in ((2, ["a"]), (3, ["b", "c"]), (5, ["d"])):
@@ -110,7 +112,7 @@ def test_an_image_is_blamed_only_for_what_differs_when_it_is_rebuilt_alone(past:
             past.store(image, image=name, tables=(replace(image.tables[0], row_hash="1" * 64), image.tables[1]))
     scratch.mkdir(parents=True)
     (scratch / "of a killed one").touch()
-    report = verify(past.vault, ROWS, unheard, scratch)
+    report = verify(past.vault, ROWS, ignore_progress, scratch)
     assert report.problems == [
         f"the image {name} from {base}: table shop.orders has 1 rows for 1, or other contents"
         for name, base in ("aa", "ba", "cb", "dd")
@@ -118,8 +120,8 @@ def test_an_image_is_blamed_only_for_what_differs_when_it_is_rebuilt_alone(past:
     assert (report.damaged, list(scratch.parent.iterdir())) == ({"a", "d"}, [])
 
 
-def test_each_history_is_rebuilt_from_its_own_log_and_none_is_drilled(past: SmallPast, scratch: Path) -> None:
-    other = SmallPast(past.folder).fill(2)
+def test_each_history_is_rebuilt_from_its_own_log_and_none_is_drilled(past: ScriptedHistory, scratch: Path) -> None:
+    other = ScriptedHistory(past.folder).fill(2)
     other.vault, other.raft_term = past.vault, 2
     for _ in range(3):
         other.write(put_row(2, 1))
@@ -128,15 +130,15 @@ def test_each_history_is_rebuilt_from_its_own_log_and_none_is_drilled(past: Smal
     other.ship((3, 5))
     past.image(4)
     other.image(5)
-    [problem] = verify(past.vault, ROWS, unheard, scratch).problems
+    [problem] = verify(past.vault, ROWS, ignore_progress, scratch).problems
     assert problem.startswith("Two servers wrote into this vault")
     with pytest.raises(AmbiguousHistory):
-        drill(past.vault, scratch, unheard)
+        drill(past.vault, scratch, ignore_progress)
     with pytest.raises(AmbiguousHistory):
-        synthesise(past.vault, scratch, name_for, "1", unheard)
+        synthesise(past.vault, scratch, name_for, "1", ignore_progress)
 
 
-def test_all_differences_from_a_manifest_are_told(past: SmallPast) -> None:
+def test_all_differences_from_a_manifest_are_told(past: ScriptedHistory) -> None:
     image = past.image(past.write(*(put_row(2, number) for number in range(5))), block_rows=2)
     orders, notes = image.tables
     with CheckpointReader(past.folder / "checkpoints" / past.checkpoint(7).name) as found:
@@ -162,7 +164,7 @@ def test_all_differences_from_a_manifest_are_told(past: SmallPast) -> None:
 
 
 def test_rows_need_a_quarter_more_room_and_some_is_left_for_others(
-    past: SmallPast, scratch: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    past: ScriptedHistory, scratch: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     free = {tmp_path: (500 << 20) + SPARE_BYTES}
     monkeypatch.setattr(shutil, "disk_usage", lambda place: SimpleNamespace(free=free[place]))
@@ -173,25 +175,25 @@ def test_rows_need_a_quarter_more_room_and_some_is_left_for_others(
     past.ship()
     free[tmp_path] = SPARE_BYTES
     with pytest.raises(DiskFull):
-        drill(past.vault, scratch, unheard)
+        drill(past.vault, scratch, ignore_progress)
     with pytest.raises(DiskFull):
-        synthesise(past.vault, scratch, name_for, "1", unheard)
+        synthesise(past.vault, scratch, name_for, "1", ignore_progress)
     with pytest.raises(DiskFull):  # and the image is not called damaged
-        verify(past.vault, ROWS, unheard, scratch)
+        verify(past.vault, ROWS, ignore_progress, scratch)
     assert list(tmp_path.glob("not*")) == []
 
 
-def test_a_drill_proves_the_log_from_the_whole_image_before_the_newest(past: SmallPast, scratch: Path) -> None:
+def test_a_drill_proves_the_log_from_the_whole_image_before_the_newest(past: ScriptedHistory, scratch: Path) -> None:
     for index, selection in ((1, []), (3, []), (4, ["shop.notes"]), (5, [])):
         past.image(index, *selection)
     past.ship((4, 6))
-    found = to_builtins(drill(past.vault, scratch, unheard))
+    found = to_builtins(drill(past.vault, scratch, ignore_progress))
     assert (found["image"], found["entries"], found["compared_with_log"], found["problems"]) == ("image-5", 1, True, [])
     assert list(scratch.parent.iterdir()) == []
 
 
 def test_a_drill_counts_the_rows_that_came_back(
-    past: SmallPast, scratch: Path, monkeypatch: pytest.MonkeyPatch
+    past: ScriptedHistory, scratch: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     past.image(2)
     past.ship()
@@ -200,28 +202,28 @@ def test_a_drill_counts_the_rows_that_came_back(
         monkeypatch.setattr(
             CheckpointReader, "blocks", lambda image, table_id, times=times: [*blocks(image, table_id)] * times
         )
-        assert to_builtins(drill(past.vault, scratch, unheard))["problems"] == [
+        assert to_builtins(drill(past.vault, scratch, ignore_progress))["problems"] == [
             f"table number 1 has {times} rows, but counts 1"
         ]
 
 
-def test_a_new_image_is_of_the_last_entry_and_leaves_no_rows_behind(past: SmallPast, scratch: Path) -> None:
+def test_a_new_image_is_of_the_last_entry_and_leaves_no_rows_behind(past: ScriptedHistory, scratch: Path) -> None:
     past.image(2)
     past.raft_term = 3
     past.fill(7).ship()
-    line = Listener()
+    line = RecordingPipe()
     made = synthesise(past.vault, scratch, name_for, "1.2", line.step)
     assert (made.image, made.parent, made.cluster_id, made.server_version) == ("made-7000-7", "image-2", CLUSTER, "1.2")
     assert (made.log_index, made.raft_term, made.time_ms, made.rows) == (7, 3, 7000, 1)
     assert line.steps[-1][1:] == (1, 1) and list(scratch.parent.iterdir()) == []
 
 
-def test_a_drill_and_a_new_image_fail_with_the_damage_that_they_meet(past: SmallPast, scratch: Path) -> None:
+def test_a_drill_and_a_new_image_fail_with_the_damage_that_they_meet(past: ScriptedHistory, scratch: Path) -> None:
     past.image(2)
     [name] = past.ship()
     past.damage(name)
     with pytest.raises(UnfitArchive, match=name):
-        drill(past.vault, scratch, unheard)
+        drill(past.vault, scratch, ignore_progress)
     with pytest.raises(UnfitArchive, match=name):
-        synthesise(past.vault, scratch, name_for, "1", unheard)
+        synthesise(past.vault, scratch, name_for, "1", ignore_progress)
     assert list(scratch.parent.iterdir()) == []

@@ -14,12 +14,13 @@ from rewinddb.backup.recovery.write_search import WriteSearch, WritesFilter
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import QueryId, WritingQuery
 from rewinddb.model.selection import TableName
-from tests.backup.scripted_history import Listener, SmallPast, put_row, unheard
+from tests.backup.history_requests import as_json
+from tests.backup.scripted_history import RecordingPipe, ScriptedHistory, ignore_progress, put_row
 
 ENTRIES = 40
 
 
-def write_history(past: SmallPast, rng: random.Random) -> dict[int, tuple[int, int, int, str]]:
+def write_history(past: ScriptedHistory, rng: random.Random) -> dict[int, tuple[int, int, int, str]]:
     """Queries of two users that share entries, pause and resume. Returns position -> (time, table, row, user)."""
     writes, running = {}, []
     for _ in range(ENTRIES):
@@ -45,7 +46,7 @@ def write_history(past: SmallPast, rng: random.Random) -> dict[int, tuple[int, i
 
 @pytest.mark.parametrize("seed", range(6))
 def test_id_covers_exactly_the_writes_of_its_group(tmp_path, monkeypatch, seed):
-    rng, past = random.Random(seed), SmallPast(tmp_path)
+    rng, past = random.Random(seed), ScriptedHistory(tmp_path)
     monkeypatch.setattr(write_search, "LOOK_AHEAD_ENTRIES", rng.choice([3, ENTRIES]))
     monkeypatch.setattr(write_groups, "MAX_ACTIVE", rng.choice([2, 1000]))
     past.image(1)
@@ -63,11 +64,11 @@ def test_id_covers_exactly_the_writes_of_its_group(tmp_path, monkeypatch, seed):
             limit=rng.choice([3, 1000, 1000]),
         )
         listing = WriteSearch(wanted)
-        listing.read(spans, Listener())
-        found, targeted = listing.as_plain(), []
+        listing.read(spans, RecordingPipe())
+        found, targeted = as_json(listing.report()), []
         for line in found["writes"]:
             targets = UndoTargets(UndoFilter((QueryId.parse(line["query"]),)), ())
-            targets.read(spans, past.last_index, unheard)
+            targets.read(spans, past.last_index, ignore_progress)
             assert len(targets.positions) == line["changed"], line
             assert {writes[place][3] for place in targets.positions} == {line["user"]}
             targeted += targets.positions

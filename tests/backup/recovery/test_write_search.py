@@ -9,10 +9,9 @@ from typing import Any
 
 import pytest
 
-from rewinddb.backup.recovery import write_groups, write_search
+from rewinddb.backup.recovery import history_source, write_groups, write_search
 from rewinddb.backup.recovery.checkpoints import Checkpoint
 from rewinddb.backup.recovery.write_groups import MAX_GAP_MS
-from rewinddb.backup.recovery.write_search import find_writes
 from rewinddb.backup.vaults.plan import NoBaseImage
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model import origin
@@ -22,12 +21,13 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import WritingQuery, catalog_mark, key_digest
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
+from tests.backup.history_requests import find_writes
 from tests.backup.recovery.test_row_histories import ANNA, BOB, Server
 from tests.backup.scripted_history import (
     HIDDEN,
     HIDE,
-    Listener,
-    SmallPast,
+    RecordingPipe,
+    ScriptedHistory,
     delete_row,
     drop_table,
     make_table,
@@ -134,7 +134,7 @@ def test_origin_defined_before_time_range_is_known(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_vault: bool
 ) -> None:
     monkeypatch.setattr(origin, "ENTRY_BYTES", origin.WINDOW_BYTES // 40)
-    monkeypatch.setattr(write_search, "WINDOW_ENTRIES", 40)
+    monkeypatch.setattr(history_source, "WINDOW_ENTRIES", 40)
     server, vault, users = Server(tmp_path), Vault(f"file://{tmp_path}/vault"), {}
     more: dict[str, Any] = {}
     server.image(vault)
@@ -311,14 +311,14 @@ def test_times_are_corrected_by_clock_steps(tmp_path: Path) -> None:
 
 
 @pytest.fixture
-def small(tmp_path: Path) -> SmallPast:
+def small(tmp_path: Path) -> ScriptedHistory:
     """The vault has an image of its first entry, and the server the log behind that."""
-    small = SmallPast(tmp_path)
+    small = ScriptedHistory(tmp_path)
     small.image(1)
     return small
 
 
-def asked(small: SmallPast, first: int = 2, line: Any = None, **fields: Any) -> dict[str, Any]:
+def asked(small: ScriptedHistory, first: int = 2, line: Any = None, **fields: Any) -> dict[str, Any]:
     job = {"from_ms": 0, "to_ms": 1 << 50, "tables": [], "user": None, "address": None, "key": None}
     job |= {"each": False, "largest": False, "limit": 1000, "vault": small.access, "log": small.own_log(first)}
     return find_writes({**job, **fields}, line or Line())
@@ -328,7 +328,7 @@ def names(found: dict[str, Any]) -> list[str]:
     return [one["query"] for one in found["writes"]]
 
 
-def test_counts_respect_filters(small: SmallPast) -> None:
+def test_counts_respect_filters(small: ScriptedHistory) -> None:
     anna = WritingQuery(*ANNA, "replace")
     small.by(anna, delete_row(1, 1), put_row(1, 2), put_row(1, 3), put_row(1, 4), delete_row(2, 4), new=2)
     small.by(anna, put_row(1, 5), put_row(2, 4), new=1)
@@ -357,7 +357,7 @@ def test_counts_respect_filters(small: SmallPast) -> None:
     ]
 
 
-def test_pause_splits_groups_but_not_one_query(small: SmallPast) -> None:
+def test_pause_splits_groups_but_not_one_query(small: ScriptedHistory) -> None:
     slow = WritingQuery(*ANNA, "update")
     small.by(slow, put_row(1, 1))
     for pause_ms, query in ((MAX_GAP_MS, None), (10 * MAX_GAP_MS, slow), (MAX_GAP_MS + 1, None)):
@@ -367,7 +367,7 @@ def test_pause_splits_groups_but_not_one_query(small: SmallPast) -> None:
     assert names(asked(small, each=True)) == ["5", "3", "2"]
 
 
-def test_recently_active_groups_survive_trimming(small: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_recently_active_groups_survive_trimming(small: ScriptedHistory, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(write_groups, "MAX_ACTIVE", 4)
     for text in "abcadeafgahia":
         small.by(WritingQuery(*ANNA, text), put_row(1, 1))
@@ -375,13 +375,13 @@ def test_recently_active_groups_survive_trimming(small: SmallPast, monkeypatch: 
     assert (names(found), found["more"]) == (["2..14"], 8)
 
 
-def test_single_and_bulk_writes_are_not_grouped(small: SmallPast) -> None:
+def test_single_and_bulk_writes_are_not_grouped(small: ScriptedHistory) -> None:
     for rows in (1, 1, 3, 2, 1):
         small.by(WritingQuery(*ANNA, "insert"), *(put_row(1, number) for number in range(rows)))
     assert names(asked(small)) == ["6", "4..5", "2..3"]
 
 
-def test_tables_are_shown_under_last_name(small: SmallPast) -> None:
+def test_tables_are_shown_under_last_name(small: ScriptedHistory) -> None:
     small.by(WritingQuery(*ANNA, "early"), put_row(1, 1), put_row(2, 1))
     small.write(rename_table(1, "old"), drop_table(2), HIDE, make_table(8, "0_orders", HIDDEN))
     small.by(WritingQuery(*BOB, "late"), put_row(1, 1), put_row(8, 1))
@@ -391,7 +391,7 @@ def test_tables_are_shown_under_last_name(small: SmallPast) -> None:
     assert brief(asked(small, tables=["shop.orders"])) == [("2:t1", "anna", 1, 0, 1, 0)]
 
 
-def test_only_drops_are_listed_of_server_changes(small: SmallPast) -> None:
+def test_only_drops_are_listed_of_server_changes(small: ScriptedHistory) -> None:
     small.write((int(Kind.CREATE_INDEX), 1, 9, "by_n", FUNCTION), (int(Kind.PUT_SYSTEM), "backups", "b", {}))
     small.write((int(Kind.DROP_INDEX), 1, 9), (int(Kind.DELETE_SYSTEM), "backups", "b"))
     small.write(drop_table(1), drop_table(2), (int(Kind.DROP_DATABASE), "d"))
@@ -403,7 +403,7 @@ def test_only_drops_are_listed_of_server_changes(small: SmallPast) -> None:
     assert asked(small, key=[1])["writes"] == []
 
 
-def test_changes_per_group_are_limited(small: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_changes_per_group_are_limited(small: ScriptedHistory, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(write_groups, "MAX_CHANGES", 3)
     query = WritingQuery(*ANNA, "many")
     for changes in ([(int(Kind.ALTER_TABLE), 1, {})] * 2, [make_table(at, f"t{at}") for at in range(5, 9)]):
@@ -413,7 +413,7 @@ def test_changes_per_group_are_limited(small: SmallPast, monkeypatch: pytest.Mon
     assert [change["name"] for change in told["changes"]] == ["shop.orders", "shop.t5", "shop.t6"]
 
 
-def test_packed_rows_belong_to_restore_or_replication(small: SmallPast) -> None:
+def test_packed_rows_belong_to_restore_or_replication(small: ScriptedHistory) -> None:
     small.write(catalog_mark(WritingQuery(*ANNA, "restore")), make_table(8, "copy"))
     small.by(WritingQuery("", "10.0.0.5", "following"), put_row(1, 1))
     small.by(WritingQuery(*BOB, "update"), put_row(1, 2), put_row(8, 2))
@@ -429,7 +429,7 @@ def test_packed_rows_belong_to_restore_or_replication(small: SmallPast) -> None:
     ]
 
 
-def test_gap_is_reported_and_names_survive_it(small: SmallPast) -> None:
+def test_gap_is_reported_and_names_survive_it(small: ScriptedHistory) -> None:
     """The vault ends with entry 3, and the server's log begins with 6."""
     small.fill(3).ship()
     small.fill(6).write(drop_table(2))
@@ -440,7 +440,7 @@ def test_gap_is_reported_and_names_survive_it(small: SmallPast) -> None:
     assert [change["name"] for change in found["writes"][0]["changes"]] == ["shop.notes"]
 
 
-def test_truncated_log_rejects_only_unknown_tables(small: SmallPast) -> None:
+def test_truncated_log_rejects_only_unknown_tables(small: ScriptedHistory) -> None:
     small.write(make_table(7, "new"))
     small.by(WritingQuery(*ANNA, "update"), put_row(7, 1), put_row(1, 1))
     for tables, name, changed in (([], "3", 2), (["shop"], "3:t7", 1), (["shop.new"], "3:t7", 1)):
@@ -451,8 +451,8 @@ def test_truncated_log_rejects_only_unknown_tables(small: SmallPast) -> None:
 
 
 @pytest.mark.parametrize("limit", ["WINDOW_ENTRIES", "WINDOW_BYTES"])
-def test_rows_older_than_a_chapter_are_not_decoded(
-    small: SmallPast, monkeypatch: pytest.MonkeyPatch, limit: str
+def test_rows_older_than_one_origin_window_are_not_decoded(
+    small: ScriptedHistory, monkeypatch: pytest.MonkeyPatch, limit: str
 ) -> None:
     """Changes of the catalog among them are, and entries of new leaders do not end the search."""
     small.write(rename_table(1, "renamed"))
@@ -466,15 +466,17 @@ def test_rows_older_than_a_chapter_are_not_decoded(
     assert (told["query"], told["user"], told["tables"]) == (str(last), "anna", ["shop.renamed"])
 
 
-def test_progress_stops_at_end_of_time_range(small: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_progress_stops_at_end_of_time_range(small: ScriptedHistory, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(write_search, "PROGRESS_EVERY", 2)
-    line = Listener()
+    line = RecordingPipe()
     assert names(asked(small.fill(9), line=line, to_ms=6500)) == list("65432")
     assert line.steps == [("log", 1, 8), ("log", 3, 8), ("log", 5, 8)]
 
 
-def test_log_is_read_from_image_a_chapter_earlier(small: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(write_search, "WINDOW_ENTRIES", 2)
+def test_log_is_read_from_image_one_origin_window_earlier(
+    small: ScriptedHistory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(history_source, "WINDOW_ENTRIES", 2)
     small.fill(3).by(WritingQuery(*ANNA, "update"), put_row(1, 1))
     small.fill(5).by(WritingQuery(*ANNA, "update"), put_row(1, 1))
     for index in (3, 5):
@@ -483,20 +485,22 @@ def test_log_is_read_from_image_a_chapter_earlier(small: SmallPast, monkeypatch:
     assert brief(asked(small, 6, from_ms=6000)) == [("6", "anna", 1, 0, 1, 0)]
 
 
-def test_rows_after_catalog_change_and_packed_entries_count(small: SmallPast) -> None:
+def test_rows_after_catalog_change_and_packed_entries_count(small: ScriptedHistory) -> None:
     small.write(catalog_mark(WritingQuery(*ANNA, "undo")), (int(Kind.PUT_SYSTEM), "undos", "u", {}), put_row(1, 1))
     for _ in range(2):
         small.write(put_packed(2, 1))
     assert brief(asked(small, each=True)) == [("4", "", 1, 1, 0, 0), ("3", "", 1, 1, 0, 0), ("2", "anna", 1, 0, 1, 0)]
 
 
-def test_damage_after_time_range_is_tolerated(small: SmallPast) -> None:
+def test_damage_after_time_range_is_tolerated(small: ScriptedHistory) -> None:
     small.damage(small.fill(7).ship((2, 4), (5, 6), (7, 7))[1])
     assert names(asked(small, 7, to_ms=3000)) == ["3:e3-3", "2:e2-2"]
 
 
-def test_clock_correction_applies_when_skipping_old_rows(small: SmallPast, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(write_search, "WINDOW_ENTRIES", 1)
+def test_clock_correction_applies_when_skipping_old_rows(
+    small: ScriptedHistory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(history_source, "WINDOW_ENTRIES", 1)
     step = {"first_index": 3, "doubted_index": 3, "last_index": 6, "by_ms": 60_000}
     log = {**small.fill(6).own_log(2), "clock_steps": [step]}
     assert names(asked(small, log=log, from_ms=64_000)) == list("654")

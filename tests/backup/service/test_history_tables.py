@@ -1,12 +1,15 @@
 """The system tables `history`, `differences`, `activity` and `vault_contents`."""
 
-from types import SimpleNamespace
+from pathlib import Path
 
 import pytest
 from rethinkdb import r
 
+from rewinddb.backup.recovery.activity import FindActivity
+from rewinddb.backup.recovery.diff import DiffPage
+from rewinddb.backup.recovery.restore_jobs import DiffTargets, FindVersions
 from rewinddb.backup.service import history_tables
-from rewinddb.model.errors import ReqlError, ReqlOpFailedError, ReqlPermissionError
+from rewinddb.model.errors import BadSetting, ReqlError, ReqlOpFailedError, ReqlPermissionError
 from tests.backup.service.fake_server import SYSTEM
 
 
@@ -120,27 +123,35 @@ def test_tables_are_admin_only(source, table, key):
         source.ask(SYSTEM.table(table).get(key), user="ann")
 
 
-def asked(table, key):
-    """What the past is asked for a key, an hour after 1970 began."""
-    echo = lambda *arguments: {"asked": arguments}  # noqa: E731
-    past = SimpleNamespace(versions=echo, differences=echo, activity=echo, writes=None, now_ms=lambda: 3_600_000)
-    [found] = [one for one in history_tables.history_tables(past) if one.name == table]
-    return found.row(SimpleNamespace(fibers=SimpleNamespace(wait=dict)), key, "name")["asked"]
+CACHE = Path("/activity")
+PARSERS = {
+    "history": history_tables.parse_history_key,
+    "differences": history_tables.parse_diff_key,
+    "activity": lambda key: history_tables.parse_activity_key(key, 3_600_000, CACHE),
+}
 
 
 @pytest.mark.parametrize(
-    ("table", "key", "question"),
+    ("table", "key", "expected"),
     [
-        ("history", ["a", "b", [1, "x"]], ("a.b", [1, "x"])),
-        ("differences", ["x", "y"], ("x", "y", [], 1000, 0, False)),
-        ("differences", ["x", "y", ["a"], {"rows": True}], ("x", "y", ["a"], 200, 0, True)),
-        ("differences", ["x", "y", [], {"skip": 7, "limit": 0}], ("x", "y", [], 0, 7, False)),
-        ("activity", ["-10m", "latest"], (3_000_000, 3_600_000, 60_000)),
-        ("activity", ["-10m", "-1m", 5], (3_000_000, 3_540_000, 5_000)),
+        ("history", ["a", "b", [1, "x"]], FindVersions(table="a.b", key=[1, "x"])),
+        ("differences", ["x", "y"], DiffTargets(first="x", second="y", page=DiffPage(0, 1000))),
+        (
+            "differences",
+            ["x", "y", ["a"], {"rows": True}],
+            DiffTargets(first="x", second="y", names=["a"], page=DiffPage(0, 200, rows=True)),
+        ),
+        (
+            "differences",
+            ["x", "y", [], {"skip": 7, "limit": 0}],
+            DiffTargets(first="x", second="y", page=DiffPage(7, 0)),
+        ),
+        ("activity", ["-10m", "latest"], FindActivity(from_ms=3_000_000, to_ms=3_600_000, step_ms=60_000, file=CACHE)),
+        ("activity", ["-10m", "-1m", 5], FindActivity(from_ms=3_000_000, to_ms=3_540_000, step_ms=5_000, file=CACHE)),
     ],
 )
-def test_key_parsing_and_defaults(table, key, question):
-    assert asked(table, key) == question
+def test_key_parsing_and_defaults(table, key, expected):
+    assert PARSERS[table](key) == expected
 
 
 @pytest.mark.parametrize(
@@ -159,5 +170,5 @@ def test_key_parsing_and_defaults(table, key, question):
     ],
 )
 def test_invalid_key_is_rejected_before_job_starts(table, key, why):
-    with pytest.raises(ReqlError, match=why):
-        asked(table, key)
+    with pytest.raises((ReqlError, BadSetting), match=why):
+        PARSERS[table](key)

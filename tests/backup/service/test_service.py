@@ -469,13 +469,13 @@ def test_a_restore_that_is_cancelled_asks_no_other_vault(filled):
     world = filled
     world.add_vault("far")
     world.do("backups")
-    world.launcher.hanging.add("bring_back")
+    world.launcher.hanging.add("read_tables")
     world.ask(SYSTEM.table("restores").insert({"id": "j", "to": "latest", "table": "test.t", "replace": True}))
-    world.until(lambda: world.launcher.of("bring_back"))
+    world.until(lambda: world.launcher.of("read_tables"))
     world.ask(SYSTEM.table("restores").get("j").delete())
     for _ in range(30):
         world.turn()
-    assert len(world.launcher.of("bring_back")) == 1
+    assert len(world.launcher.of("read_tables")) == 1
     assert len(world.rows("t")) == 5
 
 
@@ -487,7 +487,7 @@ LOST = ArchiveError("no route")
 
 def add_vaults(world, **vaults):
     """By name the fields of its document. Nothing is heard of them."""
-    world.launcher.hanging |= {"ship", "look", "delete", "synthesise", "expire", "bring_back", "read_changes"}
+    world.launcher.hanging |= {"ship", "look", "delete", "synthesise", "expire", "read_tables", "read_row_histories"}
     for name, fields in vaults.items():
         vault = VaultDocument(id=name, name=name, url=world.url(name), **{"claimed": True, **fields})
         world.propose([VAULTS.put(world.machine.catalog, name, vault)])

@@ -359,7 +359,7 @@ def test_a_user_sees_own_undos_with_the_values_of_tables_that_they_may_read(quie
     world.ask(r.table_create("secret"))
     world.ask(SYSTEM.table("users").insert({"id": "ann", "password": False}))
     world.ask(r.table("t").grant("ann", {"read": True}))
-    values = [{"table": name} for name in ("test.t", "test.secret", "test.gone", "gone.t")]
+    values = [{"table": name, "key": 1, "field": "a"} for name in ("test.t", "test.secret", "test.gone", "gone.t")]
     for user in ("ann", "bob"):
         row = {**job_fields(user, user, 0, user), "conflicts": [], "returned": [], field: values}
         world.propose([put_effect("undos", user, row)])

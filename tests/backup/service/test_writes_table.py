@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
 from unittest.mock import ANY
 
 import pytest
 from rethinkdb import r
 
-from rewinddb.backup.service.writes_table import writes_table
-from rewinddb.model.catalog import Catalog
+from rewinddb.backup.recovery.write_search import WritesFilter
+from rewinddb.backup.service.history_tables import parse_writes_key
 from rewinddb.model.errors import ReqlCompileError, ReqlError, ReqlOpFailedError
+from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.selection import TableName
 from tests.backup.service.fake_server import SYSTEM
 
 T, U = r.table("t"), r.table("u")
@@ -137,19 +138,12 @@ def test_invalid_key_is_rejected(written, key, why):
         written.ask(SYSTEM.table("writes").get(key))
 
 
-def order_for(key):
-    """What a child is asked for a key, a minute after 1970 began."""
-    table = writes_table(dict, lambda: 60_000, lambda env, key, ask: {"order": ask(), "writes": []})
-    return table.row(SimpleNamespace(permissions=None, data=SimpleNamespace(catalog=Catalog())), key, "name")["order"]
-
-
 def test_fields_and_defaults():
-    usual = {"job": "find_writes", "from_ms": 50_000, "to_ms": 60_000, "readable": None, "tables": [], "user": None}
-    usual |= {"address": None, "key": None, "each": False, "largest": False, "limit": 1000}
-    usual |= {"table_uuids": [], "drops": False}
-    more = {"tables": ["a.b"], "user": "ann", "address": "10.0.0.7", "each": True, "largest": True, "limit": 1}
-    assert order_for(["-10s", "latest"]) == usual
-    assert order_for(["-10s", "-10s", {**more, "key": 0}]) == {**usual, **more, "key": [0], "to_ms": 50_000}
+    assert parse_writes_key(["-10s", "latest"], 60_000) == WritesFilter(50_000, 60_000, limit=1000)
+    options = {"user": "ann", "address": "10.0.0.7", "largest": True, "limit": 1}
+    parsed = parse_writes_key(["-10s", "-10s", {**options, "tables": ["a.b"], "each": True, "key": 0}], 60_000)
+    tables, key = (TableName("a", "b"),), primary_key_bytes(0)
+    assert parsed == WritesFilter(50_000, 50_000, tables=tables, key=key, is_each=True, **options)
 
 
 @pytest.mark.parametrize(
@@ -165,4 +159,4 @@ def test_fields_and_defaults():
 )
 def test_invalid_key_is_rejected_before_job_starts(key, why):
     with pytest.raises(ReqlError, match=why):
-        order_for(key)
+        parse_writes_key(key, 60_000)

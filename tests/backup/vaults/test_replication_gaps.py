@@ -7,8 +7,6 @@ from msgspec import to_builtins
 
 from rewinddb.backup.recovery.drill import drill
 from rewinddb.backup.recovery.gap_report import format_gap
-from rewinddb.backup.recovery.past_jobs import survey_moment
-from rewinddb.backup.recovery.restore_jobs import bring_back, compare_moments, find_versions
 from rewinddb.backup.vaults.access import access_for_url
 from rewinddb.backup.vaults.replication_gaps import (
     COPY_STATES,
@@ -23,6 +21,7 @@ from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import PUT_ROW, Kind
 from rewinddb.model.keys import primary_key_bytes
+from tests.backup.history_requests import diff_targets, find_versions, read_catalog, read_tables
 from tests.backup.random_history import History
 
 
@@ -120,16 +119,6 @@ def test_many_gaps_of_a_table_are_one_line():
     assert "shop.b was not in step with its source from 06:00 to 06:01" in other
 
 
-class Line:
-    """In the place of the line to a server."""
-
-    def send_event(self, event, **fields):
-        pass
-
-    def progress(self, what, rows, size):
-        pass
-
-
 def test_each_answer_about_a_copy_that_was_not_in_step_says_so(tmp_path):
     """What a restore, a survey, a comparison and a list of versions tell, and only of the time that they are about."""
     vault, history = Vault(f"file://{tmp_path}/vault"), History(tmp_path, random.Random(1))
@@ -157,12 +146,12 @@ def test_each_answer_about_a_copy_that_was_not_in_step_says_so(tmp_path):
 
     for index, expected in ((6, [gap]), (9, [])):
         at = {**job, "to": f"index:{index}"}
-        assert told(bring_back(at, Line())) == expected
-        marks = [effect[2] for effect in survey_moment(at, Line())["effects"] if effect[0] == Kind.ALTER_TABLE]
+        assert told(read_tables(at)) == expected
+        marks = [effect[2] for effect in read_catalog(at)["effects"] if effect[0] == Kind.ALTER_TABLE]
         assert [mark["not_in_step"] for mark in marks] == expected
     for first_index, expected in ((4, [gap]), (6, [gap]), (8, [])):
-        assert told(compare_moments({**job, "from": f"index:{first_index}", "to": "index:9"}, Line())) == expected
-    assert told(find_versions({**job, "table": "shop.orders", "key": 7}, Line())) == [first, gap]
+        assert told(diff_targets({**job, "from": f"index:{first_index}", "to": "index:9"})) == expected
+    assert told(find_versions({**job, "table": "shop.orders", "key": 7})) == [first, gap]
 
 
 def test_a_drill_says_which_copies_were_not_in_step(tmp_path):

@@ -9,8 +9,10 @@ from rethinkdb.ast import ReQLEncoder
 
 from rewinddb.branches.prepare.job import BranchPreparer, prepare_branch
 from rewinddb.branches.prepare.offline_reql import OfflineWorld
+from rewinddb.branches.prepare.statements import PrepareBranch
 from rewinddb.model.errors import RewindError
 from rewinddb.proxy.auth import make_credential
+from rewinddb.server.jobs.documents import to_datum
 from tests.storage.table_files import traces_of
 
 USERS = r.table("users")
@@ -18,7 +20,7 @@ SECRET = b"secret"
 FAILING = USERS.get(1).update({"email": r.row["phone"]})
 
 
-class Line:
+class Pipe:
     """The pipe to a server that does not listen."""
 
     def step(self, what, done, total):
@@ -29,7 +31,7 @@ class Line:
 def rows(tmp_path):
     """Rows whose files have older versions of themselves, and two indexes with values of them."""
     folder = tmp_path / "rows"
-    with BranchPreparer(folder, Line()).opened() as machine:
+    with BranchPreparer(folder, Pipe().step).opened() as machine:
         machine.apply([(1, b"")])
         run = OfflineWorld(machine).run
         for query in (
@@ -59,12 +61,12 @@ def prepare(folder, *queries, credential=None):
 
 def report_of(folder, *queries, credential=None):
     text = json.dumps([[f"mask.py:{at}", build(query)] for at, query in enumerate(queries, 1)])
-    job = {"folder": str(folder), "prepare": text, "credential": credential, "now_ms": round(1000 * time.time())}
-    return prepare_branch(job, Line())["prepared"]
+    job = PrepareBranch(folder=folder, prepare=text, credential=credential, now_ms=round(1000 * time.time()))
+    return to_datum(prepare_branch(job, Pipe()))
 
 
 def ask(folder, query):
-    with BranchPreparer(folder, Line()).opened() as machine:
+    with BranchPreparer(folder, Pipe().step).opened() as machine:
         return OfflineWorld(machine).run(build(query))
 
 
@@ -158,7 +160,7 @@ def test_write_that_changes_no_row_is_reported(rows):
 @pytest.mark.slow
 def test_server_credentials_are_wiped(rows):
     ask(rows, r.db("rethinkdb").table("users").insert({"id": "ann", "password": "hers"}))
-    with BranchPreparer(rows, Line()).opened() as machine:
+    with BranchPreparer(rows, Pipe().step).opened() as machine:
         old = machine.catalog.documents("users")["ann"]["stored_key"].encode()
     assert traces_of(old, rows)
     prepare(rows, credential=make_credential("new").to_document())
@@ -168,6 +170,6 @@ def test_server_credentials_are_wiped(rows):
 @pytest.mark.slow
 def test_malformed_statement_list_is_rejected(rows):
     for text in ("", "5", "[5]", "[[1, 2]]", '[["a"]]'):
-        job = {"folder": str(rows), "prepare": text, "credential": None, "now_ms": 0}
+        job = PrepareBranch(folder=rows, prepare=text, credential=None, now_ms=0)
         with pytest.raises(RewindError, match="`prepare`"):
-            prepare_branch(job, Line())
+            prepare_branch(job, Pipe())

@@ -12,7 +12,7 @@ from rewinddb.branches.prepare.job import BranchPreparer
 from rewinddb.branches.prepare.offline_reql import OfflineWorld
 from rewinddb.branches.prepare.statements import Statement, plan_steps
 from rewinddb.model.errors import ReqlError, RewindError
-from tests.branches.prepare.test_job import Line, build
+from tests.branches.prepare.test_job import Pipe, build
 from tests.reql.conftest import SmallWorld
 
 TABLE = r.table("t")
@@ -80,20 +80,20 @@ def ordinary(rows, queries):
 def in_one_pass(rows, queries):
     steps = plan_steps([Statement("mask.py:1", query) for query in queries])
     with tempfile.TemporaryDirectory() as directory:
-        preparing = BranchPreparer(Path(directory) / "rows", Line())
-        with preparing.opened() as machine:
+        preparer = BranchPreparer(Path(directory) / "rows", Pipe().step)
+        with preparer.opened() as machine:
             machine.apply([(1, b"")])
             for query in (r.db_create("test"), r.table_create("t"), TABLE.insert(rows)):
                 OfflineWorld(machine).run(build(query))
         try:
             for step in steps:
-                preparing.run(step) if isinstance(step, Statement) else preparing.change_tables(step)
+                preparer.run(step) if isinstance(step, Statement) else preparer.change_tables(step)
         except RewindError:
             return None
-        with preparing.opened() as machine:
+        with preparer.opened() as machine:
             found = OfflineWorld(machine).run(build(r.expr({"rows": TABLE.order_by("id").coerce_to("array")})))["rows"]
             assert OfflineWorld(machine).run(build(TABLE.count())) == len(found)
-    return [done["result"] for done in preparing.done], found
+    return [report.result for report in preparer.reports], found
 
 
 def comparable(outcome):

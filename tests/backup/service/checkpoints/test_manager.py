@@ -357,11 +357,11 @@ def test_link_rows_does_not_fall_back_to_copying(server, monkeypatch):
     assert not (server.path / "branch").exists()
 
 
-def told_terms(server):
+def retained_terms(server):
     """The term of each entry that a child process is told it can read."""
-    told = server.checkpoints.as_plain()
-    entries = range(told["first_index"], server.store.last_index() + 1)
-    return {index: max(run for run in told["terms"] if run[0] <= index)[1] for index in entries}
+    retained = server.checkpoints.retained()
+    entries = range(retained.first_index, server.store.last_index() + 1)
+    return {index: max(run for run in retained.terms if run[0] <= index)[1] for index in entries}
 
 
 def test_worker_gets_terms_of_all_retained_entries(server):
@@ -370,16 +370,14 @@ def test_worker_gets_terms_of_all_retained_entries(server):
     for step in (server.again, server.release_log, server.again, lambda: an_hour(server), server.release_log):
         index = next_file(server)
         terms[index] = server.raft_term
-        assert told_terms(server) == terms
+        assert retained_terms(server) == terms
         step()
-        assert told_terms(server) == terms
+        assert retained_terms(server) == terms
     server.pass_time(MEASURE_INTERVAL_S)
-    assert server.kept == [0, 5] and server.store.first_index() == 6 and told_terms(server) == terms
+    assert server.kept == [0, 5] and server.store.first_index() == 6 and retained_terms(server) == terms
     [checkpoint] = server.folder.checkpoints()
-    assert server.checkpoints.as_plain()["checkpoints"] == {
-        "folder": str(server.path / "checkpoints"),
-        "names": [checkpoint.name],
-    }
+    retained = server.checkpoints.retained()
+    assert (retained.directory, retained.checkpoints) == (server.path / "checkpoints", (checkpoint,))
 
 
 def test_window_starts_at_oldest_retained_checkpoint(server):
@@ -399,8 +397,8 @@ def test_window_starts_at_oldest_retained_checkpoint(server):
     assert server.kept == [one.log_index for one in server.folder.checkpoints()] == [3, 4, 5]
     assert (server.checkpoints.oldest.log_index, server.checkpoints.since_ms) == (3, times[3])
     assert [file.first_index for file in server.folder.log_files()] == [4, 5]
-    assert told_terms(server) == {4: terms[4], 5: terms[5], 6: terms[5] + 1}
-    assert server.checkpoints.as_plain()["terms"][0] == (3, terms[3])
+    assert retained_terms(server) == {4: terms[4], 5: terms[5], 6: terms[5] + 1}
+    assert server.checkpoints.retained().terms[0] == (3, terms[3])
 
 
 def test_replay_time_is_estimated_within_segment(server, monkeypatch):
@@ -512,7 +510,7 @@ def test_snapshot_restarts_window_immediately(server):
     assert [one.log_index for one in server.folder.checkpoints()] == server.kept == [500]
     assert server.checkpoints.since_ms == server.now_ms - 1000
     server.put(1)
-    assert told_terms(server) == {501: server.raft_term}
+    assert retained_terms(server) == {501: server.raft_term}
     for _ in range(2):
         next_file(server)
     server.release_log()

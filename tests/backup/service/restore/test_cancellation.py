@@ -3,7 +3,6 @@
 import pytest
 from rethinkdb import r
 
-from rewinddb.backup.service.untyped_rows import RESTORES
 from rewinddb.model.keys import primary_key_bytes
 
 
@@ -19,7 +18,7 @@ def test_cancellation_after_the_commit_does_not_fail_the_restore(world, monkeypa
         position = propose(payload)
         table = world.machine.catalog.databases["test"].tables["t"]
         if not cancelled and b"old" in world.machine.store.get(table.table_id, primary_key_bytes(1)):
-            cancelled.append(world.service.job_queues[RESTORES].cancel("late", "It was cancelled."))
+            cancelled.append(world.service.restore_queue.cancel("late", "It was cancelled."))
         return position
 
     monkeypatch.setattr(world.log, "propose", propose_and_cancel)

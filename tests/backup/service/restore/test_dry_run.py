@@ -2,15 +2,19 @@
 
 import pytest
 
-from rewinddb.backup.service.restore.dry_run import preview_documents, preview_tables
+from rewinddb.backup.recovery.diff import TableReport
+from rewinddb.backup.recovery.restore_jobs import PastDocument
+from rewinddb.backup.recovery.target_scan import TableDefinition
 from rewinddb.backup.service.restore.request import TableToRestore
+from rewinddb.backup.service.restore.restore_runner import preview_documents, preview_table
 from rewinddb.model.effect import PUT_ROW, Kind, encode
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.selection import TableName
+from rewinddb.server.jobs.documents import replace
 from rewinddb.storage.machine import Machine
 from tests.memory_engine import MemoryEngine
 
-SOURCE = {"db": "shop", "table": "orders", "uuid": "t1"}
+SOURCE = TableDefinition(table_id=1, uuid="t1", name=TableName("shop", "orders"), database_uuid="d", primary_key="id")
 
 
 @pytest.fixture
@@ -28,36 +32,36 @@ def data():
     return machine.store
 
 
-SINCE = [{"before": "shop.orders", "after": "shop.orders", "inserted": 2, "changed": 1, "deleted": 4}]
+SINCE = [TableReport(before="shop.orders", after="shop.orders", inserted=2, changed=1, deleted=4)]
 
 
-def counts(told):
-    return told["rows"], told["inserted"], told["changed"], told["deleted"]
+def counts(preview):
+    return preview.rows, preview.inserted, preview.changed, preview.deleted
 
 
 def test_in_place_restore_reverts_changes(data):
-    assert counts(preview_tables(data, TableToRestore(SOURCE, TableName("shop", "orders")), SINCE)) == (7, 4, 1, 2)
-    assert counts(preview_tables(data, TableToRestore(SOURCE, TableName("shop", "orders")), [])) == (5, 0, 0, 0)
+    assert counts(preview_table(data, TableToRestore(SOURCE, TableName("shop", "orders")), SINCE)) == (7, 4, 1, 2)
+    assert counts(preview_table(data, TableToRestore(SOURCE, TableName("shop", "orders")), [])) == (5, 0, 0, 0)
 
 
 def test_new_name_inserts_all_rows(data):
-    told = preview_tables(data, TableToRestore(SOURCE, TableName("shop", "orders_old")), SINCE)
-    assert (told["from"], told["table"], *counts(told)) == ("shop.orders", "shop.orders_old", 7, 7, 0, 0)
+    preview = preview_table(data, TableToRestore(SOURCE, TableName("shop", "orders_old")), SINCE)
+    assert (preview.source, preview.table, *counts(preview)) == ("shop.orders", "shop.orders_old", 7, 7, 0, 0)
 
 
 def test_replacing_another_table_deletes_its_rows(data):
-    assert counts(preview_tables(data, TableToRestore(SOURCE, TableName("shop", "other")), SINCE)) == (7, 7, 0, 2)
-    gone = {**SOURCE, "uuid": "dropped"}
-    dropped = [{"before": "shop.orders", "after": None, "inserted": 0, "changed": 0, "deleted": 9}]
-    assert counts(preview_tables(data, TableToRestore(gone, TableName("shop", "orders")), dropped)) == (9, 9, 0, 5)
+    assert counts(preview_table(data, TableToRestore(SOURCE, TableName("shop", "other")), SINCE)) == (7, 7, 0, 2)
+    gone = replace(SOURCE, uuid="dropped")
+    dropped = [TableReport(before="shop.orders", after=None, inserted=0, changed=0, deleted=9)]
+    assert counts(preview_table(data, TableToRestore(gone, TableName("shop", "orders")), dropped)) == (9, 9, 0, 5)
 
 
 def test_only_differing_documents_count(data):
     documents = [
-        {"key": 1, "row": '{"id":1}'},
-        {"key": 2, "row": '{"id":2,"x":1}'},
-        {"key": 8, "row": '{"id":8}'},
-        {"key": 9, "row": None},
+        PastDocument(1, '{"id":1}'),
+        PastDocument(2, '{"id":2,"x":1}'),
+        PastDocument(8, '{"id":8}'),
+        PastDocument(9, None),
     ]
     assert counts(preview_documents(data, TableToRestore(SOURCE, TableName("shop", "orders")), documents)) == (
         3,

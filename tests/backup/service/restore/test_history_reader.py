@@ -6,17 +6,19 @@ from types import SimpleNamespace
 import pytest
 from twisted.internet.defer import DeferredLock, ensureDeferred, fail, succeed
 
+from rewinddb.backup.recovery.restore_jobs import DiffTargets, FindVersions
+from rewinddb.backup.service.checkpoints.manager import RetainedHistory
+from rewinddb.backup.service.documents import VAULTS, parse_vault
 from rewinddb.backup.service.restore.history_reader import ARCHIVE_WAIT_S, HistoryReader
-from rewinddb.backup.service.untyped_rows import VAULTS, vault_document
+from rewinddb.backup.service.time_travel.rebuild_jobs import ReadCatalog
 from rewinddb.backup.vaults.plan import LogEndsEarly
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Kind
 from rewinddb.model.errors import BadSetting
 from rewinddb.server.jobs.documents import SystemDocuments
 from rewinddb.server.jobs.launcher import WorkerFailed
 
 
-class Shipping:
+class ArchiveStatus:
     display_state = "ok"
 
     def __init__(self, shipped_index):
@@ -34,29 +36,36 @@ class Server:
     def __init__(self):
         self.catalog = Catalog()
         self.answers = {}
-        self.asked = []
+        self.started = []
         self.now_s = 0.0
-        self.statuses = {"near": Shipping(3), "far": Shipping(8)}
+        self.statuses = {"near": ArchiveStatus(3), "far": ArchiveStatus(8)}
         for name in (*self.statuses, "new"):
-            document = vault_document(name, {"id": name, "url": f"file:///{name}"}, 0)
-            self.catalog.apply((int(Kind.PUT_SYSTEM), VAULTS, name, document))
+            self.catalog.apply(VAULTS.put(self.catalog, name, parse_vault(name, {"url": f"file:///{name}"}, 0)))
         records = SystemDocuments(lambda: self.catalog, None, lambda: True, lambda: 5, lambda: None, DeferredLock())
         self.oldest = None
         self.check_time = lambda time_ms: None
-        self.past = HistoryReader(
-            lambda: self.catalog,
-            records,
-            self,
-            self,
-            self,
-            self,
-            self,
-            Path("/data"),
-            lambda time_ms: self.check_time(time_ms),
+        self.reader = HistoryReader(
+            documents=records,
+            launcher=self,
+            archiver=self,
+            state=self,
+            checkpoints=self,
+            sleeper=self,
+            scratch_dir=Path("/data"),
+            check_time=lambda time_ms: self.check_time(time_ms),
         )
 
-    def as_plain(self):
-        return {"first_index": 1, "terms": [[0, 0]], "checkpoints": {"folder": "/kept", "names": []}}
+    def retained(self):
+        return RetainedHistory(1, ((0, 0),), Path("/kept"), ())
+
+    def versions(self):
+        return self.reader.run(FindVersions(table="a.b", key=1))
+
+    def diff(self, second="latest"):
+        return self.reader.run(DiffTargets(first="index:1", second=second), "index:1", second)
+
+    def catalog_at(self, target):
+        return self.reader.run(ReadCatalog(to=target), target)
 
     def seconds(self):
         return self.now_s
@@ -67,10 +76,10 @@ class Server:
         self.statuses["far"].shipped_index += 1
         return succeed(None)
 
-    def start(self, job, on_event):
-        vault = job.get("vault")
-        name = vault["name"] if vault else "log"
-        self.asked.append((name, job))
+    def start(self, request):
+        vault = request.source.vault
+        name = vault.access.name if vault else "log"
+        self.started.append((name, request))
         self.done = self.answers.get(name, fail(WorkerFailed(f"{name} is gone", is_of_source=True)))
         return self
 
@@ -83,39 +92,36 @@ def server():
 def ask_both(server):
     """What comes of the two questions: their results, or the failures' texts."""
     found = []
-    for question in (
-        lambda: server.past.versions("a.b", 1),
-        lambda: server.past.differences("index:1", "latest", [], None),
-    ):
+    for question in (server.versions, server.diff):
         question().addCallbacks(found.append, lambda failure: found.append(str(failure.value)))
     return found
 
 
 def test_vault_with_most_log_is_tried_first(server):
     server.answers["far"] = succeed({"rows": 1})
-    assert server.past.versions("a.b", 1).result == {"rows": 1}
-    [(name, job)] = server.asked
-    assert name == "far" and job["log"]["folder"] == "/log"
+    assert server.versions().result == {"rows": 1}
+    [(name, job)] = server.started
+    assert name == "far" and job.source.log.folder == Path("/log")
 
 
 def test_failed_vault_falls_back_to_next(server):
     server.answers["far"] = fail(WorkerFailed("it is damaged", is_of_source=True))
     server.answers["near"] = succeed({"rows": 2})
-    assert server.past.differences("index:1", "latest", [], 5).result == {"rows": 2}
-    assert [name for name, _ in server.asked] == ["far", "near"]
+    assert server.diff().result == {"rows": 2}
+    assert [name for name, _ in server.started] == ["far", "near"]
 
 
 def test_request_error_is_not_retried(server):
     server.answers["far"] = fail(WorkerFailed("there was no such table"))
     assert ask_both(server) == ["there was no such table"] * 2
-    assert [name for name, _ in server.asked] == ["far", "far"]
+    assert [name for name, _ in server.started] == ["far", "far"]
 
 
 def test_damaged_image_is_excluded_on_retry(server):
     answers = iter([fail(WorkerFailed("damaged", is_of_source=True, image=image)) for image in ("i3", "i2")])
     server.answers = Answers(lambda name: next(answers, succeed({"rows": 8})))
-    assert server.past.differences("index:1", "latest", [], 5).result == {"rows": 8}
-    assert [(name, job["without"]) for name, job in server.asked] == [
+    assert server.diff().result == {"rows": 8}
+    assert [(name, list(job.source.without)) for name, job in server.started] == [
         ("far", []),
         ("far", ["i3"]),
         ("far", ["i3", "i2"]),
@@ -125,8 +131,8 @@ def test_damaged_image_is_excluded_on_retry(server):
 def test_released_log_is_retried_once(server):
     answers = iter([fail(WorkerFailed("gone", kind="LogSegmentReleased", is_of_source=True)) for _ in range(3)])
     server.answers = Answers(lambda name: next(answers, succeed({"rows": 8})))
-    assert server.past.differences("index:1", "latest", [], 5).result == {"rows": 8}
-    assert [name for name, _ in server.asked] == ["far", "far", "near", "near"]
+    assert server.diff().result == {"rows": 8}
+    assert [name for name, _ in server.started] == ["far", "far", "near", "near"]
 
 
 class Answers:
@@ -141,21 +147,21 @@ class Answers:
 
 def test_local_log_is_last_resort(server):
     server.answers["log"] = succeed({"rows": 3})
-    assert server.past.versions("a.b", 1).result == {"rows": 3}
-    assert [name for name, _ in server.asked] == ["far", "near", "new", "log"]
-    server.asked.clear()
+    assert server.versions().result == {"rows": 3}
+    assert [name for name, _ in server.started] == ["far", "near", "new", "log"]
+    server.started.clear()
     server.answers["log"] = succeed({"rows": 3})
-    assert server.past.differences("index:1", "latest", [], 5).result == {"rows": 3}
-    assert [name for name, _ in server.asked] == ["far", "near", "new", "log"]
-    assert all(job["log"]["last_index"] == 8 for _, job in server.asked), "each vault may lack the newest entries"
+    assert server.diff().result == {"rows": 3}
+    assert [name for name, _ in server.started] == ["far", "near", "new", "log"]
+    assert all(job.source.log.last_index == 8 for _, job in server.started), "each vault may lack the newest entries"
 
 
 def test_active_vault_is_awaited(server):
     server.archivable_index = 12
     server.answers["far"] = succeed({"rows": 4})
-    assert server.past.differences("index:1", "now", [], 5).result == {"rows": 4}
-    [(name, job)] = server.asked
-    assert (name, job["from"], job["to"], job["log"]["last_index"]) == ("far", "index:1", "now", 12)
+    assert server.diff("now").result == {"rows": 4}
+    [(name, job)] = server.started
+    assert (name, job.first, job.second, job.source.log.last_index) == ("far", "index:1", "now", 12)
     assert server.statuses["far"].shipped_index == 12
 
 
@@ -165,7 +171,7 @@ def test_inactive_vault_is_not_awaited(server, state):
     for status in server.statuses.values():
         status.display_state = state
     server.answers["far"] = succeed({"rows": 4})
-    assert server.past.differences("index:1", "now", [], 5).result == {"rows": 4}
+    assert server.diff("now").result == {"rows": 4}
     assert server.now_s == 0
 
 
@@ -174,10 +180,10 @@ def test_near_future_target_is_awaited(server, ahead_ms, waited_s):
     """`r.now()` is rounded to a millisecond that may not have come, and clocks of clients may be ahead."""
     server.answers["far"] = succeed({"rows": 6})
     at = f"1970-01-01T00:00:{(5 + ahead_ms) // 1000:02}.{(5 + ahead_ms) % 1000:03}Z"
-    assert server.past.run_job({"job": "survey_moment", "to": at}).result == {"rows": 6}
+    assert server.catalog_at(at).result == {"rows": 6}
     assert server.now_s == pytest.approx(waited_s)
-    [(_, job)] = server.asked
-    assert job["now_ms"] == 5 + round(waited_s * 1000)
+    [(_, job)] = server.started
+    assert job.source.now_ms == 5 + round(waited_s * 1000)
 
 
 def test_first_failure_is_reported(server):
@@ -185,8 +191,8 @@ def test_first_failure_is_reported(server):
 
 
 def test_far_future_target_is_rejected(server):
-    failed = server.past.run_job({"job": "survey_moment", "to": "1970-01-01T00:00:09Z"}).result
-    assert isinstance(failed.value, LogEndsEarly) and "in the future" in str(failed.value) and not server.asked
+    failed = server.catalog_at("1970-01-01T00:00:09Z").result
+    assert isinstance(failed.value, LogEndsEarly) and "in the future" in str(failed.value) and not server.started
 
 
 def test_ambiguous_time_is_rejected(server):
@@ -194,7 +200,7 @@ def test_ambiguous_time_is_rejected(server):
         raise BadSetting(f"{time_ms} came twice")
 
     server.check_time = check
-    failed = server.past.run_job({"job": "survey_moment", "to": "1970-01-01T00:00:00.004Z"}).result
+    failed = server.catalog_at("1970-01-01T00:00:00.004Z").result
     assert str(failed.value) == "4 came twice"
 
 
@@ -206,7 +212,7 @@ def test_removed_vault_has_no_fallback(server):
 def sources(server, moments, vault=None):
     """By name the fields of each, the best first."""
     found = []
-    ensureDeferred(server.past.sources(moments, vault)).addBoth(found.append)
+    ensureDeferred(server.reader.sources(moments, vault)).addBoth(found.append)
     return dict(found[0]) if isinstance(found[0], list) else found[0].raiseException()
 
 
@@ -252,40 +258,22 @@ def test_vault_is_awaited_up_to_needed_index(server, moments, oldest, shipped):
 def test_chosen_vault_is_only_source_with_bounded_wait(server):
     server.oldest = SimpleNamespace(log_index=0, time_ms=0)
     [(name, source)] = sources(server, ["latest"], "near").items()
-    assert (name, source["vault"]["url"], source["is_chosen"]) == ("vault near", "file:///near", True)
+    assert (name, source.vault.access.url, source.is_chosen) == ("vault near", "file:///near", True)
     assert server.now_s == pytest.approx(ARCHIVE_WAIT_S, abs=0.1)
-    assert not any(source["is_chosen"] for source in sources(server, ["latest"]).values())
+    assert not any(source.is_chosen for source in sources(server, ["latest"]).values())
 
 
-def test_request_fields_reach_worker(server):
-    server.answers = Answers(lambda name: succeed({}))
-    past = server.past
-    for ask, order in (
-        (lambda: past.versions("a.b", 1), {"job": "find_versions", "table": "a.b", "key": 1}),
-        (
-            lambda: past.differences("index:1", "latest", ("a",), 7, 3, True),
-            {
-                "job": "compare_moments",
-                "from": "index:1",
-                "to": "latest",
-                "names": ["a"],
-                "most_keys": 7,
-                "skip": 3,
-                "rows": True,
-            },
-        ),
-        (
-            lambda: past.activity(1, 2, 3),
-            {"job": "find_activity", "from_ms": 1, "to_ms": 2, "step_ms": 3, "file": "/activity"},
-        ),
-    ):
-        ask()
-        assert server.asked[-1][1].items() >= {**order, "cluster_id": "c", "now_ms": 5, "without": []}.items()
+def test_source_identifies_cluster_and_time(server):
+    server.answers["far"] = succeed({})
+    server.versions()
+    [(_, request)] = server.started
+    assert (request.table, request.key) == ("a.b", 1)
+    assert (request.source.vault.cluster_id, request.source.now_ms, request.source.without) == ("c", 5, ())
 
 
 def test_latest_of_several_targets_is_awaited(server):
     early = "1970-01-01T00:00:00.001Z"
-    assert sources(server, [early, "1970-01-01T00:00:01.005Z"])["this server"]["now_ms"] == 1005
+    assert sources(server, [early, "1970-01-01T00:00:01.005Z"])["this server"].now_ms == 1005
     assert server.now_s == 1
     with pytest.raises(LogEndsEarly, match=r"^1970-01-01T00:00:09\.000Z is in the future"):
         sources(server, [early, "1970-01-01T00:00:09Z"])

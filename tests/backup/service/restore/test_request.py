@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import pytest
 
+from rewinddb.backup.recovery.target_scan import TableDefinition
 from rewinddb.backup.service.restore.request import (
     TableToRestore,
     check_definitions,
     check_names_free,
+    parse_restore,
     rename_tables,
-    restore_fields,
     restore_origin,
     validate_tables,
 )
@@ -17,39 +18,44 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import BadSetting, ReqlOpFailedError, UnfitArchive
 from rewinddb.model.selection import TableName
+from rewinddb.server.jobs.documents import replace, to_datum
 
 NOW_MS = 1_772_366_400_000  # 2026-03-01T12:00:00Z
 FUNCTION = [69, [[2, [1]], [170, [[10, [1]], "b"]]]]
 
 
-def asked(**fields):
-    return restore_fields(fields, ["main", "far"], NOW_MS)
+def parse(**fields):
+    return parse_restore("r", fields, ["main", "far"], NOW_MS, ("ann", ""))[0]
+
+
+def row_for(**fields):
+    return to_datum(parse(**fields))
 
 
 def test_target_is_made_absolute() -> None:
-    assert asked(to="-10m")["to"] == "2026-03-01T11:50:00.000Z"
-    assert asked(to="2026-03-01 13:00 Europe/Berlin")["to"] == "2026-03-01T12:00:00.000Z"
+    assert row_for(to="-10m")["to"] == "2026-03-01T11:50:00.000Z"
+    assert row_for(to="2026-03-01 13:00 Europe/Berlin")["to"] == "2026-03-01T12:00:00.000Z"
     time = {"$reql_type$": "TIME", "epoch_time": NOW_MS / 1000 + 0.5, "timezone": "+01:00"}
-    assert asked(to=time)["to"] == "2026-03-01T12:00:00.500Z"
-    assert asked(to="latest")["to"] == "latest"
-    undrop = asked(undrop="shop.orders")
+    assert row_for(to=time)["to"] == "2026-03-01T12:00:00.500Z"
+    assert row_for(to="latest")["to"] == "latest"
+    undrop = row_for(undrop="shop.orders")
     assert (undrop["to"], undrop["tables"], undrop["databases"]) == ("before-drop:shop.orders", ["shop.orders"], [])
-    assert asked(undrop="shop")["databases"] == ["shop"]
-    assert asked(to="latest", database="shop", table="a.b", vault="far")["tables"] == ["a.b"]
-    assert asked(to="latest", table="a.b", key=5)["keys"] == [5]
-    assert asked(to="latest", table="a.b", keys=["x", 1])["keys"] == ["x", 1]
+    assert row_for(undrop="shop")["databases"] == ["shop"]
+    assert row_for(to="latest", database="shop", table="a.b", vault="far")["tables"] == ["a.b"]
+    assert row_for(to="latest", table="a.b", key=5)["keys"] == [5]
+    assert row_for(to="latest", table="a.b", keys=["x", 1])["keys"] == ["x", 1]
 
 
 def test_vault_url_must_not_hold_secrets() -> None:
-    row = asked(to="latest", vault="s3://bucket/backups")
+    row = row_for(to="latest", vault="s3://bucket/backups")
     assert row["vault"]["url"] == "s3://bucket/backups"
-    row = asked(to="latest", vault={"url": "file:///b", "key_file": "/etc/key"})
+    row = row_for(to="latest", vault={"url": "file:///b", "key_file": "/etc/key"})
     assert (row["vault"]["url"], row["vault"]["key_file"]) == ("file:///b", "/etc/key")
     with pytest.raises(BadSetting, match="`url`") as refused:
-        asked(to="latest", vault="sftp://me:hunter2@host/b")
+        row_for(to="latest", vault="sftp://me:hunter2@host/b")
     assert "hunter2" not in str(refused.value)
     with pytest.raises(BadSetting, match="looks like a secret"):
-        asked(to="latest", vault={"url": "s3://b", "options": {"secret": "x"}})
+        row_for(to="latest", vault={"url": "s3://b", "options": {"secret": "x"}})
 
 
 @pytest.mark.parametrize(
@@ -83,19 +89,25 @@ def test_vault_url_must_not_hold_secrets() -> None:
 )
 def test_invalid_request_is_rejected(fields, why) -> None:
     with pytest.raises((BadSetting, ReqlOpFailedError), match=why):
-        asked(**fields)
+        row_for(**fields)
 
 
-def source(name: str, **more):
+def source(name: str, indexes=(), **fields):
     database, _, table = name.partition(".")
-    plain = {"db": database, "table": table, "primary_key": "id", "indexes": [], "write_hook": None}
-    return {**plain, "table_id": 1, "uuid": "u", "db_uuid": "d", "options": {}, **more}
+    definition = TableDefinition(
+        table_id=1,
+        uuid="u",
+        name=TableName(fields.pop("db", database), table),
+        database_uuid="d",
+        primary_key="id",
+        indexes={index["name"]: index["definition"] for index in indexes},
+    )
+    return replace(definition, **fields)
 
 
 def names(tables, **fields) -> list[str]:
-    return [
-        str(target.name) for target in rename_tables(asked(to="latest", **fields), [source(name) for name in tables])
-    ]
+    job = parse(to="latest", **fields)
+    return list(map(str, rename_tables([source(name).name for name in tables], job.renames, job.affixes)))
 
 
 def test_renames_and_affixes() -> None:
@@ -153,12 +165,11 @@ def test_definitions_are_validated() -> None:
 
 
 def test_origin_text() -> None:
-    """Documents of earlier versions do not say from where it was asked."""
-    document = {"requested_by": "ann", "keys": None, "to": "latest"}
+    document = parse(to="latest")
     targets = [TableToRestore({}, TableName("shop", name)) for name in "abcde"]
     query = restore_origin(document, targets)
     assert (query.client, query.text) == (("ann", ""), "restore of shop.a, shop.b, shop.c and 2 more to latest")
-    query = restore_origin({**document, "requested_from": "10.0.0.7", "keys": [1, 2]}, targets[:1])
+    query = restore_origin(replace(document, requested_from="10.0.0.7", keys=[1, 2]), targets[:1])
     assert (query.client, query.text) == (("ann", "10.0.0.7"), "restore of 2 rows of shop.a to latest")
 
 
@@ -174,7 +185,7 @@ def test_fields_and_defaults() -> None:
     }
     usual |= dict.fromkeys(("vault", "image", "history", "keys", "phase", "plan"))
     affixes = {"db_prefix": "a", "db_suffix": "b", "table_prefix": "c", "table_suffix": "d"}
-    assert asked(to="latest") == {**usual, **dict.fromkeys(affixes, "")}
+    assert row_for(to="latest").items() >= {**usual, **dict.fromkeys(affixes, "")}.items()
     more = {
         "vault": "far",
         "image": "i",
@@ -185,8 +196,8 @@ def test_fields_and_defaults() -> None:
         **affixes,
     }
     more |= {"replace": True, "dry_run": True}
-    assert asked(to="latest", **more) == {**usual, **more}
-    assert asked(to="latest", table="a.b", keys="x", key=0)["keys"] == ["x", 0]
+    assert row_for(to="latest", **more).items() >= {**usual, **more}.items()
+    assert row_for(to="latest", table="a.b", keys="x", key=0)["keys"] == ["x", 0]
 
 
 def test_existing_table_blocks_only_plain_table_restore() -> None:
@@ -195,11 +206,11 @@ def test_existing_table_blocks_only_plain_table_restore() -> None:
     for table_id, name in enumerate("ab", 1):
         catalog.apply((int(Kind.CREATE_TABLE), table_id, name, "d", name, "id", {}))
     with pytest.raises(BadSetting, match=r"Table shop\.a already exists, and 1 more\."):
-        validate_tables(asked(to="latest"), tables, catalog)
+        validate_tables(parse(to="latest"), tables, catalog)
     for fields in ({"replace": True}, {"table": "shop.a", "key": 1}):
-        assert len(validate_tables(asked(to="latest", **fields), tables, catalog)) == 2
+        assert len(validate_tables(parse(to="latest", **fields), tables, catalog)) == 2
     for unfit in ({"write_hook": {"function": None}}, {"primary_key": 5}, {"db": 5}):
         with pytest.raises(UnfitArchive):
-            validate_tables(asked(to="latest", replace=True), [source("shop.a", **unfit)], catalog)
+            validate_tables(parse(to="latest", replace=True), [source("shop.a", **unfit)], catalog)
     with pytest.raises(BadSetting, match="cannot be renamed"):
         names(["shop.a"], db_suffix="$")

@@ -11,66 +11,50 @@ import pytest
 from twisted.internet.defer import Deferred, DeferredLock, ensureDeferred
 from twisted.internet.task import Clock
 
-from rewinddb.backup.recovery.chunk_transfer import send_chunks
+from rewinddb.backup.recovery.chunk_transfer import ChunksTaken, send_chunks
+from rewinddb.backup.recovery.restore_jobs import PastDocument, RowsCounted, TablesFound, TablesRead
 from rewinddb.backup.recovery.row_chunks import RowChunk
-from rewinddb.backup.service.restore.restore_runner import COMPACTION_PAUSE_BYTES, RestoreRunner, restore_log_event
+from rewinddb.backup.recovery.target_scan import TableDefinition
+from rewinddb.backup.service.checkpoints.manager import RetainedHistory
+from rewinddb.backup.service.documents import BACKUPS, VAULTS, BackupJob, StoredImage, parse_vault
+from rewinddb.backup.service.restore.history_reader import HistoryReader
+from rewinddb.backup.service.restore.request import RestoreJob
+from rewinddb.backup.service.restore.restore_runner import COMPACTION_PAUSE_BYTES, RestoreRunner, describe_restore
 from rewinddb.backup.service.restore.row_receiver import RestorePorts
-from rewinddb.backup.service.service import Sleeper
-from rewinddb.backup.service.untyped_rows import BACKUPS, VAULTS, vault_document
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError, RewindError
 from rewinddb.model.packed_rows import encode_rows, pack_rows
+from rewinddb.model.selection import TableName
 from rewinddb.reql.evaluator import ReqlEvaluator  # noqa: F401  (fills the registry before functions are compiled)
 from rewinddb.reql.responses import WaitTimeout
-from rewinddb.server.jobs.documents import SystemDocuments
+from rewinddb.server.jobs.documents import SystemDocuments, Timestamp, replace, to_datum
 from rewinddb.server.jobs.launcher import WorkerFailed
+from rewinddb.server.jobs.messages import Progress
+from rewinddb.server.jobs.sleeper import Sleeper
 
-TABLE = {
-    "table_id": 7,
-    "uuid": "u7",
-    "db": "shop",
-    "db_uuid": "d7",
-    "table": "orders",
-    "primary_key": "id",
-    "options": {},
-    "write_hook": None,
-    "indexes": [],
-}
-RESULT = {"log_index": 5, "time_ms": 1000, "tables": []}
+TABLE = TableDefinition(table_id=7, uuid="u7", name=TableName("shop", "orders"), database_uuid="d7", primary_key="id")
+RESULT = TablesRead(log_index=5, time_ms=1000)
+RESTORE = RestoreJob(
+    id="r", name="n", requested=Timestamp.at(0), requested_by="admin", to="latest", tables=["shop.orders"]
+)
 
 
 class Job:
     cancelled = ""
     on_cancel = None
 
-    def __init__(self, **asked: Any) -> None:
-        affixes = dict.fromkeys(("db_prefix", "db_suffix", "table_prefix", "table_suffix"), "")
-        self.row: dict[str, Any] = {
-            "to": "latest",
-            "image": None,
-            "databases": [],
-            "tables": ["shop.orders"],
-            "as": {},
-            **affixes,
-            "keys": None,
-            "replace": False,
-            "dry_run": False,
-            "percent": 0,
-            "vault": {"url": "file:///v"},
-            "requested_by": "admin",
-            **asked,
-        }
-
-    def update(self, **fields: Any) -> None:
-        self.row = {**self.row, **fields}
+    def __init__(self, **fields: Any) -> None:
+        self.row = replace(RESTORE, **{"vault": {"name": "vault", "url": "file:///v"}, **fields})
 
     def progress(self, percent: float, rows: int, size: int) -> None:
-        self.update(percent=percent, rows=rows, bytes=size)
+        self.row = replace(self.row, percent=percent, rows=rows, bytes=size)
 
-    def disable_cancel(self) -> None:
+    def check_cancelled(self) -> None:
         if self.cancelled:
             raise RewindError(self.cancelled)
+
+    disable_cancel = check_cancelled
 
 
 class Server:
@@ -83,10 +67,10 @@ class Server:
         self.catalog = Catalog()
         self.tasks = 0
         self.are_paused = False
-        self.asked: list[str] = []
+        self.calls: list[str] = []
         self.writing: Deferred[Any] = Deferred()
         self.done: Deferred[Any] = Deferred()
-        self.statuses = {"v1": SimpleNamespace(shipped_index=9, shown_state="ok")}
+        self.statuses = {"v1": SimpleNamespace(shipped_index=9, display_state="ok")}
         self.cluster_id = "c"
         self.archivable_index = 0
         self.folder = "/log"
@@ -95,18 +79,41 @@ class Server:
         records = SystemDocuments(
             lambda: self.catalog, None, lambda: self.leads, lambda: 5, lambda: None, DeferredLock()
         )
-        ports = RestorePorts(self, self, self, self, Sleeper(self.clock), 60.0)
-        self.work = RestoreRunner(ports, records, self, self, self, self.in_thread, folder, lambda time_ms: None)
+        sleeper = Sleeper(self.clock)
+        history = HistoryReader(
+            documents=records,
+            launcher=self,
+            archiver=self,
+            state=self,
+            checkpoints=self,
+            sleeper=sleeper,
+            scratch_dir=folder,
+            check_time=lambda time_ms: None,
+        )
+        ports = RestorePorts(
+            data=self,
+            fibers=self,
+            launcher=self,
+            compactions=self,
+            sleeper=sleeper,
+            stall_s=60.0,
+            history=history,
+            in_thread=self.in_thread,
+        )
+        self.runner = RestoreRunner(ports, records)
 
-    def as_plain(self) -> dict[str, Any]:
-        return {}
+    def retained(self) -> RetainedHistory:
+        return RetainedHistory(1, (), Path("/kept"), ())
+
+    def add_vault(self, key: str, name: str) -> None:
+        self.catalog.apply(VAULTS.put(self.catalog, key, parse_vault(key, {"name": name, "url": f"file:///{name}"}, 0)))
 
     async def in_thread(self, work, *arguments):
         work(*arguments)
 
-    def start(self, job, on_event):
-        self.hears = on_event
-        self.job = job
+    def start(self, request, on_event=None, on_progress=None):
+        self.on_event, self.on_progress = on_event, on_progress
+        self.request = request
         self.last_output_s = self.seconds()
         self.done = Deferred()
         return self
@@ -117,7 +124,7 @@ class Server:
             self.done.errback(WorkerFailed(why, is_of_source=is_of_source))
 
     def send(self, order):
-        self.asked.append(order)
+        self.calls.append(order)
 
     def wait_for(self, begin, timeout_s=None):
         """The fiber stops here, and the test goes on."""
@@ -131,16 +138,16 @@ class Server:
 
     def pause(self):
         self.are_paused = True
-        self.asked.append("hold")
+        self.calls.append("pause")
 
     def resume(self):
         self.are_paused = False
-        self.asked.append("let go")
+        self.calls.append("resume")
 
     def begin(self, **asked: Any) -> list[Any]:
         ended: list[Any] = []
         self.running = Job(**asked)
-        running = ensureDeferred(self.work.restore(self.running))
+        running = ensureDeferred(self.runner.restore(self.running))
         running.addCallbacks(ended.append, lambda failure: ended.append(failure.value))
         return ended
 
@@ -150,8 +157,8 @@ class Server:
             if not one.called:
                 one.errback(WorkerFailed("the test is over"))
 
-    def survey(self) -> None:
-        self.hears({"event": "surveyed", "plan": {}, "lines": [], "tables": [TABLE]})
+    def send_tables(self) -> None:
+        self.on_event(TablesFound(plan={}, lines=[], tables=[TABLE]))
 
 
 @pytest.fixture
@@ -164,18 +171,18 @@ def server(tmp_path: Path) -> Iterator[Server]:
 def test_compactions_pause_while_rows_arrive(server: Server) -> None:
     ended = server.begin()
     assert not server.are_paused
-    server.survey()
+    server.send_tables()
     assert server.are_paused
     server.done.callback(RESULT)
     assert not server.are_paused and not ended
     server.writing.callback((3, 30))
-    assert ended[0]["rows"] == 3
+    assert ended[0].rows == 3
 
 
 def test_compactions_resume_after_byte_limit(server: Server) -> None:
     server.begin()
-    server.survey()
-    server.hears({"event": "counted", "rows": 20})
+    server.send_tables()
+    server.on_event(RowsCounted(20))
     server.written._on_rows(10, COMPACTION_PAUSE_BYTES)
     assert server.are_paused
     server.written._on_rows(20, COMPACTION_PAUSE_BYTES + 1)
@@ -184,7 +191,7 @@ def test_compactions_resume_after_byte_limit(server: Server) -> None:
 
 def test_compactions_resume_when_worker_fails(server: Server) -> None:
     ended = server.begin()
-    server.survey()
+    server.send_tables()
     server.done.errback(WorkerFailed("a block is damaged"))
     assert not ended, "the fiber takes back what it wrote"
     with pytest.raises(WorkerFailed) as caught:
@@ -196,7 +203,7 @@ def test_compactions_resume_when_worker_fails(server: Server) -> None:
 
 def test_compactions_resume_when_write_fails(server: Server) -> None:
     ended = server.begin()
-    server.survey()
+    server.send_tables()
     server.writing.errback(RewindError("the disk is full"))
     server.done.errback(WorkerFailed(server.killed))
     assert not server.are_paused
@@ -204,64 +211,62 @@ def test_compactions_resume_when_write_fails(server: Server) -> None:
 
 
 def test_worker_gets_hashes_of_own_images(server: Server) -> None:
-    taken = {"vault": "main", "image": "i1", "manifest_sha256": "m1"}
-    others = [{**taken, "vault": "far"}, {**taken, "image": "i2", "manifest_sha256": None}]
-    earlier = {"vault": "main", "image": "i3"}  # of a version that did not note it
-    document = vault_document("main", {"id": "v1", "url": "file:///v"}, 0)
-    server.catalog.apply((int(Kind.PUT_SYSTEM), VAULTS, "v1", document))
-    server.catalog.apply((int(Kind.PUT_SYSTEM), BACKUPS, "b1", {"images": [taken, *others, earlier]}))
+    own = StoredImage(vault="main", url="file:///main", image="i1", manifest_sha256="m1")
+    images = [own, replace(own, vault="far", image="i2"), replace(own, image="i3", manifest_sha256=None)]
+    backup = BackupJob(id="b", name="b", requested=Timestamp.at(0), requested_by="admin", vaults=[], images=images)
+    server.add_vault("v1", "main")
+    server.catalog.apply(BACKUPS.put(server.catalog, "b", backup))
     server.begin(vault=None)
-    assert server.job["own_images"] == {"i1": "m1"}
+    assert server.request.source.own_images == {"i1": "m1"}
     server.done.callback(RESULT)
-    server.begin(vault={"url": "file:///v"})
-    assert "own_images" not in server.job, "of a vault that is not this cluster's nothing is known"
+    server.begin(vault={"name": "vault", "url": "file:///v"})
+    assert not server.request.source.own_images, "nothing is known about a foreign vault"
 
 
 def test_dry_run_does_not_pause_compactions(server: Server) -> None:
     ended = server.begin(dry_run=True)
-    server.survey()
+    server.send_tables()
     server.done.callback(RESULT)
-    assert (server.job["job"], server.job["from"], server.job["to"]) == ("compare_moments", "index:5", "latest")
-    server.done.callback({"tables": []})
-    assert "hold" not in server.asked and ended[0]["phase"] == "planned"
-    assert [told["table"] for told in ended[0]["effects"]] == ["shop.orders"]
+    assert (server.request.first, server.request.second) == ("index:5", "latest")
+    server.done.callback(SimpleNamespace(tables=[]))
+    assert "pause" not in server.calls and ended[0].phase == "planned"
+    assert [preview.table for preview in ended[0].effects] == ["shop.orders"]
 
 
 def add_vaults(server: Server) -> None:
     """v1, which has most of the log, and v2."""
     for name, shipped in (("v1", 9), ("v2", 5)):
-        document = vault_document(name, {"id": name, "url": f"file:///{name}"}, 0)
-        server.catalog.apply((int(Kind.PUT_SYSTEM), VAULTS, name, document))
-        server.statuses[name] = SimpleNamespace(shipped_index=shipped, shown_state="ok")
+        server.add_vault(name, name)
+        server.statuses[name] = SimpleNamespace(shipped_index=shipped, display_state="ok")
 
 
 def test_damaged_vault_falls_back_to_next(server: Server) -> None:
     add_vaults(server)
     ended = server.begin(vault=None)
-    assert server.job["vault"]["name"] == "v1"
+    assert server.request.source.vault.access.name == "v1"
     server.done.errback(WorkerFailed("a block is damaged", is_of_source=True))
-    assert server.job["vault"]["name"] == "v2"
-    server.survey()
+    assert server.request.source.vault.access.name == "v2"
+    server.send_tables()
     server.done.callback(RESULT)
     server.writing.callback((3, 30))
-    assert ended[0]["rows"] == 3
+    assert ended[0].rows == 3
 
 
 def test_stalled_vault_falls_back_to_next(server: Server) -> None:
     add_vaults(server)
     server.begin(vault=None)
     server.clock.pump([1.0] * 60)
-    assert server.job["vault"]["name"] == "v1"
+    assert server.request.source.vault.access.name == "v1"
     server.last_output_s = 30.0
     server.clock.pump([1.0] * 30)
-    assert server.job["vault"]["name"] == "v1"
+    assert server.request.source.vault.access.name == "v1"
     server.clock.pump([1.0] * 2)
-    assert "seems to hang" in server.killed and server.job["vault"]["name"] == "v2"
+    assert "seems to hang" in server.killed and server.request.source.vault.access.name == "v2"
 
 
 def test_worker_blocked_by_server_is_not_stalled(server: Server) -> None:
     server.begin()
-    server.survey()
+    server.send_tables()
     server.clock.pump([1.0] * 200)  # rows are written all the time
     assert not hasattr(server, "killed")
 
@@ -269,11 +274,11 @@ def test_worker_blocked_by_server_is_not_stalled(server: Server) -> None:
 def test_stall_timer_restarts_after_acknowledgment(server: Server) -> None:
     """The first rows take long to write; for the next ones the child has its time."""
     server.begin()
-    server.survey()
-    line = SimpleNamespace(send_event=lambda event, **fields: server.hears({"event": event, **fields}))
+    server.send_tables()
+    pipe = SimpleNamespace(send=server.on_event)
     keys, rows = [b"a"], [b"{}"]
     chunk = RowChunk(7, pack_rows(keys, rows), encode_rows(keys, rows), 1, 2)
-    send_chunks(line, Path(server.job["scratch"]), [chunk])
+    send_chunks(pipe, server.request.scratch, [chunk])
     server.clock.pump([1.0] * 200)
     assert server.written._take().rows == rows
     with pytest.raises(WaitTimeout):
@@ -281,7 +286,7 @@ def test_stall_timer_restarts_after_acknowledgment(server: Server) -> None:
     server.clock.pump([1.0] * 59)
     assert not hasattr(server, "killed")
     server.clock.pump([1.0] * 3)
-    assert "seems to hang" in server.killed and {"taken": 1} in server.asked
+    assert "seems to hang" in server.killed and ChunksTaken(1) in server.calls
 
 
 def test_named_image_is_read_from_vaults_only(server: Server) -> None:
@@ -290,27 +295,27 @@ def test_named_image_is_read_from_vaults_only(server: Server) -> None:
     server.oldest = SimpleNamespace(log_index=0, time_ms=0)
     ended = server.begin(vault=None, image="i1")
     for name in ("v1", "v2"):
-        assert (server.job["vault"]["name"], server.job["image"]) == (name, "i1")
+        assert (server.request.source.vault.access.name, server.request.image) == (name, "i1")
         server.done.errback(WorkerFailed(f"{name} lacks it", is_of_source=True))
     assert str(ended[0]) == "v1 lacks it"
 
 
-DOCUMENTS = [{"key": 1, "row": '{"id":1}'}, {"key": 2, "row": None}]
+DOCUMENTS = [PastDocument(1, '{"id":1}'), PastDocument(2, None)]
 
 
 def test_document_dry_run_counts_only_those_keys(server: Server) -> None:
     ended = server.begin(keys=[1, 2], dry_run=True)
-    server.survey()
-    server.done.callback({**RESULT, "documents": DOCUMENTS})
+    server.send_tables()
+    server.done.callback(replace(RESULT, documents=DOCUMENTS))
     counts = {"rows": 1, "inserted": 1, "changed": 0, "deleted": 0}
-    assert ended[0]["effects"] == [{"table": "shop.orders", "from": "shop.orders", **counts}]
+    assert to_datum(ended[0])["effects"] == [{"table": "shop.orders", "from": "shop.orders", **counts}]
     assert not hasattr(server, "written")
 
 
 def test_failed_document_write_fails_restore(server: Server) -> None:
     ended = server.begin(keys=[1, 2])
-    server.survey()
-    server.done.callback({**RESULT, "documents": DOCUMENTS})
+    server.send_tables()
+    server.done.callback(replace(RESULT, documents=DOCUMENTS))
     server.writing.errback(ReqlOpFailedError("The disk is full."))
     assert (type(ended[0]), str(ended[0])) == (RewindError, "The disk is full.")
 
@@ -319,29 +324,29 @@ def test_progress_and_result(server: Server) -> None:
     add_vaults(server)
     ended = server.begin(vault=None, databases=["logs"], history="h")
     server.done.errback(WorkerFailed("a block is damaged", is_of_source=True))
-    assert server.running.row["phase"] == "reading from vault v2"
-    asked = {"job": "bring_back", "to": "latest", "names": ["logs", "shop.orders"], "history": "h", "dry_run": False}
-    assert server.job.items() >= asked.items()
-    scratch = Path(server.job["scratch"])
+    assert server.running.row.phase == "reading from vault v2"
+    assert (server.request.to, server.request.names, server.request.history) == ("latest", ["logs", "shop.orders"], "h")
+    scratch = server.request.scratch
     scratch.mkdir()
-    server.survey()
+    server.send_tables()
     shown = []
     for step in (
-        lambda: server.hears({"event": "progress", "what": "log 0/0"}),
-        lambda: server.hears({"event": "progress", "what": "log 1/2"}),
-        lambda: server.hears({"event": "counted", "rows": 20}),
+        lambda: server.on_progress(Progress("log", 0, 0)),
+        lambda: server.on_progress(Progress("log", 0, 0, percent=50)),
+        lambda: server.on_event(RowsCounted(20)),
         lambda: server.written._on_rows(5, 50),
         lambda: server.written._on_rows(25, 250),
     ):
         step()
-        shown.append(tuple(server.running.row[name] for name in ("percent", "rows", "bytes")))
+        shown.append(tuple(getattr(server.running.row, name) for name in ("percent", "rows", "bytes")))
     assert shown == [(0, 0, 0), (20, 0, 0), (20, 0, 0), (40, 5, 50), (100, 25, 250)]
     server.written.opened = ["ann may read it"]
     server.done.callback(RESULT)
     server.writing.callback((25, 250))
     assert not scratch.exists()
-    assert ended == [
-        {
+    assert (
+        to_datum(ended[0]).items()
+        >= {
             "log_index": 5,
             "moment": "1970-01-01T00:00:01.000Z",
             "plan": {},
@@ -351,18 +356,18 @@ def test_progress_and_result(server: Server) -> None:
             "rows": 25,
             "bytes": 250,
             "opened": ["ann may read it"],
-        }
-    ]
+        }.items()
+    )
 
 
 def test_document_restore_is_unwatched_and_reports_missing_keys(server: Server) -> None:
     ended = server.begin(keys=[1, 2])
     server.clock.pump([1.0] * 100)
-    server.survey()
-    server.done.callback({**RESULT, "time_ms": 0, "documents": DOCUMENTS})
+    server.send_tables()
+    server.done.callback(replace(RESULT, time_ms=0, documents=DOCUMENTS))
     server.writing.callback(["ann may read it"])
     told = {"rows": 1, "bytes": 8, "not_there": [2], "opened": ["ann may read it"], "moment": None}
-    assert ended[0].items() >= told.items() and "hold" not in server.asked
+    assert to_datum(ended[0]).items() >= told.items() and "pause" not in server.calls
 
 
 @pytest.mark.parametrize(
@@ -375,19 +380,19 @@ def test_document_restore_is_unwatched_and_reports_missing_keys(server: Server) 
 )
 def test_backup_log_event(state, dry_run, message) -> None:
     same = {"name": "n", "rows": 5, "bytes": 50, "log_index": 9, "seconds": 2, "error": "why"}
-    told = restore_log_event({**same, "id": "r", "state": state, "dry_run": dry_run})
+    told = describe_restore(replace(RESTORE, **same, state=state, dry_run=dry_run))
     assert told == (message.partition(":")[0], message, {**same, "restore": "r"})
 
 
 def test_leftovers_are_dropped_once_after_regaining_leadership(
     server: Server,
 ) -> None:
-    server.work.tick()
+    server.runner.tick()
     server.begin()
-    server.survey()
+    server.send_tables()
     server.catalog.apply((int(Kind.CREATE_DATABASE), server.written.scratch_uuid, "restoring_1"))
     server.end()
     server.writing, server.tasks = Deferred(), 0
     for server.leads, sweeps in ((False, 0), (True, 1), (True, 1)):
-        server.work.tick()
+        server.runner.tick()
         assert server.tasks == sweeps

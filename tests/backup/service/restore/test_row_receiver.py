@@ -10,13 +10,14 @@ import pytest
 from twisted.internet.defer import Deferred, ensureDeferred
 from twisted.internet.task import Clock
 
-from rewinddb.backup.recovery.chunk_transfer import chunk_file
+from rewinddb.backup.recovery.chunk_transfer import ChunkReady, chunk_file
+from rewinddb.backup.recovery.restore_jobs import ReadTables, TablesFound
 from rewinddb.backup.service.restore.row_receiver import STALL_CHECK_S, ChunkQueue, RestorePorts, RowReceiver
 from rewinddb.backup.service.restore.writing import ReceivedChunk
 from rewinddb.model.errors import RewindError
 from rewinddb.model.packed_rows import encode_rows, pack_rows
 from rewinddb.server.jobs.launcher import WorkerFailed
-from rewinddb.server.jobs.untyped_queue import Job
+from rewinddb.server.jobs.queue import Job
 
 
 class Script:
@@ -32,59 +33,58 @@ class Script:
             self.events.pop(0)()
 
 
-def piece(number: int) -> ReceivedChunk:
+def chunk(number: int) -> ReceivedChunk:
     rows = [b"row of %d" % number] * (number + 1)
     keys = [b"%d" % at for at in range(number + 1)]
     return ReceivedChunk(7, pack_rows(keys, rows), keys, rows, 10 * number)
 
 
-def put(folder: Path, number: int) -> dict[str, object]:
+def put(folder: Path, number: int) -> ChunkReady:
     """As backup/recovery/chunk_transfer does; something longer was there before."""
-    _, packed, keys, rows, row_bytes = piece(number)
+    _, packed, keys, rows, row_bytes = chunk(number)
     plain = encode_rows(keys, rows)
-    chunk_file(folder, number).write_bytes(packed + plain + b"of a piece before")
-    sizes = {"bytes": row_bytes, "packed": len(packed), "plain": len(plain)}
-    return {"event": "chunk", "number": number, "table_id": 7, **sizes}
+    chunk_file(folder, number).write_bytes(packed + plain + b"of a chunk before")
+    return ChunkReady(number=number, table_id=7, row_bytes=row_bytes, packed_bytes=len(packed), plain_bytes=len(plain))
 
 
 def test_chunks_then_end(tmp_path: Path) -> None:
     counts: list[int] = []
-    script = Script(lambda: arrivals.arrived(put(tmp_path, 2)), lambda: arrivals.ended())
-    arrivals = ChunkQueue(tmp_path, script, counts.append)
-    arrivals.arrived(put(tmp_path, 0))
-    arrivals.arrived(put(tmp_path, 1))
-    taken = [arrivals.next_chunk() for _ in range(3)]
-    assert taken == [piece(number) for number in range(3)]
+    script = Script(lambda: queue.arrived(put(tmp_path, 2)), lambda: queue.ended())
+    queue = ChunkQueue(tmp_path, script, counts.append)
+    queue.arrived(put(tmp_path, 0))
+    queue.arrived(put(tmp_path, 1))
+    taken = [queue.next_chunk() for _ in range(3)]
+    assert taken == [chunk(number) for number in range(3)]
     assert counts == [1, 2, 3]
-    assert arrivals.next_chunk() is None and arrivals.next_chunk() is None
+    assert queue.next_chunk() is None and queue.next_chunk() is None
     assert not script.events
 
 
 def test_error_is_raised_after_pending_chunks(tmp_path: Path) -> None:
-    arrivals = ChunkQueue(tmp_path, Script(), lambda count: None)
-    arrivals.arrived(put(tmp_path, 0))
-    arrivals.ended(RewindError("a block is damaged"))
-    assert arrivals.next_chunk() == piece(0)
+    queue = ChunkQueue(tmp_path, Script(), lambda count: None)
+    queue.arrived(put(tmp_path, 0))
+    queue.ended(RewindError("a block is damaged"))
+    assert queue.next_chunk() == chunk(0)
     for _ in range(2):
         with pytest.raises(RewindError, match="damaged"):
-            arrivals.next_chunk()
+            queue.next_chunk()
 
 
 def test_truncated_file_is_rejected(tmp_path: Path) -> None:
     counts: list[int] = []
-    arrivals = ChunkQueue(tmp_path, Script(), counts.append)
-    arrivals.arrived(put(tmp_path, 3))
+    queue = ChunkQueue(tmp_path, Script(), counts.append)
+    queue.arrived(put(tmp_path, 3))
     file = chunk_file(tmp_path, 3)
-    file.write_bytes(file.read_bytes()[: -len(b"of a piece before") - 1])
+    file.write_bytes(file.read_bytes()[: -len(b"of a chunk before") - 1])
     with pytest.raises(RewindError, match="shorter"):
-        arrivals.next_chunk()
+        queue.next_chunk()
     assert not counts
 
 
 def test_waiting_fiber_is_woken_by_chunk(tmp_path: Path) -> None:
     """The child waits for that before it hands over more."""
-    arrivals = ChunkQueue(tmp_path, Script(lambda: arrivals.arrived(put(tmp_path, 0))), lambda count: None)
-    assert arrivals.next_chunk() == piece(0) and not arrivals.is_awaited
+    queue = ChunkQueue(tmp_path, Script(lambda: queue.arrived(put(tmp_path, 0))), lambda count: None)
+    assert queue.next_chunk() == chunk(0) and not queue.is_awaited
 
 
 class Reading:
@@ -92,13 +92,15 @@ class Reading:
 
     def __init__(self, folder: Path) -> None:
         self.clock, self.done, self.last_output_s = Clock(), Deferred(), 0.0
-        self.job = Job({}, None, 0.0)
+        self.job = Job(SimpleNamespace(id="r"), None, 0.0)
         launcher = SimpleNamespace(start=self.start, seconds=self.clock.seconds, call_later=self.clock.callLater)
-        self.reader = RowReceiver(RestorePorts(None, None, launcher, None, None, 60.0), self.job, folder, print)
-        self.surveyed = outcomes(self.reader.survey({}))
+        unused = dict.fromkeys(("data", "fibers", "compactions", "sleeper", "history", "in_thread"))
+        ports = RestorePorts(launcher=launcher, stall_s=60.0, **unused)
+        self.reader = RowReceiver(ports, self.job, folder, on_progress=print)
+        self.found = outcomes(self.reader.start(ReadTables(to="latest"), TablesFound))
 
-    def start(self, order, hear):
-        self.say = hear
+    def start(self, request, on_event, on_progress):
+        self.send = on_event
         return self
 
     def kill(self, why, is_of_source=False):
@@ -112,7 +114,7 @@ def outcomes(work) -> list[object]:
     return found
 
 
-@pytest.mark.parametrize("has_surveyed", [False, True])
+@pytest.mark.parametrize("has_sent", [False, True])
 @pytest.mark.parametrize(
     ("end", "result", "early"),
     [
@@ -126,12 +128,12 @@ def outcomes(work) -> list[object]:
         (lambda it: outcomes(it.reader.close()), "Its result is no longer needed.", None),
     ],
 )
-def test_every_worker_exit_releases_all_waiters(tmp_path, has_surveyed, end, result, early):
-    reading, survey = Reading(tmp_path), {"event": "surveyed"}
-    if has_surveyed:
-        reading.say(survey)
+def test_every_worker_exit_releases_all_waiters(tmp_path, has_sent, end, result, early):
+    reading, event = Reading(tmp_path), TablesFound(plan={}, lines=[], tables=[])
+    if has_sent:
+        reading.send(event)
     end(reading)
-    assert reading.surveyed == [survey if has_surveyed else early or result]
+    assert reading.found == [event if has_sent else early or result]
     assert outcomes(reading.reader.result()) == [result] and outcomes(reading.reader.close()) == [None]
     reading.clock.advance(STALL_CHECK_S)
     assert (reading.job.on_cancel, reading.clock.getDelayedCalls()) == (None, [])

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from rewinddb.backup.service.restore.request import TableToRestore
+from rewinddb.backup.recovery.target_scan import TableDefinition
+from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore
 from rewinddb.backup.service.restore.writing import (
     ReceivedChunk,
     TableRestore,
@@ -31,6 +32,7 @@ from rewinddb.reql.historical_permissions import (
 from rewinddb.reql.index_functions import index_function
 from rewinddb.reql.permissions import UserGrants, with_scope
 from rewinddb.reql.responses import WaitTimeout
+from rewinddb.server.jobs.documents import Timestamp, replace
 from rewinddb.server.system_tables.db_config import drop_effects
 from rewinddb.storage.catalog_documents import copy_catalog
 from rewinddb.storage.machine import Machine
@@ -104,16 +106,28 @@ class DirectData:
 
 
 class Job:
-    def __init__(self) -> None:
+    """Records the phases that a restore goes through."""
+
+    def __init__(self, replace: bool = False) -> None:
         self.cancelled = ""
         self.phases: list[str] = []
+        self._row = RestoreJob(
+            id="r", name="n", requested=Timestamp.at(0), requested_by="admin", to="", replace=replace
+        )
 
-    def update(self, **fields) -> None:
-        self.phases.append(fields["phase"])
+    @property
+    def row(self) -> RestoreJob:
+        return self._row
 
-    def disable_cancel(self) -> None:
+    @row.setter
+    def row(self, row: RestoreJob) -> None:
+        self.phases.append(row.phase)
+
+    def check_cancelled(self) -> None:
         if self.cancelled:
             raise RewindError(self.cancelled)
+
+    disable_cancel = check_cancelled
 
 
 def some_rows(number: int) -> dict[bytes, bytes]:
@@ -146,7 +160,7 @@ class Restoring(TableRestore):
     """With the pieces of those tables that are targets."""
 
     def __init__(self, data, targets, replace=False, job=None, on_rows=lambda *_: None, fail_at=None) -> None:
-        wanted = [target.source["table_id"] for target in targets]
+        wanted = [target.source.table_id for target in targets]
         pieces = iter([piece for piece in some_pieces() if piece.table_id in wanted])
         taken = count(1)
 
@@ -155,24 +169,21 @@ class Restoring(TableRestore):
                 raise UnfitArchive("a block is damaged")
             return next(pieces, None)
 
-        super().__init__(data, data, targets, take, replace, job or Job(), on_rows, QUERY)
+        super().__init__(data, data, targets=targets, take=take, job=job or Job(replace), on_rows=on_rows, query=QUERY)
 
 
-def target(table_id: int, name: str, to: str | None = None) -> TableToRestore:
-    database, table = name.split(".")
-    index = {"name": "b", "definition": {"function": FUNCTION, "multi": False, "geo": False}}
-    source = {
-        "table_id": table_id,
-        "uuid": UUID[:-1] + str(table_id),
-        "db": database,
-        "db_uuid": OLD_DB,
-        "table": table,
-        "primary_key": "id",
-        "options": {"durability": "soft", "replicas": 5},
-        "write_hook": {"function": FUNCTION},
-        "indexes": [index],
-    }
-    return TableToRestore(source, TableName(*(to or name).split(".")))
+def target(table_id: int, name: str, to: str | None = None, **changes) -> TableToRestore:
+    source = TableDefinition(
+        table_id=table_id,
+        uuid=UUID[:-1] + str(table_id),
+        name=TableName(*name.split(".")),
+        database_uuid=OLD_DB,
+        primary_key="id",
+        options={"durability": "soft", "replicas": 5},
+        write_hook={"function": FUNCTION},
+        indexes={"b": {"function": FUNCTION, "multi": False, "geo": False}},
+    )
+    return TableToRestore(replace(source, **changes), TableName(*(to or name).split(".")))
 
 
 def restore(data: DirectData, *targets: TableToRestore, **options):
@@ -334,8 +345,7 @@ def test_crash_leftovers_can_be_dropped(data: DirectData) -> None:
 @pytest.mark.parametrize("table_id", [7, 9])
 def test_cancelled_restore_leaves_nothing(data: DirectData, table_id: int) -> None:
     """Also after its last rows, with no index to wait for."""
-    job, wanted = Job(), target(table_id, "shop.orders")
-    wanted.source["indexes"] = []
+    job, wanted = Job(), target(table_id, "shop.orders", indexes={})
 
     def on_rows(rows: int, size: int) -> None:
         assert not job.cancelled
@@ -390,9 +400,9 @@ def test_renamed_copy_gets_new_uuid(data: DirectData) -> None:
         ("gone.notes", {}, True, True),
         ("gone.copy", {}, False, True),
         ("copy.notes", {}, False, False),
-        ("gone.notes", {"uuid": "short", "db_uuid": "short"}, False, False),
-        ("gone.notes", {"uuid": None, "db_uuid": None}, False, False),
-        ("gone.notes", {"uuid": UUID, "db_uuid": UUID}, False, False),
+        ("gone.notes", {"uuid": "short", "database_uuid": "short"}, False, False),
+        ("gone.notes", {"uuid": "", "database_uuid": ""}, False, False),
+        ("gone.notes", {"uuid": UUID, "database_uuid": UUID}, False, False),
     ],
 )
 def test_uuid_is_kept_only_if_valid_free_and_same_name(
@@ -402,11 +412,10 @@ def test_uuid_is_kept_only_if_valid_free_and_same_name(
     data.commit(
         [(int(Kind.CREATE_DATABASE), UUID, "renamed"), (int(Kind.CREATE_TABLE), 1, UUID, UUID, "t", "id", {})], "hard"
     )
-    wanted = target(9, "gone.notes", to)
-    wanted.source.update(source)
+    wanted = target(9, "gone.notes", to, **source)
     restore(data, wanted)
     table = data.catalog.databases[wanted.name.database].tables[wanted.name.table]
-    kept = table.uuid == wanted.source["uuid"], table.database == wanted.source["db_uuid"]
+    kept = table.uuid == wanted.source.uuid, table.database == wanted.source.database_uuid
     assert kept == (keeps_table, keeps_database) and len(table.uuid) == len(table.database) == 36
 
 

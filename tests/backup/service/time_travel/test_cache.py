@@ -4,6 +4,7 @@ import pytest
 from twisted.internet.defer import Deferred, succeed
 
 from rewinddb.backup.service.time_travel.cache import BUSY_S, IDLE_S, MAX_OPEN_POINTS, TimeTravelCache
+from rewinddb.backup.service.time_travel.rebuild_jobs import PastCatalog, ReadCatalog, RebuildTable
 from rewinddb.backup.service.time_travel.rows import SharedResult
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import PUT_ROW, Kind, encode
@@ -20,15 +21,8 @@ TABLE = [
 OF_ONE_USER = 8
 
 
-def surveyed(log_index):
-    """The result of the job `survey_moment`."""
-    return {
-        "log_index": log_index,
-        "time_ms": 0,
-        "effects": [list(effect) for effect in TABLE],
-        "unchanged_since": [[7, log_index]],
-        "has_copies": False,
-    }
+def catalog_at(log_index):
+    return PastCatalog(log_index=log_index, time_ms=0, effects=TABLE, unchanged_since={7: log_index}, has_copies=False)
 
 
 class Fibers:
@@ -39,7 +33,7 @@ class Fibers:
         deferred.addBoth(found.append)
         if not found:
             raise TimeoutError
-        if isinstance(found[0], Exception | str | dict | None):
+        if isinstance(found[0], Exception | str | PastCatalog | None):
             return found[0]
         found[0].raiseException()
 
@@ -61,28 +55,26 @@ class Past:
     """Children that bring back one table with one row, when `held` is not set."""
 
     def __init__(self):
-        self.asked = []
+        self.requests = []
         self.held = None
         self.error = None
 
     async def wait_until_readable(self, log_index):
         pass
 
-    def run_job(self, order):
-        self.asked.append(order)
+    def run(self, request, *targets):
+        self.requests.append(request)
         if self.error:
             return Deferred().addErrback(lambda _: None) if self.held else self._failed()
         if self.held is not None:
             self.held.append(Deferred())
             return self.held[-1]
-        if order["job"] == "survey_moment":
-            return succeed(surveyed(int(order["to"].removeprefix("index:")) if "index:" in order["to"] else 5))
-        from pathlib import Path
-
-        machine = Machine(RocksEngine(Path(order["folder"]), RocksSettings(cache_bytes=1 << 20)))
+        if isinstance(request, ReadCatalog):
+            return succeed(catalog_at(int(request.to.removeprefix("index:")) if "index:" in request.to else 5))
+        machine = Machine(RocksEngine(request.folder, RocksSettings(cache_bytes=1 << 20)))
         machine.apply([(1, encode([*TABLE, (PUT_ROW, 7, b"a", b"1")], 0))])
         machine.close()
-        return succeed({})
+        return succeed(None)
 
     def _failed(self):
         deferred = Deferred()
@@ -100,7 +92,7 @@ class Bench:
             self.removed.append(place.name)
             remove(place, ignore)
 
-        self.moments = TimeTravelCache(
+        self.cache = TimeTravelCache(
             self.past,
             folder=folder,
             fibers=Fibers(),
@@ -110,7 +102,7 @@ class Bench:
         )
 
     def data(self, at, user="ann"):
-        return self.moments.data(Query(user), at)
+        return self.cache.data(Query(user), at)
 
 
 @pytest.fixture
@@ -121,12 +113,12 @@ def bench(tmp_path):
 def test_table_is_rebuilt_once_on_first_read(bench, tmp_path):
     data = bench.data("index:5")
     assert isinstance(data.catalog, Catalog)
-    assert [order["job"] for order in bench.past.asked] == ["survey_moment"]
+    assert [type(request) for request in bench.past.requests] == [ReadCatalog]
     assert (data.get(7, b"a"), data.count(7), data.scan_rows(7, None, None, 5)) == (b"1", 1, ([b"1"], b""))
     assert bench.data("index:5").get(7, b"a") == b"1"
-    assert [order["job"] for order in bench.past.asked] == ["survey_moment", "open_table"]
-    assert bench.past.asked[1]["to"] == "index:5"
-    bench.moments.close_all()
+    assert [type(request) for request in bench.past.requests] == [ReadCatalog, RebuildTable]
+    assert bench.past.requests[1].to == "index:5"
+    bench.cache.close_all()
     assert list(tmp_path.iterdir()) == []
     with pytest.raises(ReqlOpFailedError, match="closed"):
         data.get(7, b"a")
@@ -136,13 +128,13 @@ def test_reads_keep_point_open(bench):
     for _ in range(4):
         bench.data("index:5")
         bench.now_s += IDLE_S * 0.6
-        bench.moments.tick()
-    assert [order["job"] for order in bench.past.asked] == ["survey_moment"]
+        bench.cache.tick()
+    assert [type(request) for request in bench.past.requests] == [ReadCatalog]
 
 
 def test_read_mode_is_checked(bench):
     query = Query("ann")
-    bench.moments.data(query, "index:5")
+    bench.cache.data(query, "index:5")
     assert query.prepared == ["single"]
 
 
@@ -174,9 +166,9 @@ def test_interrupted_query_does_not_cancel_job(bench):
     with pytest.raises(TimeoutError):
         bench.data("index:5")
     [survey] = bench.past.held
-    survey.callback(surveyed(5))
+    survey.callback(catalog_at(5))
     assert bench.data("index:5").applied_index == 5
-    assert len(bench.past.asked) == 1
+    assert len(bench.past.requests) == 1
 
 
 def test_least_recently_read_point_is_evicted(bench):
@@ -197,7 +189,7 @@ def test_finished_query_does_not_prevent_eviction(bench):
     first = bench.data("index:0")
     for number in range(1, 3 * OF_ONE_USER):
         assert bench.data(f"index:{number}").get(7, b"a") == b"1"
-    assert len(bench.moments._open) == OF_ONE_USER
+    assert len(bench.cache._open) == OF_ONE_USER
     assert "past-1" not in bench.removed
     assert first.get(7, b"a") == b"1"
 
@@ -207,7 +199,7 @@ def test_point_awaited_by_query_is_not_evicted(bench):
     bench.past.held = []
     with pytest.raises(TimeoutError):
         bench.data("index:50")
-    bench.past.held.pop().callback(surveyed(5))
+    bench.past.held.pop().callback(catalog_at(5))
     bench.past.held = None
     with pytest.raises(ReqlResourceLimitError):
         bench.data("index:99")
@@ -221,7 +213,7 @@ def test_one_user_cannot_starve_others(bench):
     with pytest.raises(ReqlResourceLimitError, match="8 of them by the user `greedy`"):
         bench.data("index:99", "greedy")
     others = [bench.data("index:100", "ann"), *(bench.data(f"index:{at}", "admin") for at in (101, 102))]
-    assert len(bench.moments._open) == len([*queries, *others]) == 11 < MAX_OPEN_POINTS
+    assert len(bench.cache._open) == len([*queries, *others]) == 11 < MAX_OPEN_POINTS
     bench.now_s = BUSY_S + 1
     for number in range(OF_ONE_USER):
         bench.now_s += 0.1
@@ -237,11 +229,11 @@ def test_point_with_running_job_stays_open(bench):
     with pytest.raises(TimeoutError):
         bench.data("index:0").get(7, b"a")
     bench.now_s = IDLE_S + 1.0
-    bench.moments.tick()
+    bench.cache.tick()
     assert bench.removed == [f"past-{number}" for number in range(2, OF_ONE_USER + 1)]
     [table] = bench.past.held
     table.callback({})
-    bench.moments.tick()
+    bench.cache.tick()
     assert bench.removed[-1] == "past-1"
 
 
@@ -250,7 +242,7 @@ def test_table_finished_after_shutdown_is_deleted(bench, tmp_path):
     bench.past.held = []
     with pytest.raises(TimeoutError):
         data.get(7, b"a")
-    bench.moments.close_all()
+    bench.cache.close_all()
     (tmp_path / "past-1" / "7").mkdir(parents=True)
     bench.past.held[0].callback({})
     assert list(tmp_path.iterdir()) == []
@@ -262,10 +254,10 @@ def test_idle_point_is_closed(bench):
     bench.now_s = IDLE_S - 1
     data.get(7, b"a")
     bench.now_s += IDLE_S - 1
-    bench.moments.tick()
+    bench.cache.tick()
     assert bench.removed == []
     bench.now_s += 2
-    bench.moments.tick()
+    bench.cache.tick()
     assert bench.removed == ["past-1"]
     with pytest.raises(ReqlOpFailedError, match="closed"):  # and its files are closed
         data.get(7, b"a")
@@ -276,7 +268,7 @@ def test_closed_points_free_their_slots(bench):
         opened = [bench.data(f"index:{number}") for number in range(OF_ONE_USER)]
         assert [data.get(7, b"a") for data in opened] == [b"1"] * OF_ONE_USER
         bench.now_s += IDLE_S + 1
-        bench.moments.tick()
+        bench.cache.tick()
         assert len(bench.removed) == OF_ONE_USER
         bench.removed.clear()
 
@@ -327,20 +319,20 @@ def test_concurrent_reads_share_one_rebuild(bench):
         with pytest.raises(TimeoutError):
             data.get(7, b"a")
     assert len(bench.past.held) == 1
-    bench.moments.close_all()
+    bench.cache.close_all()
     with pytest.raises(ReqlOpFailedError, match="closed"):
         data.get(8, b"a")
     assert len(bench.past.held) == 1
 
 
 def test_idle_time_starts_after_rebuild(bench, monkeypatch):
-    data, run_job = bench.data("index:5"), bench.past.run_job
+    data, run_job = bench.data("index:5"), bench.past.run
 
-    def slowly(order):
+    def slowly(request, *targets):
         bench.now_s += IDLE_S + 1
-        return run_job(order)
+        return run_job(request)
 
-    monkeypatch.setattr(bench.past, "run_job", slowly)
+    monkeypatch.setattr(bench.past, "run", slowly)
     data.get(7, b"a")
-    bench.moments.tick()
+    bench.cache.tick()
     assert data.get(7, b"a") == b"1"

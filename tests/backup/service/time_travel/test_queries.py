@@ -16,7 +16,7 @@ def source(world, monkeypatch):
     """Prices that a query sets to 0, in a vault and the log."""
     monkeypatch.setattr(indexes, "BUILD_S", 0.0)
     cache = TimeTravelCache(
-        world.service.restores.past,
+        world.service.history,
         folder=world.folder.path / "backup",
         fibers=world.fibers,
         in_thread=maybeDeferred,

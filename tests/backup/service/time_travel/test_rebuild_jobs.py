@@ -6,10 +6,8 @@ from types import SimpleNamespace
 import pytest
 from twisted.internet.defer import succeed
 
-from rewinddb.backup.recovery.past_jobs import survey_moment
 from rewinddb.backup.recovery.target_scan import NotFoundAtTarget
 from rewinddb.backup.service.time_travel import rebuild_jobs
-from rewinddb.backup.service.time_travel.rebuild_jobs import open_table, rebuild_moment
 from rewinddb.backup.service.time_travel.rows import PointInTimeRows, open_rebuilt_table
 from rewinddb.backup.vaults.access import access_for_url
 from rewinddb.backup.vaults.vault import Vault
@@ -18,6 +16,7 @@ from rewinddb.model.errors import NoSpace
 from rewinddb.reql.index_functions import index_function
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
+from tests.backup.history_requests import read_catalog, rebuild_all, rebuild_table
 from tests.backup.random_history import SETTINGS, random_history
 from tests.storage.scans import index_entries
 
@@ -27,13 +26,6 @@ class Fibers:
         return deferred.result
 
 
-class Pipe:
-    def progress(self, *told):
-        pass
-
-    tell = progress
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_tables_match_model(tmp_path, seed):
@@ -41,7 +33,7 @@ def test_tables_match_model(tmp_path, seed):
     vault = access_for_url(f"file://{tmp_path}/vault").as_plain()
     for index in history.dice.sample(range(150, 200), 3):
         job = {"to": f"index:{index}", "now_ms": 0, "vault": vault}
-        told = survey_moment(job, Pipe())
+        told = read_catalog(job)
         catalog = Catalog()
         for effect in told["effects"]:
             catalog.apply(tuple(effect))
@@ -50,14 +42,14 @@ def test_tables_match_model(tmp_path, seed):
         assert {table.name for table in catalog.tables.values()} == {table.name for table in then.tables.values()}
         for table_id, table in then.tables.items():
             folder = tmp_path / f"{index}-{table_id}"
-            assert open_table({**job, "table_id": table_id, "folder": str(folder)}, Pipe())["rows"] == len(table.rows)
+            rebuild_table({**job, "table_id": table_id, "folder": str(folder)})
             view = open_rebuilt_table(folder, catalog, table_id)
             assert dict(view.scan(table_id)) == table.rows
             for index_id in table.indexes.values():
                 assert sorted(key for _, key in index_entries(view, index_id)) == sorted(table.rows)
             view.close()
     with pytest.raises(NotFoundAtTarget):
-        open_table({**job, "table_id": 10_000, "folder": str(tmp_path / "none")}, Pipe())
+        rebuild_table({**job, "table_id": 10_000, "folder": str(tmp_path / "none")})
     history.close()
 
 
@@ -66,11 +58,11 @@ def test_rows_are_readable_by_key_and_index(tmp_path):
     vault = access_for_url(f"file://{tmp_path}/vault").as_plain()
     index = next(at for at in range(199, 0, -1) if any(one.indexes for one in history.states[at].tables.values()))
     job, catalog = {"to": f"index:{index}", "now_ms": 0, "vault": vault}, Catalog()
-    for effect in survey_moment(job, Pipe())["effects"]:
+    for effect in read_catalog(job)["effects"]:
         catalog.apply(tuple(effect))
 
     def bring(table_id, folder):
-        return succeed(open_table({**job, "table_id": table_id, "folder": str(folder)}, Pipe()))
+        return succeed(rebuild_table({**job, "table_id": table_id, "folder": str(folder)}))
 
     (tmp_path / "past").mkdir()
     past = PointInTimeRows(catalog, index, tmp_path / "past", Fibers(), bring, lambda: None)
@@ -97,11 +89,11 @@ def test_full_rebuild_matches_model(tmp_path):
     folder, then = tmp_path / "then", history.states[index]
     (tmp_path / "then.building").mkdir()
     (tmp_path / "then.building" / "left").write_text("by one that was interrupted")
-    told = rebuild_moment({"to": f"index:{index}", "now_ms": 0, "vault": vault, "folder": str(folder)}, Pipe())
+    told = rebuild_all({"to": f"index:{index}", "now_ms": 0, "vault": vault, "folder": str(folder)})
     assert (told["log_index"], told["time_ms"]) == (index, history.time_ms(index))
     machine = Machine(RocksEngine(folder, SETTINGS), index_function)
     assert machine.applied_index == index and not machine.build_step()
-    assert told["rows"] == sum(len(table.rows) for table in then.tables.values()) > 0
+    assert any(table.rows for table in then.tables.values())
     for table_id, table in then.tables.items():
         assert dict(machine.store.scan(table_id)) == table.rows
         for index_id in table.indexes.values():
@@ -118,7 +110,7 @@ def test_rebuild_is_refused_without_free_space(tmp_path, monkeypatch):
     job = {"to": "latest", "now_ms": 0, "vault": access_for_url(f"file://{tmp_path}/vault").as_plain()}
     monkeypatch.setattr(rebuild_jobs.shutil, "disk_usage", lambda place: SimpleNamespace(free=100))
     with pytest.raises(NoSpace, match="B are free"):
-        open_table({**job, "table_id": table_id, "folder": str(folder)}, Pipe())
+        rebuild_table({**job, "table_id": table_id, "folder": str(folder)})
     assert not folder.exists()
     history.close()
 

@@ -55,9 +55,11 @@ def test_writes_while_the_undo_runs_are_conflicts(world):
 def test_the_log_is_read_again_if_it_was_released_while_the_undo_ran(world, monkeypatch):
     begin(world, world.wrong, rows=1)
     change_and_change_back(world, LAST)
-    monkeypatch.setattr(world.data, "log_first_index", lambda: 1 if world.launcher.of("read_changes")[1:] else 1 << 40)
+    monkeypatch.setattr(
+        world.data, "log_first_index", lambda: 1 if world.launcher.of("read_row_histories")[1:] else 1 << 40
+    )
     row = finished(world)
-    assert (row["in_conflict"], row["rows"], len(world.launcher.of("read_changes"))) == ({"price": 2}, ROWS, 2)
+    assert (row["in_conflict"], row["rows"], len(world.launcher.of("read_row_histories"))) == ({"price": 2}, ROWS, 2)
 
 
 # --- repetition
@@ -133,9 +135,9 @@ def test_a_dropped_and_restored_table_has_no_conflicts_from_its_stand_in(world):
 
 
 def test_an_undo_fails_if_its_table_is_restored_while_it_runs(world):
-    world.launcher.hanging.add("read_changes")
+    world.launcher.hanging.add("read_row_histories")
     world.ask(UNDOS.insert({"id": "u", "query": world.wrong}))
-    [worker] = world.until(lambda: world.launcher.of("read_changes"))
+    [worker] = world.until(lambda: world.launcher.of("read_row_histories"))
     restore_in_place(world)
     rows = world.rows("items")
     world.launcher.hanging.clear()
@@ -218,9 +220,9 @@ def test_filters_reveal_nothing_of_the_queries_of_others(world):
 
 
 def test_a_cancelled_preview_is_not_logged_and_a_failed_one_is_no_failed_undo(world):
-    world.launcher.hanging.add("read_changes")
+    world.launcher.hanging.add("read_row_histories")
     world.ask(UNDOS.insert({"id": "u", "query": world.wrong, "dry_run": True}))
-    world.until(lambda: world.launcher.of("read_changes"))
+    world.until(lambda: world.launcher.of("read_row_histories"))
     world.ask(UNDOS.get("u").delete())
     world.launcher.hanging.clear()
     undo(world, "99999", dry_run=True)

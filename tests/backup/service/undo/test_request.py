@@ -1,18 +1,20 @@
 """Validation, naming and permissions of undo requests."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from rewinddb.backup.service.undo.request import (
     MAX_PENDING,
     MAX_QUERIES,
     MAX_TEXT,
+    parse_undo,
     restrict_to_user,
-    undo_fields,
     undo_name,
     undo_text,
 )
-from rewinddb.backup.service.untyped_rows import time_at
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.server.jobs.documents import replace, time_at, to_datum
 
 NOW_MS = 60_000
 USUAL = {
@@ -24,8 +26,12 @@ USUAL = {
 }
 
 
+def parse(row, requested_by="ann"):
+    return parse_undo("u", row, NOW_MS, (requested_by, ""))[0]
+
+
 @pytest.mark.parametrize(
-    ("asked", "fields", "name"),
+    ("row", "fields", "name"),
     [
         ({"query": 5, "overwrite": "*"}, {"queries": ["5"], "overwrite": ["*"]}, "undo 5"),
         ({"queries": "5", "query": "6", "dry_run": True}, {"queries": ["5", "6"], "dry_run": True}, "undo 5, 6"),
@@ -43,13 +49,12 @@ USUAL = {
         ),
     ],
 )
-def test_fields_and_defaults(asked, fields, name):
-    document = undo_fields(asked, NOW_MS)
-    assert (document, undo_name(document)) == ({**USUAL, **fields}, name)
+def test_fields_and_defaults(row, fields, name):
+    assert to_datum(parse(row)).items() >= {**USUAL, **fields, "name": name}.items()
 
 
 @pytest.mark.parametrize(
-    ("asked", "why"),
+    ("row", "why"),
     [
         ({"queries": list(range(1, MAX_QUERIES + 2))}, "up to 1000 query IDs"),
         ({"query": True}, "query IDs"),
@@ -60,28 +65,28 @@ def test_fields_and_defaults(asked, fields, name):
         ({"query": 5, "keys": []}, "`keys`"),
     ],
 )
-def test_invalid_request_is_rejected(asked, why):
+def test_invalid_request_is_rejected(row, why):
     with pytest.raises(ReqlOpFailedError, match=why):
-        undo_fields(asked, NOW_MS)
+        parse(row)
 
 
 def test_long_ids_fit_into_job_name():
     tables = "+".join(map(str, range(1, 100)))
-    assert len(undo_name(undo_fields({"queries": [f"{entry}:t{tables}" for entry in range(1, 1001)]}, NOW_MS))) <= 200
+    assert len(undo_name(parse({"queries": [f"{entry}:t{tables}" for entry in range(1, 1001)]}))) <= 200
 
 
 def test_origin_text_includes_single_query():
-    document, query = {"queries": ["5"]}, {"text": "r.table('a').delete()"}
+    document, query = parse({"query": 5}), SimpleNamespace(text="r.table('a').delete()")
     assert undo_text(document, [query]) == "undo 5: r.table('a').delete()"
     assert undo_text(document, [query, query]) == "undo 5"
-    assert undo_text(document, [{"text": "x" * MAX_TEXT}]) == f"undo 5: {'x' * (MAX_TEXT - 11)}..."
+    assert undo_text(document, [SimpleNamespace(text="x" * MAX_TEXT)]) == f"undo 5: {'x' * (MAX_TEXT - 11)}..."
 
 
 def test_user_is_restricted_to_own_writes():
-    undos = [{"state": "failed", "requested_by": "ann"}, {"state": "queued", "requested_by": "bob"}] * MAX_PENDING
-    by_name = {**USUAL, "queries": ["5"]}
-    assert restrict_to_user(by_name, "ann", undos) == by_name
+    by_id, by_address = parse({"query": 5}), parse({"address": "10.0.0.7", "since": "-10s"})
+    undos = [replace(by_id, state="failed"), parse({"query": 5}, requested_by="bob")] * MAX_PENDING
+    assert restrict_to_user(by_id, undos) == by_id
     for user in (None, "ann"):
-        assert restrict_to_user({**USUAL, "user": user}, "ann", undos) == {**USUAL, "user": "ann"}
+        assert restrict_to_user(replace(by_address, user=user), undos) == replace(by_address, user="ann")
     with pytest.raises(ReqlOpFailedError, match="Only `admin`"):
-        restrict_to_user({**USUAL, "user": "bob"}, "ann", undos)
+        restrict_to_user(replace(by_address, user="bob"), undos)

@@ -10,7 +10,7 @@ from rewinddb.backup.service.undo.request import MAX_PENDING
 from rewinddb.model.effect import PUT_ROW, Kind
 from rewinddb.model.errors import Overloaded, ReqlPermissionError, RewindError
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.server.jobs.untyped_queue import Job
+from rewinddb.server.jobs.queue import Job
 from tests.backup.service.fake_server import SYSTEM
 
 ITEMS = r.table("items")
@@ -193,7 +193,7 @@ def begin(world, *queries, rows=20, asker="admin", **fields):
     world.data.commit = slow
     said = world.ask(SYSTEM.table("undos").insert({"id": "u", "queries": list(queries), **fields}), asker)
     assert said["inserted"] == 1, said
-    world.until(lambda: (job := world.service.job_queues["undos"].running) and job.row["rows"] >= rows)
+    world.until(lambda: (job := world.service.job_queues["undos"].running) and job.row.rows >= rows)
 
 
 def states(world):
@@ -243,7 +243,7 @@ def test_undo_stops_writing_once_deletion_is_proposed(shop):
     job_queue, index = shop.service.job_queues["undos"], shop.log.applied_index
     left = shop.ask(ITEMS.filter({"price": 0}).count())
     assert shop.log.applied_index == index
-    job_queue.forget("u")
+    job_queue.mark_deleted("u")
     shop.until(lambda: job_queue.running is None)
     assert shop.ask(ITEMS.filter({"price": 0}).count()) == left > 0
 
@@ -298,13 +298,14 @@ def test_progress_and_yielding(shop, monkeypatch):
         monkeypatch.setattr(module, "PROGRESS_EVERY", 1)
     monkeypatch.setattr(writing, "TIME_CHECK_ROWS", 3)
     monkeypatch.setattr(writing, "TIME_SLICE_S", -1.0)
-    shown, update = [], Job.update
+    shown, set_row = [], Job.row.fset
 
-    def note(job, **fields):
-        update(job, **fields)
-        shown.append((job.row["phase"], job.row["percent"], job.row["rows"]))
+    def record(job, row):
+        set_row(job, row)
+        if row.phase:
+            shown.append((row.phase, row.percent, row.rows))
 
-    monkeypatch.setattr(Job, "update", note)
+    monkeypatch.setattr(Job, "row", Job.row.setter(record))
     undo(shop, shop.wrong)
     assert shop.rows("items") == right(shop)
     assert list(dict.fromkeys(phase for phase, _, _ in shown)) == [
@@ -363,7 +364,7 @@ def test_users_undo_and_see_only_their_own(shop):
     assert undo(shop, address="127.0.0.1", since="-1h", asker="anna")["changed"] == ROWS - 1
     assert shop.ask(SYSTEM.table("undos")["requested_by"], "anna") == ["anna", "anna"]
     taken = shop.ask(SYSTEM.table("undos").nth(0)["id"], "anna")
-    assert "There is an undo" in undo(shop, other, id=taken, asker="bob")
+    assert "already exists" in undo(shop, other, id=taken, asker="bob")
     assert shop.ask(SYSTEM.table("undos").count(), "bob") == 0
     assert shop.ask(SYSTEM.table("undos").delete(), "bob")["deleted"] == 0
     assert shop.ask(SYSTEM.table("undos").count()) == 2
@@ -398,7 +399,7 @@ def test_undo_stops_when_permission_is_revoked(shop, denied):
 
 def test_pending_undos_per_user_are_limited(shop):
     """They run one after the other, and others want their turn."""
-    shop.launcher.hanging.add("read_changes")
+    shop.launcher.hanging.add("read_row_histories")
     table = SYSTEM.table("undos")
     for number in range(MAX_PENDING):
         assert shop.ask(table.insert({"id": str(number), "queries": [shop.wrong]}), "anna")["inserted"] == 1

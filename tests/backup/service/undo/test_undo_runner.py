@@ -4,30 +4,34 @@ from pathlib import Path
 
 import pytest
 
+from rewinddb.backup.recovery.undo_targets import TargetsFound, UndoneQuery
 from rewinddb.backup.service.restore.history_reader import HistoryReader
+from rewinddb.server.jobs.documents import to_datum
 from rewinddb.server.jobs.launcher import WorkerFailed
 from tests.backup.service.fake_server import SYSTEM
 
 UNDOS = SYSTEM.table("undos")
-QUERIES = [{"query": "1", "user": "bob", "text": "r.table('secrets').delete()"}]
+QUERY = {"query": "1", "time": "", "until": "", "user": "bob", "address": "", "text": "r.table('secrets').delete()"}
+QUERIES = [{**QUERY, "queries": 1, "rows": 0}]
 
 
-def surveyed(world):
+def start_undo(world):
     """The child of an undo, which has found a query of bob's that changed nothing."""
-    world.launcher.hanging.add("read_changes")
+    world.launcher.hanging.add("read_row_histories")
     world.ask(UNDOS.insert({"id": "u", "user": "bob", "since": "-1h"}))
-    [worker] = world.until(lambda: world.launcher.of("read_changes"))
+    [worker] = world.until(lambda: world.launcher.of("read_row_histories"))
     Path(worker.job["scratch"]).mkdir(parents=True)
+    queries = [UndoneQuery(**query) for query in QUERIES]
     worker.say(
-        {"event": "surveyed", "tables": {}, "unattributed": [], "queries": QUERIES, "more_queries": 2, "changes": 0}
+        to_datum(TargetsFound(log_index=1, queries=queries, more_queries=2, tables={}, changes=0, unattributed=[]))
     )
     world.turn(0)
     return worker
 
 
-@pytest.mark.parametrize(("outcome", "error"), [({}, None), (WorkerFailed("it is damaged"), "it is damaged")])
+@pytest.mark.parametrize(("outcome", "error"), [(None, None), (WorkerFailed("it is damaged"), "it is damaged")])
 def test_undo_ends_with_worker_outcome(world, outcome, error):
-    worker = surveyed(world)
+    worker = start_undo(world)
     assert world.ask(UNDOS.get("u"))["state"] == "running"
     worker.answer(outcome)
     row = world.ask(UNDOS.get("u"))

@@ -6,15 +6,15 @@ from pathlib import Path
 
 import pytest
 
-from rewinddb.backup.recovery.past_jobs import survey_moment
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import UnfitArchive
+from tests.backup.history_requests import as_json, read_catalog
 from tests.backup.random_history import FIELD_B
-from tests.backup.scripted_history import HIDDEN, HIDE, Listener, SmallPast, drop_table, make_table, second
+from tests.backup.scripted_history import HIDDEN, HIDE, RecordingPipe, ScriptedHistory, drop_table, make_table, second
 
 
 def test_users_and_unfinished_restores_are_hidden(tmp_path: Path) -> None:
-    past = SmallPast(tmp_path)
+    past = ScriptedHistory(tmp_path)
     past.image(1)
     hook, index = (int(Kind.SET_WRITE_HOOK), 2, {"function": [1]}), (int(Kind.CREATE_INDEX), 2, 7, "b", FIELD_B)
     past.write(hook, index, (int(Kind.PUT_SYSTEM), "users", "anna", {"password": "secret"}))
@@ -23,13 +23,13 @@ def test_users_and_unfinished_restores_are_hidden(tmp_path: Path) -> None:
     [name] = past.ship()
     job = {"vault": past.access, "to": second(3.5), "now_ms": 0, "names": ["shop.notes"]}
     effects = [(Kind.CREATE_DATABASE, "d", "shop"), make_table(1, "orders"), make_table(2, "notes"), hook, index]
-    assert survey_moment(job, Listener()) == {
+    assert read_catalog(job, RecordingPipe()) == {
         "log_index": 3,
         "time_ms": 3000,
-        "effects": effects,
+        "effects": as_json(effects),
         "has_copies": False,
-        "unchanged_since": [(1, 1), (2, 1)],
+        "unchanged_since": {"1": 1, "2": 1},
     }
     past.damage(name)
     with pytest.raises(UnfitArchive, match="`--to index:1`"):
-        survey_moment({**job, "to": "latest"}, Listener())
+        read_catalog({**job, "to": "latest"}, RecordingPipe())
