@@ -204,7 +204,7 @@ def test_branch_has_no_vaults_schedules_or_cluster(serve, tmp_path):
     for name in ("vaults", "backup_schedules", "backups", "sources", "invitations"):
         assert list(SYSTEM.table(name).run(inside)) == [], name
     again = {"name": "main", "url": f"file://{vault}"}
-    assert "takes neither vaults nor schedules" in refusal(SYSTEM.table("vaults").insert(again), inside)
+    assert "accepts neither vaults nor schedules" in refusal(SYSTEM.table("vaults").insert(again), inside)
     assert "cluster.enabled" in refusal(SYSTEM.table("invitations").insert({}), inside)
     assert list(SYSTEM.table("current_issues").run(inside)) == []
     ours, theirs = (SYSTEM.table("members")[0].run(one) for one in (conn, inside))
