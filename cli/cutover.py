@@ -79,10 +79,13 @@ def run_cutover_action(action: str, output: Output, flags: dict[str, Any]) -> No
             if error.row["phase"] != "checking" or not error.row["problems"]:
                 raise
             row = error.row
+    large = ", ".join(row.get("not_recounted", ()))
+    notes = [f"The rows of these large tables are counted only before the pause: {large}."] if large else []
     if request["dry_run"] or row["error"]:
         is_blocked = any(problem["fatal"] or not request["accept"] for problem in row["problems"])
-        output.done(format_problems(row["problems"], request["accept"]), row, EXIT_FAILED if is_blocked else EXIT_OK)
-    output.done([line.format(held_ms=row["held_ms"]) for line in SUCCESS_MESSAGES[action]], row)
+        lines = format_problems(row["problems"], request["accept"]) + notes
+        output.done(lines, row, EXIT_FAILED if is_blocked else EXIT_OK)
+    output.done([line.format(held_ms=row["held_ms"]) for line in SUCCESS_MESSAGES[action]] + notes, row)
 
 
 def format_problems(problems: Sequence[Row], is_accepted: bool) -> list[str]:

@@ -5,6 +5,7 @@ Usage: python -m integration.altered_server MODE serve ...
     blind          readers skip the freshness check of reads
     by-readers     readers get every connection
     hasty          takes a checkpoint in every second with writes
+    impatient      replication waits seconds, not a minute, for unlisted objects and after persistent errors
     killing FILE   sends SIGKILL at a cutover step. FILE names the step and the victim: `server`, `children` or a PID
 """
 
@@ -20,6 +21,7 @@ from pathlib import Path
 from typing import Any
 
 BLIND, BY_READERS, READER, HASTY, KILLING = "blind", "by-readers", "reader", "hasty", "killing"
+IMPATIENT = "impatient"
 
 
 def make_blind() -> None:
@@ -89,6 +91,13 @@ def make_hasty() -> None:
     policy.MIN_INTERVAL_S = policy.MAX_INTERVAL_S = 1.0  # type: ignore[misc]
 
 
+def make_impatient() -> None:
+    from rewinddb.migration.replication.service import ReplicationService
+    from rewinddb.migration.replication.worker.messages import Delays
+
+    ReplicationService.delays = Delays(absence_s=2.0, persistent_error_s=2.0)
+
+
 def kill_at(order: Path) -> None:
     """Kills processes at the cutover phase or `ownership` state named in the file `order`, which is then deleted."""
     import psutil
@@ -149,6 +158,8 @@ if __name__ == "__main__":
             reader_handle.COMMAND[:] = [sys.executable, "-m", "integration.altered_server", READER]
         elif how == HASTY:
             make_hasty()
+        elif how == IMPATIENT:
+            make_impatient()
         elif sys.argv[1] == "serve":
             sys.argv[2:2] = ["--readers", "2"]
             from rewinddb.app import daemon

@@ -11,7 +11,7 @@ from rethinkdb import r
 from integration import DEADLINE_S
 from integration.console_kit import browser, page, people  # noqa: F401  (fixtures
 from integration.readers_kit import BY_READERS
-from integration.replication_kit import source, there  # noqa: F401  (fixtures
+from integration.replication_kit import impatient, source, there  # noqa: F401  (fixtures
 from integration.suites import is_extended, missing_requirement
 from integration.upstream_kit import behind, front  # noqa: F401  (fixtures
 from rewinddb.app.server_process import COMMAND, ServerProcess

@@ -1,13 +1,17 @@
 """Fixtures and helpers for replication tests."""
 
+import os
+import sys
 from datetime import UTC, datetime
 
 import pytest
 from rethinkdb import r
 
+from integration.altered_server import IMPATIENT
 from integration.backup_kit import SYSTEM, until
 from integration.cli import run_cli
 from integration.cluster_kit import free_port
+from integration.readers_kit import ROOT
 from integration.rethinkdb_process import BINARY, RethinkDB
 from rewinddb.app.server_process import ServerProcess
 
@@ -44,6 +48,13 @@ def there(source):
     with source.connect() as conn:
         r.db_create("shop").run(conn)
         yield conn
+
+
+@pytest.fixture
+def impatient(start, tmp_path):
+    """A server whose replication has short delays (`Delays`)."""
+    command = (sys.executable, "-m", "integration.altered_server", IMPATIENT)
+    return start(data_dir=tmp_path / "impatient", command=command, environment={**os.environ, "PYTHONPATH": str(ROOT)})
 
 
 def follow(conn, source, **fields):

@@ -33,7 +33,7 @@ def test_the_place_of_a_source_is_taken_and_given_back(source, shop, server, con
     browser.until("#main", "All changes are written back")
     assert SHOP.table("rows").get("here").run(shop) == {"id": "here"}
     browser.click("text=End the way back")
-    browser.until(".dialog [aria-live]", "Users without a password of their own here: admin")
+    browser.until(".dialog [aria-live]", "no password here: admin")
     browser.click("text=Cancel")
     browser.click("text=Give its place back")
     browser.until(".dialog [aria-live]", "Nothing is in the way")

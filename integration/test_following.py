@@ -115,7 +115,8 @@ def test_resync_writes_only_differences(source, there, conn):
     assert sorted(str((change["new_val"] or change["old_val"])["id"]) for change in changes) == ["7", "8", "new"]
 
 
-def test_tables_are_renamed_dropped_and_recreated(source, there, conn):
+def test_tables_are_renamed_dropped_and_recreated(source, there, impatient):
+    conn = impatient.connect()
     for name in ("one", "two", "gone"):
         SHOP.table_create(name).run(there)
         SHOP.table(name).insert({"id": name}).run(there)
@@ -222,7 +223,8 @@ def test_problems_are_reported(source, there, conn, tmp_path):
     assert "permission" in until(lambda: status(conn)["error"])
 
 
-def test_users_are_replicated_without_passwords(source, there, conn, server):
+def test_users_are_replicated_without_passwords(source, there, impatient):
+    server, conn = impatient, impatient.connect()
     for name in ("open", "secret"):
         SHOP.table_create(name).run(there)
     SYSTEM.table("users").insert({"id": "bob", "password": "there"}).run(there)

@@ -43,7 +43,8 @@ def test_source_that_is_a_replica_is_rejected(start, conn, tmp_path):
 
 
 @pytest.mark.parametrize("is_there_before", [True, False])
-def test_oversized_document_is_reported(start, conn, tmp_path, is_there_before):
+def test_oversized_document_is_reported(start, impatient, tmp_path, is_there_before):
+    conn = impatient.connect()
     source = start(data_dir=tmp_path / "source")
     huge = {"id": "huge", "text": "x" * MAX_DOCUMENT_BYTES}
     with source.connect() as there:
@@ -66,7 +67,8 @@ def test_oversized_document_is_reported(start, conn, tmp_path, is_there_before):
         assert same(there, conn, SHOP.table("large"))
 
 
-def test_unreadable_table_is_reported(start, conn, tmp_path):
+def test_unreadable_table_is_reported(start, impatient, tmp_path):
+    conn = impatient.connect()
     source = start(data_dir=tmp_path / "source")
     with source.connect() as there:
         r.db_create("shop").run(there)

@@ -24,8 +24,8 @@ class RemoteTable:
         self._primary_key = primary_key
         self._table = r.db(name.database).table(name.table)
 
-    def versions(self, after: bytes | None, upto: bytes | None, most: int) -> KeyDigests:
-        return self._versions(rows_between(self._table, after, upto).order_by(index=self._primary_key).limit(most))
+    def versions(self, after: bytes | None, upto: bytes | None, limit: int) -> KeyDigests:
+        return self._versions(rows_between(self._table, after, upto).order_by(index=self._primary_key).limit(limit))
 
     def digests_of(self, keys: Sequence[bytes]) -> KeyDigests:
         return self._versions(rows_with_keys(self._table, keys)) if keys else []

@@ -84,8 +84,8 @@ class RemoteRestore:
             key = present.get(name)
             if key is not None and key != past.primary_key:
                 raise ToolFailed(
-                    f"{name} has another primary key there, `{key}`; at that moment it was `{past.primary_key}`.",
-                    "Restore it under another name: --as.",
+                    f"{name} has the primary key `{key}` on that server; at the recovery target it was `{past.primary_key}`.",
+                    "Restore it under another name with --as.",
                 )
             plans.append(self._plan(past, name, key is None, bar))
         return plans
@@ -95,7 +95,7 @@ class RemoteRestore:
         if self._keys is not None:
             if is_new:
                 raise ToolFailed(
-                    f"There is no table {name} to put documents into.", "Restore the table: without --key."
+                    f"Table {name} does not exist on that server.", "Omit --key to restore the whole table."
                 )
             plan.count(diff_keys(past.side, self._side(plan), self._keys))
             found = {key for key, _ in past.side.digests_of(self._keys)}
@@ -120,12 +120,12 @@ class RemoteRestore:
 
     def write(self, plans: Sequence[TablePlan], bar: ProgressBar, warn: Callable[[str], None]) -> None:
         """Applies the plans. On ToolFailed, what has been written stays."""
-        made = self._make(plans, warn)
+        tables = self._create_tables(plans, warn)
         bar.measure_by_rows(sum(plan.inserted + plan.changed for plan in plans))
         loader = RowLoader(LoadOptions(target=self._target, clients=CLIENTS, force=True), bar)
         try:
             for plan in plans:
-                table = made[plan.past.name]
+                table = tables[plan.past.name]
                 for change in self._changes(plan):
                     self._apply(plan, table, change, loader)
             loader.finish()
@@ -135,23 +135,23 @@ class RemoteRestore:
         for plan in plans:
             self._session.run(f"sync {plan.name}", r.db(plan.name.database).table(plan.name.table).sync())
 
-    def _make(self, plans: Sequence[TablePlan], warn: Callable[[str], None]) -> dict[TableName, LoadedTable]:
+    def _create_tables(self, plans: Sequence[TablePlan], warn: Callable[[str], None]) -> dict[TableName, LoadedTable]:
         """Creates missing tables with the indexes and write hooks that they had."""
         planned = {plan.name: TableLoadPlan(plan.past.name, plan.name, plan.past.info) for plan in plans}
         _, version = server_version(self._session)
         tables = prepare_tables(self._session, list(planned.values()), version, CreatedObjects(), force=True, create={})
         if self._keys is None:
-            bare = [lacking for plan in planned.values() for lacking in self._lacking(plan, tables[plan.source])]
-            restore_indexes(self._session, bare, version, warn)
-            hooked = restore_hooks(self._session, bare, version, warn)
-            for plan in bare:
+            incomplete = [lacking for plan in planned.values() for lacking in self._lacking(plan, tables[plan.source])]
+            restore_indexes(self._session, incomplete, version, warn)
+            hooked = restore_hooks(self._session, incomplete, version, warn)
+            for plan in incomplete:
                 tables[plan.source].has_hook |= plan.target in hooked
         return tables
 
     def _lacking(self, plan: TableLoadPlan, table: LoadedTable) -> list[TableLoadPlan]:
         """Returns the indexes and hook that an empty table lacks, since an interrupted run may have created it."""
         stored = r.db(table.name.database).table(table.name.table)
-        if not self._session.run(f"look at {table.name}", stored.is_empty()):
+        if not self._session.run(f"read {table.name}", stored.is_empty()):
             return []
         present = self._session.run(f"indexes of {table.name}", stored.index_list())
         indexes = tuple(index for index in plan.info.indexes if index.name not in present)
@@ -166,8 +166,8 @@ class RemoteRestore:
             yield from diff_ranges(plan.past.side, self._side(plan), after, upto)
 
     def _apply(self, plan: TablePlan, table: LoadedTable, change: RangeDiff, loader: RowLoader) -> None:
-        if wanted := [*change.inserted, *change.changed]:
-            loader.put(table, plan.past.side.rows(wanted))
+        if keys := [*change.inserted, *change.changed]:
+            loader.put(table, plan.past.side.rows(keys))
         if change.deleted:
             self._side(plan).delete(change.deleted, table.has_hook)
 

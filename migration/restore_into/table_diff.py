@@ -17,7 +17,7 @@ RANGE_ROWS: Final = 2000
 class DigestSource(Protocol):
     """One of the two tables."""
 
-    def versions(self, after: bytes | None, upto: bytes | None, most: int) -> KeyDigests:
+    def versions(self, after: bytes | None, upto: bytes | None, limit: int) -> KeyDigests:
         """Returns the versions of the first `most` rows with keys in (after, upto]. None means unbounded."""
 
     def digests_of(self, keys: Sequence[bytes]) -> KeyDigests:
@@ -48,36 +48,36 @@ class RangeDiff:
 
 def diff_ranges(
     past: DigestSource,
-    there: DigestSource,
+    target_table: DigestSource,
     after: bytes | None = None,
     upto: bytes | None = None,
     rows: int = RANGE_ROWS,
 ) -> Iterator[RangeDiff]:
     """Yields the changes for consecutive ranges that cover (after, upto]."""
     while True:
-        then, now = past.versions(after, upto, rows), there.versions(after, upto, rows)
-        ends = [side[-1][0] for side in (then, now) if len(side) >= rows]
+        source, target = past.versions(after, upto, rows), target_table.versions(after, upto, rows)
+        ends = [side[-1][0] for side in (source, target) if len(side) >= rows]
         end = min(ends) if ends else upto
-        wanted, present = (dict(side) for side in (then, now))
+        desired, present = (dict(side) for side in (source, target))
         if ends:
             assert end is not None
-            wanted, present = ({key: row for key, row in side.items() if key <= end} for side in (wanted, present))
-        yield _diff(after, end, wanted, present)
+            desired, present = ({key: row for key, row in side.items() if key <= end} for side in (desired, present))
+        yield _diff(after, end, desired, present)
         if not ends:
             return
         after = end
 
 
-def diff_keys(past: DigestSource, there: DigestSource, keys: Sequence[bytes]) -> RangeDiff:
+def diff_keys(past: DigestSource, target_table: DigestSource, keys: Sequence[bytes]) -> RangeDiff:
     """Returns the changes for individual rows. A row that did not exist in the source is left alone."""
-    then = dict(past.digests_of(keys))
-    now = dict(there.digests_of(list(then)))
-    return _diff(None, None, then, now)
+    source = dict(past.digests_of(keys))
+    target = dict(target_table.digests_of(list(source)))
+    return _diff(None, None, source, target)
 
 
-def _diff(after: bytes | None, upto: bytes | None, then: dict[bytes, bytes], now: dict[bytes, bytes]) -> RangeDiff:
+def _diff(after: bytes | None, upto: bytes | None, source: dict[bytes, bytes], target: dict[bytes, bytes]) -> RangeDiff:
     change = RangeDiff(after, upto, [], [], [])
-    for key, wanted, present in differing(then, now):
-        kind = change.inserted if present is None else change.deleted if wanted is None else change.changed
+    for key, desired, present in differing(source, target):
+        kind = change.inserted if present is None else change.deleted if desired is None else change.changed
         kind.append(key)
     return change

@@ -28,20 +28,20 @@ from rewinddb.storage.checkpoint_reader import CheckpointReader
 
 
 class RebuiltRows:
-    """The rows of one table in a rebuilt directory. Implements `changes.Past`."""
+    """The rows of one table in a rebuilt directory. Implements `table_diff.RowSource`."""
 
     def __init__(self, image: CheckpointReader, table_id: int) -> None:
         self._image = image
         self._table_id = table_id
 
-    def versions(self, after: bytes | None, upto: bytes | None, most: int) -> KeyDigests:
+    def versions(self, after: bytes | None, upto: bytes | None, limit: int) -> KeyDigests:
         low = b"" if after is None else after + b"\0"
         high = b"" if upto is None else upto + b"\0"
         found: list[tuple[bytes, bytes]] = []
         for block in self._image.blocks(self._table_id, low, high=high):
-            rows = zip(block.keys[: most - len(found)], block.rows, strict=False)
+            rows = zip(block.keys[: limit - len(found)], block.rows, strict=False)
             found += [(key, row_digest(row)) for key, row in rows]
-            if len(found) >= most:
+            if len(found) >= limit:
                 break
         return found
 

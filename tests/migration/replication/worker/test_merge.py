@@ -271,7 +271,7 @@ def test_change_with_unexpected_old_value_is_refetched() -> None:
     assert merge.on_range_end(0, None) == [ReadRange(None, None, is_whole=True)]
     copy.write(merge.on_read_complete())
     assert merge.is_in_sync
-    assert merge.on_changes([(b"k01", b"a version that was never told", b"the next")]) == []
+    assert merge.on_changes([(b"k01", b"a version that was never delivered", b"the next")]) == []
     assert not merge.is_in_sync
     assert merge.next_request() == FetchRows((b"k01",))
     copy.write(merge.on_rows([(b"k01", b"the next")]))
