@@ -1,4 +1,4 @@
-"""What the tests of backups on real servers have in common: waiting for what takes its time, asking for jobs."""
+"""Helpers for tests of backups on real servers."""
 
 import os
 import time
@@ -12,7 +12,7 @@ SYSTEM = r.db("rethinkdb")
 
 
 def until(ask, deadline_s=DEADLINE_S):
-    """Asks again until the answer is true, and gives it; fails after the deadline."""
+    """Polls until `ask` returns a true value, and returns that. Fails at the deadline."""
     ends = time.monotonic() + deadline_s
     while True:
         answer = ask()
@@ -23,14 +23,14 @@ def until(ask, deadline_s=DEADLINE_S):
 
 
 def moment(conn):
-    """The server's time, as text. What is written from here on is later by a millisecond at least."""
+    """Returns the server's time as text. Later writes are at least a millisecond later."""
     then = r.now().to_iso8601().run(conn)
     until(lambda: (r.now() > r.iso8601(then) + 0.002).run(conn))
     return then
 
 
 def add_vault(conn, url, name="main", **fields):
-    """Adds a vault and waits until the log flows into it."""
+    """Adds a vault and waits until archiving works."""
     result = SYSTEM.table("vaults").insert({"name": name, "url": url, **fields}).run(conn)
     assert result["inserted"] == 1, result
     until(lambda: vault(conn, name)["state"] == "ok")
@@ -42,13 +42,13 @@ def vault(conn, name="main"):
 
 
 def job(conn, table="backups", **row):
-    """Asks for a job and waits for its end: (row or None, error or None)."""
+    """Runs a job and returns (row or None, error or None)."""
     asked = SYSTEM.table(table).insert({**row, "wait": True}, return_changes="always").run(conn)
     return asked["changes"][0]["new_val"] if not asked["errors"] else None, asked.get("first_error")
 
 
 def done(conn, table="backups", **row):
-    """Asks for a job, which has to succeed; its row."""
+    """Runs a job that must succeed, and returns its row."""
     finished, error = job(conn, table, **row)
     assert error is None, error
     return finished
@@ -60,16 +60,13 @@ def shipped(conn, name="main"):
 
 
 def events(conn):
-    """What `backup_log` says, in order."""
+    """Returns the events in `backup_log`, in order."""
     return list(SYSTEM.table("backup_log").order_by("id")["event"].run(conn))
 
 
 @contextmanager
 def stuck(vault_folder):
-    """Whoever reads the last block of the vault's newest image waits for it as long as this lasts.
-
-    So what a restore does before that can be looked at, and ended, however fast it is.
-    """
+    """Blocks readers of the last block of the newest base backup, so that a restore can be observed or interrupted."""
     block = max(vault_folder.glob("images/*/*/[0-9]*"))
     assert block.name != "00000000", "one block is no way to be in the middle"
     aside = block.with_name("aside")

@@ -1,4 +1,4 @@
-"""Backups on real servers, asked for as users do; and what a killed server, a dropped table or a full vault does."""
+"""Backups on real servers, including killed servers, dropped tables and full vaults."""
 
 import os
 import shutil
@@ -20,7 +20,7 @@ MYTABLE = r.db("mydb").table("mytable")
 
 
 def fill(conn, vault_folder):
-    """A vault, and the beginning of the article's example."""
+    """Adds a vault and the rows of the introductory example."""
     add_vault(conn, f"file://{vault_folder}")
     r.db_create("mydb").run(conn)
     r.db("mydb").table_create("mytable").run(conn)
@@ -29,7 +29,7 @@ def fill(conn, vault_folder):
 
 @pytest.fixture
 def filled(start, tmp_path):
-    """A server with a vault and rows; a connection to it."""
+    """A server with a vault and rows, and a connection to it."""
     server = start("--log-level", "info")
     conn = server.connect()
     fill(conn, tmp_path / "vault")
@@ -38,8 +38,8 @@ def filled(start, tmp_path):
         conn.close(noreply_wait=False)
 
 
-def test_the_example_that_users_read(filled):
-    """Back up, write, drop, restore: John and Jane are back, and the log tells it."""
+def test_introductory_example(filled):
+    """Back up, write, drop and restore."""
     server, conn = filled
     backup = r.db("mydb").backup().run(conn)
     assert (backup["state"], backup["rows"]) == ("successful", 2)
@@ -56,7 +56,7 @@ def test_the_example_that_users_read(filled):
     assert listed["id"] == backup["id"]
 
 
-def test_tables_and_the_whole_server(filled):
+def test_backup_of_tables_and_of_the_whole_server(filled):
     _, conn = filled
     conn.use("mydb")
     assert r.table("mytable").backup(name="one table", hold=True).run(conn)["tables"] == ["mydb.mytable"]
@@ -113,7 +113,7 @@ task.react(lambda reactor: defer.ensureDeferred(main(reactor)))
 
 @pytest.fixture(scope="module")
 def port(tmp_path_factory):
-    """Of one such server for all loops."""
+    """The port of one server that is shared by all event loop types."""
     folder = tmp_path_factory.mktemp("loops")
     with ServerProcess(folder / "data") as server, server.connect() as conn:
         fill(conn, folder / "vault")
@@ -121,7 +121,7 @@ def port(tmp_path_factory):
 
 
 @pytest.mark.parametrize("loop", LOOPS)
-def test_the_driver_extension_on_every_loop(port, loop):
+def test_driver_extension_with_every_loop_type(port, loop):
     patched = "from gevent import monkey\nmonkey.patch_all()\n" if loop == "gevent" else ""
     opening = f"{patched}import rewinddb\nfrom rethinkdb import r\nr.set_loop_type({loop!r})\nport = {port}\n"
     done = subprocess.run(
@@ -135,7 +135,7 @@ def test_the_driver_extension_on_every_loop(port, loop):
     assert done.stdout.split() == ["successful", "successful"], done.stderr
 
 
-def test_a_feed_shows_a_job_from_its_beginning_to_its_end(filled):
+def test_changefeed_shows_a_job_from_start_to_end(filled):
     _, conn = filled
     feed = SYSTEM.table("backups").changes().run(conn)
     SYSTEM.table("backups").insert({"id": "watched"}).run(conn)
@@ -149,14 +149,14 @@ def test_a_feed_shows_a_job_from_its_beginning_to_its_end(filled):
     assert "running" in states
 
 
-def test_what_makes_no_sense_is_refused_with_what_would(filled):
+def test_invalid_requests_are_rejected(filled):
     _, conn = filled
     for table, row, words in (
         ("backups", {"databases": ["no"]}, "does not exist"),
         ("backups", {"tables": ["mytable"]}, "DATABASE.TABLE"),
         ("backups", {"colour": "red"}, "it may have"),
         ("vaults", {"name": "x", "url": "s3://user:hunter2@place"}, "password"),
-        ("vaults", {"name": "x", "url": "floppy://a"}, "no kind of place"),
+        ("vaults", {"name": "x", "url": "floppy://a"}, "not a supported URL scheme"),
         ("vaults", {"name": "main", "url": "file:///other"}, "exists already"),
         ("vaults", {"name": "x", "url": "file:///x", "retention": {"keep": 3}}, "keep_images"),
         ("backup_schedules", {"name": "x", "cron": "every day"}, "five fields"),
@@ -196,7 +196,7 @@ def test_every_task(filled, tmp_path):
     until(lambda: all(row["images"][0].get("expired") for row in r.backups().run(conn)))
 
 
-def test_images_by_name_are_those_of_whichever_vault_has_them(filled, tmp_path):
+def test_named_images_are_found_in_any_vault(filled, tmp_path):
     _, conn = filled
     add_vault(conn, f"file://{tmp_path}/second", "second")
     [only] = done(conn, vaults=["main"])["images"]
@@ -213,7 +213,7 @@ def test_images_by_name_are_those_of_whichever_vault_has_them(filled, tmp_path):
     assert [image["image"] for image in vault(conn)["inventory"]["images"]] == [both["image"]]
 
 
-def test_a_vault_that_fails_fails_the_backup_with_its_reason_and_no_other(filled, tmp_path):
+def test_failing_vault_fails_the_backup_with_its_own_error(filled, tmp_path):
     _, conn = filled
     (tmp_path / "file").write_text("a file where a folder should be")
     SYSTEM.table("vaults").insert({"name": "bad", "url": f"file://{tmp_path}/file/vault"}).run(conn)
@@ -234,7 +234,7 @@ def test_a_vault_that_fails_fails_the_backup_with_its_reason_and_no_other(filled
 
 
 def children_of(server, word):
-    """The processes that a server started, by what is open or written in them."""
+    """Returns the server's child processes, identified by their open files or command lines."""
     found = []
     for process in psutil.Process(server.pid).children(recursive=True):
         try:
@@ -246,7 +246,7 @@ def children_of(server, word):
     return found
 
 
-def test_a_vault_that_hangs_is_given_up_and_holds_up_no_other(start, tmp_path):
+def test_hanging_vault_times_out_and_blocks_no_other(start, tmp_path):
     config = tmp_path / "impatient.yaml"
     config.write_text("backup: {stall_timeout_ms: 20_000}\n")
     server = start("--config", str(config))
@@ -270,7 +270,7 @@ def test_a_vault_that_hangs_is_given_up_and_holds_up_no_other(start, tmp_path):
     done(conn, "backup_tasks", task="verify", depth="rows")
 
 
-def test_a_vault_that_goes_away_and_comes_back(filled, tmp_path):
+def test_vault_that_disappears_and_returns(filled, tmp_path):
     _, conn = filled
     shipped(conn)
     (tmp_path / "vault").rename(tmp_path / "away")
@@ -285,8 +285,7 @@ def test_a_vault_that_goes_away_and_comes_back(filled, tmp_path):
     done(conn, "backup_tasks", task="verify", depth="rows")
 
 
-def test_an_empty_mount_point_is_not_taken_for_the_vault(filled, tmp_path):
-    """The volume is gone and its folder is empty: nothing may be written there as if all were well."""
+def test_empty_mount_point_is_not_written_to(filled, tmp_path):
     server, conn = filled
     shipped(conn)
     conn.close()
@@ -304,8 +303,8 @@ def test_an_empty_mount_point_is_not_taken_for_the_vault(filled, tmp_path):
         done(conn)
 
 
-def test_a_server_killed_at_any_point_never_tells_a_lie(start, tmp_path, rng):
-    """Killed at random points of writes, backups, expiry: what it says of backups afterwards is true; it goes on."""
+def test_reported_backups_survive_random_kills(start, tmp_path, rng):
+    """The server is killed during writes, backups and expiry, and continues afterwards."""
     server = start()
     conn = server.connect()
     add_vault(conn, f"file://{tmp_path}/vault", retention={"keep_images": 2})
@@ -342,7 +341,7 @@ def test_a_server_killed_at_any_point_never_tells_a_lie(start, tmp_path, rng):
     assert len(told) == SYSTEM.table("backups").count().run(conn)
 
 
-def test_what_is_dropped_while_it_is_backed_up(filled):
+def test_table_dropped_during_its_backup(filled):
     _, conn = filled
     MYTABLE.insert([{"text": "x" * 500} for _ in range(5000)]).run(conn)
     SYSTEM.table("backups").insert({"id": "b", "databases": ["mydb"]}).run(conn)
@@ -356,7 +355,7 @@ def test_what_is_dropped_while_it_is_backed_up(filled):
     done(conn, "backup_tasks", task="verify", depth="rows")
 
 
-def test_log_that_nobody_takes_is_let_go_and_the_vault_asks_for_an_image(start, tmp_path):
+def test_released_log_breaks_the_vault_until_the_next_backup(start, tmp_path):
     config = tmp_path / "small.yaml"
     config.write_text(
         "log: {segment_bytes: 1_048_576, retain_bytes: 0}\n"
@@ -384,11 +383,11 @@ def test_log_that_nobody_takes_is_let_go_and_the_vault_asks_for_an_image(start, 
     shipped(conn)
     done(conn, "backup_tasks", task="drill")
     _, error = job(conn, "backup_tasks", task="verify", depth="manifest")
-    assert "cannot be restored; later images begin anew" in error
+    assert "cannot be restored; later images cover" in error
 
 
-def test_secrets_stay_where_they_are(start, tmp_path, monkeypatch):
-    """Neither rows nor logs nor command lines hold them, encrypted vaults do not hold the data in clear."""
+def test_secrets_do_not_leak(start, tmp_path, monkeypatch):
+    """They are not in rows, logs or command lines, and encrypted vaults hold no plain text."""
     key = tmp_path / "key"
     key.write_text("b2gsIHdoYXQgYSBzZWNyZXQga2V5IHRoaXMgaXMuLi4=\n")
     key.chmod(0o600)
@@ -423,7 +422,7 @@ def test_secrets_stay_where_they_are(start, tmp_path, monkeypatch):
     assert "cannot be read" in job(conn)[1]
 
 
-def test_a_job_can_be_cancelled(filled):
+def test_job_can_be_cancelled(filled):
     _, conn = filled
     MYTABLE.insert([{"text": os.urandom(400).hex()} for _ in range(3000)]).run(conn)
     SYSTEM.table("backups").insert({"id": "slow", "max_bytes_per_s": 100_000}).run(conn)

@@ -1,4 +1,4 @@
-"""Backups of a cluster: followers take the images, whoever leads goes on, without a hole and without a lie."""
+"""Backups in a cluster: followers take base backups, and archiving survives failovers without a gap."""
 
 import os
 import subprocess
@@ -21,7 +21,7 @@ def cluster(tmp_path):
 
 
 def restored(vault_folder, folder):
-    """All rows of the table `test.t` in the newest moment that a vault holds, out of a new server's mouth."""
+    """Restores a vault's latest state into a new server, and returns the rows of `test.t`."""
     command = ("restore", "--to", "latest", "--vault", f"file://{vault_folder}", "--data-dir", str(folder))
     done = subprocess.run([sys.executable, "-m", "rewinddb", *command], cwd=ROOT, capture_output=True, text=True)
     assert done.returncode == 0 and "restore successful" in done.stdout, done.stdout + done.stderr
@@ -38,7 +38,7 @@ def rows(number):
 
 
 def patiently(ask):
-    """What `ask` gives once there is a leader that answers."""
+    """Retries `ask` until there is a leader that answers."""
 
     def attempt():
         try:
@@ -49,7 +49,7 @@ def patiently(ask):
     return until(attempt)
 
 
-def test_a_new_leader_goes_on(cluster, tmp_path):
+def test_new_leader_continues_archiving(cluster, tmp_path):
     conn = cluster.followers()[0].connect()
     add_vault(conn, f"file://{tmp_path}/vault")
     r.table_create("t").run(conn)
@@ -81,7 +81,7 @@ def test_a_new_leader_goes_on(cluster, tmp_path):
     assert done(conn, "backup_tasks", task="drill")["result"]["main"]["rows"] == 3600
 
 
-def test_a_follower_takes_the_image(cluster, tmp_path):
+def test_follower_takes_the_backup(cluster, tmp_path):
     leader = cluster.leader()
     conn = leader.connect()
     add_vault(conn, f"file://{tmp_path}/vault")
@@ -103,7 +103,7 @@ def test_a_follower_takes_the_image(cluster, tmp_path):
     assert (image["log_index"], image["rows"]) == (row["log_index"], 3000)
 
 
-def test_followers_without_a_vaults_secret_leave_the_image_to_the_leader(tmp_path, monkeypatch):
+def test_leader_takes_the_backup_if_followers_lack_the_secret(tmp_path, monkeypatch):
     cluster = Cluster(tmp_path)
     try:
         monkeypatch.setenv("OPTION_OF_THE_STORE", "yes")
@@ -124,7 +124,7 @@ def test_followers_without_a_vaults_secret_leave_the_image_to_the_leader(tmp_pat
         cluster.close()
 
 
-def test_a_follower_killed_in_the_middle_is_followed_by_another_server(cluster, tmp_path):
+def test_another_server_takes_over_from_a_killed_follower(cluster, tmp_path):
     leader = cluster.leader()
     conn = leader.connect()
     add_vault(conn, f"file://{tmp_path}/vault")
@@ -153,7 +153,7 @@ def test_a_follower_killed_in_the_middle_is_followed_by_another_server(cluster, 
     assert (report["problems"], report["images"]) == ([], 2)
 
 
-def test_a_restore_reaches_all_members_and_a_new_leader_drops_what_is_half_done(cluster, tmp_path):
+def test_restore_reaches_all_members_and_a_new_leader_drops_leftovers(cluster, tmp_path):
     leader = cluster.leader()
     conn = leader.connect()
     add_vault(conn, f"file://{tmp_path}/vault")
@@ -199,7 +199,7 @@ def test_a_restore_reaches_all_members_and_a_new_leader_drops_what_is_half_done(
 
 
 def slow_backup(conn, cluster):
-    """Begins a backup that takes a while; the follower that takes it, once it has begun to."""
+    """Starts a slow backup, and returns the follower that is taking it."""
     SYSTEM.table("backups").insert({"id": "slow", "max_bytes_per_s": 60_000}).run(conn)
     until(lambda: SYSTEM.table("backups").get("slow")["rows"].run(conn) > 0)
     name = SYSTEM.table("backups").get("slow")["server"].run(conn)
@@ -207,7 +207,7 @@ def slow_backup(conn, cluster):
 
 
 def ended(conn):
-    """The slow backup's row, once it has ended."""
+    """Waits for the slow backup and returns its row."""
     query = SYSTEM.table("backups").filter(lambda row: (row["id"] == "slow") & row["finished"]).nth(0).default(None)
     return until(lambda: patiently(lambda: query.run(conn)))
 
@@ -216,7 +216,7 @@ def image_count(vault_folder):
     return len(list((vault_folder / "images").glob("*/manifest")))
 
 
-def test_a_follower_that_is_cut_off_gives_up_and_another_one_takes_the_image(cluster, tmp_path):
+def test_partitioned_follower_gives_up_and_another_takes_over(cluster, tmp_path):
     conn = cluster.leader().connect()
     add_vault(conn, f"file://{tmp_path}/vault")
     r.table_create("t").run(conn)
@@ -232,7 +232,7 @@ def test_a_follower_that_is_cut_off_gives_up_and_another_one_takes_the_image(clu
     assert done(conn, "backup_tasks", task="verify", depth="files")["result"]["main"]["problems"] == []
 
 
-def test_a_leader_that_hands_over_ends_its_backup_which_is_no_success(cluster, tmp_path):
+def test_leadership_transfer_fails_the_running_backup(cluster, tmp_path):
     leader = cluster.leader()
     conn = leader.connect()
     add_vault(conn, f"file://{tmp_path}/vault")

@@ -1,4 +1,4 @@
-"""Vaults on real S3 and SFTP servers, which the tests start: everything that a user does with a vault."""
+"""Vaults on local S3 and SFTP servers that the tests start."""
 
 import json
 from base64 import b64encode
@@ -20,7 +20,7 @@ BUCKET = "backups"
 
 @pytest.fixture(scope="module")
 def s3():
-    """An S3 server; the options to reach it."""
+    """Starts an S3 server and returns its options."""
     server = ThreadedMotoServer(port=0)
     server.start()
     host, port = server.get_host_and_port()
@@ -45,7 +45,7 @@ def sftp():
 
 
 def use_a_vault(conn):
-    """What users do with a vault, once from beginning to end."""
+    """Exercises every operation on a vault once."""
     r.table_create("t").run(conn)
     table = r.table("t")
     table.insert([{"id": number, "text": "x" * 300} for number in range(2000)]).run(conn)
@@ -67,7 +67,7 @@ def use_a_vault(conn):
     assert rewinddb is not None
 
 
-def test_a_vault_on_s3(start, tmp_path, s3):
+def test_vault_on_s3(start, tmp_path, s3):
     options, client = s3
     file = tmp_path / "options.json"
     file.write_text(json.dumps(options))
@@ -81,7 +81,7 @@ def test_a_vault_on_s3(start, tmp_path, s3):
     assert not any(b"hunter" in client.get_object(Bucket=BUCKET, Key=entry["Key"])["Body"].read() for entry in objects)
 
 
-def test_a_vault_on_s3_by_the_environment(start, tmp_path, s3, monkeypatch):
+def test_vault_on_s3_with_credentials_from_the_environment(start, tmp_path, s3, monkeypatch):
     options, _ = s3
     monkeypatch.setenv("REWIND_TEST_SECRET", options["secret"])
     server = start()
@@ -101,8 +101,8 @@ def test_a_vault_on_s3_by_the_environment(start, tmp_path, s3, monkeypatch):
     until(lambda: "REWIND_NOT_SET" in (vault(conn, "unset")["error"] or ""))
 
 
-def test_a_vault_on_sftp(start, tmp_path, sftp):
-    """While it is used the connection is lost, and the password changed."""
+def test_vault_on_sftp(start, tmp_path, sftp):
+    """Meanwhile the connection is lost and the password is changed."""
     file, known_hosts = tmp_path / "options.json", tmp_path / "known_hosts"
     known_hosts.write_text("")
     options = {"password": PASSWORD, "known_hosts": str(known_hosts)}
@@ -127,8 +127,8 @@ def test_a_vault_on_sftp(start, tmp_path, sftp):
     assert "hunter" not in server.output
 
 
-def test_a_new_key_is_used_at_once(start, tmp_path):
-    """For the log, which one process ships for as long as the server runs."""
+def test_new_key_is_used_immediately(start, tmp_path):
+    """The archiving worker runs for as long as the server does."""
     keys, file = [new_key(), new_key()], tmp_path / "keys"
     file.write_text(f"{b64encode(keys[0]).decode()}\n")
     server = start()
@@ -150,7 +150,7 @@ def test_a_new_key_is_used_at_once(start, tmp_path):
     done(conn, "backup_tasks", task="verify", depth="rows")
 
 
-def test_a_vault_that_others_can_read_is_warned_of(start, tmp_path):
+def test_vault_readable_by_others_gives_a_warning(start, tmp_path):
     (tmp_path / "vault").mkdir(mode=0o755)
     server = start()
     conn = server.connect()

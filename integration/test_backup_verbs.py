@@ -1,4 +1,4 @@
-"""The verbs on backups in forms that others script against, on a real server."""
+"""The backup subcommands, in the forms that scripts use, on a real server."""
 
 import json
 import shutil
@@ -14,14 +14,14 @@ ROWS = 300
 
 
 def command(*words, expect=0):
-    """Runs a verb: (what it said, what it complained of)."""
+    """Runs a subcommand and returns (stdout, stderr)."""
     result = run_cli(*words, expect=expect)
     return result.stdout, result.stderr
 
 
 @pytest.fixture
 def shop(start, tmp_path):
-    """A server with two vaults and a database; (where it is, a connection)."""
+    """A server with two vaults and a database: (its address, a connection)."""
     server = start()
     conn = server.connect()
     for name in ("near", "far"):
@@ -37,7 +37,7 @@ def orders(conn):
     return list(r.db("shop").table("orders").order_by(index="id").run(conn))
 
 
-def test_a_backup_goes_into_the_vaults_that_are_named(shop, tmp_path):
+def test_backup_goes_to_the_named_vaults(shop, tmp_path):
     port, conn = shop
     add_vault(conn, f"file://{tmp_path}/third", "third")
     said, _ = command("backup", "-c", port, "--vault", "third", "--vault", "near", "--json")
@@ -50,7 +50,7 @@ def test_a_backup_goes_into_the_vaults_that_are_named(shop, tmp_path):
     assert "Vault `nowhere` does not exist" in why
 
 
-def test_a_new_folder_comes_of_a_vault_that_the_server_knows_by_name(shop, tmp_path):
+def test_restore_into_a_directory_from_a_named_vault(shop, tmp_path):
     port, conn = shop
     done(conn)
     r.db("shop").table("orders").get(0).update({"at": "later"}).run(conn)
@@ -66,14 +66,14 @@ def test_a_new_folder_comes_of_a_vault_that_the_server_knows_by_name(shop, tmp_p
     assert "There is no `no` in `vaults`" in why and not (tmp_path / "x").exists()
 
 
-def test_a_restore_into_a_folder_says_that_it_needs_a_moment(tmp_path):
+def test_restore_into_a_directory_needs_a_target(tmp_path):
     vault = f"file://{tmp_path}/vault"
     _, why = command("restore", "--data-dir", tmp_path / "new", "--vault", vault, expect=2)
     assert "--to" in why and "FILE" not in why.splitlines()[-1]
     assert not (tmp_path / "new").exists() and not (tmp_path / "vault").exists()
 
 
-def test_what_was_dropped_takes_the_place_of_what_bears_its_name_now(shop):
+def test_undrop_replaces_the_table_that_has_its_name(shop):
     port, conn = shop
     done(conn)
     wanted = orders(conn)
@@ -88,7 +88,7 @@ def test_what_was_dropped_takes_the_place_of_what_bears_its_name_now(shop):
     assert orders(conn) == wanted
 
 
-def test_the_row_of_a_task_has_its_phase_and_percent_from_beginning_to_end(shop):
+def test_task_row_shows_phase_and_percent_throughout(shop):
     _, conn = shop
     done(conn)
     feed = SYSTEM.table("backup_tasks").changes(squash=False).run(conn)
@@ -104,7 +104,7 @@ def test_the_row_of_a_task_has_its_phase_and_percent_from_beginning_to_end(shop)
     assert (seen[-1]["state"], seen[-1]["phase"], seen[-1]["percent"]) == ("successful", None, 100)
 
 
-def test_what_is_told_of_a_vault_that_was_emptied(start, tmp_path):
+def test_emptied_vault_is_reported(start, tmp_path):
     server = start()
     port = f"localhost:{server.port}"
     with server.connect() as conn:
@@ -131,7 +131,7 @@ def test_what_is_told_of_a_vault_that_was_emptied(start, tmp_path):
         until(lambda: list(SYSTEM.table("current_issues")["type"].run(conn)) == ["backup_lost"])
 
 
-def test_a_vault_that_cannot_be_used_is_a_failure(shop, tmp_path):
+def test_unusable_vault_is_a_failure(shop, tmp_path):
     port, conn = shop
     names = lambda: sorted(SYSTEM.table("vaults")["name"].run(conn))  # noqa: E731
     (tmp_path / "file").touch()
@@ -148,7 +148,7 @@ def test_a_vault_that_cannot_be_used_is_a_failure(shop, tmp_path):
     assert names() == ["far", "near"]
 
 
-def test_a_mistyped_name_is_told_the_nearest(shop):
+def test_mistyped_name_gets_a_suggestion(shop):
     port, conn = shop
     done(conn)
     for words, near in (

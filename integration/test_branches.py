@@ -388,7 +388,7 @@ def test_branch_at_past_target_survives_reset(serve):
         assert r.table("t").delete().run(inside)["deleted"] == 1000
         BRANCHES.get("incident").update({"reset": True}).run(conn)
     assert "in the future" in refusal(BRANCHES.insert({"name": "x", "at": r.now() + 60}), conn)
-    assert "does not tell of a drop" in refusal(BRANCHES.insert({"name": "x", "at": "before-drop:test.t"}), conn)
+    assert "has no drop" in refusal(BRANCHES.insert({"name": "x", "at": "before-drop:test.t"}), conn)
     assert names(conn) == ["incident"]
 
 

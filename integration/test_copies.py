@@ -1,4 +1,4 @@
-"""Copied data folders: what a server that was started from one does, and what it must not do to the original."""
+"""A server started from a copied data directory must not harm the original."""
 
 import shutil
 import subprocess
@@ -16,7 +16,7 @@ ROWS = r.table("t")
 
 
 def restored(start, vault_folder, folder):
-    """The rows in the newest moment of a vault, out of a new server's mouth."""
+    """Restores a vault's latest state into a new server, and returns its rows."""
     command = ("restore", "--to", "latest", "--vault", f"file://{vault_folder}", "--data-dir", str(folder))
     ran = subprocess.run([sys.executable, "-m", "rewinddb", *command], capture_output=True, text=True, check=False)
     assert ran.returncode == 0, ran.stdout + ran.stderr
@@ -26,7 +26,7 @@ def restored(start, vault_folder, folder):
 
 @pytest.fixture
 def original(start, tmp_path):
-    """A server with a vault, one row and one image, whose data folder was copied to `copy`."""
+    """A server with a vault, one row and one base backup, whose data directory was copied to `copy`."""
     server = start()
     conn = server.connect()
     add_vault(conn, f"file://{tmp_path}/vault")
@@ -38,7 +38,7 @@ def original(start, tmp_path):
     return server, conn
 
 
-def test_a_copy_does_no_harm_to_the_vault_of_the_original(original, start, tmp_path):
+def test_copy_does_not_write_to_the_vault_of_the_original(original, start, tmp_path):
     _, conn = original
     copy = start(data_dir=tmp_path / "copy")
     copied = copy.connect()
@@ -57,7 +57,7 @@ def test_a_copy_does_no_harm_to_the_vault_of_the_original(original, start, tmp_p
     assert restored(start, tmp_path / "vault", tmp_path / "new") == ["after", "before"]
 
 
-def test_the_original_goes_on_at_once_when_it_is_started_again(original, start, tmp_path):
+def test_restarted_original_resumes_at_once(original, start, tmp_path):
     server, _ = original
     start(data_dir=tmp_path / "copy")
     server.kill()
@@ -67,7 +67,7 @@ def test_the_original_goes_on_at_once_when_it_is_started_again(original, start, 
         assert done(conn)["rows"] == 2
 
 
-def test_a_copy_becomes_a_cluster_of_its_own_with_its_own_backups(original, start, tmp_path):
+def test_copy_becomes_a_separate_cluster_with_its_own_backups(original, start, tmp_path):
     _, conn = original
     copy = start("--as-new-cluster", data_dir=tmp_path / "copy")
     copied = copy.connect()
@@ -85,7 +85,7 @@ def test_a_copy_becomes_a_cluster_of_its_own_with_its_own_backups(original, star
     assert vault(again.connect())["url"] == place
 
 
-def test_the_last_member_goes_on_alone_when_it_is_told_to(tmp_path):
+def test_last_member_continues_alone_on_request(tmp_path):
     cluster = Cluster(tmp_path).grow(3)
     try:
         with cluster.leader().connect() as conn:
@@ -115,7 +115,7 @@ def test_the_last_member_goes_on_alone_when_it_is_told_to(tmp_path):
         cluster.close()
 
 
-def test_a_copy_of_a_member_does_not_take_its_place(tmp_path):
+def test_copy_of_a_member_does_not_replace_it(tmp_path):
     cluster = Cluster(tmp_path).grow(3)
     try:
         member = cluster.followers()[0]

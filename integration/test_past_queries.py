@@ -50,7 +50,7 @@ def test_any_read_query_accepts_at(start, tmp_path, from_vaults, has_vault):
         r.table("orders").changes().run(conn, at=at)
     with pytest.raises(ReqlOpFailedError, match="without `at`"):
         SYSTEM.table("users").run(conn, at=at)
-    with pytest.raises(ReqlOpFailedError, match="names no moment"):
+    with pytest.raises(ReqlOpFailedError, match="is not a recovery target"):
         r.table("orders").run(conn, at="yesterday")
 
 

@@ -258,7 +258,7 @@ def test_restore_renamed_by_key_and_in_place(conn, server, shop):
         (["2026-03-01 12:00"], "no time zone"),
         (["latest", "-i", "shop.nothing"], "no table shop.nothing"),
         (["index:999999"], "is not there"),
-        (["before-drop:shop.ring"], "does not tell of a drop"),
+        (["before-drop:shop.ring"], "has no drop"),
     ):
         _, said = command(*restore, *wrong, expect=2 if "zone" in why else 1)
         assert why in said

@@ -76,28 +76,28 @@ class BlockWriter:
     def write(self, name: str, table_id: int, keys: list[bytes], rows: list[bytes]) -> list[StoredBlock]:
         """Starts uploading a block, waiting if too many are in flight. Returns the blocks completed meanwhile."""
         self._encoder.encode_into((keys, rows), self._content)
-        found = content_hash(self._content)
+        checksum = content_hash(self._content)
         stored, sha256 = seal(name, self._content, self._vault.keyring, self._vault.level)
-        block = ImageBlock(name, len(rows), sum(map(len, rows)), len(stored), sha256, found)
-        arrived = self._arrived(MAX_CONCURRENT_UPLOADS)
+        block = ImageBlock(name, len(rows), sum(map(len, rows)), len(stored), sha256, checksum)
+        uploaded = self._wait_for_uploads(MAX_CONCURRENT_UPLOADS)
         self._in_flight.append(self._uploads.submit(self._store, StoredBlock(block, table_id, keys[0]), stored))
-        return arrived
+        return uploaded
 
     def finish(self) -> list[StoredBlock]:
         """Waits for all uploads."""
-        return self._arrived(0)
+        return self._wait_for_uploads(0)
 
-    def _arrived(self, most: int) -> list[StoredBlock]:
-        arrived = []
-        while len(self._in_flight) > most:
-            arrived.append(self._in_flight.popleft().result())
-        return arrived
+    def _wait_for_uploads(self, max_in_flight: int) -> list[StoredBlock]:
+        uploaded = []
+        while len(self._in_flight) > max_in_flight:
+            uploaded.append(self._in_flight.popleft().result())
+        return uploaded
 
-    def _store(self, made: StoredBlock, stored: bytes) -> StoredBlock:
+    def _store(self, block: StoredBlock, stored: bytes) -> StoredBlock:
         """Stores a block and reads it back."""
-        self._vault.put_stored(made.block.name, stored, sync_directory=False)
-        self._vault.read_back(made.block.name, stored)
-        return made
+        self._vault.put_stored(block.block.name, stored, sync_directory=False)
+        self._vault.read_back(block.block.name, stored)
+        return block
 
     def close(self) -> None:
         """Stops the threads and cancels uploads that have not started."""

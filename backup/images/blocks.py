@@ -1,6 +1,6 @@
 """Reads the row blocks of a base backup and verifies their hashes and row counts against the manifest.
 
-`image_loading` uses this to fill a data directory, and `past/row_chunks` to send rows to a running server.
+`image_loading` uses this to fill a data directory, and `recovery/row_chunks` to send rows to a running server.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model.errors import Corrupt, UnfitArchive
 from rewinddb.model.packed_rows import decode_rows
 
-Found = TypeVar("Found")
+ResultT = TypeVar("ResultT")
 
 READ_AHEAD: Final = 4  # blocks fetched and decompressed while one is being used
 
@@ -47,7 +47,7 @@ def read_content(vault: Vault, block: ImageBlock) -> BlockContent:
     body, is_compressed = open_sealed(block.name, stored, vault.keyring, is_known=True)
     plain = decompress(block.name, body) if is_compressed else body
     if block.content_hash and content_hash(plain) != block.content_hash:
-        raise UnfitArchive(f"{block.name} does not unpack to what was packed into it.")
+        raise UnfitArchive(f"{block.name} does not match its content hash after decompression.")
     return BlockContent(block, body if is_compressed else None, plain)
 
 
@@ -57,16 +57,16 @@ def read_block(vault: Vault, block: ImageBlock) -> tuple[list[bytes], list[bytes
 
 
 def read_ahead(
-    read: Callable[[Vault, ImageBlock], Found], vault: Vault, blocks: Sequence[ImageBlock]
-) -> Iterator[Found]:
+    read: Callable[[Vault, ImageBlock], ResultT], vault: Vault, blocks: Sequence[ImageBlock]
+) -> Iterator[ResultT]:
     """Yields `read(vault, block)` for each block in order, prefetching in threads."""
     with ThreadPoolExecutor(READ_AHEAD, thread_name_prefix="vault") as pool:
-        under_way = deque(pool.submit(read, vault, block) for block in blocks[:READ_AHEAD])
-        following = iter(blocks[READ_AHEAD:])
+        in_flight = deque(pool.submit(read, vault, block) for block in blocks[:READ_AHEAD])
+        remaining = iter(blocks[READ_AHEAD:])
         try:
-            while under_way:
-                part = under_way.popleft().result()
-                under_way.extend(pool.submit(read, vault, block) for block in islice(following, 1))
+            while in_flight:
+                part = in_flight.popleft().result()
+                in_flight.extend(pool.submit(read, vault, block) for block in islice(remaining, 1))
                 yield part
         finally:
             pool.shutdown(cancel_futures=True)
@@ -76,5 +76,5 @@ def check_count(table: TableImage, count: int) -> None:
     """Raises UnfitArchive if `count` differs from the table's row count in the manifest."""
     if count != table.rows:
         raise UnfitArchive(
-            f"Table {table.database}.{table.name} does not come back as it was: {count} rows for {table.rows}."
+            f"Table {table.database}.{table.name} has {count} rows after loading; its manifest says {table.rows}."
         )

@@ -13,8 +13,7 @@ from typing import NamedTuple
 
 from rewinddb.backup.images.capture_tables import Progress, capture_tables
 from rewinddb.backup.images.expire import delete_image
-from rewinddb.backup.vaults.manifest import CaptureRequest as CaptureRequest
-from rewinddb.backup.vaults.manifest import ImageManifest, encode
+from rewinddb.backup.vaults.manifest import CaptureRequest, ImageManifest, encode
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import IMAGES
 from rewinddb.model.catalog import Catalog, Table
@@ -78,41 +77,41 @@ class CaptureResult(NamedTuple):
     sha256: str
 
 
-def capture(image: CheckpointReader, vault: Vault, order: CaptureRequest, progress: Progress) -> CaptureResult:
+def capture(image: CheckpointReader, vault: Vault, request: CaptureRequest, progress: Progress) -> CaptureResult:
     """Stores a base backup of a checkpoint. Raises VaultUnavailable, UnfitArchive or Corrupt.
 
     On failure it tries to delete the partial backup, so that a full vault still has room for the log.
     """
     try:
-        return _capture(image, vault, order, progress)
+        return _capture(image, vault, request, progress)
     except RewindError:
         with suppress(RewindError):  # keep the original error
-            delete_image(vault, order.image)
+            delete_image(vault, request.image)
         raise
 
 
-def _capture(image: CheckpointReader, vault: Vault, order: CaptureRequest, progress: Progress) -> CaptureResult:
+def _capture(image: CheckpointReader, vault: Vault, request: CaptureRequest, progress: Progress) -> CaptureResult:
     began_s = time.monotonic()
-    tables = selected_tables(image.catalog, order.selection)
-    folder = f"{IMAGES}/{order.image}"
-    images = capture_tables(image, vault, tables, folder, order.max_bytes_per_s, progress)
+    tables = selected_tables(image.catalog, request.selection)
+    directory = f"{IMAGES}/{request.image}"
+    images = capture_tables(image, vault, tables, directory, request.max_bytes_per_s, progress)
     manifest = ImageManifest(
-        image=order.image,
-        cluster_id=order.cluster_id,
+        image=request.image,
+        cluster_id=request.cluster_id,
         log_index=image.applied_index,
-        raft_term=order.raft_term,
-        time_ms=order.time_ms,
-        began_ms=order.time_ms,
-        ended_ms=order.time_ms + round((time.monotonic() - began_s) * 1000),
-        server_version=order.server_version,
-        selection=order.selection,
-        catalog=tuple(selected_catalog(image.catalog, tables, not order.selection)),
+        raft_term=request.raft_term,
+        time_ms=request.time_ms,
+        began_ms=request.time_ms,
+        ended_ms=request.time_ms + round((time.monotonic() - began_s) * 1000),
+        server_version=request.server_version,
+        selection=request.selection,
+        catalog=tuple(selected_catalog(image.catalog, tables, not request.selection)),
         tables=tuple(images),
-        parent=order.parent,
+        parent=request.parent,
         next_id=image.catalog.next_id,
         left_out=excluded_tables(image.catalog, tables),
     )
-    name = f"{folder}/manifest"
+    name = f"{directory}/manifest"
     text = encode(manifest)
     sha256, _ = vault.put(name, text)
     if vault.get(name, sha256) != text:

@@ -46,7 +46,7 @@ def capture_tables(
     image: CheckpointReader,
     vault: Vault,
     tables: Sequence[Table],
-    folder: str,
+    directory: str,
     max_bytes_per_s: int,
     progress: Progress,
 ) -> list[TableImage]:
@@ -55,11 +55,11 @@ def capture_tables(
     Raises VaultUnavailable, UnfitArchive or Corrupt.
     """
     found: dict[int, list[StoredBlock]] = {table.table_id: [] for table in tables}
-    for stored in _ParallelCapture(image, vault, tables, folder, max_bytes_per_s, progress).run():
+    for stored in _ParallelCapture(image, vault, tables, directory, max_bytes_per_s, progress).run():
         found[stored.table_id].append(stored)
     for table in tables:
         if found[table.table_id]:
-            vault.sync(f"{folder}/{table.uuid}")
+            vault.sync(f"{directory}/{table.uuid}")
     return [_table_image(image, table, found[table.table_id]) for table in tables]
 
 
@@ -84,52 +84,52 @@ def _table_image(image: CheckpointReader, table: Table, stored: list[StoredBlock
 class RangeResult(NamedTuple):
     """Result of one read: the blocks (of any range) uploaded meanwhile, and the key at which the range continues."""
 
-    arrived: list[StoredBlock]
+    uploaded: list[StoredBlock]
     rest: bytes | None
 
 
 class RangeReader:
     """Reads key ranges in one process and uploads them, within a rate limit."""
 
-    def __init__(self, image: CheckpointReader, vault: Vault, folders: dict[int, str], bytes_per_s: int) -> None:
-        """`folders` maps table IDs to directories in the vault. `bytes_per_s` is 0 for no limit."""
+    def __init__(self, image: CheckpointReader, vault: Vault, directories: dict[int, str], bytes_per_s: int) -> None:
+        """`directories` maps table IDs to directories in the vault. `bytes_per_s` is 0 for no limit."""
         self._image = image
         self._writer = BlockWriter(vault)
-        self._folders = folders
+        self._directories = directories
         self._bytes_per_s = bytes_per_s
         self._bytes = 0
         self._began_s = time.monotonic()
 
-    def read(self, key_range: KeyRange, tell: Callable[[int, int], None]) -> RangeResult:
+    def read(self, key_range: KeyRange, on_progress: Callable[[int, int], None]) -> RangeResult:
         """Reads about RANGE_BYTES from the start of a range and starts uploading its blocks.
 
-        Calls `tell(rows, bytes)` after each block, and periodically while throttled.
+        Calls `on_progress(rows, bytes)` after each block, and periodically while throttled.
         """
-        arrived: list[StoredBlock] = []
+        uploaded: list[StoredBlock] = []
         size = 0
         blocks = self._image.blocks(key_range.table_id, key_range.low, BLOCK_BYTES, key_range.high)
         for number, (table_id, keys, rows) in enumerate(blocks, key_range.number * RANGE_BLOCKS):
-            arrived += self._writer.write(f"{self._folders[table_id]}/{number:08d}", table_id, keys, rows)
+            uploaded += self._writer.write(f"{self._directories[table_id]}/{number:08d}", table_id, keys, rows)
             row_bytes = sum(map(len, rows))
             size += row_bytes + sum(map(len, keys))
-            tell(len(rows), row_bytes)
-            self._wait_for_limit(row_bytes, lambda: tell(0, 0))
+            on_progress(len(rows), row_bytes)
+            self._wait_for_limit(row_bytes, lambda: on_progress(0, 0))
             if size >= RANGE_BYTES:
-                return RangeResult(arrived, keys[-1] + b"\0")
-        return RangeResult(arrived, None)
+                return RangeResult(uploaded, keys[-1] + b"\0")
+        return RangeResult(uploaded, None)
 
     def finish(self) -> list[StoredBlock]:
         """Waits for the remaining uploads."""
         return self._writer.finish()
 
-    def _wait_for_limit(self, row_bytes: int, tell: Callable[[], None]) -> None:
+    def _wait_for_limit(self, row_bytes: int, on_progress: Callable[[], None]) -> None:
         self._bytes += row_bytes
         while self._bytes_per_s:
             ahead_s = self._bytes / self._bytes_per_s - (time.monotonic() - self._began_s)
             if ahead_s <= 0:
                 return
             time.sleep(min(ahead_s, HEARTBEAT_INTERVAL_S))
-            tell()
+            on_progress()
 
     def close(self) -> None:
         self._writer.close()
@@ -143,7 +143,7 @@ class _ParallelCapture:
         image: CheckpointReader,
         vault: Vault,
         tables: Sequence[Table],
-        folder: str,
+        directory: str,
         max_bytes_per_s: int,
         progress: Progress,
     ) -> None:
@@ -160,9 +160,9 @@ class _ParallelCapture:
         workers = spare_worker_count() if is_large and is_fast else 0
         share = -(-max_bytes_per_s // (1 + workers))
         self._ranges = KeyRangeQueue(ranges, 1 + workers)
-        folders = {table.table_id: f"{folder}/{table.uuid}" for table in tables}
-        self._reader = RangeReader(image, vault, folders, share)
-        begin = (vault, image.directory, folders, share)
+        directories = {table.table_id: f"{directory}/{table.uuid}" for table in tables}
+        self._reader = RangeReader(image, vault, directories, share)
+        begin = (vault, image.directory, directories, share)
         self._workers = [ProcessPoolExecutor(1, get_context("spawn"), _init_reader, begin) for _ in range(workers)]
         self._drivers = [
             threading.Thread(target=self._drive, name="worker", args=(worker,), daemon=True) for worker in self._workers
@@ -174,7 +174,7 @@ class _ParallelCapture:
             for driver in self._drivers:
                 driver.start()
             while (key_range := self._ranges.next_range()) is not None:
-                self._take_in(key_range, self._reader.read(key_range, self._progress_of(key_range)))
+                self._collect(key_range, self._reader.read(key_range, self._progress_of(key_range)))
             self._stored += self._reader.finish()
             for driver in self._drivers:
                 driver.join()
@@ -199,15 +199,15 @@ class _ParallelCapture:
                     reading = worker.submit(_read_in_worker, key_range)
                 read, rows, size = reading.result()
                 self._progress_of(key_range)(rows, size)
-                self._take_in(key_range, read)
+                self._collect(key_range, read)
             self._stored += worker.submit(_finish_in_worker).result()
         except (BrokenProcessPool, CancelledError):
-            self._fail(RewindError("A process that packed rows has ended unexpectedly."))
+            self._fail(RewindError("A process that compressed rows has ended unexpectedly."))
         except Exception as error:
             self._fail(error)
 
-    def _take_in(self, key_range: KeyRange, read: RangeResult) -> None:
-        self._stored += read.arrived
+    def _collect(self, key_range: KeyRange, read: RangeResult) -> None:
+        self._stored += read.uploaded
         self._ranges.complete(key_range, read.rest)
 
     def _fail(self, error: Exception) -> None:
@@ -228,18 +228,18 @@ class _ParallelCapture:
 _READER: RangeReader | None = None  # set in worker processes
 
 
-def _init_reader(vault: Vault, checkpoint: Path, folders: dict[int, str], bytes_per_s: int) -> None:
+def _init_reader(vault: Vault, checkpoint: Path, directories: dict[int, str], bytes_per_s: int) -> None:
     global _READER
     init_worker(vault)
-    _READER = RangeReader(CheckpointReader(checkpoint), worker_vault(), folders, bytes_per_s)
+    _READER = RangeReader(CheckpointReader(checkpoint), worker_vault(), directories, bytes_per_s)
 
 
 def _read_in_worker(key_range: KeyRange) -> tuple[RangeResult, int, int]:
     """Reads a range in a worker process. Returns the result and the numbers of rows and bytes read."""
     assert _READER is not None
-    told: list[tuple[int, int]] = []
-    read = _READER.read(key_range, lambda rows, size: told.append((rows, size)))
-    return read, sum(rows for rows, _ in told), sum(size for _, size in told)
+    reports: list[tuple[int, int]] = []
+    read = _READER.read(key_range, lambda rows, size: reports.append((rows, size)))
+    return read, sum(rows for rows, _ in reports), sum(size for _, size in reports)
 
 
 def _finish_in_worker() -> list[StoredBlock]:

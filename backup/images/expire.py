@@ -106,26 +106,26 @@ def _cap_at_log_end(vault: Vault, contents: VaultContents, now_ms: int) -> int:
 def _damage_error(vault: Vault, image: str, reason: str) -> UnfitArchive:
     return UnfitArchive(
         f"Nothing is deleted from {vault.url} while it has a damaged image: {image} ({reason}).",
-        "Look at it with `rewinddb verify`. If it is not needed, delete it by name: `rewinddb expire --image NAME`.",
+        "Check it with `rewinddb verify`. If it is not needed, delete it by name: `rewinddb expire --image NAME`.",
     )
 
 
 def _list_checked(vault: Vault) -> VaultContents:
     """Lists the vault, counting base backups with missing blocks as damaged so that they satisfy no retention rule.
 
-    Raises PlaceLost if the vault disappeared during the listing.
+    Raises VaultMissing if the vault disappeared during the listing.
     """
     label = vault.label()
     contents = list_contents(vault)
-    hollow = {
+    incomplete = {
         image.image: (manifest_name(image.image), missing)
         for image in contents.images
         if (missing := next(missing_blocks(vault, contents, image), None)) is not None
     }
     if vault.label() != label:
         raise VaultMissing(vault)
-    whole = with_corrected_times([image for image in contents.images if image.image not in hollow])
-    return replace(contents, images=tuple(whole), damaged=(*contents.damaged, *hollow.values()))
+    complete = with_corrected_times([image for image in contents.images if image.image not in incomplete])
+    return replace(contents, images=tuple(complete), damaged=(*contents.damaged, *incomplete.values()))
 
 
 def delete_images(
@@ -149,11 +149,11 @@ def delete_images(
     damaged = {name.split("/")[1] for name, _ in contents.damaged}.intersection(chosen)
     for image in damaged:
         _check_damaged(vault, image)
-    promised = required_images(contents.images, contents.held, policy, now_ms)
-    asked = [image for image in contents.images if image.image in chosen and image.image in promised]
-    damaged |= find_damaged(vault, asked, progress, record_checks=False).keys()
+    required = required_images(contents.images, contents.held, policy, now_ms)
+    requested = [image for image in contents.images if image.image in chosen and image.image in required]
+    damaged |= find_damaged(vault, requested, progress, record_checks=False).keys()
     for image in damaged & contents.held:
-        raise StillRequired(f"The image {image} cannot be deleted: it is held.", "Release the hold, if it is to go.")
+        raise StillRequired(f"The image {image} cannot be deleted: it is held.", "To delete it, release the hold.")
     others = [image for image in contents.images if image.image not in damaged]
     uncounted: dict[str, str] = {}
     while found := find_damaged(vault, _relied_on(others, chosen, policy, now_ms), progress, record_checks=not dry_run):
@@ -171,12 +171,12 @@ def delete_images(
 
 
 def _relied_on(
-    images: Sequence[ImageManifest], leaving: Collection[str], policy: RetentionPolicy, now_ms: int
+    images: Sequence[ImageManifest], expiring: Collection[str], policy: RetentionPolicy, now_ms: int
 ) -> list[ImageManifest]:
-    """Returns the remaining base backups that justify deleting those in `leaving`, within the same selections."""
-    parts = {frozenset(image.selection) for image in images if image.image in leaving}
-    staying = [image for image in images if image.image not in leaving]
-    return [image for image in qualifying_images(staying, policy, now_ms) if frozenset(image.selection) in parts]
+    """Returns the remaining base backups that justify deleting those in `expiring`, within the same selections."""
+    parts = {frozenset(image.selection) for image in images if image.image in expiring}
+    remaining = [image for image in images if image.image not in expiring]
+    return [image for image in qualifying_images(remaining, policy, now_ms) if frozenset(image.selection) in parts]
 
 
 def _check_damaged(vault: Vault, image: str) -> None:

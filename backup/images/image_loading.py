@@ -52,7 +52,7 @@ class ImageLoader:
         total = sum(table.rows for table in tables)
         ordered = sorted(tables, key=lambda table: table.table_id)
         if self._workers and total >= MIN_PARALLEL_ROWS:
-            self._load_apart(ordered, load, progress, total)
+            self._load_in_workers(ordered, load, progress, total)
             return
         loaded = 0
         for table in ordered:
@@ -63,7 +63,7 @@ class ImageLoader:
                 progress(table.name, loaded, total)
             check_count(table, loaded - before)
 
-    def _load_apart(self, tables: Sequence[TableImage], load: BulkLoad, progress: Progress, total: int) -> None:
+    def _load_in_workers(self, tables: Sequence[TableImage], load: BulkLoad, progress: Progress, total: int) -> None:
         """Has worker processes write one sorted file per run of blocks, and ingests the files in key order."""
         pool = ProcessPoolExecutor(self._workers, get_context("spawn"), init_worker, (self._vault,))
         try:

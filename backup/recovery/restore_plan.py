@@ -208,7 +208,7 @@ def _older_image(planned: RestorePlan) -> str | None:
     ]
     for image in reversed(older):
         with suppress(LogGap, LogEndsEarly):
-            plan_restore([image], contents.segments, StopPoint(index=plan.last_index), wanted=plan.image.selection)
+            plan_restore([image], contents.segments, StopPoint(index=plan.last_index), requested=plan.image.selection)
             return image.image
     return None
 

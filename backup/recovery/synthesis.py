@@ -9,13 +9,13 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 
-from rewinddb.backup.images.capture import CaptureRequest, capture
+from rewinddb.backup.images.capture import capture
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.rebuild import rebuild
 from rewinddb.backup.recovery.sources import vault_source
 from rewinddb.backup.recovery.verify import check_free_space
 from rewinddb.backup.vaults.history_choice import select_history
-from rewinddb.backup.vaults.manifest import ImageManifest
+from rewinddb.backup.vaults.manifest import CaptureRequest, ImageManifest
 from rewinddb.backup.vaults.plan import StopPoint, plan_restore
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import list_contents
@@ -33,12 +33,12 @@ def synthesise(
     contents = select_history(list_contents(vault))
     plan = plan_restore(contents.images, contents.segments, StopPoint(newest=True), contents.marks)
     if not plan.replays:
-        raise RewindError(f"The newest image {plan.image.image} is the newest moment that {vault.url} holds.")
+        raise RewindError(f"{vault.url} has no log after its newest image, {plan.image.image}.")
     check_free_space(scratch, plan.image.row_bytes)
     scratch.parent.mkdir(parents=True, exist_ok=True)
     try:
         rebuilt = rebuild(vault_source(vault, plan), scratch, progress)
-        order = CaptureRequest(
+        request = CaptureRequest(
             name(rebuilt.time_ms, rebuilt.log_index),
             plan.image.cluster_id,
             rebuilt.raft_term,
@@ -47,6 +47,6 @@ def synthesise(
             parent=plan.image.image,
         )
         with CheckpointReader(scratch) as image:
-            return capture(image, vault, order, lambda what, rows, size: progress(what, rows, rebuilt.rows)).manifest
+            return capture(image, vault, request, lambda what, rows, size: progress(what, rows, rebuilt.rows)).manifest
     finally:
         shutil.rmtree(scratch, ignore_errors=True)

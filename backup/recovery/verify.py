@@ -101,8 +101,8 @@ def verify(
     report = VerifyReport(depth)
     contents = list_contents(vault)
     report.images, report.segments = len(contents.images), len(contents.segments)
-    for name, why in contents.damaged:
-        report.add(why if name in why else f"{name}: {why}")
+    for name, reason in contents.damaged:
+        report.add(reason if name in reason else f"{name}: {reason}")
     try:
         vault.label()
     except DamagedLabel as error:
@@ -113,13 +113,13 @@ def verify(
     if depth in (FILES, ROWS):
         _check_objects(vault, contents, report, progress, part)
     if depth == ROWS:
-        assert scratch is not None, "the depth `rows` needs a scratch folder"
+        assert scratch is not None, "the depth `rows` needs a scratch directory"
         for one in [select_history(contents, history.history) for history in contents.histories] or [contents]:
             _check_rows(vault, one, report, progress, scratch)
     try:
         clear_checks(vault, report.damaged)
     except VaultUnavailable as error:  # the vault may be read-only
-        report.notes.append(f"it cannot be noted that images are damaged, so `expire` may count them: {error}")
+        report.notes.append(f"the damaged images could not be recorded, so `expire` may still count them: {error}")
     return report
 
 
@@ -135,8 +135,8 @@ def _check_listing(vault: Vault, contents: VaultContents, report: VerifyReport) 
     for segment in contents.truncated:
         report.add(f"{segment.name} has {segment.stored_bytes} bytes, so it does not hold what its name says")
     known = {segment.name for segment in (*contents.segments, *contents.truncated)}
-    strange = [name for name, _ in vault.names(LOG) if name not in known]
-    report.notes += [f"{name} is no slice of the log" for name in strange]
+    foreign = [name for name, _ in vault.names(LOG) if name not in known]
+    report.notes += [f"{name} is not an archived segment" for name in foreign]
     report.notes += filter(None, [vault.permissions_warning()])
     _check_chain(contents, report)
 
@@ -148,17 +148,19 @@ def _blocks(image: ImageManifest) -> Iterator[ImageBlock]:
 
 def _check_chain(contents: VaultContents, report: VerifyReport) -> None:
     """Checks that the log has no gap after the oldest full backup."""
-    whole = [image for image in contents.images if image.is_full]
+    full = [image for image in contents.images if image.is_full]
     if not contents.images:
-        report.add("there is no image, so that nothing can be restored: take one with `rewinddb backup`")
-    elif not whole:
-        report.notes.append("there is no image of the whole server: what the images hold can be restored, and no more")
-    if not whole:
+        report.add("there is no image, so nothing can be restored: take one with `rewinddb backup`")
+    elif not full:
+        report.notes.append(
+            "there is no image of the whole server: only the tables in the existing images can be restored"
+        )
+    if not full:
         return
     for first, last in missing_entries(contents.images, contents.segments, contents.marks, contents.expired_index):
-        is_bridged = any(image.log_index >= last for image in whole)
-        later = "; later images begin anew after it" if is_bridged else ""
-        report.add(f"the log lacks the entries {first} to {last}: moments in between cannot be restored{later}")
+        is_bridged = any(image.log_index >= last for image in full)
+        later = "; later images cover the time after it" if is_bridged else ""
+        report.add(f"the log lacks the entries {first} to {last}: points in time in between cannot be restored{later}")
 
 
 # -- files
@@ -167,14 +169,14 @@ def _check_chain(contents: VaultContents, report: VerifyReport) -> None:
 def _check_objects(
     vault: Vault, contents: VaultContents, report: VerifyReport, progress: Progress, part: tuple[int, int] | None
 ) -> None:
-    wanted: list[tuple[str, Callable[[], tuple[int, int]]]] = []
+    objects: list[tuple[str, Callable[[], tuple[int, int]]]] = []
     for image in contents.images:
         for block in _blocks(image):
             if block.name in contents.sizes:  # otherwise already reported as missing
-                wanted.append((block.name, lambda block=block: _read_block(vault, block)))  # type: ignore[misc]
+                objects.append((block.name, lambda block=block: _read_block(vault, block)))  # type: ignore[misc]
     for segment in contents.segments:
-        wanted.append((segment.name, lambda segment=segment: _read_slice(vault, segment)))  # type: ignore[misc]
-    chosen = [(name, read) for name, read in wanted if part is None or is_in_part(name, *part)]
+        objects.append((segment.name, lambda segment=segment: _read_slice(vault, segment)))  # type: ignore[misc]
+    chosen = [(name, read) for name, read in objects if part is None or is_in_part(name, *part)]
 
     def check(item: tuple[str, Callable[[], tuple[int, int]]]) -> tuple[str, tuple[int, int] | RewindError]:
         name, read = item
@@ -219,11 +221,11 @@ def _read_slice(vault: Vault, segment: SliceName) -> tuple[int, int]:
 
 def _check_rows(vault: Vault, contents: VaultContents, report: VerifyReport, progress: Progress, scratch: Path) -> None:
     """Rebuilds every full backup, from the previous one and the log where possible."""
-    whole = [image for image in contents.images if image.is_full]
+    full = [image for image in contents.images if image.is_full]
     inside = covered_segments(contents.segments)
     segments = [segment for segment in contents.segments if segment.name not in inside]
-    for at, image in enumerate(whole):
-        base = whole[at - 1] if at else image
+    for at, image in enumerate(full):
+        base = full[at - 1] if at else image
         try:
             plan = plan_restore([base], segments, StopPoint(index=image.log_index))
         except RewindError:
@@ -233,7 +235,7 @@ def _check_rows(vault: Vault, contents: VaultContents, report: VerifyReport, pro
         except (VaultUnavailable, DiskFull, SyncFailed):
             raise  # not a fault of the backup
         except RewindError as error:
-            problem = f"the image {image.image} does not come back from {plan.image.image}: {error}"
+            problem = f"the image {image.image} cannot be rebuilt from {plan.image.image}: {error}"
             report.add(problem, _blamed_image(plan, image))
 
 
@@ -262,7 +264,7 @@ def _blamed_image(plan: ReplayPlan, image: ImageManifest) -> str:
 def compare_with_manifest(found: CheckpointReader, image: ImageManifest) -> Iterator[str]:
     """Yields the differences between a rebuilt directory and a manifest."""
     if found.applied_index != image.log_index:
-        yield f"it is of log index {found.applied_index}, not {image.log_index}"
+        yield f"it is at log index {found.applied_index}, not {image.log_index}"
     tables = {table.table_id: table for table in image.tables}
     for table_id in sorted({*tables, *found.catalog.tables}):
         table = tables.get(table_id)
@@ -297,13 +299,13 @@ def _compare_table(found: CheckpointReader, table: TableImage) -> tuple[int, boo
     return count + len(rows) + sum(len(part.rows) for part in parts), is_same
 
 
-def check_free_space(folder: Path, row_bytes: int) -> None:
-    """Raises DiskFull unless `row_bytes` of rows can be rebuilt in `folder` with space to spare."""
-    place = next(parent for parent in (folder, *folder.parents) if parent.exists())
-    free = shutil.disk_usage(place).free
+def check_free_space(directory: Path, row_bytes: int) -> None:
+    """Raises DiskFull unless `row_bytes` of rows can be rebuilt in `directory` with space to spare."""
+    existing = next(parent for parent in (directory, *directory.parents) if parent.exists())
+    free = shutil.disk_usage(existing).free
     needed = row_bytes + row_bytes // 4 + SPARE_BYTES
     if free < needed:
         raise DiskFull(
-            f"{place} has {format_size(free)} free; rebuilding a backup there needs about {format_size(needed)}.",
-            "Make space, or verify on another machine with `rewinddb verify --vault URL`.",
+            f"{existing} has {format_size(free)} free; rebuilding a backup there needs about {format_size(needed)}.",
+            "Free some space, or verify on another machine with `rewinddb verify --vault URL`.",
         )

@@ -32,7 +32,7 @@ def next_due_ms(cron: str, zone: str, after_ms: int) -> int:
     try:
         tz = ZoneInfo(zone)
     except (ZoneInfoNotFoundError, ValueError, OSError) as error:
-        raise BadSetting(f"There is no time zone {zone!r}.", "Write it as in Europe/Berlin, or UTC.") from error
+        raise BadSetting(f"There is no time zone {zone!r}.", "Use a name such as Europe/Berlin or UTC.") from error
     try:
         due = _next_due(cron, tz, datetime.fromtimestamp(after_ms / 1000, UTC))
     except (CronSimError, StopIteration) as error:
@@ -51,13 +51,13 @@ def _next_due(cron: str, tz: ZoneInfo, after: datetime) -> datetime:
     is_set_back_soon = _offset(after + MAX_REPEAT, tz) < _offset(after, tz)
     times = CronSim(cron, wall - MAX_REPEAT if is_set_back_soon else wall)
     minutes, hours = cron.split()[-5:-3]
-    again: datetime | None = None  # the earliest second occurrence of a repeated time
+    repeated: datetime | None = None  # the earliest second occurrence of a repeated time
     while True:
         first, *second = _utc_times(next(times), tz, minutes.startswith("*"), hours.startswith("*")) or [after]
-        if again is None:
-            again = next((moment for moment in second if moment > after), None)
+        if repeated is None:
+            repeated = next((time for time in second if time > after), None)
         if first > after:
-            return first if again is None else min(first, again)
+            return first if repeated is None else min(first, repeated)
 
 
 def _utc_times(wall: datetime, tz: ZoneInfo, every_minute: bool, every_hour: bool) -> list[datetime]:
@@ -79,5 +79,5 @@ def _find_clock_change(before: datetime, after: datetime, tz: ZoneInfo) -> datet
     return after.replace(microsecond=0)
 
 
-def _offset(moment: datetime, tz: ZoneInfo) -> timedelta:
-    return moment.astimezone(tz).utcoffset() or timedelta()
+def _offset(time: datetime, tz: ZoneInfo) -> timedelta:
+    return time.astimezone(tz).utcoffset() or timedelta()

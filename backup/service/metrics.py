@@ -24,15 +24,15 @@ class BackupCollector(Collector):
         service = self._service
         summary = service.summary()
         if summary is not None:  # unknown while there is no leader
-            yield _gauge("backup_alarms", "Issues that concern backups.", len(summary.issues))
+            yield _gauge("backup_alarms", "Number of current backup issues.", len(summary.issues))
             if summary.age_s is not None:
-                text = "How old the newest backup of the whole server is that a vault has."
+                text = "Age of the newest full backup in any vault."
                 yield _gauge("backup_age_seconds", text, summary.age_s)
             if summary.reach is not None and summary.reach.since_ms is not None:
-                text = "How far back single queries, tables and everything can be taken back."
+                text = "Length of the recovery window for undo and restore."
                 yield _gauge("restorable_seconds", text, (service.records.now_ms() - summary.reach.since_ms) / 1000)
             yield from _vault_metrics(summary.vaults)
-        backups = GaugeMetricFamily("rewinddb_backups", "Backups that are remembered, by state.", labels=["state"])
+        backups = GaugeMetricFamily("rewinddb_backups", "Backup jobs in the table, by state.", labels=["state"])
         jobs = service.records.all(BACKUPS).values()
         for state in (SUCCESSFUL, FAILED):
             backups.add_metric([state], sum(job.state == state for job in jobs))
@@ -42,15 +42,19 @@ class BackupCollector(Collector):
         if drill is not None:
             seconds = max((result.get("restore_seconds", 0.0) for result in (drill.result or {}).values()), default=0.0)
             yield _gauge("drill_success", "Whether the last restore drill succeeded.", drill.state == SUCCESSFUL)
-            yield _gauge("drill_restore_seconds", "How long its restore took: the proven time to restore.", seconds)
+            yield _gauge("drill_restore_seconds", "Restore time measured by the last drill.", seconds)
 
 
 def _vault_metrics(vaults: Iterable[VaultSummary]) -> Iterator[GaugeMetricFamily]:
-    gap = GaugeMetricFamily("rewinddb_vault_gap_seconds", "Seconds of changes a vault lacks.", labels=["vault"])
+    gap = GaugeMetricFamily(
+        "rewinddb_vault_gap_seconds", "Archive lag: the seconds of changes that a vault lacks.", labels=["vault"]
+    )
     index = GaugeMetricFamily("rewinddb_vault_shipped_index", "The last entry in a vault.", labels=["vault"])
-    shipped = GaugeMetricFamily("rewinddb_vault_shipped_bytes", "Log shipped since the start.", labels=["vault"])
-    up = GaugeMetricFamily("rewinddb_vault_up", "Whether a vault takes the log.", labels=["vault"])
-    images = GaugeMetricFamily("rewinddb_vault_images", "Images of the whole server that it holds.", labels=["vault"])
+    shipped = GaugeMetricFamily(
+        "rewinddb_vault_shipped_bytes", "Bytes of log archived since the server started.", labels=["vault"]
+    )
+    up = GaugeMetricFamily("rewinddb_vault_up", "Whether the log can be archived to a vault.", labels=["vault"])
+    images = GaugeMetricFamily("rewinddb_vault_images", "Number of full backups in a vault.", labels=["vault"])
     for vault in vaults:
         gap.add_metric([vault.name], vault.gap_s)
         index.add_metric([vault.name], vault.shipped_index)

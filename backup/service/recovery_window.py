@@ -1,4 +1,4 @@
-"""Computes the recovery window: how far back undo and restore can window, for `rethinkdb.restorable` and issues.
+"""Computes the recovery window: how far back undo and restore can go, for `rethinkdb.restorable` and issues.
 
 It is based on what a restore would use: the local checkpoints and each vault's latest listing.
 """
@@ -59,15 +59,15 @@ def compute_recovery_window(
 def describe_window(window: RecoveryWindow, now_ms: int) -> str:
     """Describes the recovery window for users."""
     if window.since_ms is None:
-        return "Nothing can be taken back: no checkpoint and no backup in a vault has the log behind it up to now."
-    text = f"Single queries of the last {format_duration((now_ms - window.since_ms) / 1000)} can be taken back."
+        return "Nothing can be undone or restored: no checkpoint or backup is followed by a complete log."
+    text = f"Queries of the last {format_duration((now_ms - window.since_ms) / 1000)} can be undone."
     return " ".join([text, *(_describe_table_window(name, since_ms, now_ms) for name, since_ms in window.less.items())])
 
 
 def _describe_table_window(name: str, since_ms: int | None, now_ms: int) -> str:
     if since_ms is None:
-        return f"Those on {name} cannot: no backup has that table."
-    return f"On {name} only those of the last {format_duration((now_ms - since_ms) / 1000)}."
+        return f"Queries on {name} cannot be undone: no backup has that table."
+    return f"On {name}, only those of the last {format_duration((now_ms - since_ms) / 1000)}."
 
 
 def recovery_window_issues(window: RecoveryWindow, now_ms: int, desired_ms: int) -> Iterator[Issue]:

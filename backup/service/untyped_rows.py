@@ -58,7 +58,7 @@ def vault_document(key: Any, row: Mapping[str, Any], since_index: int) -> Row:
     fields = RowParser(VAULTS, row)
     fields.any("id")
     if not isinstance(key, str):
-        raise refuse("The `id` of a row of `vaults` is text.")
+        raise refuse("The `id` of a row of `vaults` must be a string.")
     given = {name: fields.any(name) for name in ACCESS_FIELDS}
     given["name"] = given["name"] or key
     access: VaultAccess = checked(lambda: parse_access(given))
@@ -163,9 +163,9 @@ def check_selection(catalog: Catalog, databases: Sequence[str], tables: Sequence
 
 def _check_key_and_name(table: str, key: Any, name: str) -> None:
     if not isinstance(key, str):
-        raise refuse(f"The `id` of a row of `{table}` is text.")
+        raise refuse(f"The `id` of a row of `{table}` must be a string.")
     if not name or len(name) > 200:
-        raise refuse(f"The `name` of a row of `{table}` is text of up to 200 characters.")
+        raise refuse(f"The `name` of a row of `{table}` must be a string of up to 200 characters.")
 
 
 def job_fields(key: str, name: str, now_ms: int, user: str) -> Row:

@@ -16,7 +16,7 @@ T = TypeVar("T")
 PROBE_AFTER_S: Final = 5.0
 PROBE_TIMEOUT_S: Final = 15.0
 WRITE_TIMEOUT_S: Final = (
-    40.0  # a small write must finish before another server may take over the vault (`fence.LEASE_TIMEOUT_S`)
+    40.0  # a small write must finish before another server may take over the vault (`lease.LEASE_TIMEOUT_S`)
 )
 MIN_BYTES_PER_S: Final = 32 << 10
 
@@ -44,13 +44,13 @@ async def run_with_probe(
 
 
 async def _until_probe_times_out(probe: Callable[[], Awaitable[object]]) -> None:
-    async def ask() -> None:
+    async def send_probe() -> None:
         with suppress(Exception):  # an error response shows that the store is alive; the request reports its own errors
             await probe()
 
     while True:
         await asyncio.sleep(PROBE_AFTER_S)
         try:
-            await asyncio.wait_for(ask(), PROBE_TIMEOUT_S)
+            await asyncio.wait_for(send_probe(), PROBE_TIMEOUT_S)
         except TimeoutError:
             return

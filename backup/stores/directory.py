@@ -37,19 +37,19 @@ class DirectoryStore:
 
     def write(self, path: str, content: bytes, sync_directory: bool) -> None:
         directory, part = Path(path).parent, Path(partial_name(path))
-        self._make(directory)
+        self._make_directory(directory)
         write_atomically(Path(path), content, mode=FILE_MODE, temporary=part)  # `Vault.sweep` removes leftovers
         if sync_directory:
             sync_path(directory)
 
-    def _make(self, directory: Path) -> None:
+    def _make_directory(self, directory: Path) -> None:
         """Creates a directory and its parents, making each durable before anything is created in it."""
         mode = DIRECTORY_MODE if directory.is_relative_to(self._root) else 0o777
         try:
             try:
                 directory.mkdir(mode)
             except FileNotFoundError:
-                self._make(directory.parent)
+                self._make_directory(directory.parent)
                 directory.mkdir(mode)  # fails again where directories cannot be created, as in /proc
         except FileExistsError:
             return
@@ -103,20 +103,20 @@ def _names(directory: str) -> list[str]:
     return _call_if_exists(scan, directory) or []
 
 
-def _call_if_exists(ask: Callable[[str], T], path: str) -> T | None:
-    """Returns `ask(path)`, or None if the path does not exist.
+def _call_if_exists(call: Callable[[str], T], path: str) -> T | None:
+    """Returns `call(path)`, or None if the path does not exist.
 
     Raises OSError if the path exists but cannot be opened, which can happen briefly on a network file system.
     """
     try:
-        return ask(path)
+        return call(path)
     except FileNotFoundError:
         if _is_missing(path):
             return None
     try:
-        return ask(path)  # it may just have been created
+        return call(path)  # it may just have been created
     except FileNotFoundError as error:
-        raise OSError(f"{path} is there, and cannot be opened") from error
+        raise OSError(f"{path} exists but cannot be opened") from error
 
 
 def _is_missing(path: str) -> bool:
@@ -126,5 +126,5 @@ def _is_missing(path: str) -> bool:
     except FileNotFoundError:
         return True
     if stat.S_ISLNK(found.st_mode):
-        raise OSError(f"{path} is a link, and what it leads to is not there")
+        raise OSError(f"{path} is a dangling symbolic link")
     return False

@@ -21,7 +21,7 @@ SSH_SCHEMES: Final = frozenset({"ssh", "sftp"})
 S3_SCHEMES: Final = frozenset({"s3", "s3a"})
 S3_ATTEMPTS: Final = 2
 """Each attempt takes at most 20 s without progress, and a write must finish before another server may take over
-(`fence.LEASE_TIMEOUT_S`).
+(`lease.LEASE_TIMEOUT_S`).
 
 The writer retries after checking its lease.
 """
@@ -33,7 +33,7 @@ def open_store(url: str, options: Mapping[str, Any]) -> tuple[ObjectStore, str]:
 
     from rewinddb.backup.stores.fsspec_store import BoundedFileSystem, FsspecStore  # imports asyncio
 
-    kind = urlsplit(url).scheme
+    scheme = urlsplit(url).scheme
     opened: list[str] = []
 
     def open_fs(options: Mapping[str, Any]) -> Any:
@@ -41,18 +41,18 @@ def open_store(url: str, options: Mapping[str, Any]) -> tuple[ObjectStore, str]:
         opened.append(root.rstrip("/"))
         return fs
 
-    if kind in SSH_SCHEMES:
+    if scheme in SSH_SCHEMES:
         store = _open_sftp(open_fs, options)
         return store, opened[0]
     # Cached listings would show deleted objects and hide new ones.
-    fresh = {"use_listings_cache": False} if kind in CACHED_LISTINGS else {}
-    fs = open_fs({**fresh, **(_without_client_retries(options) if kind in S3_SCHEMES else options)})
-    if kind in S3_SCHEMES:
+    fresh = {"use_listings_cache": False} if scheme in CACHED_LISTINGS else {}
+    fs = open_fs({**fresh, **(_without_client_retries(options) if scheme in S3_SCHEMES else options)})
+    if scheme in S3_SCHEMES:
         fs.retries = S3_ATTEMPTS
     protocols = {fs.protocol} if isinstance(fs.protocol, str) else set(fs.protocol)
     if protocols & {"file", "local"}:
         return DirectoryStore(opened[0]), opened[0]
-    if kind in CACHED_LISTINGS - S3_SCHEMES:
+    if scheme in CACHED_LISTINGS - S3_SCHEMES:
         fs = BoundedFileSystem(fs, opened[0])
     return FsspecStore(fs, bool(ATOMIC_PUTS & protocols)), opened[0]
 

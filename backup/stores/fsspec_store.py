@@ -47,12 +47,12 @@ class BoundedFileSystem:
 
 
 class FsspecStore:
-    """Stores objects in the fsspec file system `fs`. With `is_whole`, its writes are atomic and need no rename."""
+    """Stores objects in the fsspec file system `fs`. With `is_atomic`, its writes are atomic and need no rename."""
 
-    def __init__(self, fs: Any, is_whole: bool) -> None:
+    def __init__(self, fs: Any, is_atomic: bool) -> None:
         self._fs = fs
-        self._is_whole = is_whole
-        self._lists_at_once = _has_native_find(fs.wrapped if isinstance(fs, BoundedFileSystem) else fs)
+        self._is_atomic = is_atomic
+        self._has_find = _has_native_find(fs.wrapped if isinstance(fs, BoundedFileSystem) else fs)
 
     def read(self, path: str) -> bytes:
         content: bytes = self._fs.cat_file(path)
@@ -66,7 +66,7 @@ class FsspecStore:
         return None if found["type"] == "directory" else int(found["size"] or 0)
 
     def write(self, path: str, content: bytes, sync_directory: bool) -> None:
-        if self._is_whole:
+        if self._is_atomic:
             self._fs.pipe_file(path, content)
             return
         self._fs.makedirs(path.rpartition("/")[0], exist_ok=True)
@@ -89,24 +89,24 @@ class FsspecStore:
 
     def files(self, directory: str) -> list[tuple[str, int]]:
         self._fs.invalidate_cache()
-        return list(self._found(directory))
+        return list(self._walk(directory))
 
-    def _found(self, directory: str) -> Iterator[tuple[str, int]]:
-        if self._lists_at_once:
+    def _walk(self, directory: str) -> Iterator[tuple[str, int]]:
+        if self._has_find:
             with suppress(FileNotFoundError):
                 for path, detail in self._fs.find(directory, detail=True).items():
                     yield path, int(detail.get("size") or 0)
             return
-        for detail in self._listed(directory):
+        for detail in self._list(directory):
             path = str(detail["name"]).rstrip("/")
             if path == directory:
                 continue
             if detail["type"] == "directory":
-                yield from self._found(path)
+                yield from self._walk(path)
             else:
                 yield path, int(detail.get("size") or 0)
 
-    def _listed(self, directory: str) -> list[Any]:
+    def _list(self, directory: str) -> list[Any]:
         try:
             return list(self._fs.ls(directory, detail=True))
         except FileNotFoundError:

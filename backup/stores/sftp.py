@@ -40,8 +40,8 @@ def connect(open_fs: Callable[[Mapping[str, Any]], Any], options: Mapping[str, A
     except HostKeyNotVerifiable as error:
         raise BadSetting(
             f"The SSH server is not trusted: {error.reason}.",
-            "Compare its key with what its owner says and add it to ~/.ssh/known_hosts of this account (ssh-keyscan "
-            "prints it), or name a file in the vault's option `known_hosts`; null there trusts any server.",
+            "Verify its host key and add it to ~/.ssh/known_hosts of this OS user (ssh-keyscan prints it), or name a "
+            "file in the vault's option `known_hosts`. The value null trusts any server.",
         ) from error
 
 
@@ -167,7 +167,7 @@ async def _entries(sftp: SFTPClient, directory: str) -> list[tuple[str, SFTPAttr
             except SFTPNoSuchFile as error:
                 if attributes.permissions is None:
                     continue  # deleted since it was listed
-                raise OSError(f"{directory}/{name} is a link, and what it leads to is not there") from error
+                raise OSError(f"{directory}/{name} is a dangling symbolic link") from error
         entries.append((name, attributes))
     return entries
 

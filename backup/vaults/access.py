@@ -68,7 +68,7 @@ class VaultAccess:
                 object.__setattr__(self, name, str(Path(expand_home(file)).absolute()))
 
     def as_plain(self) -> dict[str, Any]:
-        """Serializes the settings for a child process's job; `parse_access` is the inverse."""
+        """Serializes the settings for a worker's request; `parse_access` is the inverse."""
         return asdict(self)
 
 
@@ -79,9 +79,9 @@ ACCESS_FIELDS: Final = tuple(f.name for f in fields(VaultAccess))
 def parse_access(plain: Mapping[str, Any]) -> VaultAccess:
     """Parses the settings in a row or job, ignoring unrelated fields. Raises BadSetting."""
     given = {name: plain[name] for name in ACCESS_FIELDS if plain.get(name) is not None}
-    lacking = next((name for name in ("name", "url") if name not in given), None)
-    if lacking is not None:
-        raise BadSetting(f"A vault needs a `name` and a `url`; it has no `{lacking}`.")
+    missing = next((name for name in ("name", "url") if name not in given), None)
+    if missing is not None:
+        raise BadSetting(f"A vault needs a `name` and a `url`; it has no `{missing}`.")
     return VaultAccess(**given)
 
 
@@ -160,8 +160,8 @@ class VaultMissing(VaultUnavailable):
             )
             return
         super().__init__(
-            f"The vault {vault.url} has lost its vault.json: it is not the place that it was.",
-            "Check that the volume is mounted; to begin anew there, delete the vault's row and insert it again.",
+            f"The vault {vault.url} has lost its vault.json, so this is no longer the same location.",
+            "Check that the volume is mounted. To start a new vault there, delete the vault's row and insert it again.",
         )
 
 
@@ -214,8 +214,8 @@ def prepare_for_writing(vault: Vault, cluster_id: str, is_known: bool, time_ms: 
     Raises:
         UnfitArchive: the vault belongs to another cluster.
         UnknownKey: its encryption key is not available.
-        PlaceLost: it was claimed before (`is_known`) but has no label. An empty mount point must not be mistaken for a
-            new vault.
+        VaultMissing: it was claimed before (`is_known`) but has no label. An empty mount point must not be mistaken
+            for a new vault.
     """
     if is_known and vault.label() is None:
         raise VaultMissing(vault)
@@ -225,7 +225,7 @@ def prepare_for_writing(vault: Vault, cluster_id: str, is_known: bool, time_ms: 
 
 @contextmanager
 def check_still_mounted(vault: Vault) -> Iterator[None]:
-    """Raises PlaceLost on exit if the vault's label is missing or has changed.
+    """Raises VaultMissing on exit if the vault's label is missing or has changed.
 
     Writes to a mount point succeed even after the volume is unmounted.
     """
@@ -261,7 +261,7 @@ def check_no_secrets(vault: Mapping[str, Any]) -> None:
 
 def _secret_error(path: str) -> BadSetting:
     return BadSetting(
-        f"A vault's `url` and `options` are in the log and shown to who reads the table; `{path}` looks like a secret.",
+        f"A vault's `url` and `options` are stored in the log and visible in the table; `{path}` looks like a secret.",
         "Put it into an `options_file`, or name an environment variable in `environment`.",
     )
 
@@ -274,32 +274,35 @@ def _read_options_file(file: str) -> dict[str, Any]:
     except ValueError as error:
         raise BadSetting(f"{file} is not JSON: {error}.") from error
     if not isinstance(options, dict):
-        raise BadSetting(f"{file} has to hold a JSON object.")
+        raise BadSetting(f"{file} must hold a JSON object.")
     return options
 
 
 def _check(access: VaultAccess) -> None:
     if not isinstance(access.name, str) or not NAME.match(access.name):
-        raise BadSetting(f"{access.name!r} cannot be a vault's name: use up to 64 letters, digits, - and _.")
+        raise BadSetting(f"{access.name!r} is not a valid vault name: use up to 64 letters, digits, - and _.")
     for name in ("url", *FILE_FIELDS):
         if not isinstance(getattr(access, name), str):
-            raise BadSetting(f"A vault's `{name}` is text.")
+            raise BadSetting(f"A vault's `{name}` must be a string.")
     if "://" not in access.url:
         raise BadSetting(
-            f"{access.url!r} is not the URL of a vault.", "For a folder write file:///path, for S3 s3://bucket/folder."
+            f"{access.url!r} is not the URL of a vault.",
+            "Use file:///path for a directory, or s3://bucket/prefix for S3.",
         )
     check_url(access.url)
     is_level = isinstance(access.level, int) and not isinstance(access.level, bool)
     if not is_level or not 0 <= access.level <= MAX_LEVEL:
-        raise BadSetting(f"A vault's `level` is a whole number from 0 (no compression) to {MAX_LEVEL}.")
+        raise BadSetting(f"A vault's `level` must be an integer from 0 (no compression) to {MAX_LEVEL}.")
     if access.key_file and access.passphrase_file:
-        raise BadSetting("A vault has either a `key_file` or a `passphrase_file`.")
+        raise BadSetting("A vault can have a `key_file` or a `passphrase_file`, but not both.")
     environment = access.environment
     is_text = isinstance(environment, Mapping) and all(isinstance(variable, str) for variable in environment.values())
     if not is_text:
-        raise BadSetting("A vault's `environment` is an object of option names to names of environment variables.")
+        raise BadSetting(
+            "A vault's `environment` must be an object that maps option names to names of environment variables."
+        )
     if not isinstance(access.options, Mapping):
-        raise BadSetting("A vault's `options` is an object.")
+        raise BadSetting("A vault's `options` must be an object.")
     for option in access.options:
         if any(word in str(option).lower() for word in _SECRET_WORDS) or option == "key":
             raise _secret_error(option)

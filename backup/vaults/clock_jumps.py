@@ -48,17 +48,17 @@ def resolve_time(contents: VaultContents, target_ms: int, read: ReadEntries) -> 
         return StopPoint(time_ms=target_ms)
     steps = {*merge_steps(newest.catalog), *contents.clock_steps}
     if contents.has_all_clock_steps:
-        wrong = skewed_ranges(sorted(steps))
-        pieces = [_dated(segment, wrong) for segment in chain]
+        corrections = skewed_ranges(sorted(steps))
+        dated_segments = [_dated(segment, corrections) for segment in chain]
     else:
-        since = next((at for at, piece in enumerate(chain) if piece.last_index >= newest.log_index), len(chain) - 1)
+        since = next((at for at, dated in enumerate(chain) if dated.last_index >= newest.log_index), len(chain) - 1)
         found, end_ms = _steps_logged_since(newest, chain[since:], read)
-        wrong = skewed_ranges(sorted(steps | found))
-        pieces = [_dated(segment, wrong) for segment in chain]
-        pieces[-1] = replace(pieces[-1], first_ms=min(pieces[-1].first_ms, end_ms))
-    needed = _segments_to_read(pieces, target_ms)
+        corrections = skewed_ranges(sorted(steps | found))
+        dated_segments = [_dated(segment, corrections) for segment in chain]
+        dated_segments[-1] = replace(dated_segments[-1], first_ms=min(dated_segments[-1].first_ms, end_ms))
+    needed = _segments_to_read(dated_segments, target_ms)
     entries = [(index, time_ms) for index, _, time_ms, _ in read(_plan(newest, needed)) if time_ms] if needed else []
-    times = [corrected_ms(wrong, index, time_ms) for index, time_ms in entries]
+    times = [corrected_ms(corrections, index, time_ms) for index, time_ms in entries]
     if times == [time_ms for _, time_ms in entries] == sorted(times):
         return StopPoint(time_ms=target_ms)
     at = last_entry_at(times, target_ms, lambda at: entries[at][0])
@@ -75,9 +75,9 @@ def resolve_time(contents: VaultContents, target_ms: int, read: ReadEntries) -> 
 def _chain(segments: Iterable[SliceName]) -> list[SliceName]:
     """Returns the segments in order, without those contained in others."""
     chain: list[SliceName] = []
-    for piece in sorted(segments, key=lambda piece: (piece.first_index, -piece.last_index)):
-        if not chain or piece.last_index > chain[-1].last_index:
-            chain.append(piece)
+    for dated in sorted(segments, key=lambda dated: (dated.first_index, -dated.last_index)):
+        if not chain or dated.last_index > chain[-1].last_index:
+            chain.append(dated)
     return chain
 
 
@@ -92,7 +92,7 @@ def _steps_logged_since(
     steps: set[ClockStep] = set()
     end_ms = chain[-1].first_ms
     back = (
-        at for at, (piece, after) in enumerate(pairwise(chain)) if after.first_ms < piece.last_ms - JUMP_THRESHOLD_MS
+        at for at, (dated, after) in enumerate(pairwise(chain)) if after.first_ms < dated.last_ms - JUMP_THRESHOLD_MS
     )
     for segment in chain[next(back, -1) :]:
         with suppress(UnfitArchive, NotInVault):
@@ -103,44 +103,44 @@ def _steps_logged_since(
     return steps, end_ms
 
 
-def _dated(segment: SliceName, wrong: Iterable[SkewedRange]) -> _DatedSegment:
+def _dated(segment: SliceName, corrections: Iterable[SkewedRange]) -> _DatedSegment:
     first, last = segment.first_index, segment.last_index
-    by = [0, *(-one.ahead_ms for one in wrong if one.first_index <= last and one.last_index >= first)]
+    by = [0, *(-one.ahead_ms for one in corrections if one.first_index <= last and one.last_index >= first)]
     return _DatedSegment(segment, segment.first_ms + min(by), segment.last_ms + max(by))
 
 
-def _segments_to_read(pieces: Sequence[_DatedSegment], target_ms: int) -> list[SliceName]:
+def _segments_to_read(dated_segments: Sequence[_DatedSegment], target_ms: int) -> list[SliceName]:
     """Returns the segments to read in order to resolve a time, or none if their names suffice.
 
     Segments are grouped for as long as a later one contains an earlier timestamp.
     """
-    highest = list(accumulate((piece.last_ms for piece in pieces), max))
-    lowest = list(accumulate((piece.first_ms for piece in reversed(pieces)), min))[::-1]
-    ends = [at for at in range(1, len(pieces)) if highest[at - 1] <= lowest[at]] + [len(pieces)]
-    chosen = next((at for at, end in enumerate(ends) if end == len(pieces) or lowest[end] > target_ms), 0)
+    highest = list(accumulate((dated.last_ms for dated in dated_segments), max))
+    lowest = list(accumulate((dated.first_ms for dated in reversed(dated_segments)), min))[::-1]
+    ends = [at for at in range(1, len(dated_segments)) if highest[at - 1] <= lowest[at]] + [len(dated_segments)]
+    chosen = next((at for at, end in enumerate(ends) if end == len(dated_segments) or lowest[end] > target_ms), 0)
     begin, end = ends[chosen - 1] if chosen else 0, ends[chosen]
-    following = ends[chosen + 1] if end < len(pieces) else end
+    following = ends[chosen + 1] if end < len(dated_segments) else end
     if following - end > 1 and highest[end - 1] < target_ms:
         end = following  # the clock may have jumped right after this group
-    is_moved = pieces[begin].first_ms != pieces[begin].segment.first_ms
-    if end - begin == 1 and end < len(pieces) and not is_moved:
+    is_moved = dated_segments[begin].first_ms != dated_segments[begin].segment.first_ms
+    if end - begin == 1 and end < len(dated_segments) and not is_moved:
         return []
-    return [piece.segment for piece in pieces[max(begin - 1, 0) : end + 1]]
+    return [dated.segment for dated in dated_segments[max(begin - 1, 0) : end + 1]]
 
 
-def _plan(image: ImageManifest, pieces: Iterable[SliceName]) -> ReplayPlan:
-    replays = tuple(ReplayStep(piece, piece.first_index, piece.last_index) for piece in pieces)
+def _plan(image: ImageManifest, dated_segments: Iterable[SliceName]) -> ReplayPlan:
+    replays = tuple(ReplayStep(dated, dated.first_index, dated.last_index) for dated in dated_segments)
     return ReplayPlan(image, replays, None)
 
 
 def _check_end(contents: VaultContents, log_index: int, time_ms: int, target_ms: int) -> None:
-    """Raises EndsEarly if entries before the target time may be missing from the end of the archived log."""
-    end = max(piece.last_index for piece in contents.segments)
-    quiet_until_ms = max((mark.time_ms for mark in contents.marks if mark.index == end), default=0)
-    if log_index == end and max(time_ms, quiet_until_ms) < target_ms:
+    """Raises LogEndsEarly if entries before the target time may be missing from the end of the archived log."""
+    end = max(dated.last_index for dated in contents.segments)
+    idle_until_ms = max((mark.time_ms for mark in contents.marks if mark.index == end), default=0)
+    if log_index == end and max(time_ms, idle_until_ms) < target_ms:
         raise LogEndsEarly(
-            f"The log is known up to entry {end}; nothing says what happened between it and the wanted time.",
-            "Restore to `latest`, or wait until the log is shipped.",
+            f"The log is known up to entry {end}; changes between it and the target time may be missing.",
+            "Restore to `latest`, or wait until the log is archived.",
         )
 
 
@@ -150,42 +150,48 @@ def _check_end(contents: VaultContents, log_index: int, time_ms: int, target_ms:
 def last_entry_at(times: Sequence[int], target_ms: int, name: Callable[[int], int]) -> int | None:
     """Returns the position in `times` of the last entry at or before a time, or None.
 
-    `name` maps a position to its log index. Raises TwoMoments if the time is ambiguous.
+    `name` maps a position to its log index. Raises AmbiguousTime if the time is ambiguous.
     """
-    right, unknown = remove_jumps(times)
-    later = next((at for at, time_ms in enumerate(right) if time_ms > target_ms), len(right))
-    earlier = next((at for at in reversed(range(len(right))) if right[at] <= target_ms), -1)
+    corrected, unknown = remove_jumps(times)
+    later = next((at for at, time_ms in enumerate(corrected) if time_ms > target_ms), len(corrected))
+    earlier = next((at for at in reversed(range(len(corrected))) if corrected[at] <= target_ms), -1)
     if any(later < at <= earlier for at in unknown):
         first, second = name(max(later - 1, 0)), name(earlier)
         raise AmbiguousTime(
-            f"The clock of the server leapt, so that the log has the wanted time twice: at entry {first} and at entry "
-            f"{second}.",
-            f"Say which: index:{first} or index:{second}.",
+            f"The server's clock jumped, so the log has the target time twice: at entry {first} and at entry {second}.",
+            f"Choose one: index:{first} or index:{second}.",
         )
     return earlier if earlier >= 0 else None
 
 
 def remove_jumps(times: Sequence[int]) -> tuple[list[int], list[int]]:
     """Returns the times with reversed jumps removed, and the positions of unexplained backward jumps."""
-    right, unknown = list(times), []
-    ahead = [at for at in range(1, len(right)) if right[at] - right[at - 1] > JUMP_THRESHOLD_MS]
-    for at in range(1, len(right)):
-        by_ms = right[at - 1] - right[at]
+    corrected, unknown = list(times), []
+    ahead = [at for at in range(1, len(corrected)) if corrected[at] - corrected[at - 1] > JUMP_THRESHOLD_MS]
+    for at in range(1, len(corrected)):
+        by_ms = corrected[at - 1] - corrected[at]
         if by_ms <= JUMP_THRESHOLD_MS:
             continue
         middle = bisect_left(ahead, at)
         there = next(
-            (one for one in reversed(ahead[:middle]) if right[one] - right[one - 1] >= by_ms - JUMP_THRESHOLD_MS), None
+            (
+                one
+                for one in reversed(ahead[:middle])
+                if corrected[one] - corrected[one - 1] >= by_ms - JUMP_THRESHOLD_MS
+            ),
+            None,
         )
-        back = next((one for one in ahead[middle:] if right[one] - right[one - 1] >= by_ms - JUMP_THRESHOLD_MS), None)
-        was_ahead = there is not None and right[there] - right[there - 1] <= JUMP_SIZE_RATIO * by_ms
-        was_behind = back is not None and right[back] - right[back - 1] <= JUMP_SIZE_RATIO * by_ms
+        back = next(
+            (one for one in ahead[middle:] if corrected[one] - corrected[one - 1] >= by_ms - JUMP_THRESHOLD_MS), None
+        )
+        was_ahead = there is not None and corrected[there] - corrected[there - 1] <= JUMP_SIZE_RATIO * by_ms
+        was_behind = back is not None and corrected[back] - corrected[back - 1] <= JUMP_SIZE_RATIO * by_ms
         if was_ahead == was_behind:
             unknown.append(at)
         elif was_ahead:
             assert there is not None
-            right[there:at] = [time_ms - by_ms for time_ms in right[there:at]]
+            corrected[there:at] = [time_ms - by_ms for time_ms in corrected[there:at]]
         else:
             assert back is not None
-            right[at:back] = [time_ms + by_ms for time_ms in right[at:back]]
-    return right, unknown
+            corrected[at:back] = [time_ms + by_ms for time_ms in corrected[at:back]]
+    return corrected, unknown

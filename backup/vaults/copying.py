@@ -51,14 +51,14 @@ def copy_vault(source: Vault, target: Vault, progress: Progress, images: Collect
 
 def _copy(source: Vault, target: Vault, progress: Progress, images: Collection[str] | None) -> CopyResult:
     contents = list_contents(source)
-    there = {name for directory in (IMAGES, LOG, MARKS, HOLDS) for name, _ in target.names(directory)}
+    existing = {name for directory in (IMAGES, LOG, MARKS, HOLDS) for name, _ in target.names(directory)}
     chosen = [image for image in contents.images if images is None or image.image in images]
-    chosen = [image for image in chosen if f"{IMAGES}/{image.image}/manifest" not in there]
+    chosen = [image for image in chosen if f"{IMAGES}/{image.image}/manifest" not in existing]
     names = [*(segment.name for segment in contents.segments), *map(mark_name, contents.marks)]
     names += [f"{HOLDS}/{image}" for image in contents.held]
-    names = [name for name in names if name not in there]
+    names = [name for name in names if name not in existing]
     blocks = [block for image in chosen for table in image.tables for block in table.blocks]
-    total = sum(block.name not in there for block in blocks) + len(chosen) + len(names)
+    total = sum(block.name not in existing for block in blocks) + len(chosen) + len(names)
     objects = size = 0
 
     def copy(name: str, sha256: str | None = None) -> None:
@@ -80,7 +80,7 @@ def _copy(source: Vault, target: Vault, progress: Progress, images: Collection[s
     for image in chosen:
         for table in image.tables:
             for block in table.blocks:
-                if block.name not in there:
+                if block.name not in existing:
                     copy(block.name, block.sha256)
         copy(f"{IMAGES}/{image.image}/manifest")
     for name in names:
@@ -90,7 +90,7 @@ def _copy(source: Vault, target: Vault, progress: Progress, images: Collection[s
             if name.startswith(f"{LOG}/"):
                 raise
             # The mark was replaced, or the hold released, after the listing.
-    if contents.expired_index and not any(name.startswith(f"{LOG}/") for name in there):
+    if contents.expired_index and not any(name.startswith(f"{LOG}/") for name in existing):
         record_expired_index(target, contents.expired_index)  # a target that already had log follows its own retention
     problems = tuple(f"{name} is not copied: {reason}" for name, reason in contents.damaged)
     return CopyResult(len(chosen), objects, size, problems)

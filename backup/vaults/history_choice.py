@@ -22,10 +22,10 @@ class AmbiguousHistory(RewindError):
 
 
 def history_at(contents: VaultContents, target: RecoveryTarget, base: str | None, chosen: str | None) -> VaultContents:
-    """Returns the contents of the history that contains a recovery target. Raises SeveralHistories if ambiguous."""
+    """Returns the contents of the history that contains a recovery target. Raises AmbiguousHistory if ambiguous."""
     if chosen is None and contents.histories:
         image = base if base is not None else target.image
-        named = [one for one in contents.histories if any(held.image == image for held in one.images)]
+        named = [history for history in contents.histories if any(held.image == image for held in history.images)]
         after, forked_ms = contents.histories[0].after_index, contents.histories[0].forked_ms
         is_common = (target.index is not None and target.index <= after) or (
             target.time_ms is not None and target.time_ms < forked_ms
@@ -36,28 +36,29 @@ def history_at(contents: VaultContents, target: RecoveryTarget, base: str | None
 
 
 def select_history(contents: VaultContents, chosen: str | None = None, target: str = "") -> VaultContents:
-    """Restricts a vault's contents to one history. Raises SeveralHistories if the choice is missing or invalid."""
+    """Restricts a vault's contents to one history. Raises AmbiguousHistory if the choice is missing or invalid."""
     if not contents.histories:
         if chosen is not None:
             raise AmbiguousHistory(f"The vault holds one history, so there is no {chosen!r}.", "Leave --history out.")
         return contents
     found = [history for history in contents.histories if history.history == chosen]
     if not found:
+        ambiguity = f" {target!r} is in more than one of them." if target else ""
         raise AmbiguousHistory(
-            f"{describe_fork(contents.histories)} {f'{target!r} is in more than one of them.' if target else ''}".strip(),
-            "Say which one is meant with --history ID; up to the fork there is no need to.",
+            describe_fork(contents.histories) + ambiguity,
+            "Choose one with --history ID. A recovery target before the fork needs none.",
         )
-    [one] = found
-    marks = tuple(mark for mark in contents.marks if mark.index <= one.last_index)  # later ones belong to others
-    return replace(contents, segments=one.segments, images=one.images, marks=marks, histories=())
+    [history] = found
+    marks = tuple(mark for mark in contents.marks if mark.index <= history.last_index)  # later ones belong to others
+    return replace(contents, segments=history.segments, images=history.images, marks=marks, histories=())
 
 
 def describe_fork(histories: Sequence[LogHistory]) -> str:
     """Describes a fork for the user."""
-    told = "; ".join(history.describe(format_time(history.last_ms)) for history in histories)
+    described = "; ".join(history.describe(format_time(history.last_ms)) for history in histories)
     return (
-        "Two servers wrote into this vault, one of them started from a copy of the other one's data folder. After "
-        f"entry {histories[0].after_index} of the log there are {len(histories)} histories: {told}."
+        "Two servers wrote into this vault, one of them started from a copy of the other's data directory. After "
+        f"entry {histories[0].after_index} of the log there are {len(histories)} histories: {described}."
     )
 
 

@@ -1,11 +1,11 @@
 """The writer lease, which lets only one server at a time write to a vault, even if data directories were copied.
 
-    writers/<epoch>-<writer>-<beat>      lease token (`LeaseToken`); the newest wins, and the holder adds one every RENEW_S
+    writers/<epoch>-<writer>-<renewal>   a `LeaseToken`; the newest wins, and the holder renews it periodically
 
 A copied data directory has the same cluster and server identity in every file, so only the tokens distinguish the two
 servers. A server acquires the lease at once if the newest token is its own or the previous leader's (`LastToken`).
-Otherwise it must first see the vault unchanged for STILL_S, or for SEEN_STILL_S if it has seen the other server write,
-since that server may only be paused.
+Otherwise it must first see the vault unchanged for LEASE_TIMEOUT_S, or for CONTESTED_LEASE_TIMEOUT_S if it has seen the
+other server write, since that server may only be paused.
 
 Clocks of different machines are never compared, and a failed read restarts the wait. The store needs neither locks nor
 atomic creation: two servers that acquire the lease simultaneously see both tokens and agree on the winner. The clocks
@@ -44,8 +44,8 @@ MAX_MISSED_RENEWALS: Final = 2  # a member may have missed this many renewals
 _TOKEN_NAME: Final = re.compile(rf"{WRITERS}/([0-9a-f]{{8}})-([0-9a-f]{{16}})-([0-9a-f]{{8}})\Z")
 
 AS_NEW_CLUSTER_HINT: Final = (
-    "If this server was made from a copy of the other one's data folder, start it with `rewinddb serve "
-    "--as-new-cluster`: it becomes a cluster of its own, with its own place in the vault."
+    "If this server was made from a copy of the other one's data directory, start it with `rewinddb serve "
+    "--as-new-cluster`: it becomes a separate cluster, with its own location in the vault."
 )
 
 
@@ -63,11 +63,11 @@ class LeaseToken:
 
     epoch: int  # incremented on every acquisition
     writer: str
-    beat: int
+    renewal: int
 
     @property
     def name(self) -> str:
-        return f"{WRITERS}/{self.epoch:08x}-{self.writer}-{self.beat:08x}"
+        return f"{WRITERS}/{self.epoch:08x}-{self.writer}-{self.renewal:08x}"
 
 
 def parse_token(name: str) -> LeaseToken | None:
@@ -92,22 +92,22 @@ class LastToken:
         self.key = blake2b(json.dumps(label, sort_keys=True).encode(), digest_size=8).hexdigest()
         self._data_dir = data_dir
 
-    def knows(self, token: LeaseToken) -> bool:
+    def matches(self, token: LeaseToken) -> bool:
         """Whether this server wrote the token or the previous leader reported it."""
         try:
-            kept = json.loads(self._file.read_text(encoding="utf-8"))
-            last = parse_token(kept["sign"])
-            is_here = kept["folder"] == data_dir_inode(self._data_dir)
+            saved = json.loads(self._file.read_text(encoding="utf-8"))
+            last = parse_token(saved["sign"])
+            is_here = saved["folder"] == data_dir_inode(self._data_dir)
         except (OSError, ValueError, KeyError, TypeError):
             return False  # missing, or truncated by a crash: the server has to wait
         is_same = last is not None and (last.epoch, last.writer) == (token.epoch, token.writer)
-        return is_here and is_same and last is not None and abs(last.beat - token.beat) <= MAX_MISSED_RENEWALS
+        return is_here and is_same and last is not None and abs(last.renewal - token.renewal) <= MAX_MISSED_RENEWALS
 
-    def keep(self, token: LeaseToken) -> None:
+    def save(self, token: LeaseToken) -> None:
         """Records a token. Must be called before the token is written to the vault."""
         save_token(self._data_dir, self.key, token.name)
 
-    def forget(self) -> None:
+    def delete(self) -> None:
         self._file.unlink(missing_ok=True)
 
     @property
@@ -132,13 +132,13 @@ def data_dir_inode(data_dir: Path) -> int:
 
 
 def check_lease(vault: Vault, data_dir: Path, known: str = "") -> None:
-    """Raises OthersWrite if another server holds the lease. For jobs that write alongside the log archiver.
+    """Raises LeaseHeld if another server holds the lease. For jobs that write alongside the log archiver.
 
     `known` is the newest token of this cluster's leader, if available.
     """
     tokens, mine = list_tokens(vault), parse_token(known)
     is_mine = tokens and mine is not None and (tokens[-1].epoch, tokens[-1].writer) == (mine.epoch, mine.writer)
-    if tokens and not is_mine and not LastToken(data_dir, vault.label()).knows(tokens[-1]):
+    if tokens and not is_mine and not LastToken(data_dir, vault.label()).matches(tokens[-1]):
         raise LeaseHeld(
             f"{_describe_holder(vault, tokens[-1])} writes into the vault {vault.url}, so this one does not.", True
         )
@@ -147,8 +147,8 @@ def check_lease(vault: Vault, data_dir: Path, known: str = "") -> None:
 def _describe_holder(vault: Vault, token: LeaseToken | None) -> str:
     """Describes the server that wrote a token, for error messages."""
     try:
-        told = json.loads(vault.get(token.name)) if token is not None else {}
-        return f"Another server, on {told['host']} with the data folder {told['data_dir']},"
+        holder = json.loads(vault.get(token.name)) if token is not None else {}
+        return f"Another server, on {holder['host']} with the data directory {holder['data_dir']},"
     except (RewindError, ValueError, KeyError, TypeError):
         return "Another server"  # the token is gone, or cannot be read with this server's keys
 
@@ -157,7 +157,7 @@ class WriterLease:
     """This server's writer lease on one vault. All methods block and may raise VaultUnavailable.
 
     Args:
-        on_sign: called with `LastToken.key` and the token's name before each token is written, to notify the other
+        on_token: called with `LastToken.key` and the token's name before each token is written, to notify the other
             members.
         number: returns the random number for a token.
     """
@@ -168,27 +168,27 @@ class WriterLease:
         data_dir: Path,
         on_token: Callable[[str, str], object],
         seconds: MonotonicClock = boot_seconds,
-        pause: Callable[[float], object] = time.sleep,
+        sleep: Callable[[float], object] = time.sleep,
         number: Callable[[], str] = lambda: secrets.token_hex(8),
     ) -> None:
         self._number = number
         self._vault = vault
         self._label = vault.label()
-        self._memory = LastToken(data_dir, self._label)
+        self._last_token = LastToken(data_dir, self._label)
         self._on_token = on_token
         self._seconds = seconds
-        self._pause = pause
-        self._about = {"host": socket.gethostname(), "data_dir": str(data_dir)}
-        self._own_sign: LeaseToken | None = None
+        self._sleep = sleep
+        self._identity = {"host": socket.gethostname(), "data_dir": str(data_dir)}
+        self._own_token: LeaseToken | None = None
         self._own_text = b""
         self._renewed_s = 0.0
         self._seen: list[str] = []  # the vault's listing at the last poll while waiting
         self._checked_s: float | None = None
-        self._still_s = 0.0
+        self._idle_s = 0.0
         self._is_seen = False  # whether another server wrote during the wait
 
     def acquire(self) -> bool:
-        """Tries to acquire the lease and returns whether a wait was needed. Raises OthersWrite until the wait ends."""
+        """Tries to acquire the lease and returns whether a wait was needed. Raises LeaseHeld until the wait ends."""
         try:
             return self._try_acquire()
         except LeaseHeld:
@@ -200,118 +200,118 @@ class WriterLease:
     def _try_acquire(self) -> bool:
         tokens = list_tokens(self._vault)
         last = tokens[-1] if tokens else None
-        waits = last is None or not self._memory.knows(last)
+        waits = last is None or not self._last_token.matches(last)
         if waits:
-            waits = self._wait_until_still(last)
-        self._put_sign(LeaseToken(1 if last is None else last.epoch + 1, secrets.token_hex(8), 0))
+            waits = self._wait_until_idle(last)
+        self._put_token(LeaseToken(1 if last is None else last.epoch + 1, secrets.token_hex(8), 0))
         if waits:
-            self._pause(VISIBILITY_DELAY_S)
-        self._check_still_ours()
+            self._sleep(VISIBILITY_DELAY_S)
+        self._check_not_superseded()
         self._remove_older()
         return waits
 
     def is_last_writer(self) -> bool:
         """Whether this server or the previous leader wrote the newest token."""
         tokens = list_tokens(self._vault)
-        return bool(tokens) and self._memory.knows(tokens[-1])
+        return bool(tokens) and self._last_token.matches(tokens[-1])
 
     def other_writer(self) -> str:
         """Describes the last lease holder, or returns "" if it was this server or there was none."""
         tokens = list_tokens(self._vault)
-        return _describe_holder(self._vault, tokens[-1]) if tokens and not self._memory.knows(tokens[-1]) else ""
+        return _describe_holder(self._vault, tokens[-1]) if tokens and not self._last_token.matches(tokens[-1]) else ""
 
     def check(self) -> None:
         """Verifies the lease and renews it if due. Must be called before every write.
 
         Raises:
-            OthersWrite: another server has taken over.
-            PlaceLost: the vault was emptied or unmounted. A token written there would lock others out.
+            LeaseHeld: another server has taken over.
+            VaultMissing: the vault was emptied or unmounted. A token written there would lock others out.
         """
-        self._check_own_sign()
+        self._check_own_token()
         self.renew()
 
     def renew(self) -> None:
         """Renews the lease if due. Must be called every few seconds while idle. Raises the same as `check`."""
-        if self._own_sign is None:
-            raise LeaseHeld(f"This server does not write into the vault {self._vault.url}.", False)
+        if self._own_token is None:
+            raise LeaseHeld(f"This server does not hold the lease on the vault {self._vault.url}.", False)
         if self._seconds() - self._renewed_s >= RENEW_INTERVAL_S:
             if self._vault.label() != self._label:
                 raise VaultMissing(self._vault)
-            self._check_still_ours()
-            self._put_sign(replace(self._own_sign, beat=self._own_sign.beat + 1))
+            self._check_not_superseded()
+            self._put_token(replace(self._own_token, renewal=self._own_token.renewal + 1))
             self._remove_older()
 
     # -- internals
 
-    def _wait_until_still(self, last: LeaseToken | None) -> bool:
-        """Raises OthersWrite until the vault has been unchanged for long enough. Returns False if it is empty."""
+    def _wait_until_idle(self, last: LeaseToken | None) -> bool:
+        """Raises LeaseHeld until the vault has been unchanged for long enough. Returns False if it is empty."""
         seen = [name for folder in (WRITERS, "marks", "log") for name, _ in self._vault.names(folder)]
         if not seen:
             return False
         now_s = self._seconds()
         if self._checked_s is None or seen != self._seen:
             self._is_seen = self._is_seen or (self._checked_s is not None and seen != self._seen)
-            self._still_s = 0.0
+            self._idle_s = 0.0
         else:
-            self._still_s += min(now_s - self._checked_s, 3 * POLL_INTERVAL_S)  # exclude time spent suspended
+            self._idle_s += min(now_s - self._checked_s, 3 * POLL_INTERVAL_S)  # exclude time spent suspended
         self._seen, self._checked_s = seen, now_s
         needed_s = (
             LEGACY_WRITER_TIMEOUT_S if last is None else CONTESTED_LEASE_TIMEOUT_S if self._is_seen else LEASE_TIMEOUT_S
         )
-        if self._still_s >= needed_s:
+        if self._idle_s >= needed_s:
             self._checked_s, self._is_seen = None, False
             return True
-        who = _describe_holder(self._vault, last)
+        holder = _describe_holder(self._vault, last)
         if self._is_seen:
-            text = f"{who} writes into the vault {self._vault.url}, so this one does not."
+            text = f"{holder} writes into the vault {self._vault.url}, so this one does not."
             raise LeaseHeld(f"{text} It takes over once the other one is silent for {needed_s:.0f} seconds.", True)
-        text = f"{who} was the last one to write into the vault {self._vault.url}."
+        text = f"{holder} was the last one to write into the vault {self._vault.url}."
         if last is None:
-            text = f"The vault {self._vault.url} does not say who wrote there last: that version gave no signs."
+            text = f"The vault {self._vault.url} was last written by a version without writer leases."
         raise LeaseHeld(
-            f"{text} For {needed_s:.0f} seconds this one waits to see whether another one still does.", False
+            f"{text} This server waits {needed_s:.0f} seconds to see whether that one is still writing.", False
         )
 
-    def _put_sign(self, token: LeaseToken) -> None:
-        self._memory.keep(token)
-        self._on_token(self._memory.key, token.name)
-        given_s = self._seconds()
-        self._own_sign = token  # set first: the token may be stored even if the write fails
-        self._own_text = json.dumps({**self._about, "number": self._number()}).encode()
+    def _put_token(self, token: LeaseToken) -> None:
+        self._last_token.save(token)
+        self._on_token(self._last_token.key, token.name)
+        written_s = self._seconds()
+        self._own_token = token  # set first: the token may be stored even if the write fails
+        self._own_text = json.dumps({**self._identity, "number": self._number()}).encode()
         try:
             self._vault.put(token.name, self._own_text)
         except UnfitArchive:
             self._yield_to_clone()
-        self._renewed_s = given_s
+        self._renewed_s = written_s
 
-    def _check_own_sign(self) -> None:
-        """Raises OthersWrite unless this server's token is unchanged, or is missing with no newer one present."""
-        if self._own_sign is None:
+    def _check_own_token(self) -> None:
+        """Raises LeaseHeld unless this server's token is unchanged, or is missing with no newer one present."""
+        if self._own_token is None:
             return
         try:
-            there = self._vault.get(self._own_sign.name)
+            stored = self._vault.get(self._own_token.name)
         except NotInVault:
-            self._check_still_ours()
+            self._check_not_superseded()
             return
-        if there != self._own_text:
+        if stored != self._own_text:
             self._yield_to_clone()
 
     def _yield_to_clone(self) -> NoReturn:
         """Gives up the lease to a clone of this server, which has written the same token."""
-        self._own_sign = None
-        self._memory.forget()
+        self._own_token = None
+        self._last_token.delete()
         raise LeaseHeld(
-            f"A clone of this server, with the same data folder, writes into the vault {self._vault.url}.", True
+            f"A clone of this server, with the same data directory, writes into the vault {self._vault.url}.", True
         )
 
-    def _check_still_ours(self) -> None:
-        """Raises OthersWrite if the vault holds a newer token than this server's."""
-        mine, tokens = self._own_sign, list_tokens(self._vault)
+    def _check_not_superseded(self) -> None:
+        """Raises LeaseHeld if the vault holds a newer token than this server's."""
+        mine, tokens = self._own_token, list_tokens(self._vault)
         assert mine is not None
         if tokens and tokens[-1] > mine and tokens[-1].writer == mine.writer:
             self._yield_to_clone()
         if tokens and tokens[-1] > mine:
-            self._own_sign = None
+            self._own_token = None
             if mine in tokens:
                 self._vault.delete(mine.name)
             raise LeaseHeld(
@@ -320,5 +320,5 @@ class WriterLease:
 
     def _remove_older(self) -> None:
         for token in list_tokens(self._vault):
-            if self._own_sign is not None and token < self._own_sign:
+            if self._own_token is not None and token < self._own_token:
                 self._vault.delete(token.name)

@@ -25,25 +25,25 @@ def directory_url(directory: str) -> str:
 
 def local_directory(url: str) -> str | None:
     """Returns the local directory that a URL names, or None for a remote store."""
-    kind, _, rest = url.partition("://")
-    return rest if _base_scheme(kind) in LOCAL_SCHEMES else None
+    scheme, _, rest = url.partition("://")
+    return rest if _base_scheme(scheme) in LOCAL_SCHEMES else None
 
 
 def absolute_url(url: str) -> str:
     """Returns the URL with an absolute path. Raises BadSetting if it starts at neither `/` nor a home directory."""
-    kind, _, rest = url.partition("://")
-    if _base_scheme(kind) in SSH_SCHEMES and rest.partition("/")[2].partition("/")[0].startswith("~"):
-        raise BadSetting(f"{url}: the home folder of another machine is not known here.", "Write the whole name.")
-    if _base_scheme(kind) not in LOCAL_SCHEMES:
+    scheme, _, rest = url.partition("://")
+    if _base_scheme(scheme) in SSH_SCHEMES and rest.partition("/")[2].partition("/")[0].startswith("~"):
+        raise BadSetting(f"{url}: `~` cannot be expanded for another machine.", "Use an absolute path.")
+    if _base_scheme(scheme) not in LOCAL_SCHEMES:
         return url
     name = rest.removeprefix("localhost") if rest.startswith("localhost/") else rest
     name = expand_home(name.removeprefix("/") if name.startswith("/~") else name)
     if not name.startswith("/"):
         raise BadSetting(
-            f"{url} does not say where the folder {name!r} is: it has a slash too few, or is no whole name.",
-            f"For the folder /{name} write {kind}:///{name}",
+            f"{url} has the relative path {name!r}: a slash is missing, or the path is incomplete.",
+            f"For the directory /{name}, use {scheme}:///{name}",
         )
-    return f"{kind}://{name}"
+    return f"{scheme}://{name}"
 
 
 def resolve_stored_url(url: str) -> str:
@@ -54,8 +54,8 @@ def resolve_stored_url(url: str) -> str:
     directory = local_directory(url)
     if directory is None or directory.startswith("/"):
         return url.replace(":///~", ":///./~", 1) if directory is not None else url
-    kind = url.partition("://")[0]
-    return f"{kind}://{expand_home(directory) if directory.startswith('~') else Path(directory).absolute()}"
+    scheme = url.partition("://")[0]
+    return f"{scheme}://{expand_home(directory) if directory.startswith('~') else Path(directory).absolute()}"
 
 
 def urls_overlap(one: str, other: str) -> bool:
@@ -72,18 +72,15 @@ def location_conflict(url: str, others: Mapping[str, str], data_dir: Path) -> st
         others: URLs of the existing vaults, by name.
         data_dir: this server's data directory.
     """
-    place = _resolve_symlinks(url)
-    if urls_overlap(place, _resolve_symlinks(f"file://{data_dir}")):
+    path = _resolve_symlinks(url)
+    if urls_overlap(path, _resolve_symlinks(f"file://{data_dir}")):
         return (
-            f"{url} and the data folder {data_dir} lie in one another: what befalls the data would befall the backups. "
-            "Choose a folder elsewhere, on another disk if there is one."
+            f"{url} overlaps the data directory {data_dir}, so a failure that destroys the data would destroy the "
+            "backups too. Choose a directory elsewhere, preferably on another disk."
         )
     for name, other in others.items():
-        if urls_overlap(place, _resolve_symlinks(other)) or _is_same_directory(url, other):
-            return (
-                f"{url} is the place of the vault `{name}` ({other}), or one of the two lies in the other. Every vault "
-                "needs a folder of its own."
-            )
+        if urls_overlap(path, _resolve_symlinks(other)) or _is_same_directory(url, other):
+            return f"{url} overlaps the location of the vault `{name}` ({other}). Every vault needs its own directory."
     return ""
 
 
@@ -93,19 +90,19 @@ def directory_creation_error(url: str) -> str:
     if directory is None:
         return ""
     missing = None
-    for place in (Path(directory), *Path(directory).parents):
-        if not os.path.lexists(place):
-            missing = place
+    for path in (Path(directory), *Path(directory).parents):
+        if not os.path.lexists(path):
+            missing = path
             continue
-        if not place.is_dir():
-            return f"{url} cannot be a folder: {place} is none."
+        if not path.is_dir():
+            return f"{url} cannot be created: {path} is not a directory."
         break
     try:
         if missing is not None:
             missing.mkdir()
             missing.rmdir()
     except OSError as error:
-        return f"The folder {directory} cannot be made: {error.strerror}."
+        return f"The directory {directory} cannot be created: {error.strerror}."
     return ""
 
 
@@ -125,13 +122,13 @@ def _is_same_directory(url: str, other: str) -> bool:
 
 
 def _parts(url: str) -> list[str]:
-    kind, _, rest = url.partition("://")
-    kind = _base_scheme(kind)
-    if kind in LOCAL_SCHEMES:
+    scheme, _, rest = url.partition("://")
+    scheme = _base_scheme(scheme)
+    if scheme in LOCAL_SCHEMES:
         return ["file", *filter(None, os.path.normpath(rest).split("/"))]
-    return [_SCHEME_ALIASES.get(kind, kind), *filter(None, os.path.normpath(rest).split("/"))]
+    return [_SCHEME_ALIASES.get(scheme, scheme), *filter(None, os.path.normpath(rest).split("/"))]
 
 
-def _base_scheme(kind: str) -> str:
+def _base_scheme(scheme: str) -> str:
     """Returns the protocol without any fsspec chaining prefix (`simplecache::file`)."""
-    return kind.rpartition("::")[2].lower()
+    return scheme.rpartition("::")[2].lower()

@@ -135,7 +135,7 @@ def decode(text: bytes, name: str) -> ImageManifest:
     try:
         manifest = msgspec.json.decode(text, type=ImageManifest)
     except UNDECODABLE as error:
-        raise UnfitArchive(f"The manifest {name} is not one: {error}.") from error
+        raise UnfitArchive(f"The manifest {name} is malformed: {error}.") from error
     if manifest.format != FORMAT:
         raise UnfitArchive(f"The manifest {name} has format {manifest.format}; this version reads {FORMAT}.")
     numbers = (manifest.log_index, manifest.raft_term, manifest.time_ms, manifest.began_ms, manifest.ended_ms)
@@ -201,13 +201,13 @@ def decode_segment(content: bytes, name: SliceName) -> ArchivedSegment:
     try:
         body = msgspec.msgpack.decode(content, type=_SegmentBody)
     except UNDECODABLE as error:
-        raise UnfitArchive(f"The log slice {name.name} is not one: {error}.") from error
+        raise UnfitArchive(f"The archived segment {name.name} is malformed: {error}.") from error
     if body.format != FORMAT:
-        raise UnfitArchive(f"The log slice {name.name} has format {body.format}; this version reads {FORMAT}.")
+        raise UnfitArchive(f"The archived segment {name.name} has format {body.format}; this version reads {FORMAT}.")
     indexes = [entry[0] for entry in body.entries]
     has_count = len(indexes) == name.last_index - name.first_index + 1  # checked first: the range may be huge
     if not has_count or indexes != list(range(name.first_index, name.last_index + 1)):
-        raise UnfitArchive(f"The log slice {name.name} does not hold the entries that its name says.")
+        raise UnfitArchive(f"The archived segment {name.name} does not hold the entries that its name says.")
     return ArchivedSegment(body.cluster_id, body.entries)
 
 

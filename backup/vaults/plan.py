@@ -15,7 +15,7 @@ from rewinddb.model.errors import RewindError
 LATEST: Final = "latest"
 
 ReadEntries = Callable[["ReplayPlan"], Iterable[tuple[int, int, int, bytes]]]
-"""Yields (log_index, raft_term, time_ms or 0, payload) for a plan's replays. See `past.entries.entries_of`."""
+"""Yields (log_index, raft_term, time_ms or 0, payload) for a plan's replays. See `recovery.entries.entries_of`."""
 
 
 class NoBaseImage(RewindError):
@@ -79,7 +79,7 @@ class ReplayPlan:
         for replay in self.replays:
             lines.append(f"replay {replay.segment.name}: entries {replay.first_index} to {replay.last_index}")
         if self.until_ms is not None:
-            lines.append("stop before the first entry that is later than the wanted time")
+            lines.append("stop before the first entry that is later than the target time")
         return lines
 
 
@@ -91,11 +91,11 @@ class IdleMark:
     time_ms: int
 
 
-def covers(selection: Collection[str], wanted: Collection[str]) -> bool:
-    """Whether `selection` includes all of `wanted`. Both hold "db" and "db.table" names; empty means everything."""
+def covers(selection: Collection[str], requested: Collection[str]) -> bool:
+    """Whether `selection` includes all of `requested`. Both hold "db" and "db.table" names; empty means everything."""
     if not selection:
         return True
-    return bool(wanted) and all(name in selection or name.partition(".")[0] in selection for name in wanted)
+    return bool(requested) and all(name in selection or name.partition(".")[0] in selection for name in requested)
 
 
 def plan_restore(
@@ -103,71 +103,71 @@ def plan_restore(
     segments: Sequence[SliceName],
     stop: StopPoint,
     marks: Iterable[IdleMark] = (),
-    wanted: Collection[str] = (),
+    requested: Collection[str] = (),
 ) -> ReplayPlan:
-    """Returns the shortest plan that reaches `stop`. Raises NoBaseImage, LogGap or EndsEarly.
+    """Returns the shortest plan that reaches `stop`. Raises NoBaseImage, LogGap or LogEndsEarly.
 
-    `wanted` limits the restore to some "db" and "db.table" names, so that partial backups that cover them qualify too.
+    `requested` limits the restore to some "db" and "db.table" names, so that partial backups qualify too.
     """
     known = list(images)
-    fit = [image for image in known if covers(image.selection, wanted)]
-    if known and not fit:
+    eligible = [image for image in known if covers(image.selection, requested)]
+    if known and not eligible:
         names = sorted({name for image in known for name in image.selection})
         raise NoBaseImage(
-            f"The vault holds no image of the whole server, nor of all that is wanted, only of {', '.join(names)}.",
-            "Name what is wanted of that, or take one with `rewinddb backup`.",
+            f"The vault holds no image of the whole server or of all requested tables, only of {', '.join(names)}.",
+            "Select only those, or take a full backup with `rewinddb backup`.",
         )
-    base = _choose_base(fit, stop)
+    base = _choose_base(eligible, stop)
     chain, end = _chain(segments, base.log_index, stop)
     if stop.index is not None and end < stop.index:
         raise _missing_entries_error(segments, end, stop.index)
     if stop.newest:
         _check_newest(segments, marks, end)
     if stop.time_ms is not None and not _reaches(chain, base, stop.time_ms):
-        quiet_until_ms = max((mark.time_ms for mark in marks if mark.index == end), default=0)
-        if quiet_until_ms < stop.time_ms:
+        idle_until_ms = max((mark.time_ms for mark in marks if mark.index == end), default=0)
+        if idle_until_ms < stop.time_ms:
             _check_time(segments, end)
     return ReplayPlan(base, tuple(chain), stop.time_ms)
 
 
 def _choose_base(images: Sequence[ImageManifest], stop: StopPoint) -> ImageManifest:
-    fit = [
+    eligible = [
         image
         for image in images
         if stop.newest
         or (stop.index is not None and image.log_index <= stop.index)
         or (stop.time_ms is not None and image.time_ms <= stop.time_ms)
     ]
-    if fit:
-        return max(fit, key=lambda image: image.log_index)
+    if eligible:
+        return max(eligible, key=lambda image: image.log_index)
     if not images:
         raise NoBaseImage(
-            "The vault holds no image of the whole server, nor of all that is wanted.",
+            "The vault holds no image of the whole server or of all requested tables.",
             "Take one with `rewinddb backup`.",
         )
     oldest = min(images, key=lambda image: image.log_index)
     raise NoBaseImage(
-        f"What is known begins with log index {oldest.log_index}, which is after the wanted moment.",
-        "`rewinddb backups` lists the moments that can be restored.",
+        f"The oldest base backup is at log index {oldest.log_index}, which is after the recovery target.",
+        "`rewinddb backups` lists the restorable ranges.",
     )
 
 
-def _chain(segments: Iterable[SliceName], have: int, stop: StopPoint) -> tuple[list[ReplayStep], int]:
-    """Returns the replays that follow entry `have` without a gap, and the last entry that they reach."""
+def _chain(segments: Iterable[SliceName], position: int, stop: StopPoint) -> tuple[list[ReplayStep], int]:
+    """Returns the replays that follow entry `position` without a gap, and the last entry that they reach."""
     steps: list[ReplayStep] = []
     for segment in sorted(segments, key=lambda segment: (segment.first_index, -segment.last_index)):
-        if segment.last_index <= have:
+        if segment.last_index <= position:
             continue
-        if segment.first_index > have + 1:
+        if segment.first_index > position + 1:
             break
-        if stop.index is not None and have >= stop.index:
+        if stop.index is not None and position >= stop.index:
             break
-        if stop.time_ms is not None and segment.first_ms > stop.time_ms and segment.first_index == have + 1:
+        if stop.time_ms is not None and segment.first_ms > stop.time_ms and segment.first_index == position + 1:
             break
         last = segment.last_index if stop.index is None else min(segment.last_index, stop.index)
-        steps.append(ReplayStep(segment, have + 1, last))
-        have = last
-    return steps, have
+        steps.append(ReplayStep(segment, position + 1, last))
+        position = last
+    return steps, position
 
 
 def _reaches(chain: Sequence[ReplayStep], base: ImageManifest, time_ms: int) -> bool:
@@ -180,14 +180,14 @@ def _check_time(segments: Iterable[SliceName], end: int) -> None:
     later = [segment for segment in segments if segment.first_index > end]
     if not later:
         raise LogEndsEarly(
-            f"The log is known up to entry {end}; nothing says what happened between it and the wanted time.",
-            "Restore to `latest`, or wait until the log is shipped.",
+            f"The log is known up to entry {end}; changes between it and the target time may be missing.",
+            "Restore to `latest`, or wait until the log is archived.",
         )
     following = min(later, key=lambda segment: segment.first_index)
     if following.first_index != end + 1:
         raise LogGap(
-            f"The vault lacks the log entries {end + 1} to {following.first_index - 1}, which the wanted time needs.",
-            "`rewinddb backups` lists the moments that can be restored.",
+            f"The vault lacks the log entries {end + 1} to {following.first_index - 1}, which the target time needs.",
+            "`rewinddb backups` lists the restorable ranges.",
         )
 
 
@@ -198,18 +198,18 @@ def _check_newest(segments: Iterable[SliceName], marks: Iterable[IdleMark], end:
     if later or known > end:
         last = min(later) - 1 if later else known
         raise LogGap(
-            f"The vault lacks the log entries {end + 1} to {last}, so the newest moment cannot be restored.",
-            f"The last one before them can: `--to index:{end}`.",
+            f"The vault lacks the log entries {end + 1} to {last}, so the latest state cannot be restored.",
+            f"The state before them can: `--to index:{end}`.",
         )
 
 
-def _missing_entries_error(segments: Iterable[SliceName], end: int, wanted: int) -> RewindError:
+def _missing_entries_error(segments: Iterable[SliceName], end: int, target_index: int) -> RewindError:
     later = [segment.first_index for segment in segments if segment.first_index > end]
     if later:
         return LogGap(f"The vault lacks the log entries {end + 1} to {min(later) - 1}.")
     return LogEndsEarly(
-        f"The log is known up to entry {end}; entry {wanted} is not there.",
-        "`rewinddb backups` lists the moments that can be restored.",
+        f"The log is known up to entry {end}; entry {target_index} is not there.",
+        "`rewinddb backups` lists the restorable ranges.",
     )
 
 

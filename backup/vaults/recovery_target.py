@@ -66,33 +66,33 @@ class RecoveryTarget:
 
 def parse_recovery_target(text: str, now_ms: int) -> RecoveryTarget:
     """Parses a recovery target. Relative times count back from `now_ms`. Raises BadSetting."""
-    words = text.strip()
-    if words in (LATEST, "now", "newest"):
+    text = text.strip()
+    if text in (LATEST, "now", "newest"):
         return RecoveryTarget(LATEST, newest=True)
-    kind, colon, rest = words.partition(":")
+    kind, colon, rest = text.partition(":")
     if colon and kind == "index":
         index = parse_digits(rest)
         if index is None:
-            raise BadSetting(f"{words!r} has no log index behind `index:`.")
-        return RecoveryTarget(words, index=index)
+            raise BadSetting(f"{text!r} has no log index after `index:`.")
+        return RecoveryTarget(text, index=index)
     if colon and kind == "image":
-        return RecoveryTarget(words, image=rest)
+        return RecoveryTarget(text, image=rest)
     if colon and kind == "before-drop":
         name, at, digits = rest.partition("@")
         index = parse_digits(digits)
         if at and index is None:
-            raise BadSetting(f"{words!r} has no log index behind `@`.", "`rewinddb undrop NAME --list` shows them.")
-        return RecoveryTarget(words, before_drop=parse_name(name), drop_index=index)
-    offset = words.removeprefix("now")
+            raise BadSetting(f"{text!r} has no log index after `@`.", "`rewinddb undrop NAME --list` shows them.")
+        return RecoveryTarget(text, before_drop=parse_name(name), drop_index=index)
+    offset = text.removeprefix("now")
     if offset.startswith("-") and (ago_ms := parse_duration_ms(offset[1:])) is not None:
-        return RecoveryTarget(words, time_ms=check_time_range(now_ms - ago_ms), is_relative=True)
-    return RecoveryTarget(words, time_ms=check_time_range(parse_time_ms(words)))
+        return RecoveryTarget(text, time_ms=check_time_range(now_ms - ago_ms), is_relative=True)
+    return RecoveryTarget(text, time_ms=check_time_range(parse_time_ms(text)))
 
 
 def check_time_range(time_ms: int) -> int:
     """Returns the time, or raises BadSetting if it is outside the years 1970 to 9999."""
     if not 0 <= time_ms <= MAX_TIME_MS:
-        raise BadSetting("The moment is before 1970 or after 9999.")
+        raise BadSetting("The recovery target is before 1970 or after 9999.")
     return time_ms
 
 
@@ -103,7 +103,7 @@ def parse_time_ms(text: str) -> int:
     try:
         time = datetime.fromisoformat(_DAY_IN_ZONE.sub(r"\1T00:00\2", written.replace(" Z", "Z")))
     except ValueError:
-        raise BadSetting(f"{text!r} names no moment.", f"Give {TARGET_FORMS}") from None
+        raise BadSetting(f"{text!r} is not a recovery target.", f"Give {TARGET_FORMS}") from None
     if zone_name is not None:
         if time.tzinfo is not None:
             raise BadSetting(f"{text!r} has two time zones.")
@@ -122,7 +122,7 @@ def _in_zone(time: datetime, name: str) -> datetime:
     try:
         zone = UTC if name.upper() in ("UTC", "GMT") else ZoneInfo(name)
     except (ZoneInfoNotFoundError, ValueError, OSError):
-        raise BadSetting(f"There is no time zone {name!r}.", "Names are such as Europe/Berlin.") from None
+        raise BadSetting(f"There is no time zone {name!r}.", "Use a name such as Europe/Berlin.") from None
     placed = time.replace(tzinfo=zone)
     other = placed.replace(fold=1)
     if placed.utcoffset() == other.utcoffset():
@@ -130,8 +130,8 @@ def _in_zone(time: datetime, name: str) -> datetime:
     if placed.astimezone(UTC).astimezone(zone).replace(tzinfo=None) != time:
         raise BadSetting(f"{time} does not exist in {name}: the clocks skip it.")
     raise BadSetting(
-        f"{time} comes twice in {name}, since the clocks are put back.",
-        f"Say which: {time.isoformat()}{_offset(placed)} or {time.isoformat()}{_offset(other)}.",
+        f"{time} occurs twice in {name}, because the clocks are set back.",
+        f"Choose one: {time.isoformat()}{_offset(placed)} or {time.isoformat()}{_offset(other)}.",
     )
 
 
@@ -170,29 +170,29 @@ class _AssumedCatalog:
         if kind in (Kind.CREATE_TABLE, Kind.ALTER_TABLE):
             database = effect[3] if kind == Kind.CREATE_TABLE else effect[2].get("database")
             if database in self._absent:
-                self._appear(database)
+                self._add(database)
         elif kind in (Kind.CREATE_DATABASE, Kind.RENAME_DATABASE):
             uuid, name = effect[1:3]
             if kind == Kind.CREATE_DATABASE:
                 self._absent.discard(uuid)
                 if uuid in self._present:
-                    self._disappear(uuid)
+                    self._remove(uuid)
             elif uuid in self._absent:
-                self._appear(uuid)
+                self._add(uuid)
             holder = self._catalog.databases.get(name)
             if holder is not None and holder.uuid != uuid and holder.uuid in self._present:
                 if holder.tables:
                     self._catalog.apply((int(Kind.RENAME_DATABASE), holder.uuid, holder.uuid))
                 else:
-                    self._disappear(holder.uuid)
+                    self._remove(holder.uuid)
                     self._absent.add(holder.uuid)
 
-    def _appear(self, uuid: str) -> None:
+    def _add(self, uuid: str) -> None:
         """Adds a database that must have existed. Its UUID serves as its name until the log supplies one."""
         self._absent.discard(uuid)
         self._catalog.apply((int(Kind.CREATE_DATABASE), uuid, uuid))
 
-    def _disappear(self, uuid: str) -> None:
+    def _remove(self, uuid: str) -> None:
         self._present.discard(uuid)
         self._catalog.apply((int(Kind.DROP_DATABASE), uuid))
 
@@ -227,16 +227,16 @@ class LogWalk:
             try:
                 effects = self._decode(payload).effects if payload else []
                 changing = [
-                    effect for effect in effects if effect[0] not in _ROW_KINDS and self._take(log_index, effect)
+                    effect for effect in effects if effect[0] not in _ROW_KINDS and self._apply(log_index, effect)
                 ]
             except (Corrupt, LookupError, TypeError, ValueError, AttributeError) as error:
-                raise UnfitArchive(f"Log entry {log_index} holds an effect that cannot be: {error!r}.") from error
+                raise UnfitArchive(f"Log entry {log_index} holds an invalid effect: {error!r}.") from error
             if changing:
                 self.replication_gaps.note(time_ms, changing)
             self.log_index, self.raft_term, self.time_ms = log_index, raft_term, time_ms or self.time_ms
             yield DecodedEntry(log_index, raft_term, time_ms, effects, changing)
 
-    def _take(self, log_index: int, effect: Effect) -> bool:
+    def _apply(self, log_index: int, effect: Effect) -> bool:
         """Applies a catalog effect and returns whether it changed anything."""
         if self._assumed is not None:
             self._assumed.correct(effect)
@@ -288,13 +288,13 @@ def find_drops(walk: LogWalk) -> Iterator[DropEntry]:
     def before(log_index: int, effect: Effect) -> None:
         kind, catalog = effect[0], walk.catalog
         if kind == Kind.DROP_TABLE:
-            gone = [catalog.tables[effect[1]]]
+            dropped = [catalog.tables[effect[1]]]
         elif kind == Kind.DROP_DATABASE:
-            gone = list(catalog.databases_by_uuid[effect[1]].tables.values())
+            dropped = list(catalog.databases_by_uuid[effect[1]].tables.values())
             databases.append(catalog.databases_by_uuid[effect[1]].name)
         else:
             return
-        for table in gone:
+        for table in dropped:
             name = TableName(catalog.databases_by_uuid[table.database].name, table.name)
             found.append(DroppedTable(log_index, table.table_id, table.uuid, name))
 
@@ -318,18 +318,18 @@ def find_drops(walk: LogWalk) -> Iterator[DropEntry]:
 
 
 def plan_recovery(
-    contents: VaultContents, target: RecoveryTarget, read: ReadEntries, wanted: Collection[str] = ()
+    contents: VaultContents, target: RecoveryTarget, read: ReadEntries, requested: Collection[str] = ()
 ) -> ReplayPlan:
     """Plans a restore to a recovery target. Raises NeverDropped, UnfitArchive or the errors of `plan_restore`.
 
-    `wanted` limits it to some "db" and "db.table" names. For an `image:` target it defaults to that backup's selection.
+    `requested` limits it to some "db" and "db.table" names. For `image:`, it defaults to that backup's selection.
     """
     stop = resolve_stop(contents, target, read)
     images: Sequence[ImageManifest] = contents.images
     if target.image is not None:
         images = (find_image(contents, target.image),)
-        wanted = wanted or images[0].selection
-    plan = plan_restore(images, contents.segments, stop, contents.marks, wanted)
+        requested = requested or images[0].selection
+    plan = plan_restore(images, contents.segments, stop, contents.marks, requested)
     return replace(plan, image=contents.describe(plan.image))
 
 
@@ -349,9 +349,9 @@ def find_image(contents: VaultContents, name: str) -> ImageManifest:
     for image in contents.images:
         if image.image == name:
             return image
-    for damaged, why in contents.damaged:
+    for damaged, reason in contents.damaged:
         if f"/{name}/" in damaged:
-            raise UnfitArchive(why)
+            raise UnfitArchive(reason)
     raise UnfitArchive(f"There is no image {name!r}.", "`rewinddb backups` lists them.")
 
 
@@ -381,7 +381,7 @@ def last_drop(contents: VaultContents, name: TableName, read: ReadEntries, at: i
         if has_gap and _uuids_of(walk.catalog, name) - later:
             raise LogGap(
                 f"The log lacks entries after {end}, in which {name} may have been dropped.",
-                f"What there was before them can be restored: `--to index:{end}`.",
+                f"The state before them can be restored: `--to index:{end}`.",
             )
         later = present
         entries += [entry for entry in reversed(drops) if entry.concerns(name)]
@@ -401,9 +401,9 @@ def last_drop(contents: VaultContents, name: TableName, read: ReadEntries, at: i
             f"`rewinddb undrop {name} --list` shows its drops.",
         )
     raise NeverDropped(
-        f"The log does not tell of a drop of the {what} {name}.",
+        f"The log has no drop of the {what} {name}.",
         did_you_mean(str(name), others)
-        or "Give a time or a log index at which it was still there; `rewinddb backups` lists what can be restored.",
+        or "Give a time or a log index at which it still existed; `rewinddb backups` lists what can be restored.",
     )
 
 
@@ -412,8 +412,8 @@ def _first_of_series(
 ) -> tuple[DroppedTable | None, bool]:
     """Returns the first drop of the series that removed a table or database, and whether the result is final.
 
-    Drops of a database's tables form a series if one query made them, or if they are at most EMPTYING_MS apart and
-    nothing else was written to the database between them. The result is final if no older entry can change it.
+    Drops of a database's tables form a series if one query made them, or if they are at most MAX_DROP_INTERVAL_MS apart
+    and nothing else was written to the database between them. The result is final if no older entry can change it.
 
     Args:
         entries: newest first, reaching back to `since_ms`.

@@ -41,7 +41,7 @@ class ReplicationGaps:
     def __init__(self, catalog: Catalog) -> None:
         self._gaps: dict[int, list[ReplicationGap]] = {}
         for key, document in catalog.documents(COPY_STATES).items():
-            self._take(key, document)
+            self._record(key, document)
 
     @property
     def tables(self) -> Collection[int]:
@@ -52,7 +52,7 @@ class ReplicationGaps:
         """Processes the effects of the next log entry."""
         for effect in effects:
             if effect[0] == Kind.PUT_SYSTEM and effect[1] == COPY_STATES:
-                self._take(effect[2], effect[3])
+                self._record(effect[2], effect[3])
             elif effect[0] == Kind.DELETE_SYSTEM and effect[1] == COPY_STATES:
                 self._close(effect[2], time_ms)
 
@@ -64,7 +64,7 @@ class ReplicationGaps:
             if gap.since_ms <= last_ms and (gap.until_ms is None or gap.until_ms > first_ms)
         ]
 
-    def _take(self, key: str, document: dict[str, Any]) -> None:
+    def _record(self, key: str, document: dict[str, Any]) -> None:
         if key == SEEN:
             return
         gaps = self._gaps.setdefault(int(key), [])
@@ -93,15 +93,15 @@ def extend_gaps(known: list[ReplicationGap], later: Sequence[ReplicationGap]) ->
     known += rest
 
 
-def gaps_field(told: Sequence[GapReport]) -> dict[str, Sequence[GapReport]]:
+def gaps_field(gaps: Sequence[GapReport]) -> dict[str, Sequence[GapReport]]:
     """Returns the `not_in_step` field for a result, or no field if there are no gaps."""
-    return {"not_in_step": told} if told else {}
+    return {"not_in_step": gaps} if gaps else {}
 
 
-def format_gap_lines(answer: Mapping[str, Any]) -> list[str]:
+def format_gap_lines(result: Mapping[str, Any]) -> list[str]:
     """Formats the `not_in_step` field of a result as lines of text."""
     tables: dict[str, list[GapReport]] = {}
-    for gap in answer.get("not_in_step", ()):
+    for gap in result.get("not_in_step", ()):
         tables.setdefault(gap["table"], []).append(gap)
     return [line for table, gaps in tables.items() for line in _lines(table, gaps)]
 
@@ -109,7 +109,7 @@ def format_gap_lines(answer: Mapping[str, Any]) -> list[str]:
 def _lines(table: str, gaps: Sequence[GapReport]) -> list[str]:
     first_copies = [gap["until"] for gap in gaps if gap["since"] is None]
     ended = [gap for gap in gaps if gap["since"] is not None and gap["until"] is not None]
-    lasting = [gap["since"] for gap in gaps if gap["since"] is not None and gap["until"] is None]
+    ongoing = [gap["since"] for gap in gaps if gap["since"] is not None and gap["until"] is None]
     missing = "are missing, or came late"
     lines = []
     if first_copies:
@@ -127,6 +127,6 @@ def _lines(table: str, gaps: Sequence[GapReport]) -> list[str]:
             for gap in ended
         ]
     lines += [
-        f"{table} was not in step with its source from {since} on: later changes are missing" for since in lasting
+        f"{table} was not in step with its source from {since} on: later changes are missing" for since in ongoing
     ]
     return lines

@@ -50,13 +50,15 @@ def parse_policy(plain: Mapping[str, Any]) -> RetentionPolicy:
     """Parses the retention policy in a vault's row. Raises BadSetting."""
     unknown = set(plain) - set(POLICY_FIELDS)
     if unknown:
-        raise BadSetting(f"A retention has no field `{min(unknown)}`; it may have: {', '.join(POLICY_FIELDS)}.")
+        raise BadSetting(f"A retention policy has no field `{min(unknown)}`; it may have: {', '.join(POLICY_FIELDS)}.")
     given = {name: value for name, value in plain.items() if value is not None}
     for name, value in given.items():
-        is_full = name in ("keep_images", "minimum_images")
-        is_right = isinstance(value, int) or (isinstance(value, float) and not is_full)
-        if isinstance(value, bool) or not is_right or value < 1:
-            raise BadSetting(f"`{name}` of a retention is {'a whole number' if is_full else 'a number'}, at least 1.")
+        is_count = name in ("keep_images", "minimum_images")
+        is_valid = isinstance(value, int) or (isinstance(value, float) and not is_count)
+        if isinstance(value, bool) or not is_valid or value < 1:
+            raise BadSetting(
+                f"`{name}` of a retention policy must be {'an integer' if is_count else 'a number'}, at least 1."
+            )
     return RetentionPolicy(**given)
 
 
@@ -87,12 +89,12 @@ def plan_expiry(
     if policy.is_empty:
         return ExpiryPlan((), (), {image.image: "no retention is set" for image in images})
     reasons = required_images(images, held, policy, now_ms)
-    leaving = tuple(image.image for image in images if image.image not in reasons)
+    expiring = tuple(image.image for image in images if image.image not in reasons)
     based = [image for image in images if image.is_full and image.image in reasons and reasons[image.image] != _HELD]
     floor = min((image.log_index for image in based), default=0)
     is_older_held = any(image.is_full and image.log_index < floor for image in images if image.image in reasons)
-    gone = tuple(segment for segment in segments if segment.last_index <= floor)
-    return ExpiryPlan(leaving, gone, reasons, floor if is_older_held else 0)
+    expired = tuple(segment for segment in segments if segment.last_index <= floor)
+    return ExpiryPlan(expiring, expired, reasons, floor if is_older_held else 0)
 
 
 def missing_entries(
@@ -102,17 +104,17 @@ def missing_entries(
 
     `expired_index` is the highest `ExpiryPlan.gap_until` applied so far.
     """
-    whole = [image.log_index for image in images if image.is_full]
-    if not whole:
+    full = [image.log_index for image in images if image.is_full]
+    if not full:
         return []
-    have = min(whole)
+    position = min(full)
     found = []
     for segment in sorted(segments, key=lambda segment: (segment.first_index, -segment.last_index)):
-        if segment.last_index > have:
-            found.append((max(have, expired_index) + 1, segment.first_index - 1))
-            have = segment.last_index
+        if segment.last_index > position:
+            found.append((max(position, expired_index) + 1, segment.first_index - 1))
+            position = segment.last_index
     newest = max((mark.index for mark in marks), default=0)
-    found.append((max(have, *whole) + 1, newest))
+    found.append((max(position, *full) + 1, newest))
     return [(first, last) for first, last in found if first <= last]
 
 
@@ -147,9 +149,9 @@ def required_images(
     reasons: dict[str, str] = {}
     for newest_first in _by_selection(images):
         for rank, image in enumerate(newest_first):
-            why = _retention_reason(image, rank, policy, now_ms)
-            if why:
-                reasons[image.image] = why
+            reason = _retention_reason(image, rank, policy, now_ms)
+            if reason:
+                reasons[image.image] = reason
         if policy.window_days is not None and newest_first[0].is_full:
             reasons |= _window(newest_first, now_ms - int(policy.window_days * DAY_MS), reasons)
     for image in images:
@@ -195,5 +197,5 @@ def check_deletion(
         if image in reasons:
             raise StillRequired(
                 f"The image {image} cannot be deleted: {reasons[image]}.",
-                "Change the vault's retention, or release the hold, if it is to go.",
+                "To delete it, change the vault's retention policy or release the hold.",
             )

@@ -187,9 +187,9 @@ def decompress(name: str, body: bytes) -> bytes:
     try:
         size = zstandard.frame_content_size(body)
         if size > MAX_OBJECT_BYTES:
-            raise UnfitArchive(f"{name} would unpack to {size} bytes; the limit is {MAX_OBJECT_BYTES}.")
+            raise UnfitArchive(f"{name} would decompress to {size} bytes; the limit is {MAX_OBJECT_BYTES}.")
         if size < 0:
-            raise UnfitArchive(f"{name} does not say how large it is.")
+            raise UnfitArchive(f"{name} does not declare its uncompressed size.")
         return zstandard.ZstdDecompressor().decompress(body, max_output_size=MAX_OBJECT_BYTES)
     except zstandard.ZstdError as error:
         raise UnfitArchive(f"{name} is damaged: {error}.") from error
@@ -228,8 +228,8 @@ def key_for(name: str, stored: bytes, keyring: Keyring) -> bytes | None:
     if key is None:
         raise UnknownKey(
             f"{name} is encrypted with key {stored[6:14].hex()}, which is not in the keyring.",
-            "Give the key file or passphrase that this vault was written with. To change the key, add the new one "
-            "behind it: `rewinddb vault key --add FILE`.",
+            "Give the key file or passphrase that this vault was written with. To rotate the key, append the new "
+            "one: `rewinddb vault key --add FILE`.",
         )
     return key
 

@@ -1,4 +1,4 @@
-"""Archives the WAL to one vault as segments (slices), repairs gaps and merges small segments.
+"""Archives the WAL to one vault as segments, repairs gaps and merges small segments.
 
 A segment counts as archived only after it has been read back from the vault. A restore can follow the segments without
 a gap at any time: a merge writes and verifies the large segment first, and removes its parts later.
@@ -46,8 +46,8 @@ class LastSegmentMissing(VaultUnavailable):
 
     def __init__(self, vault: Vault, index: int) -> None:
         super().__init__(
-            f"The vault {vault.url} does not hold the log up to entry {index} any more: an older copy was put in its "
-            "place, or files were deleted there. What this server still has of the log is shipped again."
+            f"The vault {vault.url} no longer holds the log up to entry {index}: it was replaced by an older copy, or "
+            "files were deleted. The log that this server still has is archived again."
         )
 
 
@@ -63,8 +63,8 @@ class ShippedSegment:
 class Shipper:
     """Archives the log to one vault. All methods block.
 
-    A call that raises VaultUnavailable can be retried without loss or duplication. After PlaceLost, call `begin` again,
-    because the vault may return with less than it had.
+    A call that raises VaultUnavailable can be retried without loss or duplication. After VaultMissing, call `begin`
+    again, because the vault may return with less than it had.
 
     Args:
         clock_ms: wall clock.
@@ -96,11 +96,11 @@ class Shipper:
         self._mark: IdleMark | None = None
         self._label: dict[str, Any] | None = None
         self._covered: dict[str, float] = {}  # part of a merged segment -> when it was first seen as such
-        self._strange: set[str] = set()  # covered segments whose entries differ from the merged segment's
+        self._mismatched: set[str] = set()  # covered segments whose entries differ from the merged segment's
         self._not_late: set[str] = set()  # overlapping segments that were checked and are kept
         self._damaged: list[str] = []  # segments to write again
         self._damaged_before: set[str] = set()  # unreadable segments before the newest
-        self._locked: set[str] = set()  # segments encrypted with an unknown key
+        self._undecryptable: set[str] = set()  # segments encrypted with an unknown key
         self._last: SliceName | None = None  # the segment that contains `shipped_index`
         self.shipped_index = 0
         self.shipped_ms = 0
@@ -108,7 +108,7 @@ class Shipper:
     def begin(self, is_known: bool, start_after: int, known: Known) -> None:
         """Determines where archiving resumes. A new vault is claimed and starts after entry `start_after`.
 
-        `is_known` means that the vault was claimed before. Raises WrongVault.
+        `is_known` means that the vault was claimed before. Raises HistoryMismatch.
         """
         prepare_for_writing(self._vault, self._cluster_id, is_known, self._clock_ms())
         self._label = self._vault.label()
@@ -116,7 +116,7 @@ class Shipper:
         for last in sorted(
             list_segments(self._vault), key=lambda segment: (-segment.last_index, -segment.stored_bytes)
         ):
-            if self._is_sound(last, known):
+            if self._can_resume_after(last, known):
                 break
             self._damaged.append(last.name)
             start_after = max(start_after, last.first_index - 1)
@@ -126,7 +126,7 @@ class Shipper:
         self._last, self.shipped_index, self.shipped_ms = last, last.last_index, last.last_ms
         self._mark = max(list_marks(self._vault), key=lambda mark: (mark.index, mark.time_ms), default=None)
 
-    def _is_sound(self, last: SliceName, known: Known) -> bool:
+    def _can_resume_after(self, last: SliceName, known: Known) -> bool:
         """Whether archiving can resume after `last`. False if it is damaged and the WAL can replace all of it."""
         try:
             self._check_history(last, known)
@@ -139,18 +139,19 @@ class Shipper:
         return True
 
     def _check_history(self, last: SliceName, known: Known) -> None:
-        """Raises WrongVault unless the last archived entry matches this server's log."""
+        """Raises HistoryMismatch unless the last archived entry matches this server's log."""
         part = read_segment(self._vault, last)
         index, raft_term, _, data = part.entries[-1]
         same = part.cluster_id == self._cluster_id and index <= known.last_index
         if same and index >= known.first_index:
-            mine = self._tail.read(index, known._replace(last_index=index), 1)
-            same = (mine[0].raft_term, mine[0].payload) == (raft_term, data)
+            local = self._tail.read(index, known._replace(last_index=index), 1)
+            same = (local[0].raft_term, local[0].payload) == (raft_term, data)
         if not same:
             raise HistoryMismatch(
                 f"The vault {self._vault.url} holds entry {index} of the log, which this server does not have: "
                 "the server's data are older than the vault, or of another history.",
-                f"Give this server a new vault, or restore from this one into a new folder. {AS_NEW_CLUSTER_HINT}",
+                "Give this server a new vault, or restore from this one into a new data directory. "
+                f"{AS_NEW_CLUSTER_HINT}",
             )
 
     def ship(self, known: Known) -> ShippedSegment | None:
@@ -164,19 +165,19 @@ class Shipper:
                 return None
             self._in_flight = self._sealed(records, self.shipped_ms)
         segment, stored = self._in_flight
-        self._check_place()
+        self._check_location()
         self._check_end()
         while self._damaged:
             self._vault.delete(self._damaged[-1])
             self._damaged.pop()
         self._store(segment, stored)
-        self._check_place()
+        self._check_location()
         self._in_flight = None
         self._last, self.shipped_index, self.shipped_ms = segment, segment.last_index, segment.last_ms
         return ShippedSegment(segment.last_index, segment.last_ms, len(stored))
 
-    def _check_place(self) -> None:
-        """Checks the lease, and raises PlaceLost if the vault is gone.
+    def _check_location(self) -> None:
+        """Checks the lease, and raises VaultMissing if the vault is gone.
 
         Writes to a mount point succeed even after the volume is unmounted.
         """
@@ -185,7 +186,7 @@ class Shipper:
             raise VaultMissing(self._vault)
 
     def _check_end(self) -> None:
-        """Raises EndLost if the last archived segment is gone, because the next one would follow a gap."""
+        """Raises LastSegmentMissing if the last archived segment is gone, because the next one would follow a gap."""
         last = self._last
         if last is None or self._vault.exists(last.name):
             return
@@ -202,21 +203,21 @@ class Shipper:
         except UnfitArchive:
             # An earlier process may have stored the same entries, sealed differently.
             try:
-                there = read_segment(self._vault, segment)
+                existing = read_segment(self._vault, segment)
             except UnknownKey:
                 raise
             except UnfitArchive as error:  # a store without atomic writes may keep a partial object
-                raise self._removed(segment, error) from error
-            mine = decode_segment(unseal(segment.name, stored, self._vault.keyring), segment)
-            if (there.cluster_id, there.entries) != (mine.cluster_id, mine.entries):
+                raise self._delete_for_retry(segment, error) from error
+            local = decode_segment(unseal(segment.name, stored, self._vault.keyring), segment)
+            if (existing.cluster_id, existing.entries) != (local.cluster_id, local.entries):
                 raise
             return
         try:
             self._vault.read_back(segment.name, stored)
         except UnfitArchive as error:
-            raise self._removed(segment, error) from error
+            raise self._delete_for_retry(segment, error) from error
 
-    def _removed(self, segment: SliceName, error: UnfitArchive) -> VaultUnavailable:
+    def _delete_for_retry(self, segment: SliceName, error: UnfitArchive) -> VaultUnavailable:
         self._vault.delete(segment.name)
         return VaultUnavailable(f"{error} It is removed, to be written again.")
 
@@ -246,7 +247,7 @@ class Shipper:
         mark, before = IdleMark(index, time_ms), self._mark
         if before == mark:
             return
-        self._check_place()
+        self._check_location()
         self._check_end()
         self._vault.put(mark_name(mark), b"")
         self._mark = mark
@@ -263,17 +264,17 @@ class Shipper:
         segments = []
         for segment in list_segments(self._vault):
             is_suspect = is_truncated(segment) or segment.name in self._damaged_before
-            if not is_suspect or self._read_sound(segment) is not None:
+            if not is_suspect or self._read_if_intact(segment) is not None:
                 segments.append(segment)
             elif known.first_index <= segment.first_index and segment.last_index <= self.shipped_index:
-                self._check_place()
+                self._check_location()
                 self._vault.delete(segment.name)
         for before, first, last in gaps_between(segments):
             if known.first_index <= last:
-                wanted = known._replace(last_index=last)
-                records = self._tail.read(max(first, known.first_index), wanted, self._slice_bytes)
+                missing = known._replace(last_index=last)
+                records = self._tail.read(max(first, known.first_index), missing, self._slice_bytes)
                 segment, stored = self._sealed(records, before.last_ms)
-                self._check_place()
+                self._check_location()
                 self._store(segment, stored)
                 return segment
         return None
@@ -300,20 +301,20 @@ class Shipper:
         return found
 
     def _is_late(self, suspect: SliceName, group: Iterable[SliceName], known: Known) -> bool:
-        part = self._read_sound(suspect)
+        part = self._read_if_intact(suspect)
         first, last = max(suspect.first_index, known.first_index), min(suspect.last_index, known.last_index)
         if part is None or part.cluster_id != self._cluster_id or first > last:
             return False
-        mine = {one.log_index: one for one in self._tail.read(first, known._replace(last_index=last), MERGED_BYTES)}
+        local = {one.log_index: one for one in self._tail.read(first, known._replace(last_index=last), MERGED_BYTES)}
         for index, raft_term, _, data in part.entries:
-            own = mine.get(index)
+            own = local.get(index)
             if own is not None and (own.raft_term, own.payload) != (raft_term, data):
                 others = [one for one in group if one != suspect and one.first_index <= index <= one.last_index]
                 return any(self._has(one, own) for one in others)
         return False
 
     def _has(self, segment: SliceName, record: Record) -> bool:
-        part = self._read_sound(segment)
+        part = self._read_if_intact(segment)
         if part is None:
             return False
         _, raft_term, _, data = part.entries[record.log_index - segment.first_index]
@@ -323,22 +324,22 @@ class Shipper:
 
     def merge(self) -> SliceName | None:
         """Merges one run of small segments. Returns the new segment, or None if there is nothing to merge."""
-        unfit, listed = self._damaged_before | self._locked, list_segments(self._vault)
-        segments = [one for one in listed if not is_truncated(one) and one.name not in unfit]
+        unusable, listed = self._damaged_before | self._undecryptable, list_segments(self._vault)
+        segments = [one for one in listed if not is_truncated(one) and one.name not in unusable]
         self._remove_covered(segments)
         chosen = segments_to_merge(segments)
         merged = merged_name(chosen) if chosen else None
-        if merged is None or merged.name in self._locked:
+        if merged is None or merged.name in self._undecryptable:
             return None
         parts = []
         for segment in chosen:
             self._renew()
-            part = self._read_sound(segment)
+            part = self._read_if_intact(segment)
             if part is None:
                 return None
             parts.append(part)
         if any(part.cluster_id != self._cluster_id for part in parts):
-            raise HistoryMismatch(f"The vault {self._vault.url} holds slices of another cluster's log.")
+            raise HistoryMismatch(f"The vault {self._vault.url} holds segments of another cluster's log.")
         if any(after.entries[0][1] < before.entries[-1][1] for before, after in pairwise(parts)):
             return None  # raft_term never decreases, so two servers wrote these (see `histories`)
         entries = [entry for part in parts for entry in part.entries]
@@ -349,16 +350,16 @@ class Shipper:
             self._damaged_before.discard(merged.name)
         sha256, _ = self._vault.put(merged.name, text)
         if self._vault.get(merged.name, sha256) != text:
-            raise UnfitArchive(f"The merged slice {merged.name} does not read back as it was written.")
+            raise UnfitArchive(f"The merged segment {merged.name} does not read back as it was written.")
         return merged
 
-    def _read_sound(self, segment: SliceName) -> ArchivedSegment | None:
+    def _read_if_intact(self, segment: SliceName) -> ArchivedSegment | None:
         """Reads a segment. Returns None if its key is unknown (it is left alone) or it is damaged (see `mend`)."""
         self._damaged_before.discard(segment.name)
         try:
             return read_segment(self._vault, segment)
         except UnknownKey:
-            self._locked.add(segment.name)
+            self._undecryptable.add(segment.name)
         except UnfitArchive:
             self._damaged_before.add(segment.name)
         return None
@@ -372,22 +373,22 @@ class Shipper:
         covered = covered_segments(segments)
         self._covered = {name: self._covered.get(name, now_s) for name in covered}
         due = [name for name, since_s in self._covered.items() if now_s - since_s >= REMOVAL_DELAY_S]
-        covers = {cover.name: self._read_sound(cover) for cover in {covered[name] for name in due}}
+        covers = {cover.name: self._read_if_intact(cover) for cover in {covered[name] for name in due}}
         for name in due:
             cover = covers[covered[name].name]
             if cover is None:
                 continue  # the parts are the only readable copy
             entries = {entry[0]: entry for entry in cover.entries}
             segment = next(segment for segment in segments if segment.name == name)
-            part = self._read_sound(segment)
+            part = self._read_if_intact(segment)
             self._guard()
             if part is None:
                 continue
-            if name not in self._strange and all(entries[entry[0]] == entry for entry in part.entries):
+            if name not in self._mismatched and all(entries[entry[0]] == entry for entry in part.entries):
                 self._vault.delete(name)
                 del self._covered[name]
             else:
-                self._strange.add(name)
+                self._mismatched.add(name)
 
 
 def _time_of(record: Record) -> int | None:

@@ -56,7 +56,7 @@ Options = Mapping[str, Any]
 Label = dict[str, Any]
 """The content of vault.json. It is compared and hashed as a whole, including fields that this version does not know."""
 WRONG_CLOCK_HINT: Final = (
-    "The clock of this machine may be wrong: S3 refuses one that is 15 minutes off. Look at `timedatectl`."
+    "The clock of this machine may be wrong: S3 refuses one that is 15 minutes off. Check it with `timedatectl`."
 )
 _CLOCK_ERRORS: Final = re.compile(
     r"TimeTooSkewed|request time|not yet valid|certificate has expired|date header|iat and exp", re.IGNORECASE
@@ -67,13 +67,13 @@ MAX_TIMEOUTS: Final = 2  # attempts that may time out: more would delay the repo
 
 
 class Vault:
-    """One vault. All methods block, so they must run in a child process or thread, never on the reactor thread.
+    """One vault. All methods block, so they must run in a worker process or thread, never on the reactor thread.
 
     After a failure, the store is reopened with the current credentials.
 
     Args:
         options: options for the storage client, or a function that returns them on each reconnect.
-        pauses_s: delays between the attempts of a request (see PAUSES_S); empty for a single attempt.
+        retry_delays_s: delays between the attempts of a request (see RETRY_DELAYS_S); empty for a single attempt.
     """
 
     def __init__(
@@ -90,17 +90,17 @@ class Vault:
         self.level = level
         self._options = options
         self._retry_delays_s = retry_delays_s
-        self._opening = threading.Lock()
+        self._open_lock = threading.Lock()
         self._store: ObjectStore | None = None
         self._root = ""
         self._try("open", lambda store: None)
 
     def __getstate__(self) -> dict[str, Any]:
         """Omits the connection, so that the receiving process opens its own."""
-        return {name: value for name, value in vars(self).items() if name not in ("_opening", "_store")}
+        return {name: value for name, value in vars(self).items() if name not in ("_open_lock", "_store")}
 
     def __setstate__(self, state: Mapping[str, Any]) -> None:
-        vars(self).update(state, _opening=threading.Lock(), _store=None)
+        vars(self).update(state, _open_lock=threading.Lock(), _store=None)
 
     # -- objects
 
@@ -122,17 +122,17 @@ class Vault:
             elif sync_directory:  # retry of an upload that may have stopped before the directory was synced
                 store.sync(path.rpartition("/")[0])
 
-        self._retried(f"write {name}", put)
+        self._with_retries(f"write {name}", put)
 
     def sync(self, directory: str) -> None:
         """Makes the objects in a directory durable."""
-        self._retried(f"settle {directory}", lambda store: store.sync(self._path(directory)))
+        self._with_retries(f"sync {directory}", lambda store: store.sync(self._path(directory)))
 
     def read_back(self, name: str, stored: bytes) -> None:
         """Verifies an object that was just stored. Raises UnfitArchive if it differs from `stored`."""
         if self.get_stored(name) != stored:
             raise UnfitArchive(
-                f"{name} in {self.url} does not read back as it was written: the vault is not to be used."
+                f"{name} in {self.url} does not read back as it was written: this storage is unreliable."
             )
 
     def get(self, name: str, expected: str | None = None) -> bytes:
@@ -149,18 +149,18 @@ class Vault:
             except FileNotFoundError as error:
                 raise NotInVault(f"The vault {self.url} does not have {name}.") from error
 
-        stored = self._retried(f"read {name}", get)
+        stored = self._with_retries(f"read {name}", get)
         if expected is not None and digest(stored) != expected:
             raise UnfitArchive(f"{name} in {self.url} does not have the hash that its manifest says: it is damaged.")
         return stored
 
     def exists(self, name: str) -> bool:
         """Whether the object exists. Raises VaultUnavailable if the store does not answer."""
-        return self._retried(f"look for {name}", lambda store: store.size(self._path(name))) is not None
+        return self._with_retries(f"check for {name}", lambda store: store.size(self._path(name))) is not None
 
     def delete(self, name: str) -> None:
         """Deletes an object if it exists."""
-        self._retried(f"delete {name}", lambda store: store.delete(self._path(name)))
+        self._with_retries(f"delete {name}", lambda store: store.delete(self._path(name)))
 
     def names(self, directory: str) -> list[tuple[str, int]]:
         """Lists (name, size) of all objects below a directory, sorted. Raises VaultUnavailable, never returns a part.
@@ -172,7 +172,7 @@ class Vault:
         ]
 
     def _listed(self, directory: str) -> list[tuple[str, int]]:
-        found = self._retried(f"list {directory}", lambda store: store.files(self._path(directory)))
+        found = self._with_retries(f"list {directory}", lambda store: store.files(self._path(directory)))
         return sorted((path[len(self._root) + 1 :], size) for path, size in found)
 
     def sweep(self, directory: str) -> int:
@@ -184,20 +184,20 @@ class Vault:
 
     def directories(self, directory: str) -> list[str]:
         """Lists subdirectories, including empty ones, if the store has directories."""
-        return self._retried(f"list {directory}", lambda store: store.directories(self._path(directory)))
+        return self._with_retries(f"list {directory}", lambda store: store.directories(self._path(directory)))
 
     def delete_empty(self, directory: str) -> None:
         """Recursively removes empty directories, including `directory` itself."""
-        self._retried(f"tidy {directory}", lambda store: store.delete_empty(self._path(directory)))
+        self._with_retries(f"remove {directory}", lambda store: store.delete_empty(self._path(directory)))
 
     def permissions_warning(self) -> str:
         """Returns a warning if other OS users have access to the vault's directory, or else ""."""
-        mode = self._retried("look at its folder", lambda store: store.mode(self._root))
+        mode = self._with_retries("read its permissions", lambda store: store.mode(self._root))
         if mode is None or not mode & GROUP_AND_OTHER_BITS:
             return ""
         return (
-            f"The vault {self.url} is open to other accounts of its machine (mode {mode:04o}): it holds all data. "
-            f"Close it: chmod -R go-rwx {self._root}"
+            f"The vault {self.url} holds all data and is accessible to other OS users (mode {mode:04o}). Restrict it: "
+            f"chmod -R go-rwx {self._root}"
         )
 
     # -- the label
@@ -239,43 +239,43 @@ class Vault:
             return
         new = {"format": FORMAT, "id": secrets.token_hex(8), "cluster_id": cluster_id, "created_ms": time_ms}
         text = json.dumps(new).encode()
-        self._retried(f"write {LABEL}", lambda store: store.write(self._path(LABEL), text, True))
+        self._with_retries(f"write {LABEL}", lambda store: store.write(self._path(LABEL), text, True))
 
     # -- internals
 
-    def _retried(self, what: str, ask: Callable[[ObjectStore], T]) -> T:
+    def _with_retries(self, what: str, request: Callable[[ObjectStore], T]) -> T:
         """Runs a request, retrying after each delay in `retry_delays_s` while the store is unavailable."""
         timeouts = 0
-        for pause_s in self._retry_delays_s:
+        for delay_s in self._retry_delays_s:
             try:
-                return self._try(what, ask)
+                return self._try(what, request)
             except NotInVault:
                 raise
             except VaultUnavailable as error:
                 timeouts += isinstance(error.__cause__, TimeoutError)
                 if timeouts == MAX_TIMEOUTS:
                     raise
-                time.sleep(pause_s)
-        return self._try(what, ask)
+                time.sleep(delay_s)
+        return self._try(what, request)
 
-    def _try(self, what: str, ask: Callable[[ObjectStore], T]) -> T:
+    def _try(self, what: str, request: Callable[[ObjectStore], T]) -> T:
         """Runs a request once, converting the store's errors to VaultUnavailable."""
         store = None
         try:
-            with self._opening:
+            with self._open_lock:
                 if self._store is None:
                     self._store, self._root = self._open()
                 store = self._store
-            return ask(store)
+            return request(store)
         except RewindError:
             raise
         except Exception as error:
-            with self._opening:
+            with self._open_lock:
                 if self._store is store:  # unless another thread has already reopened it
                     self._store = None
             reason = str(error) or type(error).__name__
             hint = WRONG_CLOCK_HINT if _CLOCK_ERRORS.search(reason) else ""
-            raise VaultUnavailable(f"The vault {self.url} fails to {what}: {reason}.", hint) from error
+            raise VaultUnavailable(f"The vault {self.url} failed to {what}: {reason}.", hint) from error
 
     def _open(self) -> tuple[ObjectStore, str]:
         options = self._options() if callable(self._options) else self._options
@@ -283,7 +283,7 @@ class Vault:
 
     def _path(self, name: str) -> str:
         if (PARTIAL_MARKER not in name and not NAME.match(name)) or ".." in name.split("/"):
-            raise UnfitArchive(f"{name!r} cannot be the name of an object in a vault.")
+            raise UnfitArchive(f"{name!r} is not a valid name for an object in a vault.")
         return f"{self._root}/{name}"
 
 
@@ -297,20 +297,20 @@ def check_new_url(url: str) -> None:
     """Validates the URL of a new vault before it is stored. Raises BadSetting."""
     from fsspec.registry import available_protocols  # type: ignore[import-untyped]
 
-    kind, _, place = url.partition("://")
+    scheme, _, location = url.partition("://")
     directory = local_directory(url)
     if url != url.strip() and not (directory and Path(directory).is_dir()):
-        raise BadSetting(f"The URL {url!r} begins or ends with white space.", "Write it without.")
-    if kind.partition("::")[0] not in available_protocols():
+        raise BadSetting(f"The URL {url!r} begins or ends with white space.", "Remove it.")
+    if scheme.partition("::")[0] not in available_protocols():
         raise BadSetting(
-            f"{kind}:// is no kind of place that is known.", "Use file://, s3://, gs://, abfs://, ssh:// or sftp://."
+            f"{scheme}:// is not a supported URL scheme.", "Use file://, s3://, gs://, abfs://, ssh:// or sftp://."
         )
     if has_variable(url) and not (directory and Path(directory).is_dir()):
-        raise BadSetting(f"{url} holds a variable, which nobody fills in here.", "Write what it stands for.")
+        raise BadSetting(f"{url} contains a variable, which is not expanded here.", "Replace it with its value.")
     if directory is not None:
         return
-    if not place.strip("/"):
-        raise BadSetting(f"{url} names no place.", f"Write it behind the slashes: {kind}://PLACE/FOLDER.")
+    if not location.strip("/"):
+        raise BadSetting(f"{url} has no host or bucket.", f"Use the form {scheme}://HOST/DIRECTORY.")
     try:
         _ = urlsplit(url).port
     except ValueError as error:
@@ -322,6 +322,6 @@ def check_url(url: str) -> None:
     parts = urlsplit(url)
     if parts.password or ("@" in parts.netloc and ":" in parts.netloc.split("@")[0]):
         raise BadSetting(
-            "A vault's URL must not hold a password, since URLs are shown.",
+            "A vault's URL must not contain a password, because URLs are displayed and logged.",
             "Give secrets through the vault's options file or the environment of its client library.",
         )

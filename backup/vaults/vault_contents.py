@@ -42,7 +42,7 @@ class VaultContents:
 
     Attributes:
         damaged: (name, reason) of each unreadable manifest.
-        cut_off: segments whose objects are too small to be valid.
+        truncated: segments whose objects are too small to be valid.
         sizes: object name -> size, for all blocks and manifests.
         expired_index: retention has deleted the log after held backups up to this index.
     """
@@ -56,7 +56,7 @@ class VaultContents:
     sizes: Mapping[str, int] = field(default_factory=dict)
     expired_index: int = 0
     histories: tuple[LogHistory, ...] = ()  # empty unless the log has forked
-    clock_steps: tuple[ClockStep, ...] = ()  # in addition to those recorded in base backups (see `leaps`)
+    clock_steps: tuple[ClockStep, ...] = ()  # in addition to those recorded in base backups (see `clock_jumps`)
     has_all_clock_steps: bool = False  # whether the known clock steps are complete
     describe: Callable[[ImageManifest], ImageManifest] = _identity
     """Fills in a manifest's catalog and tables, which the listing of a server's checkpoints omits."""
@@ -187,7 +187,7 @@ def read_manifest(vault: Vault, image: str) -> ImageManifest:
     name = manifest_name(image)
     manifest = decode(vault.get(name), name)
     if manifest.image != image:
-        raise UnfitArchive(f"The manifest {name} is of the image {manifest.image}.")
+        raise UnfitArchive(f"The manifest {name} belongs to the image {manifest.image}.")
     return manifest
 
 

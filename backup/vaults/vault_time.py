@@ -46,14 +46,14 @@ def with_corrected_times(images: Sequence[ImageManifest], steps: Iterable[ClockS
     those that the newest backup records.
     """
     newest = max(images, key=lambda image: (image.is_full, image.log_index), default=None)
-    wrong = [] if newest is None else skewed_ranges(merge_steps(newest.catalog, steps))
-    right = [
-        replace(image, time_ms=corrected_ms(wrong, image.log_index, image.time_ms))
+    corrections = [] if newest is None else skewed_ranges(merge_steps(newest.catalog, steps))
+    corrected = [
+        replace(image, time_ms=corrected_ms(corrections, image.log_index, image.time_ms))
         for image in sorted(images, key=lambda image: image.log_index)
     ]
     earliest_ms, found = 0, []
-    for image in right:
-        if image.time_ms <= right[-1].time_ms:  # otherwise the clock was ahead
+    for image in corrected:
+        if image.time_ms <= corrected[-1].time_ms:  # otherwise the clock was ahead
             earliest_ms = max(earliest_ms, image.time_ms)
         found.append(replace(image, time_ms=max(image.time_ms, earliest_ms)))
     return found

@@ -31,14 +31,14 @@ class RowParser:
         if value is None:
             return default
         if not isinstance(value, str) or (allowed and value not in allowed):
-            kind = f"one of {', '.join(allowed)}" if allowed else "text"
-            raise refuse(f"`{name}` of a row of `{self._table}` is {kind}.")
+            kind = f"one of {', '.join(allowed)}" if allowed else "a string"
+            raise refuse(f"`{name}` of a row of `{self._table}` must be {kind}.")
         return value
 
     def flag(self, name: str, default: bool) -> bool:
         value = self._field(name)
         if value is not None and not isinstance(value, bool):
-            raise refuse(f"`{name}` of a row of `{self._table}` is true or false.")
+            raise refuse(f"`{name}` of a row of `{self._table}` must be true or false.")
         return default if value is None else value
 
     def number(self, name: str, default: int, low: int, high: int) -> int:
@@ -46,7 +46,7 @@ class RowParser:
         if value is None:
             return default
         if isinstance(value, bool) or not isinstance(value, int) or not low <= value <= high:
-            raise refuse(f"`{name}` of a row of `{self._table}` is a whole number from {low} to {high}.")
+            raise refuse(f"`{name}` of a row of `{self._table}` must be an integer from {low} to {high}.")
         return value
 
     def names(self, name: str, single: str) -> list[str]:
@@ -57,7 +57,7 @@ class RowParser:
         )
         listed += [] if one is None else [one]
         if not all(isinstance(item, str) for item in listed):
-            raise refuse(f"`{name}` of a row of `{self._table}` is a list of names.")
+            raise refuse(f"`{name}` of a row of `{self._table}` must be a list of names.")
         return list(dict.fromkeys(listed))
 
     def any(self, name: str) -> Any:

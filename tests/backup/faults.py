@@ -1,6 +1,6 @@
-"""A vault whose store fails as stores do: before or after doing what it was told, half way, or with other bytes.
+"""Fault injection for a vault's store: failures before, during or after an operation, and corrupted bytes.
 
-One rule: a fault is decided by the number of the operation, so that a failing case can be named and run again.
+A fault is determined by the number of the operation, so that a failing case can be reproduced.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ READS = ("read", "size", "files")
 
 
 class Killed(BaseException):
-    """The process ended here: nobody catches this."""
+    """Simulates a crash of the process. Nothing catches it."""
 
 
 Fault = Callable[[str], str | None]
@@ -30,7 +30,7 @@ Fault = Callable[[str], str | None]
 
 
 class FaultyStore:
-    """Stands in front of a vault's store."""
+    """Wraps a vault's store."""
 
     def __init__(self, store: Any, fault: Fault) -> None:
         self._store = store
@@ -67,7 +67,7 @@ class FaultyStore:
 
 
 def at_operation(number: int, kind: str, names: tuple[str, ...] = WRITES + READS) -> Fault:
-    """A fault at the n-th operation (from 1) of these names, and none after it."""
+    """Returns a single fault at the n-th of the named operations, counted from 1."""
     count = 0
 
     def fault(name: str) -> str | None:
@@ -82,7 +82,7 @@ def at_operation(number: int, kind: str, names: tuple[str, ...] = WRITES + READS
 
 
 def make_faulty(vault: Vault, fault: Fault) -> Vault:
-    """The vault, with that going wrong, however often it is opened anew."""
+    """Injects a fault into a vault, also after it reconnects."""
     open_store = vault._open
 
     def opened() -> tuple[Any, str]:

@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from rewinddb.backup.images.capture import CaptureRequest, capture
-from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_segment
+from rewinddb.backup.images.capture import capture
+from rewinddb.backup.vaults.manifest import ArchivedSegment, CaptureRequest, SliceName, encode_segment
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind, encode
 from rewinddb.model.keys import primary_key_bytes

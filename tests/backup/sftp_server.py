@@ -1,4 +1,4 @@
-"""An SFTP server on this machine's files, as OpenSSH's is, in a thread with a loop of its own."""
+"""An SFTP server on the local file system, in a thread with its own event loop."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ USER, PASSWORD = "keeper", "hunter2"
 
 
 class SftpServer:
-    """refuses: what the server does not know or allow, by the names of `asyncssh.SFTPServer`'s methods.
+    """An SFTP server.
 
-    calls: which of them were called, in order.
+    `refuses` names the methods of `asyncssh.SFTPServer` that fail, and `calls` lists those that were called.
     """
 
     def __init__(self, port: int = 0, key: asyncssh.SSHKey | None = None, password: str = PASSWORD) -> None:
@@ -62,14 +62,14 @@ class SftpServer:
         )
 
     def known_hosts(self) -> str:
-        """The line of a `known_hosts` file that names this server."""
+        """Returns this server's line for a `known_hosts` file."""
         return f"[127.0.0.1]:{self.port} {self.key.export_public_key().decode()}"
 
     def url(self, folder: Any) -> str:
         return f"ssh://{USER}@127.0.0.1:{self.port}{folder}"
 
     def cut(self) -> None:
-        """Loses all connections, without a word."""
+        """Drops all connections."""
 
         async def abort() -> None:
             while self._connections:

@@ -1,4 +1,4 @@
-"""What a place does not answer is not taken for what it does not have: nothing is deleted or called lost for it."""
+"""A failed request is never taken to mean that an object is absent, so nothing is deleted or reported lost for it."""
 
 import errno
 import os
@@ -28,7 +28,7 @@ KEEP_ONE = RetentionPolicy(keep_images=1)
 
 
 def nothing(*_):
-    """Nobody wants to know how far it is."""
+    pass
 
 
 def stamped(days_ago):
@@ -48,7 +48,7 @@ def add_image(vault, days_ago):
 
 @pytest.fixture
 def vault(tmp_path):
-    """Three images, the oldest one held."""
+    """Three base backups, of which the oldest is held."""
     vault = Vault(f"file://{tmp_path}/vault")
     vault.claim("c", 1)
     for days_ago in (5, 4, 3):
@@ -59,7 +59,7 @@ def vault(tmp_path):
 
 @contextmanager
 def failing(monkeypatch, name, ending, number=errno.EIO, times=1):
-    """The next calls of `os.<name>` for a path with that end fail, as on a network's folder."""
+    """Makes the next calls of `os.<name>` fail for paths with that ending, as on a network file system."""
     call, failed = getattr(os, name), []
 
     def once(path, *rest, **more):
@@ -75,7 +75,7 @@ def failing(monkeypatch, name, ending, number=errno.EIO, times=1):
 
 
 @pytest.mark.parametrize("folder", ["/images", "/table", f"/{stamped(4)}", f"/{stamped(3)}", "/holds"])
-def test_nothing_is_deleted_when_a_folder_cannot_be_listed(vault, monkeypatch, folder):
+def test_nothing_is_deleted_if_a_directory_cannot_be_listed(vault, monkeypatch, folder):
     with failing(monkeypatch, "scandir", folder), pytest.raises(VaultUnavailable, match="Input/output error"):
         expire(vault, KEEP_ONE, NOW_MS)
     assert [image.image for image in list_contents(vault).images] == [stamped(5), stamped(4), stamped(3)]
@@ -84,26 +84,26 @@ def test_nothing_is_deleted_when_a_folder_cannot_be_listed(vault, monkeypatch, f
 
 
 @pytest.mark.parametrize("name", ["scandir", "stat"])
-def test_an_image_that_a_folder_denies_for_a_moment_is_not_gone(vault, monkeypatch, name):
-    """A network's folder may say that there is nothing, and be wrong."""
+def test_briefly_invisible_image_is_not_gone(vault, monkeypatch, name):
+    """A network file system may wrongly report that a file does not exist."""
     with failing(monkeypatch, name, f"/{stamped(5)}", errno.ENOENT):
         assert len(list_contents(vault).images) == 3
     with (
         failing(monkeypatch, name, f"/{stamped(5)}", errno.ENOENT, 2),
-        pytest.raises(VaultUnavailable, match="is there"),
+        pytest.raises(VaultUnavailable, match="exists but cannot be opened"),
     ):
         expire(vault, KEEP_ONE, NOW_MS)
 
 
-def test_nothing_is_deleted_when_a_name_cannot_be_asked_for(vault, monkeypatch):
+def test_nothing_is_deleted_if_an_existence_check_fails(vault, monkeypatch):
     with failing(monkeypatch, "stat", f"/holds/{stamped(4)}"), pytest.raises(VaultUnavailable):
         expire(vault, KEEP_ONE, NOW_MS)
     assert len(list_contents(vault).images) == 3
 
 
-def test_a_hold_that_was_not_listed_is_asked_for(vault):
+def test_hold_added_after_the_listing_is_honored(vault):
     class Late(Vault):
-        """Its holds come after they were listed."""
+        """A vault whose holds are missing from listings."""
 
         def names(self, folder):
             return [] if folder == "holds" else super().names(folder)
@@ -112,7 +112,7 @@ def test_a_hold_that_was_not_listed_is_asked_for(vault):
     assert done.expiry.images == (stamped(4),) and done.expiry.kept[stamped(5)] == "it is held"
 
 
-def test_a_vault_that_goes_away_meanwhile_is_not_an_empty_one(vault, tmp_path):
+def test_vault_that_disappears_meanwhile_is_not_empty(vault, tmp_path):
     class Unmounted(Vault):
         def names(self, folder):
             found = super().names(folder)
@@ -127,7 +127,7 @@ def test_a_vault_that_goes_away_meanwhile_is_not_an_empty_one(vault, tmp_path):
     assert len(list_contents(vault).images) == 4
 
 
-def test_no_promise_is_kept_by_an_image_that_lacks_blocks(vault):
+def test_image_with_missing_blocks_satisfies_no_rule(vault):
     vault.delete(f"images/{stamped(3)}/table/00000000")
     with pytest.raises(UnfitArchive, match=r"Nothing is deleted.*00000000 is missing"):
         expire(vault, KEEP_ONE, NOW_MS)
@@ -138,22 +138,21 @@ def test_no_promise_is_kept_by_an_image_that_lacks_blocks(vault):
     assert [image.image for image in list_contents(vault).images] == [stamped(5), stamped(4)]
 
 
-def test_a_link_to_a_volume_that_is_not_mounted_is_no_absence(vault, tmp_path):
-    """Images that were moved to another disk, and linked."""
+def test_dangling_link_is_not_absence(vault, tmp_path):
+    """Base backups were moved to another disk, which is not mounted."""
     for where in (f"{stamped(5)}/manifest", stamped(4)):
         place, volume = tmp_path / "vault" / "images" / where, tmp_path / "volume"
         place.rename(volume)
         place.symlink_to(volume)
         assert len(list_contents(vault).images) == 3
         volume.rename(tmp_path / "away")
-        with pytest.raises(VaultUnavailable, match="is a link"):
+        with pytest.raises(VaultUnavailable, match="dangling"):
             expire(vault, KEEP_ONE, NOW_MS)
         place.unlink()
         (tmp_path / "away").rename(place)
 
 
-def test_objects_that_cannot_be_asked_for_are_not_lost_ones(vault, monkeypatch):
-    """While a vault does not answer, `verify` says that, and not that the images are damaged."""
+def test_unreachable_objects_are_not_reported_as_damaged(vault, monkeypatch):
 
     def lost(path):
         raise OSError(errno.EIO, "Input/output error")
@@ -169,7 +168,7 @@ def test_objects_that_cannot_be_asked_for_are_not_lost_ones(vault, monkeypatch):
         verify(Leaving(vault.url), FILES, nothing)
 
 
-def test_what_is_left_of_backups_goes_when_its_name_says_that_it_is_old(vault, tmp_path):
+def test_leftovers_expire_by_the_time_in_their_name(vault, tmp_path):
     images = tmp_path / "vault" / "images"
     vault.put(f"images/{stamped(9)}/table/00000000", b"rows")
     vault.put(f"images/{stamped(1)}/table/00000000", b"rows")
@@ -181,7 +180,7 @@ def test_what_is_left_of_backups_goes_when_its_name_says_that_it_is_old(vault, t
     assert sorted(path.name for path in images.iterdir()) == [stamped(5), stamped(3), stamped(1), stamped(0)]
 
 
-def test_what_a_backup_has_written_for_days_stays_while_it_runs(vault):
+def test_long_running_backup_is_not_a_leftover(vault):
     vault.put(f"images/{stamped(9)}/table/00000000", b"rows")
     vault.put(f"images/{stamped(7)}/table/00000000", b"rows")
     began_ms = NOW_MS - 8 * DAY_MS
@@ -189,8 +188,8 @@ def test_what_a_backup_has_written_for_days_stays_while_it_runs(vault):
     assert expire(vault, KEEP_ONE, NOW_MS).leftovers == (stamped(7),)
 
 
-def test_a_file_system_that_goes_from_folder_to_folder_leaves_none_out(vault, tmp_path):
-    """fsspec's own way for most places, whose `find` and `exists` do not tell what failed."""
+def test_recursive_listing_raises_on_any_failure(vault, tmp_path):
+    """fsspec's default `find` and `exists` hide errors."""
 
     class Failing(LocalFileSystem):
         cachable = False
@@ -206,7 +205,7 @@ def test_a_file_system_that_goes_from_folder_to_folder_leaves_none_out(vault, tm
             return super().info(path, **more)
 
     images = f"{tmp_path}/vault/images"
-    whole, store = FsspecStore(LocalFileSystem(), is_whole=False), FsspecStore(Failing(), is_whole=False)
+    whole, store = FsspecStore(LocalFileSystem(), is_atomic=False), FsspecStore(Failing(), is_atomic=False)
     assert sorted(whole.files(images)) == [(f"{tmp_path}/vault/{name}", size) for name, size in vault.names("images")]
     assert whole.files(f"{tmp_path}/none") == store.files(f"{tmp_path}/none") == []
     with pytest.raises(OSError, match="Input/output"):
@@ -215,7 +214,7 @@ def test_a_file_system_that_goes_from_folder_to_folder_leaves_none_out(vault, tm
         store.size(f"{images}/{stamped(3)}/manifest")
 
 
-def test_a_vault_whose_label_is_damaged_still_tells_what_it_has(vault, tmp_path):
+def test_vault_with_a_damaged_label_can_be_listed(vault, tmp_path):
     (tmp_path / "vault" / "vault.json").write_text("")
     assert len(to_builtins(list_vault(vault))["images"]) == 3
     assert [text for text in verify(vault, FILES, nothing).problems if "vault.json" in text]
@@ -223,7 +222,7 @@ def test_a_vault_whose_label_is_damaged_still_tells_what_it_has(vault, tmp_path)
         expire(vault, KEEP_ONE, NOW_MS)
 
 
-def test_what_has_no_time_in_its_name_stays(vault):
+def test_leftover_without_a_time_in_its_name_is_kept(vault):
     vault.put("images/by-hand/table/00000000", b"rows")
     assert expire(vault, KEEP_ONE, NOW_MS).leftovers == ()
     assert vault.exists("images/by-hand/table/00000000")

@@ -1,4 +1,4 @@
-"""What people and scripts are told of a vault, of a plan and of what was looked at: each field, as it is."""
+"""The JSON fields of vault listings, restore plans, verifications and drills."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ ROW_BYTES = len(ROW % 1)
 
 
 def nothing(*told: Any) -> None:
-    """Nobody wants to know how far it is."""
+    pass
 
 
 @pytest.fixture
 def vault(tmp_path: Path) -> Vault:
-    """An image of everything after entry 4, one of a table after entry 6, and the log of 8 entries, then silence."""
+    """A full backup at entry 4, one of a table at entry 6, and a log of 8 entries followed by an idle mark."""
     history, vault = History(tmp_path / "server", random.Random(1)), Vault(f"file://{tmp_path}/vault")
     vault.claim(CLUSTER, 1)
     history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
@@ -52,11 +52,11 @@ def vault(tmp_path: Path) -> Vault:
 
 
 def bytes_in(vault: Vault, folder: str) -> int:
-    """Without manifests."""
+    """Returns the stored size, without manifests."""
     return sum(size for name, size in vault.names(folder) if not name.endswith("/manifest"))
 
 
-def test_what_a_vault_holds(vault: Vault) -> None:
+def test_vault_listing(vault: Vault) -> None:
     told = to_builtins(list_vault(vault))
     assert all(image.pop("seconds") >= 0 for image in told["images"])
 
@@ -92,7 +92,7 @@ def test_what_a_vault_holds(vault: Vault) -> None:
     }
 
 
-def test_what_a_restore_will_read(vault: Vault, tmp_path: Path) -> None:
+def test_restore_plan(vault: Vault, tmp_path: Path) -> None:
     vault.put("images/torn/manifest", b"nothing of the kind")
     planned = plan_from_vault(vault, parse_recovery_target("1970-01-01T00:00:07.500Z", 0))
     segments = list_contents(vault).segments
@@ -113,13 +113,13 @@ def test_what_a_restore_will_read(vault: Vault, tmp_path: Path) -> None:
         "recovery target: 1970-01-01T00:00:07.500Z",
         "install image image-4 (log index 4, 2 rows)",
         *(f"replay {one.name}: entries {max(one.first_index, 5)} to {one.last_index}" for one in segments),
-        "stop before the first entry that is later than the wanted time",
+        "stop before the first entry that is later than the target time",
         "skipped as damaged: images/torn/manifest",
     ]
     assert plan_from_vault(vault, parse_recovery_target("latest", 0)).as_plain()["until_time"] is None
 
 
-def test_what_was_looked_at(vault: Vault, tmp_path: Path) -> None:
+def test_verification_and_drill_reports(vault: Vault, tmp_path: Path) -> None:
     stored = bytes_in(vault, "images") + bytes_in(vault, "log")
     objects = len([name for folder in ("images", "log") for name, _ in vault.names(folder) if "manifest" not in name])
     told = {

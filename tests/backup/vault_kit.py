@@ -1,7 +1,4 @@
-"""Vaults in memory with images and slices that no server made: for tests of what is done with their objects.
-
-One rule: what is put here is as a server would put it, so that every check passes until a test spoils something.
-"""
+"""In-memory vaults with hand-built base backups and segments, which pass every check until a test corrupts them."""
 
 from __future__ import annotations
 
@@ -30,11 +27,11 @@ FOLDERS = ("images", "log", "marks", "holds", "expired", "checks", "writers")
 
 
 def no_progress(*_: object) -> None:
-    """Nobody wants to know how far it is."""
+    pass
 
 
 def new_vault(**options: Any) -> Vault:
-    """The cluster's vault, and the only one in memory: every look goes through all that is there."""
+    """Returns a claimed vault. Other in-memory vaults are dropped, since every listing would scan them."""
     MemoryFileSystem.store.clear()
     vault = Vault("memory://small", **options)
     vault.claim(CLUSTER, 1)
@@ -42,7 +39,7 @@ def new_vault(**options: Any) -> Vault:
 
 
 def image_at(index: int, *selection: str, **fields: Any) -> ImageManifest:
-    """An image without tables. Time: 1 s per entry."""
+    """Returns a manifest without tables. Each entry takes one second."""
     at_ms = index * 1000
     return replace(ImageManifest(f"i{index}", CLUSTER, index, 1, at_ms, at_ms, at_ms, "1", selection, (), ()), **fields)
 
@@ -58,7 +55,7 @@ def put_block(vault: Vault, name: str, *keys: bytes) -> ImageBlock:
 
 
 def put_image(vault: Vault, index: int, *selection: str, **fields: Any) -> ImageManifest:
-    """An image of one table with two blocks."""
+    """Stores a base backup of one table with two blocks."""
     image = image_at(index, *selection, **fields)
     blocks = tuple(put_block(vault, f"images/{image.image}/t/{at}", b"%d" % at) for at in range(2))
     image = replace(image, tables=(TableImage(1, "t", "shop", "orders", 2, 4, "", blocks),))
@@ -78,18 +75,18 @@ def replace_stored(vault: Vault, name: str, stored: bytes) -> None:
 
 
 def corrupt_object(vault: Vault, name: str) -> None:
-    """One other bit: the object has the size that it had."""
+    """Flips one bit of an object."""
     stored = vault.get_stored(name)
     replace_stored(vault, name, stored[:-1] + bytes((stored[-1] ^ 1,)))
 
 
 def objects(vault: Vault) -> dict[str, bytes]:
-    """All that is stored, but for the label."""
+    """Returns all stored objects except the label."""
     return {name: vault.get_stored(name) for folder in FOLDERS for name, _ in vault.names(folder)}
 
 
 class ThreadPool(ThreadPoolExecutor):
-    """In the place of a pool of processes, which take long to start. begun_with: what each of them is told first."""
+    """Replaces a process pool, which is slow to start. `begun_with` holds the initializer's arguments."""
 
     def __init__(self, count: int, context: object, begin: Any, begun_with: tuple[Any, ...]) -> None:
         super().__init__(count, "helping", begin, begun_with)

@@ -53,7 +53,7 @@ def test_expiry():
         ({"expires": make_time(NOW_MS / 1000)}, "`expires`"),
         ({"allow": ["everything"]}, "any of: http, write_hooks"),
         ({"allow": "http"}, "any of: http, write_hooks"),
-        ({"at": "yesterday"}, "names no moment"),
+        ({"at": "yesterday"}, "is not a recovery target"),
         ({"at": "-10m", "from": "b"}, "`from`"),
         ({"prepare": "mask.py"}, "`prepare`"),
         ({"prepare": "[[1, 2]]"}, "`prepare`"),

@@ -1,4 +1,4 @@
-"""Which tables are meant, and what they are called afterwards."""
+"""Selecting and renaming tables."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from rewinddb.model.selection import Renames, Selection, TableName, parse_name
 PRESENT = [TableName("b", "y"), TableName("a", "x"), TableName("a", "y")]
 
 
-def test_names() -> None:
+def test_valid_names() -> None:
     assert parse_name("a") == ("a", None)
     assert parse_name("a-b_1.T9") == ("a-b_1", "T9")
     assert str(TableName("a")) == "a"
@@ -20,12 +20,12 @@ def test_names() -> None:
 @pytest.mark.parametrize(
     "text", ["", ".", "a.", ".b", "a.b.c", "a b", "a/b", "ä", "rethinkdb", "rethinkdb.users", "a\n"]
 )
-def test_names_that_are_none(text: str) -> None:
+def test_invalid_names(text: str) -> None:
     with pytest.raises(BadSetting):
         parse_name(text)
 
 
-def test_choosing() -> None:
+def test_selection() -> None:
     assert Selection.parse([]).choose(PRESENT, ["a", "b"]) == [("a", "x"), ("a", "y"), ("b", "y")]
     assert Selection.parse(["a"]).choose(PRESENT, ["a", "b"]) == [("a", "x"), ("a", "y")]
     assert Selection.parse(["a.y", "b"]).choose(PRESENT, ["a", "b"]) == [("a", "y"), ("b", "y")]
@@ -34,7 +34,7 @@ def test_choosing() -> None:
     assert not Selection.parse(["a"]).is_everything
 
 
-def test_what_is_not_there() -> None:
+def test_missing_names() -> None:
     with pytest.raises(ToolFailed, match="Database 'c' not found"):
         Selection.parse(["c"]).choose(PRESENT, ["a", "b"])
     with pytest.raises(ToolFailed, match=r"Table not found: 'b\.x'"):
@@ -56,16 +56,16 @@ def test_renames() -> None:
 @pytest.mark.parametrize(
     "texts", [["a"], ["a=b.c"], ["a.b=c"], ["a=b", "a=c"], ["a.x=b.x", "a.x=b.z"], ["a=rethinkdb"], ["=b"]]
 )
-def test_renames_that_make_no_sense(texts: list[str]) -> None:
+def test_invalid_renames(texts: list[str]) -> None:
     with pytest.raises(BadSetting):
         Renames.parse(texts)
 
 
-def test_a_rename_without_its_sign_is_shown_the_form() -> None:
+def test_rename_without_equals_sign_shows_the_syntax() -> None:
     with pytest.raises(BadSetting, match="--as takes FROM=TO, not a:b"):
         Renames.parse(["a:b"])
 
 
-def test_two_tables_under_one_name() -> None:
+def test_two_tables_cannot_get_one_name() -> None:
     with pytest.raises(BadSetting, match=r"would both become b\.y"):
         Renames.parse(["a=b"]).check_distinct(PRESENT)

@@ -1,4 +1,4 @@
-"""Blocks that other processes pack are the same, and their failures are told."""
+"""Parallel capture produces the same blocks as a single process, and reports failures."""
 
 import random
 import signal
@@ -17,11 +17,11 @@ from rewinddb.backup.images import block_writer
 from rewinddb.backup.images import capture_tables as capturing
 from rewinddb.backup.images.block_writer import BlockWriter, kill_pool, sigint_blocked, spare_worker_count
 from rewinddb.backup.images.blocks import read_block
-from rewinddb.backup.images.capture import CaptureRequest, capture
+from rewinddb.backup.images.capture import capture
 from rewinddb.backup.images.capture_tables import RangeResult
 from rewinddb.backup.images.key_ranges import KeyRange
 from rewinddb.backup.recovery.verify import FILES, verify
-from rewinddb.backup.vaults.manifest import ImageManifest, TableImage
+from rewinddb.backup.vaults.manifest import CaptureRequest, ImageManifest, TableImage
 from rewinddb.backup.vaults.sealing import Keyring, content_hash, new_key
 from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import list_contents
@@ -35,7 +35,7 @@ from tests.backup.vault_kit import ThreadPool, new_vault
 
 
 def nothing(*_):
-    """Nobody wants to know how far it is."""
+    pass
 
 
 @pytest.fixture
@@ -50,7 +50,7 @@ def checkpoint(tmp_path):
 
 @pytest.fixture
 def large(tmp_path):
-    """A checkpoint of three tables: with keys of which each has the same beginning, with any keys, with no rows."""
+    """A checkpoint of three tables: one whose keys share a prefix, one with arbitrary keys, and an empty one."""
     history = History(tmp_path / "server", random.Random(4))
     history.write(*history.create_database())
     [database] = history.machine.catalog.databases_by_uuid
@@ -68,7 +68,7 @@ def large(tmp_path):
 
 
 @pytest.mark.slow
-def test_an_image_by_several_processes_is_the_same(large, tmp_path, monkeypatch):
+def test_parallel_capture_gives_the_same_image(large, tmp_path, monkeypatch):
     vault = Vault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]))
     monkeypatch.setattr(capturing, "BLOCK_BYTES", 2000)
     monkeypatch.setattr(capturing, "RANGE_BYTES", 10_000)
@@ -95,7 +95,7 @@ def test_an_image_by_several_processes_is_the_same(large, tmp_path, monkeypatch)
     assert verify(vault, FILES, nothing).problems == []
 
 
-def test_within_a_low_limit_one_process_is_enough(checkpoint, tmp_path, monkeypatch):
+def test_low_rate_limit_uses_one_process(checkpoint, tmp_path, monkeypatch):
     monkeypatch.setattr(capturing, "MIN_PARALLEL_ROWS", 0)
     monkeypatch.setattr(capturing, "ProcessPoolExecutor", None)  # cannot be called
     with CheckpointReader(checkpoint) as image:
@@ -104,8 +104,8 @@ def test_within_a_low_limit_one_process_is_enough(checkpoint, tmp_path, monkeypa
 
 
 @pytest.mark.slow
-def test_what_fails_in_another_process_is_told_here(large, tmp_path, monkeypatch):
-    """This process only passes pieces on; the other one finds that the vault cannot be written to."""
+def test_failure_in_a_worker_is_raised(large, tmp_path, monkeypatch):
+    """Only the worker process notices that the vault is not writable."""
     monkeypatch.setattr(capturing, "MIN_PARALLEL_ROWS", 0)
     monkeypatch.setattr(capturing, "BLOCK_BYTES", 2000)
     monkeypatch.setattr(capturing, "RANGE_BYTES", 10_000)
@@ -117,7 +117,7 @@ def test_what_fails_in_another_process_is_told_here(large, tmp_path, monkeypatch
     assert active_children() == []
 
 
-def test_a_process_that_ends_fails_the_image(large, tmp_path, monkeypatch):
+def test_dead_worker_fails_the_backup(large, tmp_path, monkeypatch):
     monkeypatch.setattr(capturing, "MIN_PARALLEL_ROWS", 0)
     monkeypatch.setattr(capturing, "spare_worker_count", lambda: 1)
     vault = Vault(f"file://{tmp_path}/vault")
@@ -133,7 +133,7 @@ def test_a_process_that_ends_fails_the_image(large, tmp_path, monkeypatch):
     assert list_contents(vault).images == ()
 
 
-def test_a_block_that_is_not_read_back_as_it_was_written_fails(tmp_path):
+def test_block_that_does_not_read_back_fails(tmp_path):
     class Forgetful(Vault):
         def get_stored(self, name, expected=None):
             return super().get_stored(name, expected)[:-1]
@@ -147,14 +147,14 @@ def test_a_block_that_is_not_read_back_as_it_was_written_fails(tmp_path):
         writer.close()
 
 
-def test_half_of_the_cores_stay_with_the_server(monkeypatch):
+def test_half_of_the_cores_are_left_to_the_server(monkeypatch):
     for cores, workers in ((1, 0), (2, 1), (4, 2), (64, 4)):
         monkeypatch.setattr("rewinddb.backup.images.block_writer.core_count", lambda cores=cores: cores)
         assert spare_worker_count() == workers
 
 
-def test_ctrl_c_is_the_parents_to_answer():
-    """A worker that heard it could end with the lock of the workers' pipe, and its parent would wait for ever."""
+def test_workers_ignore_sigint():
+    """A worker that died holding the lock of the shared pipe would deadlock its parent."""
     resource_tracker._resource_tracker._stop()  # which the first process that is spawned starts, as in a new server
     with sigint_blocked():
         workers = ProcessPoolExecutor(2, get_context("spawn"))
@@ -168,7 +168,7 @@ def test_ctrl_c_is_the_parents_to_answer():
     assert all(future.cancelled() or isinstance(future.exception(), BrokenProcessPool) for future in stuck)
 
 
-def test_ctrl_c_waits_for_the_end_of_the_block():
+def test_sigint_is_deferred_until_the_block_ends():
     reached = []
     before = signal.signal(signal.SIGINT, signal.default_int_handler)  # shells start what is in the background without
     try:
@@ -180,8 +180,7 @@ def test_ctrl_c_waits_for_the_end_of_the_block():
     assert reached == ["the end"]
 
 
-def test_a_process_that_helps_reads_each_row_once(large, tmp_path, monkeypatch):
-    """What it is asked to do, one after the other."""
+def test_worker_reads_each_row_once(large, tmp_path, monkeypatch):
     monkeypatch.setattr(capturing, "BLOCK_BYTES", 2000)
     monkeypatch.setattr(capturing, "RANGE_BYTES", 10_000)
     vault = Vault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]))
@@ -192,7 +191,7 @@ def test_a_process_that_helps_reads_each_row_once(large, tmp_path, monkeypatch):
     stored, told, rest, number = [], [0, 0], low, 0
     while rest is not None:
         read, rows, size = capturing._read_in_worker(KeyRange(number, 101, rest, high))
-        stored += read.arrived
+        stored += read.uploaded
         told = [told[0] + rows, told[1] + size]
         rest, number = read.rest, number + 1
     stored += capturing._finish_in_worker()
@@ -203,8 +202,8 @@ def test_a_process_that_helps_reads_each_row_once(large, tmp_path, monkeypatch):
     assert told == [len(expected), sum(map(len, expected.values()))]
 
 
-def test_a_process_that_helps_ends_with_its_parent(monkeypatch):
-    """And the wait for that does not keep it from ending before."""
+def test_worker_exits_with_its_parent(monkeypatch):
+    """Waiting for that does not keep it from exiting earlier."""
     happened, ended = [], Event()
     parent = SimpleNamespace(join=lambda: happened.append(("waits", threading.current_thread().daemon)))
     monkeypatch.setattr(block_writer, "parent_process", lambda: parent)
@@ -215,8 +214,8 @@ def test_a_process_that_helps_ends_with_its_parent(monkeypatch):
     assert ended.wait(60) and happened == [("waits", True), 1]
 
 
-def test_a_limit_is_kept_and_the_wait_is_told_of(large, tmp_path, monkeypatch):
-    """Or the server would take a slow backup for one that hangs."""
+def test_rate_limit_is_kept_and_progress_is_still_reported(large, tmp_path, monkeypatch):
+    """Otherwise the server would mistake a slow backup for a stalled one."""
     clock = SimpleNamespace(now_s=50.0)
 
     def sleep(seconds):
@@ -234,7 +233,7 @@ def test_a_limit_is_kept_and_the_wait_is_told_of(large, tmp_path, monkeypatch):
     assert told[-1][1:] == (manifest.rows, manifest.row_bytes)
 
 
-def test_an_image_whose_manifest_does_not_read_back_is_none(checkpoint, tmp_path):
+def test_manifest_that_does_not_read_back_fails(checkpoint, tmp_path):
     class Forgetful(Vault):
         def get(self, name, expected=None):
             return super().get(name, expected)[:-1]
@@ -248,8 +247,8 @@ def test_an_image_whose_manifest_does_not_read_back_is_none(checkpoint, tmp_path
     assert Vault(vault.url).names("images") == []
 
 
-def test_only_a_few_blocks_are_on_their_way_at_a_time():
-    """Else a slow vault would fill the memory with them."""
+def test_uploads_in_flight_are_bounded():
+    """Otherwise a slow vault would exhaust memory."""
     vault = new_vault()
     writer = BlockWriter(vault)
     keys = [[b"%d" % at, b"%d+" % at] for at in range(block_writer.MAX_CONCURRENT_UPLOADS + 3)]
@@ -268,7 +267,7 @@ def test_only_a_few_blocks_are_on_their_way_at_a_time():
 
 @pytest.fixture(scope="module")
 def small(tmp_path_factory):
-    """A checkpoint of two tables with 30 rows each, and one without."""
+    """A checkpoint of two tables with 30 rows each, and an empty one."""
     folder = tmp_path_factory.mktemp("small")
     history = History(folder, random.Random(4))
     history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
@@ -282,7 +281,7 @@ def small(tmp_path_factory):
 
 @pytest.fixture
 def pools(monkeypatch):
-    """One helps, in a thread; blocks have a few rows, and ranges a few blocks."""
+    """One worker, in a thread. Blocks have a few rows, and ranges a few blocks."""
     pools = []
 
     class Pool(ThreadPool):
@@ -294,13 +293,13 @@ def pools(monkeypatch):
     monkeypatch.setattr(capturing, "ProcessPoolExecutor", lambda *how: pools.append(Pool(*how)) or pools[-1])
     monkeypatch.setattr(capturing, "spare_worker_count", lambda: 1)
     monkeypatch.setattr(capturing, "_READER", None)
-    for name, value in (("BLOCK_BYTES", 50), ("RANGE_BYTES", 100), ("APART_ROWS", 60)):
+    for name, value in (("BLOCK_BYTES", 50), ("RANGE_BYTES", 100), ("MIN_PARALLEL_ROWS", 60)):
         monkeypatch.setattr(capturing, name, value)
     return pools
 
 
 def threads_left(before):
-    """The names of new threads that do not end by themselves."""
+    """Returns the names of new threads that do not end by themselves."""
     new = set(threading.enumerate()) - before
     for thread in new:
         thread.join(10 if thread.name in ("worker", "parent") else 0)
@@ -311,7 +310,7 @@ def threads_left(before):
     ("least_rows", "limit", "shares"),
     [(61, 0, []), (60, 0, [0]), (60, (64 << 20) + 1, [(32 << 20) + 1]), (60, 1 << 25, [])],
 )
-def test_others_help_with_many_rows_and_share_the_limit(small, pools, monkeypatch, least_rows, limit, shares):
+def test_workers_share_large_backups_and_the_rate_limit(small, pools, monkeypatch, least_rows, limit, shares):
     monkeypatch.setattr(capturing, "MIN_PARALLEL_ROWS", least_rows)
     before = set(threading.enumerate())
     order = CaptureRequest("one", CLUSTER, 1, 1000, "test", max_bytes_per_s=limit)
@@ -321,8 +320,8 @@ def test_others_help_with_many_rows_and_share_the_limit(small, pools, monkeypatc
 
 
 @pytest.mark.parametrize("fails", [False, True])
-def test_the_last_blocks_of_who_helps_are_waited_for(small, pools, monkeypatch, fails):
-    """Here it reads all rows, and its last blocks arrive or fail only when there is nothing else to wait for."""
+def test_last_uploads_of_a_worker_are_awaited(small, pools, monkeypatch, fails):
+    """The worker reads all rows, and its last uploads finish or fail after everything else."""
     finishing, awaited, finish = Event(), Event(), capturing._finish_in_worker
 
     class Driver(threading.Thread):
@@ -360,8 +359,8 @@ def test_the_last_blocks_of_who_helps_are_waited_for(small, pools, monkeypatch, 
     assert at_once <= 20, "the rest of a range is given back, for others to take"
 
 
-def test_an_image_that_is_given_up_leaves_nobody_at_work(small, pools, monkeypatch):
-    """Who helps is not waited for. Here it is stuck until it is ended, and then asks for more."""
+def test_aborted_capture_stops_its_workers(small, pools, monkeypatch):
+    """The worker is stuck until it is killed, and then requests more work."""
     is_ended, before = Event(), set(threading.enumerate())
 
     def stuck(key_range):
@@ -379,8 +378,8 @@ def test_an_image_that_is_given_up_leaves_nobody_at_work(small, pools, monkeypat
     assert is_ended.is_set() and threads_left(before) == []
 
 
-def test_no_power_loss_takes_a_block_of_an_image_that_is_listed(small, monkeypatch):
-    """Their names are synced once for each table, not for each block."""
+def test_blocks_are_synced_before_the_manifest(small, monkeypatch):
+    """Their directory is synced once per table, not per block."""
     monkeypatch.setattr(capturing, "BLOCK_BYTES", 50)
     unsettled, settled = set(), []
 
@@ -398,7 +397,7 @@ def test_no_power_loss_takes_a_block_of_an_image_that_is_listed(small, monkeypat
     assert settled == ["images/one/t1", "images/one/t2"]
 
 
-def test_a_manifest_says_what_was_ordered_and_how_long_it_took(small, monkeypatch):
+def test_manifest_records_the_request_and_the_duration(small, monkeypatch):
     monkeypatch.setattr("rewinddb.backup.images.capture.time", SimpleNamespace(monotonic=iter((50.0, 52.5)).__next__))
     vault = new_vault()
     manifest, sha256 = capture(small, vault, CaptureRequest("one", "c9", 4, 7000, "v", ("shop.t2",), 0, "old"), nothing)
@@ -413,7 +412,7 @@ def test_a_manifest_says_what_was_ordered_and_how_long_it_took(small, monkeypatc
 
 
 @pytest.mark.parametrize("kind", ["before", "after", "half"])
-def test_whichever_step_fails_nothing_of_the_image_stays(small, kind):
+def test_failure_at_any_step_leaves_no_image(small, kind):
     for number in count(1):
         vault = make_faulty(new_vault(), at_operation(number, kind))
         try:
@@ -425,7 +424,7 @@ def test_whichever_step_fails_nothing_of_the_image_stays(small, kind):
     assert number > 9
 
 
-def test_the_first_error_is_told_where_nothing_can_be_deleted_either(small):
+def test_first_error_is_raised_if_cleanup_fails_too(small):
     vault = make_faulty(new_vault(), {"write": "full", "delete": "before"}.get)
     with pytest.raises(VaultUnavailable, match="No space left"):
         capture(small, vault, CaptureRequest("one", CLUSTER, 1, 1000, "test"), nothing)

@@ -1,4 +1,4 @@
-"""Blocks come in their order, a few of them ahead, and hold what their manifest says."""
+"""Blocks are read in order with bounded prefetching, and are checked against the manifest."""
 
 import threading
 from dataclasses import replace
@@ -14,13 +14,13 @@ from tests.backup.vault_kit import new_vault, put_block
 
 
 @pytest.mark.parametrize("count", [0, 1, READ_AHEAD, READ_AHEAD + 1, 3 * READ_AHEAD])
-def test_each_block_comes_once_and_in_its_order(count):
+def test_blocks_are_yielded_once_in_order(count):
     assert list(read_ahead(lambda vault, block: (vault, block), "v", range(count))) == [
         ("v", at) for at in range(count)
     ]
 
 
-def test_only_a_few_blocks_are_read_ahead_and_none_once_the_reader_is_gone():
+def test_prefetching_is_bounded_and_stops_with_the_reader():
     read, before = [], set(threading.enumerate())
     blocks = read_ahead(lambda vault, block: read.append(block), None, range(100))
     for _ in range(3):
@@ -31,18 +31,21 @@ def test_only_a_few_blocks_are_read_ahead_and_none_once_the_reader_is_gone():
 
 @pytest.mark.parametrize("keys", [[], [new_key()]])
 @pytest.mark.parametrize("level", [0, 2])
-def test_a_block_is_given_as_it_is_packed_and_as_its_rows(keys, level):
+def test_block_provides_its_frame_and_its_rows(keys, level):
     vault = new_vault(keyring=Keyring(keys), level=level)
     block = put_block(vault, "images/i/t/0", b"a", b"b")
     content = read_content(vault, block)
     assert content.rows() == ([b"a", b"b"], [b"{}", b"{}"]) == read_block(vault, replace(block, content_hash=""))
     assert zstandard.decompress(content.packed) == content.plain if level else content.packed is None
-    for wrong, why in (({"sha256": "0"}, "does not have the hash"), ({"content_hash": "0"}, "does not unpack to")):
+    for wrong, why in (
+        ({"sha256": "0"}, "does not have the hash"),
+        ({"content_hash": "0"}, "does not match its content hash"),
+    ):
         with pytest.raises(UnfitArchive, match=why):
             read_content(vault, replace(block, **wrong))
 
 
-def test_an_object_that_holds_no_rows_is_no_block():
+def test_object_without_rows_is_rejected():
     vault = new_vault()
     sha256, size = vault.put("images/i/t/0", b"no rows")
     with pytest.raises(UnfitArchive, match="images/i/t/0 is not a block of rows"):

@@ -1,4 +1,4 @@
-"""Images and the log bring every moment back, row for row (invariants 6 and 7)."""
+"""A base backup and the log restore every point in time, row for row."""
 
 from __future__ import annotations
 
@@ -8,11 +8,18 @@ from pathlib import Path
 import pytest
 
 from rewinddb.backup.images.block_writer import StoredBlock
-from rewinddb.backup.images.capture import CaptureRequest, capture, excluded_tables, selected_catalog, selected_tables
+from rewinddb.backup.images.capture import capture, excluded_tables, selected_catalog, selected_tables
 from rewinddb.backup.images.capture_tables import _table_image
 from rewinddb.backup.recovery.rebuild import rebuild
 from rewinddb.backup.recovery.sources import vault_source
-from rewinddb.backup.vaults.manifest import ArchivedSegment, ImageBlock, ImageManifest, SliceName, encode_segment
+from rewinddb.backup.vaults.manifest import (
+    ArchivedSegment,
+    CaptureRequest,
+    ImageBlock,
+    ImageManifest,
+    SliceName,
+    encode_segment,
+)
 from rewinddb.backup.vaults.plan import IdleMark, LogEndsEarly, LogGap, NoBaseImage, StopPoint, plan_restore
 from rewinddb.backup.vaults.sealing import Keyring, new_key
 from rewinddb.backup.vaults.vault import Vault
@@ -29,7 +36,7 @@ from tests.state_hash import state_hash
 
 
 class Server:
-    """A machine with its log, from which images are taken."""
+    """A state machine and its log."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -87,7 +94,7 @@ def restored_hash(vault: Vault, stop: StopPoint, folder: Path) -> tuple[int, str
 
 
 @pytest.mark.parametrize("encrypted", [False, True])
-def test_every_moment_after_an_image_comes_back(server: Server, tmp_path: Path, encrypted: bool) -> None:
+def test_every_point_after_an_image_is_restored(server: Server, tmp_path: Path, encrypted: bool) -> None:
     vault = Vault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]) if encrypted else None)
     server.image(vault, "full")
     at = server.machine.applied_index
@@ -103,7 +110,7 @@ def test_every_moment_after_an_image_comes_back(server: Server, tmp_path: Path, 
     assert restored_hash(vault, StopPoint(newest=True), tmp_path / "newest") == (newest, server.hashes[newest])
 
 
-def test_what_cannot_be_reached_is_said_before_anything_is_written(server: Server, tmp_path: Path) -> None:
+def test_unreachable_target_fails_before_any_write(server: Server, tmp_path: Path) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     with pytest.raises(NoBaseImage):
         restored_hash(vault, StopPoint(newest=True), tmp_path / "none")
@@ -119,7 +126,7 @@ def test_what_cannot_be_reached_is_said_before_anything_is_written(server: Serve
         restored_hash(vault, StopPoint(index=at - 1), tmp_path / "before")
     with pytest.raises(LogGap):
         restored_hash(vault, StopPoint(newest=True), tmp_path / "newest")
-    with pytest.raises(LogGap, match=f"lacks the log entries {at + 6} to {at + 10}, which the wanted time needs"):
+    with pytest.raises(LogGap, match=f"lacks the log entries {at + 6} to {at + 10}, which the target time needs"):
         restored_hash(vault, StopPoint(time_ms=(at + 12) * 1000), tmp_path / "then")
     server.ship(vault, at + 6, at + 10)
     with pytest.raises(LogEndsEarly):
@@ -127,7 +134,7 @@ def test_what_cannot_be_reached_is_said_before_anything_is_written(server: Serve
     assert not list(tmp_path.glob("*.rebuilding"))
 
 
-def test_damage_anywhere_is_found(server: Server, tmp_path: Path) -> None:
+def test_damage_anywhere_is_detected(server: Server, tmp_path: Path) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     server.image(vault, "full")
     dice = random.Random(3)
@@ -143,7 +150,7 @@ def test_damage_anywhere_is_found(server: Server, tmp_path: Path) -> None:
     assert restored_hash(vault, StopPoint(newest=True), tmp_path / "good")[0] == server.machine.applied_index
 
 
-def test_an_image_of_some_tables_holds_just_them(server: Server, tmp_path: Path) -> None:
+def test_partial_backup_holds_only_the_selected_tables(server: Server, tmp_path: Path) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     server.image(vault, "part", "shop.table2")
     [manifest] = list_contents(vault).images
@@ -154,7 +161,7 @@ def test_an_image_of_some_tables_holds_just_them(server: Server, tmp_path: Path)
     assert len(list_contents(vault).images) == 1
 
 
-def test_a_selection_of_what_is_not_there_is_refused(server: Server) -> None:
+def test_unknown_selection_is_rejected(server: Server) -> None:
     catalog = server.machine.catalog
     name = next(iter(catalog.databases))
     for selection, why in (("no", "Database `no` does not exist"), (f"{name}.no", f"Table `{name}.no` does not exist")):
@@ -162,8 +169,8 @@ def test_a_selection_of_what_is_not_there_is_refused(server: Server) -> None:
             selected_tables(catalog, [name, selection])
 
 
-def test_blocks_that_arrive_in_any_order_stand_in_that_of_their_keys(server: Server, tmp_path: Path) -> None:
-    """Whoever looks for a document searches them by their keys."""
+def test_blocks_are_listed_in_key_order(server: Server, tmp_path: Path) -> None:
+    """Point lookups search them by key."""
     server.machine.checkpoint(tmp_path / "checkpoint")
     with CheckpointReader(tmp_path / "checkpoint") as image:
         table = next(table for table in image.catalog.tables.values() if image.count(table.table_id) > 2)
@@ -179,14 +186,14 @@ def test_blocks_that_arrive_in_any_order_stand_in_that_of_their_keys(server: Ser
             _table_image(image, table, stored[:1] + stored[2:])
 
 
-def test_a_hole_is_told_with_its_first_and_last_entry() -> None:
+def test_gap_error_names_its_first_and_last_entry() -> None:
     image = ImageManifest("i", "c", 10, 1, 10_000, 10_000, 10_000, "t", (), (), ())
     segments = [SliceName(first, last, first * 1000, last * 1000) for first, last in ((11, 15), (19, 20))]
     lacks = r"lacks the log entries 16 to 18\b"
     for stop in (StopPoint(newest=True), StopPoint(index=19), StopPoint(index=16), StopPoint(time_ms=17_500)):
         with pytest.raises(LogGap, match=lacks):
             plan_restore([image], segments, stop)
-    with pytest.raises(LogGap, match=r"16 to 18, so the newest.*\n?.*`--to index:15`"):
+    with pytest.raises(LogGap, match=r"16 to 18, so the latest.*\n?.*`--to index:15`"):
         plan_restore([image], segments[:1], StopPoint(newest=True), [IdleMark(18, 18_000)])
     assert plan_restore([image], segments[:1], StopPoint(newest=True), [IdleMark(15, 18_000)]).last_index == 15
     assert plan_restore([image], segments, StopPoint(index=15)).last_index == 15
@@ -206,7 +213,7 @@ def test_a_hole_is_told_with_its_first_and_last_entry() -> None:
         (("shop.a", "blog.a", "shop"), [1, 2, 3], ["shop", "blog"]),
     ],
 )
-def test_an_image_has_the_tables_that_are_named_with_their_indexes_and_all_users(
+def test_partial_backup_has_its_indexes_and_all_users(
     selection: tuple[str, ...], ids: list[int], databases: list[str]
 ) -> None:
     catalog, kept = Catalog(), Catalog()

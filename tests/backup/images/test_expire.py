@@ -1,4 +1,4 @@
-"""What leaves a vault: never what is promised, and never half."""
+"""Expiry never deletes what the policy keeps, and never leaves a partial backup listed."""
 
 import random
 import shutil
@@ -9,14 +9,21 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from rewinddb.backup.images.capture import CaptureRequest, capture
+from rewinddb.backup.images.capture import capture
 from rewinddb.backup.images.expire import ABANDONED_AFTER_MS, delete_image, delete_images, expire
 from rewinddb.backup.images.integrity import clear_checks, find_damaged
 from rewinddb.backup.recovery.verify import verify
 from rewinddb.backup.vaults.copying import copy_vault
 from rewinddb.backup.vaults.history_choice import AmbiguousHistory
 from rewinddb.backup.vaults.holds import hold, release
-from rewinddb.backup.vaults.manifest import ArchivedSegment, ImageManifest, SliceName, encode_segment, image_name
+from rewinddb.backup.vaults.manifest import (
+    ArchivedSegment,
+    CaptureRequest,
+    ImageManifest,
+    SliceName,
+    encode_segment,
+    image_name,
+)
 from rewinddb.backup.vaults.plan import IdleMark, LogEndsEarly, LogGap, NoBaseImage, StopPoint, plan_restore
 from rewinddb.backup.vaults.retention import (
     DAY_MS,
@@ -52,7 +59,7 @@ def left(images, policy, held=()):
 DAILY = [image(10 * (20 - days), days) for days in range(20, 0, -1)]
 
 
-def test_each_promise_keeps_what_it_says():
+def test_each_rule_keeps_its_backups():
     assert left(DAILY, RetentionPolicy()) == [image.log_index for image in DAILY]
     assert left(DAILY, RetentionPolicy(keep_images=3)) == [170, 180, 190]
     assert left(DAILY, RetentionPolicy(keep_days=2.5)) == [180, 190]
@@ -62,7 +69,7 @@ def test_each_promise_keeps_what_it_says():
     assert left(DAILY, RetentionPolicy(keep_images=1, window_days=3)) == [170, 180, 190]
 
 
-def test_an_image_of_one_database_does_not_count_for_the_whole():
+def test_partial_backup_does_not_count_as_full():
     images = [image(1, 9), image(2, 8, ("shop",)), image(3, 7, ("shop",)), image(4, 6, ("other",))]
     assert left(images, RetentionPolicy(keep_images=1)) == [1, 3, 4]
 
@@ -79,8 +86,8 @@ policies = st.builds(
 
 @settings(max_examples=examples(200))
 @given(images, policies, st.integers(0, 3))
-def test_the_window_can_be_restored_at_every_moment(drawn, policy, first_slice):
-    """After expiry, every index and time of the window can still be planned, if it could before."""
+def test_recovery_window_stays_restorable(drawn, policy, first_slice):
+    """Every index and time in the window that could be planned before expiry still can."""
     indexes = sorted({index for index, _ in drawn})
     ages = sorted((age for _, age in drawn), reverse=True)
     taken = [image(index, age) for index, age in zip(indexes, ages, strict=False)]
@@ -102,7 +109,7 @@ def test_the_window_can_be_restored_at_every_moment(drawn, policy, first_slice):
         plan_restore(stay, log, StopPoint(index=index))
 
 
-def test_what_is_promised_is_not_deleted_by_request():
+def test_required_backup_cannot_be_deleted_by_name():
     with pytest.raises(StillRequired, match="newest 2"):
         check_deletion(["i180"], DAILY, (), RetentionPolicy(minimum_images=2), NOW_MS)
     with pytest.raises(StillRequired, match="window"):
@@ -117,7 +124,7 @@ def test_what_is_promised_is_not_deleted_by_request():
 @pytest.mark.parametrize(
     "plain", [{"keep": 1}, {"keep_images": 0}, {"keep_images": 1.5}, {"keep_days": "3"}, {"window_days": True}]
 )
-def test_a_policy_is_checked(plain):
+def test_policy_is_validated(plain):
     with pytest.raises(BadSetting):
         parse_policy(plain)
 
@@ -128,7 +135,7 @@ def history(tmp_path):
 
 
 def filled(url, history):
-    """A vault with four images, and the log between them."""
+    """A vault with four base backups and the log between them."""
     vault = Vault(url)
     vault.claim(CLUSTER, 1)
     for number in range(4):
@@ -143,11 +150,11 @@ def filled(url, history):
 
 
 def nothing(*_):
-    """Nobody wants to know how far it is."""
+    pass
 
 
 @pytest.mark.parametrize("kind", ["kill", "killed", "before"])
-def test_a_deletion_that_ends_anywhere_leaves_whole_images_and_is_finished_later(tmp_path, history, kind):
+def test_interrupted_deletion_leaves_complete_images_and_is_finished_later(tmp_path, history, kind):
     url = f"file://{tmp_path}/vault"
     filled(url, history)
     for number in range(1, 400):
@@ -168,7 +175,7 @@ def test_a_deletion_that_ends_anywhere_leaves_whole_images_and_is_finished_later
     assert len({name.split("/")[1] for name, _ in Vault(url).names("images")}) == 2
 
 
-def test_a_damaged_image_can_be_deleted_by_name(tmp_path, history):
+def test_damaged_image_can_be_deleted_by_name(tmp_path, history):
     vault = filled(f"file://{tmp_path}/vault", history)
     names = [image.image for image in list_contents(vault).images]
     policy = RetentionPolicy(keep_images=4)
@@ -187,7 +194,7 @@ def test_a_damaged_image_can_be_deleted_by_name(tmp_path, history):
     assert vault.names(f"images/{names[1]}") == []
 
 
-def test_an_image_that_there_is_no_key_for_is_not_taken_for_a_damaged_one(tmp_path, history):
+def test_undecryptable_image_is_not_treated_as_damaged(tmp_path, history):
     vault = Vault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]))
     vault.claim(CLUSTER, 1)
     history.steps(6)
@@ -204,7 +211,7 @@ def test_an_image_that_there_is_no_key_for_is_not_taken_for_a_damaged_one(tmp_pa
     assert [image.image for image in list_contents(vault).images] == [name]
 
 
-def test_holds_and_damage_stop_a_deletion(tmp_path, history):
+def test_holds_and_damage_stop_deletion(tmp_path, history):
     vault = filled(f"file://{tmp_path}/vault", history)
     names = [image.image for image in list_contents(vault).images]
     hold(vault, names[0])
@@ -247,7 +254,7 @@ def cut(folder, image, others):
 
 
 def of_another_image(folder, image, others):
-    """Of the same length, under a name that is right."""
+    """Replaces a block with one of the same length from another backup."""
     block = blocks_of(folder, image)[0]
     other = blocks_of(folder, others[0])[0].read_bytes()
     block.write_bytes(other[: block.stat().st_size].ljust(block.stat().st_size, b"x"))
@@ -273,7 +280,7 @@ DAMAGES = {
 
 @pytest.mark.parametrize("is_verified", [False, True])
 @pytest.mark.parametrize("damage", DAMAGES)
-def test_only_images_that_can_be_restored_count_as_kept(tmp_path, rows, damage, is_verified):
+def test_only_restorable_images_count_as_kept(tmp_path, rows, damage, is_verified):
     folder = tmp_path / "vault"
     vault = filled(f"file://{folder}", rows)
     names = [image.image for image in list_contents(vault).images]
@@ -295,8 +302,8 @@ def test_only_images_that_can_be_restored_count_as_kept(tmp_path, rows, damage, 
     assert [image.image for image in list_contents(vault).images] == [names[2]]
 
 
-def test_what_was_sound_once_counts_until_verify_finds_it_damaged(tmp_path, rows):
-    """So no image is read at each expiry; and what is said of it goes with it."""
+def test_checked_image_counts_until_verify_finds_damage(tmp_path, rows):
+    """So expiry need not read it again. The record of the check is deleted with the backup."""
     folder = tmp_path / "vault"
     vault = filled(f"file://{folder}", rows)
     names = [image.image for image in list_contents(vault).images]
@@ -315,7 +322,7 @@ def test_what_was_sound_once_counts_until_verify_finds_it_damaged(tmp_path, rows
     assert [image.image for image in list_contents(vault).images] == names[2:]
 
 
-def test_the_image_that_a_window_begins_with_has_to_be_sound(tmp_path, rows):
+def test_base_of_the_window_must_be_intact(tmp_path, rows):
     folder = tmp_path / "vault"
     vault = filled(f"file://{folder}", rows)
     images = list_contents(vault).images
@@ -328,7 +335,7 @@ def test_the_image_that_a_window_begins_with_has_to_be_sound(tmp_path, rows):
     assert [image.image for image in list_contents(vault).images] == [image.image for image in images[1:]]
 
 
-def test_a_slice_that_was_emptied_is_told_and_goes_with_the_log_around_it(tmp_path, rows):
+def test_empty_segment_is_reported_and_expires_with_its_neighbors(tmp_path, rows):
     vault = filled(f"file://{tmp_path}/vault", rows)
     for piece in (list_contents(vault).segments[0], list_contents(vault).segments[-1]):
         for size in (0, 30):
@@ -339,8 +346,7 @@ def test_a_slice_that_was_emptied_is_told_and_goes_with_the_log_around_it(tmp_pa
     assert vault.names("log") == []
 
 
-def test_verify_accepts_the_gap_that_the_retention_left_behind_a_held_image(tmp_path, history):
-    """And no other, whatever the retention says later."""
+def test_verify_accepts_only_the_gap_that_expiry_left_after_a_held_image(tmp_path, history):
     vault = filled(f"file://{tmp_path}/vault", history)
     history.steps(6)
     history.ship(vault)
@@ -363,7 +369,7 @@ def test_verify_accepts_the_gap_that_the_retention_left_behind_a_held_image(tmp_
     assert f"lacks the entries {newest.log_index + 1} to " in problem
 
 
-def test_an_interrupted_deletion_explains_its_gap(tmp_path, history):
+def test_interrupted_deletion_records_its_gap(tmp_path, history):
     vault = filled(f"file://{tmp_path}/vault", history)
     hold(vault, list_contents(vault).images[0].image)
     for number in range(1, 60):
@@ -375,8 +381,8 @@ def test_an_interrupted_deletion_explains_its_gap(tmp_path, history):
     assert len(list_contents(vault).images) == 2
 
 
-def test_an_end_of_the_log_that_was_there_and_is_gone_is_told(tmp_path, history):
-    """A mark says which entry was the last: without its slice, the newest moment is not the newest."""
+def test_lost_end_of_the_log_is_reported(tmp_path, history):
+    """A mark proves that the entries existed."""
     vault = filled(f"file://{tmp_path}/vault", history)
     history.steps(6)
     history.ship(vault)
@@ -387,7 +393,7 @@ def test_an_end_of_the_log_that_was_there_and_is_gone_is_told(tmp_path, history)
         if piece.last_index > contents.images[-1].log_index:
             vault.delete(piece.name)
     [problem] = verify(vault, "manifest", nothing).problems
-    assert f"to {history.last_index}: moments" in problem
+    assert f"to {history.last_index}: points in time" in problem
     contents = list_contents(vault)
     with pytest.raises(LogGap, match=f"index:{contents.images[-1].log_index}"):
         plan_restore(contents.images, contents.segments, StopPoint(newest=True), contents.marks)
@@ -395,7 +401,7 @@ def test_an_end_of_the_log_that_was_there_and_is_gone_is_told(tmp_path, history)
 
 @pytest.fixture
 def small():
-    """Three images of everything and two of one database, and the log behind the first one."""
+    """Three full backups, two of one database, and the log after the first."""
     vault = new_vault()
     for index, *selection in ((10,), (15, "shop"), (20,), (25, "shop"), (30,)):
         put_image(vault, index, *selection)
@@ -408,7 +414,7 @@ def images_in(vault):
     return [image.log_index for image in list_contents(vault).images]
 
 
-def test_a_dry_run_says_what_goes_and_then_just_that_does(small):
+def test_dry_run_lists_exactly_what_is_then_deleted(small):
     before = objects(small)
     said = expire(small, RetentionPolicy(keep_images=1), 1, dry_run=True)
     delete_images(small, ["i10"], RetentionPolicy(), 1, dry_run=True)
@@ -418,8 +424,8 @@ def test_a_dry_run_says_what_goes_and_then_just_that_does(small):
     assert objects(small).keys() == {*stay, segment_name(31, 40).name, "checks/i25", "checks/i30"}
 
 
-def test_only_the_images_are_read_that_a_deletion_relies_on(small):
-    """And each of them once: that takes as long as a restore."""
+def test_only_images_that_a_deletion_relies_on_are_read(small):
+    """Each is read once, since that takes as long as a restore."""
     for name in ("i10", "i20", "i25"):
         corrupt_object(small, f"images/{name}/t/1")
     delete_images(small, ["i10"], RetentionPolicy(), 1)
@@ -429,7 +435,7 @@ def test_only_the_images_are_read_that_a_deletion_relies_on(small):
     assert read == [] and images_in(small) == [15, 25, 30]
 
 
-def test_a_refusal_names_each_newer_image_that_does_not_count(small):
+def test_refusal_names_each_damaged_newer_image(small):
     for name in ("i20", "i30"):
         corrupt_object(small, f"images/{name}/t/0")
     with pytest.raises(
@@ -446,7 +452,7 @@ def test_a_refusal_names_each_newer_image_that_does_not_count(small):
     assert images_in(small) == [10, 15, 25]
 
 
-def test_an_image_that_is_not_asked_for_does_not_stand_in_the_way(small):
+def test_unrelated_damaged_image_does_not_block_deletion(small):
     hold(small, "i15")
     corrupt_object(small, "images/i15/t/0")
     hold(small, "i20")
@@ -455,7 +461,7 @@ def test_an_image_that_is_not_asked_for_does_not_stand_in_the_way(small):
     assert images_in(small) == [15, 25, 30]
 
 
-def test_each_image_is_judged_by_itself_and_forgotten_by_itself(small):
+def test_check_records_are_kept_per_image(small):
     images = list_contents(small).images
     assert find_damaged(small, images[:1], nothing) == {}
     small.delete("images/i15/t/1")
@@ -465,8 +471,8 @@ def test_each_image_is_judged_by_itself_and_forgotten_by_itself(small):
     assert [name for name, _ in small.names("checks")] == ["checks/i10", "checks/i30"]
 
 
-def test_nothing_expires_in_a_vault_of_two_histories(small):
-    """The newest images may all be of the one that nobody wants."""
+def test_nothing_expires_in_a_forked_vault(small):
+    """The newest backups may all belong to the unwanted history."""
     small.put(segment_name(40, 41).name, encode_segment(ArchivedSegment(CLUSTER, [(40, 2, 0, b""), (41, 2, 0, b"")])))
     before = objects(small)
     with pytest.raises(AmbiguousHistory):
@@ -474,8 +480,8 @@ def test_nothing_expires_in_a_vault_of_two_histories(small):
     assert objects(small) == before
 
 
-def test_an_image_is_listed_whole_or_not_at_all_while_all_of_it_goes():
-    """Its blocks may have names that come before that of its manifest."""
+def test_manifest_is_deleted_before_the_blocks():
+    """Block names may sort before the manifest's."""
     for number in count(1):
         vault = new_vault()
         put_image(vault, 5)
@@ -493,7 +499,7 @@ def test_an_image_is_listed_whole_or_not_at_all_while_all_of_it_goes():
     ("age_s", "running_s", "goes"),
     [(-1, None, False), (1, None, True), (-1, -5, False), (60, 60.999, False), (60, 59.001, False), (60, 58, True)],
 )
-def test_an_unfinished_image_goes_after_two_days_unless_its_backup_still_runs(small, age_s, running_s, goes):
+def test_unfinished_image_expires_after_two_days_unless_still_running(small, age_s, running_s, goes):
     """Times count back from two days ago."""
     small.put(mark_name(IdleMark(40, NOW_MS)), b"")
     then_ms = NOW_MS - ABANDONED_AFTER_MS
@@ -504,7 +510,7 @@ def test_an_unfinished_image_goes_after_two_days_unless_its_backup_still_runs(sm
     assert small.exists(f"images/{name}/t/0") != goes
 
 
-def test_an_image_whose_manifest_came_after_the_list_is_no_leftover(small):
+def test_image_completed_after_the_listing_is_no_leftover(small):
     name = put_image(small, 35, image=image_name(0, 35)).image
     small.put(mark_name(IdleMark(40, NOW_MS)), b"")
 

@@ -1,4 +1,4 @@
-"""Images are loaded by threads or by processes to the same rows; what does not add up is refused by both."""
+"""Loading with threads or processes gives the same rows, and both reject inconsistent backups."""
 
 from __future__ import annotations
 
@@ -30,11 +30,13 @@ from tests.backup.vault_kit import ThreadPool, corrupt_object, new_vault, put_bl
 
 
 def no_progress(what: str, done: int, total: int) -> None:
-    """Nobody looks."""
+    pass
 
 
 @pytest.mark.parametrize("workers", [0, 2])
-def test_threads_and_processes_load_the_same(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workers: int) -> None:
+def test_threads_and_processes_load_the_same_rows(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workers: int
+) -> None:
     monkeypatch.setattr(image_loading, "MIN_PARALLEL_ROWS", 1)
     vault = Vault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]))
     history = random_history(tmp_path, vault, 70, entries=200)
@@ -54,7 +56,7 @@ def test_threads_and_processes_load_the_same(tmp_path: Path, monkeypatch: pytest
 
 
 @pytest.mark.parametrize("workers", [0, 1])
-def test_a_table_that_does_not_add_up_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workers: int) -> None:
+def test_wrong_row_count_is_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workers: int) -> None:
     monkeypatch.setattr(image_loading, "MIN_PARALLEL_ROWS", 1)
     vault = Vault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path, vault, 71, entries=150)
@@ -62,7 +64,7 @@ def test_a_table_that_does_not_add_up_is_refused(tmp_path: Path, monkeypatch: py
     table = max(image.tables, key=lambda table: table.rows)
     for wrong in (replace(table, rows=table.rows + 1), replace(table, blocks=())):
         load = BulkLoad(tmp_path / "loaded", SETTINGS)
-        with pytest.raises(UnfitArchive, match="does not come back"):
+        with pytest.raises(UnfitArchive, match="rows after loading"):
             ImageLoader(vault, workers, SETTINGS).load([wrong], load, no_progress)
         load.cancel()
     path = tmp_path / "vault" / table.blocks[0].name
@@ -75,7 +77,7 @@ def test_a_table_that_does_not_add_up_is_refused(tmp_path: Path, monkeypatch: py
     history.close()
 
 
-def test_runs_keep_the_order_and_leave_nothing_out(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_runs_keep_the_order_and_all_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(image_loading, "RUN_BYTES", 100)
     dice = random.Random(1)
     for _ in range(50):
@@ -86,7 +88,7 @@ def test_runs_keep_the_order_and_leave_nothing_out(monkeypatch: pytest.MonkeyPat
         assert all(run and sum(block.row_bytes for block in run[:-1]) < 100 for run in runs)
 
 
-def test_files_made_elsewhere_are_adopted_in_order_only(tmp_path: Path) -> None:
+def test_files_are_adopted_only_in_key_order(tmp_path: Path) -> None:
     load = BulkLoad(tmp_path / "loaded", SETTINGS)
     files = []
     for part in ((b"a", b"b"), (b"c",), (b"b",)):
@@ -104,7 +106,7 @@ def test_files_made_elsewhere_are_adopted_in_order_only(tmp_path: Path) -> None:
     load.cancel()
 
 
-def test_a_process_that_helps_makes_a_file_of_each_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_worker_writes_one_file_per_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(image_loading, "RUN_BYTES", 1)
     vault = Vault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]))
     history = random_history(tmp_path, vault, 72, entries=150)
@@ -125,20 +127,20 @@ def test_a_process_that_helps_makes_a_file_of_each_run(tmp_path: Path, monkeypat
     history.close()
 
 
-def test_a_process_that_ends_is_told_of() -> None:
+def test_dead_worker_is_an_error() -> None:
     ended: Future[SortedFile | None] = Future()
     ended.set_exception(BrokenProcessPool("A process was terminated abruptly."))
     with pytest.raises(RewindError, match="A process that loaded rows has ended unexpectedly"):
         image_loading._result(ended)
 
 
-def test_each_core_helps_where_nothing_else_is_served(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_offline_restore_uses_all_cores(monkeypatch: pytest.MonkeyPatch) -> None:
     for cores, workers in ((1, 0), (2, 2), (8, 8), (64, 8)):
         monkeypatch.setattr(image_loading, "core_count", lambda cores=cores: cores)
         assert max_worker_count() == workers
 
 
-def test_a_block_has_as_many_rows_as_its_manifest_says(tmp_path: Path) -> None:
+def test_block_must_have_the_rows_in_its_manifest(tmp_path: Path) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path, vault, 73, entries=100)
     [block, *_] = max(list_contents(vault).images[-1].tables, key=lambda table: table.rows).blocks
@@ -148,12 +150,12 @@ def test_a_block_has_as_many_rows_as_its_manifest_says(tmp_path: Path) -> None:
     history.close()
 
 
-@pytest.mark.parametrize("why", ["", "is damaged", "6 rows for 7"])
+@pytest.mark.parametrize("why", ["", "is damaged", "6 rows after loading; its manifest says 7"])
 @pytest.mark.parametrize(("workers", "least_rows", "helping"), [(0, 1, 0), (1, 13, 0), (1, 12, 1), (2, 1, 1)])
-def test_all_runs_are_loaded_in_order_and_nobody_works_on_afterwards(
+def test_all_runs_are_loaded_in_order_and_workers_exit(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workers: int, least_rows: int, helping: int, why: str
 ) -> None:
-    """More runs than are begun at once, of tables in any order, of which one has no rows."""
+    """There are more runs than are in flight at once, the tables are unordered, and one is empty."""
     pools: list[ThreadPool] = []
     monkeypatch.setattr(image_loading, "ProcessPoolExecutor", lambda *how: pools.append(ThreadPool(*how)) or pools[-1])
     monkeypatch.setattr(image_loading, "MIN_PARALLEL_ROWS", least_rows)

@@ -1,4 +1,4 @@
-"""KeyRanges of tables: each key is in one of them, however they are cut and whoever reads them."""
+"""Every key is in exactly one range, however the ranges are split and whoever reads them."""
 
 import threading
 from threading import Thread
@@ -15,7 +15,7 @@ KEYS = st.binary(max_size=12)
 
 
 def read_all(pieces, keys, step):
-    """What one reader does that reads `step` keys of a piece and gives back the rest: (piece, keys) of each."""
+    """Reads `step` keys of each range and returns the rest to the queue. Returns (range, keys) for each read."""
     parts = []
     while (piece := pieces.next_range()) is not None:
         mine = [key for key in keys if piece.low <= key < piece.high]
@@ -25,7 +25,7 @@ def read_all(pieces, keys, step):
 
 
 @given(st.sets(KEYS, min_size=1, max_size=60).map(sorted), st.integers(1, 20), st.integers(1, 4))
-def test_every_key_is_read_once_and_parts_follow_each_other(keys, step, readers):
+def test_every_key_is_read_once_in_order(keys, step, readers):
     parts = read_all(KeyRangeQueue([(7, keys[0], keys[-1] + b"\0")], readers), keys, step)
     parts.sort(key=lambda part: part[0].low)
     assert [key for _, mine in parts for key in mine] == keys
@@ -33,7 +33,7 @@ def test_every_key_is_read_once_and_parts_follow_each_other(keys, step, readers)
     assert len(set(numbers)) == len(numbers)
 
 
-def test_several_readers_share_what_there_is():
+def test_readers_share_the_work():
     keys = [b"%04d" % number for number in range(2000)]
     pieces = KeyRangeQueue([(1, keys[0], keys[-1] + b"\0"), (2, keys[0], keys[-1] + b"\0")], 3)
     found = [[], [], []]
@@ -47,7 +47,7 @@ def test_several_readers_share_what_there_is():
         assert sorted(key for _, mine in parts for key in mine) == keys
 
 
-def test_a_table_is_cut_at_once_for_all_readers():
+def test_table_is_split_for_all_readers_at_the_start():
     pieces = KeyRangeQueue([(1, b"0", b"9")], 3)
     taken = [pieces.next_range() for _ in range(3)]
     assert sorted((piece.low, piece.high) for piece in taken)[0][0] == b"0"
@@ -55,7 +55,7 @@ def test_a_table_is_cut_at_once_for_all_readers():
     assert sorted(piece.high for piece in taken) == [*lows[1:], b"9"]
 
 
-def test_who_waits_is_told_of_the_end():
+def test_waiting_reader_is_released_at_the_end():
     pieces = KeyRangeQueue([(1, b"a", b"a\0")], 2)
     piece = pieces.next_range()
     told = []
@@ -74,7 +74,7 @@ def test_who_waits_is_told_of_the_end():
 
 
 def all_that_wait(pieces):
-    """Their bounds, in the order in which they are given out."""
+    """Returns the bounds of the queued ranges, in order."""
     return [(piece.low, piece.high) for piece, _ in read_all(pieces, [], 1)]
 
 
@@ -89,12 +89,12 @@ def all_that_wait(pieces):
         ([(b"a", b"a\0")], 3, [(b"a", b"a\0")]),
     ],
 )
-def test_ranges_are_cut_at_first_until_each_reader_has_one(ranges, readers, waiting):
+def test_ranges_are_split_until_each_reader_has_one(ranges, readers, waiting):
     assert all_that_wait(KeyRangeQueue([(1, *bounds) for bounds in ranges], readers)) == waiting
 
 
 @pytest.mark.parametrize(("taken", "rest"), [(1, [(b"2", b"8")]), (2, [(b"2", b"5"), (b"5", b"8")])])
-def test_a_rest_is_cut_only_where_another_reader_would_have_nothing(taken, rest):
+def test_remainder_is_split_only_for_an_idle_reader(taken, rest):
     pieces = KeyRangeQueue([(1, b"0", b"8"), (2, b"a", b"f")], 2)
     first, *others = [pieces.next_range() for _ in range(taken)]
     for other in others:
@@ -104,7 +104,7 @@ def test_a_rest_is_cut_only_where_another_reader_would_have_nothing(taken, rest)
 
 
 @pytest.mark.parametrize("what", ["a rest", "nothing", "the end"])
-def test_who_waits_is_woken_for(monkeypatch, what):
+def test_waiting_reader_is_woken(monkeypatch, what):
     waits, told = threading.Event(), []
 
     class Ready(threading.Condition):
@@ -126,7 +126,7 @@ def test_who_waits_is_woken_for(monkeypatch, what):
     assert [found and found.low for found in told] == [b"2" if what == "a rest" else None]
 
 
-def test_after_the_end_no_range_is_given_out():
+def test_no_range_is_returned_after_an_abort():
     pieces = KeyRangeQueue([(1, b"0", b"8")], 2)
     pieces.end()
     assert pieces.next_range() is None

@@ -145,7 +145,7 @@ def test_partial_image_restores_its_tables(tmp_path: Path) -> None:
     assert restored(f"image:{name}", "shop.orders") == {"orders": one}
     assert restored("latest", "shop.orders") == {"orders": one | two}
     for moment, wanted in (("latest", ()), ("latest", ("shop",)), (f"image:{name}", ("shop.notes",))):
-        with pytest.raises(NoBaseImage, match=r"nor of all that is wanted, only of shop\.orders"):
+        with pytest.raises(NoBaseImage, match=r"only of shop\.orders"):
             restored(moment, *wanted)
     history.close()
 

@@ -72,7 +72,7 @@ def test_diff_counts_writes_between_targets(job: dict[str, Any]) -> None:
 def test_time_beyond_log_is_rejected(job: dict[str, Any]) -> None:
     """Else a restore would lack what was written since, and call itself done."""
     for to in ("1970-01-01T00:30:00Z", "1970-01-01T00:00:05.001Z"):
-        with pytest.raises(LogEndsEarly, match="up to entry 5; nothing says what happened"):
+        with pytest.raises(LogEndsEarly, match="up to entry 5; changes"):
             read_tables({**job, "to": to})
 
 

@@ -88,7 +88,7 @@ def test_damage_outside_images_is_not_retried(past: ScriptedHistory) -> None:
 def test_many_segments_are_summarized(past: ScriptedHistory) -> None:
     past.image(2)
     past.ship(*((index, index) for index in range(3, past.last_index + 1)))
-    last, stop = MAX_SHOWN + 2, "stop before the first entry that is later than the wanted time"
+    last, stop = MAX_SHOWN + 2, "stop before the first entry that is later than the target time"
     assert len(plan(past, f"index:{last}").describe()) == 2 + MAX_SHOWN
     assert plan(past, second(last + 1)).describe()[1:] == [
         "install image image-2 (log index 2, 1 rows)",
@@ -99,5 +99,5 @@ def test_many_segments_are_summarized(past: ScriptedHistory) -> None:
 
 def test_target_before_all_images_keeps_its_hint(past: ScriptedHistory) -> None:
     past.image(2)
-    with pytest.raises(NoBaseImage, match=r"after the wanted moment\. `rewinddb backups`"):
+    with pytest.raises(NoBaseImage, match=r"after the recovery target\. `rewinddb backups`"):
         plan(past, "index:1")

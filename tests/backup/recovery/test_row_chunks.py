@@ -145,7 +145,7 @@ def test_unordered_or_missing_blocks_are_rejected(tmp_path: Path, monkeypatch: p
     surveyed = scan_to_target(source)
     chosen = select_tables(surveyed, [])
     one, two, three = table.blocks
-    for blocks, why in (((one, three, two), "order"), ((one, one, three), "order"), ((one, two), "does not come back")):
+    for blocks, why in (((one, three, two), "order"), ((one, one, three), "order"), ((one, two), "its manifest says")):
         forged = replace(image, tables=(replace(table, blocks=blocks),))
         source = vault_source(vault, plan_restore([forged], (), StopPoint(index=image.log_index)))
         with pytest.raises(UnfitArchive, match=why):

@@ -1,4 +1,4 @@
-"""Damage is found at every depth that can see it; drills, new images from old ones and copies tell the truth."""
+"""Verification finds damage at every depth that can see it. Also drills, synthetic backups and copies."""
 
 import errno
 import hashlib
@@ -13,7 +13,7 @@ from msgspec import to_builtins
 from rewinddb.backup import vault_jobs
 from rewinddb.backup.images import capture_tables
 from rewinddb.backup.images.blocks import read_block
-from rewinddb.backup.images.capture import CaptureRequest, capture
+from rewinddb.backup.images.capture import capture
 from rewinddb.backup.images.integrity import find_damaged
 from rewinddb.backup.recovery import image_rows
 from rewinddb.backup.recovery.drill import drill
@@ -27,7 +27,7 @@ from rewinddb.backup.vaults.access import VaultAccess, VaultMissing, VaultRef, p
 from rewinddb.backup.vaults.copying import copy_vault
 from rewinddb.backup.vaults.holds import hold, release
 from rewinddb.backup.vaults.inventory import list_vault
-from rewinddb.backup.vaults.manifest import encode, image_name
+from rewinddb.backup.vaults.manifest import CaptureRequest, encode, image_name
 from rewinddb.backup.vaults.plan import StopPoint, plan_restore
 from rewinddb.backup.vaults.sealing import FIRST_VERSION, MAGIC, NO_KEY, Keyring, digest, new_key
 from rewinddb.backup.vaults.vault import NotInVault, Vault, VaultUnavailable
@@ -43,7 +43,7 @@ from tests.backup.random_history import CLUSTER, History
 
 
 def nothing(*_):
-    """Nobody wants to know how far it is."""
+    pass
 
 
 @pytest.fixture(params=[False, True], ids=["plain", "encrypted"])
@@ -67,7 +67,7 @@ def history(tmp_path):
 
 @pytest.fixture
 def vault(url, history, keyring):
-    """Three images and the log from before the first to after the last."""
+    """Three base backups, and the log from before the first to after the last."""
     vault = Vault(url, keyring=keyring)
     vault.claim(CLUSTER, 1)
     for _ in range(3):
@@ -82,7 +82,7 @@ def problems(vault, depth, tmp_path, part=None):
     return verify(vault, depth, nothing, tmp_path / "scratch", part).problems
 
 
-def test_a_good_vault_has_no_problem_and_leaves_nothing_behind(vault, tmp_path, history):
+def test_intact_vault_has_no_problems_and_leaves_no_scratch_files(vault, tmp_path, history):
     for depth in (MANIFEST, FILES, ROWS):
         report = verify(vault, depth, nothing, tmp_path / "scratch")
         assert (report.problems, report.images) == ([], 3)
@@ -94,8 +94,8 @@ def test_a_good_vault_has_no_problem_and_leaves_nothing_behind(vault, tmp_path, 
 
 
 @pytest.mark.slow
-def test_every_byte_counts(vault, tmp_path):
-    """One bit in any object (sampled) is found; the manifests' and the blocks' sizes by the cheapest look."""
+def test_any_flipped_bit_is_found(vault, tmp_path):
+    """Objects are sampled. Wrong sizes of manifests and blocks are found at the lowest depth."""
     dice = random.Random(2)
     files = [path for path in (tmp_path / "vault").rglob("*") if path.is_file() and path.name != "vault.json"]
     assert len(files) > 7
@@ -117,7 +117,7 @@ def test_every_byte_counts(vault, tmp_path):
     assert problems(vault, ROWS, tmp_path) == []
 
 
-def test_objects_that_changed_places_are_found(vault, tmp_path):
+def test_swapped_objects_are_found(vault, tmp_path):
     blocks = sorted(path for path in (tmp_path / "vault" / "images").rglob("0*") if path.is_file())
     first, second = blocks[0].read_bytes(), blocks[-1].read_bytes()
     blocks[0].write_bytes(second)
@@ -125,8 +125,7 @@ def test_objects_that_changed_places_are_found(vault, tmp_path):
     assert len(problems(vault, FILES, tmp_path)) >= 2
 
 
-def test_a_lie_that_is_well_sealed_is_found_by_its_rows(vault, tmp_path, history):
-    """A slice with other rows, sealed as it should be: only rebuilding can tell."""
+def test_correctly_sealed_wrong_rows_are_found_by_rebuilding(vault, tmp_path, history):
     from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_segment
     from rewinddb.model.effect import Kind, encode
 
@@ -144,13 +143,13 @@ def test_a_lie_that_is_well_sealed_is_found_by_its_rows(vault, tmp_path, history
     assert to_builtins(drill(vault, tmp_path / "scratch", nothing))["problems"]
 
 
-def test_parts_come_to_the_whole(vault, tmp_path):
+def test_parts_cover_all_objects(vault, tmp_path):
     whole = verify(vault, FILES, nothing).objects
     assert sum(verify(vault, FILES, nothing, None, (part, 5)).objects for part in range(1, 6)) == whole
     assert [is_in_part("a", part, 3) for part in (1, 2, 3)].count(True) == 1
 
 
-def test_an_image_that_was_sound_once_hides_no_damage_of_the_next(vault):
+def test_intact_image_does_not_hide_damage_in_the_next(vault):
     first, *_, last = images = sorted(list_contents(vault).images, key=lambda image: image.log_index)
     assert find_damaged(vault, [first], nothing) == {}
     block = next(table for table in last.tables if table.blocks).blocks[0].name
@@ -159,15 +158,15 @@ def test_an_image_that_was_sound_once_hides_no_damage_of_the_next(vault):
     assert list(find_damaged(vault, images, nothing)) == [last.image]
 
 
-def test_a_hole_in_the_log_is_told(vault, tmp_path):
+def test_gap_in_the_log_is_reported(vault, tmp_path):
     pieces = list_contents(vault).segments
     inside = pieces[len(pieces) // 2]
     vault.delete(inside.name)
     [problem] = problems(vault, MANIFEST, tmp_path)
-    assert f"to {inside.last_index}: moments in between cannot be restored" in problem
+    assert f"to {inside.last_index}: points in time in between cannot be restored" in problem
 
 
-def test_no_room_is_said_before_anything_is_written(vault, tmp_path, monkeypatch):
+def test_lack_of_space_is_reported_before_writing(vault, tmp_path, monkeypatch):
     import shutil
 
     monkeypatch.setattr(shutil, "disk_usage", lambda place: shutil._ntuple_diskusage(1, 1, 1000))
@@ -176,8 +175,8 @@ def test_no_room_is_said_before_anything_is_written(vault, tmp_path, monkeypatch
 
 
 @pytest.mark.parametrize("kind", ["kill", "killed", "before", "half", "full", "flip"])
-def test_an_image_is_whole_or_not_listed(tmp_path, history, kind):
-    """A fault at every operation of a capture: no success is told, no half image is listed, the next one works."""
+def test_image_is_complete_or_not_listed(tmp_path, history, kind):
+    """After a fault at any operation, no success is reported and the next capture works."""
     history.steps(25)
     place = tmp_path / "checkpoint"
     index = history.machine.checkpoint(place)
@@ -203,7 +202,7 @@ def test_an_image_is_whole_or_not_listed(tmp_path, history, kind):
     assert list_contents(Vault(url)).images[-1].log_index == index
 
 
-def test_a_log_without_an_image_is_nothing_to_restore_from(tmp_path, history):
+def test_log_without_an_image_is_not_restorable(tmp_path, history):
     history.steps(25)
     vault = Vault(f"file://{tmp_path}/new")
     history.ship(vault)
@@ -216,8 +215,8 @@ def test_a_log_without_an_image_is_nothing_to_restore_from(tmp_path, history):
     assert verify(vault, MANIFEST, nothing).notes == []
 
 
-def test_a_full_vault_gets_its_room_back(tmp_path, history, monkeypatch):
-    """An image that does not fit would otherwise keep the log out, too, whose small slices do."""
+def test_failed_backup_frees_its_space(tmp_path, history, monkeypatch):
+    """Otherwise a backup that does not fit would also block the log."""
 
     def full(part, path):
         raise OSError(errno.ENOSPC, "No space left on device")
@@ -233,7 +232,7 @@ def test_a_full_vault_gets_its_room_back(tmp_path, history, monkeypatch):
     assert not [file for file in (tmp_path / "vault").rglob("*") if file.is_file()]
 
 
-def test_an_image_is_made_from_an_older_one_and_the_log(vault, tmp_path, history):
+def test_synthetic_backup_from_an_image_and_the_log(vault, tmp_path, history):
     made = synthesise(vault, tmp_path / "scratch", image_name, "test", nothing)
     assert made.log_index == history.last_index
     assert made.parent == "image-95"
@@ -244,11 +243,11 @@ def test_an_image_is_made_from_an_older_one_and_the_log(vault, tmp_path, history
             found = {key: row for part in image.blocks(table_id) for key, row in zip(part.keys, part.rows, strict=True)}
             assert found == table.rows
     assert alone.entries == 0
-    with pytest.raises(RewindError, match="newest moment"):
+    with pytest.raises(RewindError, match="no log after its newest image"):
         synthesise(vault, tmp_path / "scratch", image_name, "test", nothing)
 
 
-def test_a_copy_is_as_good(vault, tmp_path, keyring, history):
+def test_copy_verifies_like_its_source(vault, tmp_path, keyring, history):
     copy_url = f"memory://{tmp_path}/copy"
     for number in (1, 2, 4):  # interrupted, again and again
         with pytest.raises((Killed, VaultUnavailable)):
@@ -267,7 +266,7 @@ def test_a_copy_is_as_good(vault, tmp_path, keyring, history):
 
 
 class Moving(Vault):
-    """A vault in which marks, holds and images go away as soon as they are listed."""
+    """A vault whose marks, holds and base backups disappear as soon as they are listed."""
 
     def names(self, folder):
         found = super().names(folder)
@@ -277,7 +276,7 @@ class Moving(Vault):
         return found
 
 
-def test_what_goes_away_during_a_copy_does_not_end_it(vault, tmp_path, keyring):
+def test_objects_removed_during_a_copy_are_skipped(vault, tmp_path, keyring):
     vault.put("marks/0000000000000001-000000000001", b"")
     hold(vault, list_contents(vault).images[0].image)
     target = Vault(f"memory://{tmp_path}/copy", keyring=keyring)
@@ -288,13 +287,13 @@ def test_what_goes_away_during_a_copy_does_not_end_it(vault, tmp_path, keyring):
 
 
 class Late(Vault):
-    """A vault that does not list yet what its own shipping has just brought."""
+    """A vault that does not yet list the segments that it has just received."""
 
     def names(self, folder):
         return [] if folder == "log" else super().names(folder)
 
 
-def test_a_copy_and_the_shipping_of_its_target_do_not_mind_each_other(vault, tmp_path, keyring):
+def test_copy_tolerates_concurrent_archiving_to_the_target(vault, tmp_path, keyring):
     target = Late(f"memory://{tmp_path}/copy", keyring=keyring, level=9)
     target.claim(CLUSTER, 1)
     first, second = (name for name, _ in vault.names("log")[:2])
@@ -307,7 +306,7 @@ def test_a_copy_and_the_shipping_of_its_target_do_not_mind_each_other(vault, tmp
         copy_vault(vault, other, nothing)
 
 
-def test_an_image_that_is_deleted_while_it_is_looked_at_is_not_there(vault):
+def test_image_deleted_during_a_listing_is_omitted(vault):
     names = [image.image for image in list_contents(vault).images]
 
     class Losing(Vault):
@@ -331,8 +330,7 @@ def test_damage_is_not_copied(vault, tmp_path, keyring):
         copy_vault(vault, Vault(f"memory://{tmp_path}/copy", keyring=keyring), nothing)
 
 
-def test_an_image_that_cannot_be_copied_is_told(vault, tmp_path, keyring):
-    """The others are copied all the same."""
+def test_uncopyable_image_is_reported_and_others_are_copied(vault, tmp_path, keyring):
     first = list_contents(vault).images[0].image
     (tmp_path / "vault" / "images" / first / "manifest").write_bytes(b"nothing of the kind")
     copied = copy_vault(vault, Vault(f"memory://{tmp_path}/copy", keyring=keyring), nothing)
@@ -341,7 +339,7 @@ def test_an_image_that_cannot_be_copied_is_told(vault, tmp_path, keyring):
     assert f"images/{first}/manifest is not copied" in problem
 
 
-def test_a_vault_is_entered_by_its_own_cluster_only(url):
+def test_only_the_owning_cluster_may_write(url):
     vault = Vault(url)
     with pytest.raises(VaultUnavailable):
         prepare_for_writing(vault, "c1", True, 1)
@@ -381,18 +379,18 @@ def test_empty_mount_point_is_not_a_healthy_vault(tmp_path):
         {"name": "a", "url": 5},
     ],
 )
-def test_what_a_vault_may_be_is_checked(row):
+def test_vault_settings_are_validated(row):
     with pytest.raises(BadSetting):
         parse_access(row)
 
 
 @pytest.mark.parametrize("name", ["url", "key_file", "passphrase_file", "options_file"])
-def test_a_field_that_has_to_be_text_is_named(name):
-    with pytest.raises(BadSetting, match=f"A vault's `{name}` is text"):
+def test_error_names_the_field_that_must_be_a_string(name):
+    with pytest.raises(BadSetting, match=f"A vault's `{name}` must be a string"):
         parse_access({"name": "a", "url": "file:///x", name: 5})
 
 
-def test_the_hash_of_a_table_depends_on_its_rows_and_not_on_their_order():
+def test_table_hash_is_independent_of_row_order():
     keys, rows = [b"a", b"ab"], [b"1", b"c"]
     known = sum_of_digests(keys, rows)
     assert sum_of_digests(keys[::-1], rows[::-1]) == known
@@ -400,8 +398,8 @@ def test_the_hash_of_a_table_depends_on_its_rows_and_not_on_their_order():
     assert sum_of_digests([b"a", b"a"], [b"1", b"bc"]) != known, "a key and its row are told apart"
 
 
-def test_an_image_of_the_first_format_is_read_and_verified(vault, tmp_path, history, keyring):
-    """Objects with the first kind of hash at their end, and one hash over all rows of a table, none over blocks."""
+def test_first_format_is_read_and_verified(vault, tmp_path, history, keyring):
+    """It has the first kind of trailing hash, and one hash per table instead of one per block."""
     newest = list_contents(vault).images[-1]
     tables = []
     for table in newest.tables:
@@ -426,7 +424,7 @@ def test_an_image_of_the_first_format_is_read_and_verified(vault, tmp_path, hist
 
 
 def of_the_first_format(vault, name):
-    """Seals an object anew as the first version did, in its place; as it is stored then."""
+    """Reseals an object in place as the first version did, and returns its stored bytes."""
     content = vault.get(name)
     body, head = content, MAGIC + bytes((FIRST_VERSION, 0)) + NO_KEY
     if vault.keyring.encrypts:
@@ -439,8 +437,8 @@ def of_the_first_format(vault, name):
     return head + body + end
 
 
-def test_blocks_of_other_rows_than_were_packed_are_found(vault, tmp_path):
-    """Everything is sealed as it should be, but one row is not what it was when its block was made."""
+def test_wrong_block_content_is_found(vault, tmp_path):
+    """The block is sealed correctly, but one row differs from what was hashed."""
     newest = list_contents(vault).images[-1]
     table = max(newest.tables, key=lambda table: table.rows)
     [block] = table.blocks
@@ -452,10 +450,10 @@ def test_blocks_of_other_rows_than_were_packed_are_found(vault, tmp_path):
     name = f"images/{newest.image}/manifest"
     vault.delete(name)
     vault.put(name, encode(replace(newest, tables=tables)))
-    with pytest.raises(UnfitArchive, match="does not unpack to what was packed into it"):
+    with pytest.raises(UnfitArchive, match="content hash"):
         read_block(vault, block)
     assert [text for text in problems(vault, FILES, tmp_path) if block.name in text]
-    with pytest.raises(UnfitArchive, match="does not unpack"):
+    with pytest.raises(UnfitArchive, match="content hash"):
         rebuild(
             vault_source(vault, plan_restore([list_contents(vault).images[-1]], [], StopPoint(index=newest.log_index))),
             tmp_path / "r",
@@ -464,7 +462,7 @@ def test_blocks_of_other_rows_than_were_packed_are_found(vault, tmp_path):
 
 
 def test_rebuilt_rows_are_compared_block_by_block(tmp_path, history, monkeypatch):
-    """However the rows of a rebuilt folder are read: a row too few, too many or other than it was is told."""
+    """A missing, extra or changed row is reported, however the rebuilt rows are read."""
     monkeypatch.setattr(capture_tables, "BLOCK_BYTES", 100)
     vault = Vault(f"memory://{tmp_path}/compared")
     history.steps(60)
@@ -491,7 +489,7 @@ def test_rebuilt_rows_are_compared_block_by_block(tmp_path, history, monkeypatch
         assert bool(differences) == (at != 2), (at, differences)
 
 
-def test_what_a_killed_backup_left_is_told_of(vault):
+def test_leftovers_of_a_killed_backup_are_noted(vault):
     begun = "20241003T000000Z-5-abcdef"
     vault.put(f"images/{begun}/t/00000000", b"x")
     assert (
@@ -500,7 +498,7 @@ def test_what_a_killed_backup_left_is_told_of(vault):
     )
 
 
-def test_single_rows_are_read_from_the_blocks_that_have_them(tmp_path, history, monkeypatch):
+def test_single_rows_are_read_from_their_blocks_only(tmp_path, history, monkeypatch):
     monkeypatch.setattr(capture_tables, "BLOCK_BYTES", 100)
     monkeypatch.setattr(image_rows, "SCAN_THRESHOLD_BLOCKS", 1)
     vault = Vault(f"memory://{tmp_path}/searched")
@@ -516,8 +514,8 @@ def test_single_rows_are_read_from_the_blocks_that_have_them(tmp_path, history, 
     assert found.find(table, list(rows)) == rows
 
 
-def test_what_a_killed_verification_left_is_not_in_the_way(vault, tmp_path):
-    """Nor do its rows, which are not encrypted, stay behind."""
+def test_leftovers_of_a_killed_verification_are_removed(vault, tmp_path):
+    """Their rows are not encrypted."""
     scratch = tmp_path / "scratch"
     scratch.mkdir()
     (scratch / "CURRENT").write_text("MANIFEST-000099\n")
@@ -526,8 +524,7 @@ def test_what_a_killed_verification_left_is_not_in_the_way(vault, tmp_path):
     assert not scratch.exists()
 
 
-def test_a_block_that_is_gone_is_a_problem_and_a_vault_without_an_answer_is_not(vault):
-    """Its rows may be there: nobody is told that the image is damaged."""
+def test_missing_block_is_a_problem_but_an_unreachable_vault_is_an_error(vault):
     image = list_contents(vault).images[0]
     wanted = next(table for table in image.tables if table.blocks).blocks[0].name
 
@@ -538,7 +535,7 @@ def test_a_block_that_is_gone_is_a_problem_and_a_vault_without_an_answer_is_not(
             return super().get_stored(name, expected)
 
     class Losing(Vault):
-        """The block is deleted after it was listed."""
+        """A vault whose block is deleted after the listing."""
 
         def get_stored(self, name, expected=None):
             if name == wanted:
@@ -552,13 +549,13 @@ def test_a_block_that_is_gone_is_a_problem_and_a_vault_without_an_answer_is_not(
     assert wanted in problem and report.damaged == {image.image}
 
 
-def test_an_image_that_cannot_be_rebuilt_is_a_problem_and_a_vault_without_an_answer_is_not(vault, tmp_path):
+def test_failed_rebuild_is_a_problem_but_an_unreachable_vault_is_an_error(vault, tmp_path):
     first, second, _ = list_contents(vault).images
     block = next(table for table in first.tables if table.blocks).blocks[0].name
     reads = []
 
     class Silent(Vault):
-        """It answers until its files were looked at, and not when they are to be rebuilt."""
+        """A vault that stops responding when the rebuild starts."""
 
         def get_stored(self, name, expected=None):
             reads.append(name)
@@ -572,12 +569,12 @@ def test_an_image_that_cannot_be_rebuilt_is_a_problem_and_a_vault_without_an_ans
     path.write_bytes(path.read_bytes()[:-1] + b"?")
     report = verify(vault, ROWS, nothing, tmp_path / "scratch")
     for name in (first.image, second.image):
-        assert [text for text in report.problems if f"{name} does not come back from {first.image}" in text]
+        assert [text for text in report.problems if f"{name} cannot be rebuilt from {first.image}" in text]
     assert report.damaged == {first.image}
     assert not list(tmp_path.glob("scratch*"))
 
 
-def test_a_vault_that_cannot_be_written_to_is_verified_all_the_same(vault, tmp_path):
+def test_read_only_vault_can_be_verified(vault, tmp_path):
     class ReadOnly(Vault):
         def delete(self, name):
             raise VaultUnavailable("It may only be read.")
@@ -589,11 +586,11 @@ def test_a_vault_that_cannot_be_written_to_is_verified_all_the_same(vault, tmp_p
     report = verify(ReadOnly(vault.url, keyring=vault.keyring), FILES, nothing)
     assert len(report.problems) == 1
     [note] = report.notes
-    assert "`expire` may count them: It may only be read." in note
+    assert "`expire` may still count them: It may only be read." in note
 
 
-def test_a_drill_compares_the_newest_image_where_the_log_does_not_go_on(tmp_path, history):
-    """And says whether there was a way to compare it with the log."""
+def test_drill_compares_the_newest_image_if_no_log_follows(tmp_path, history):
+    """It also reports whether it could be compared with the log."""
     vault = Vault(f"file://{tmp_path}/vault")
     history.steps(20)
     history.image(vault)
@@ -613,8 +610,8 @@ def test_a_drill_compares_the_newest_image_where_the_log_does_not_go_on(tmp_path
     ]
 
 
-def test_a_part_of_the_log_that_goes_away_during_a_copy_ends_it(vault, tmp_path, keyring):
-    """The copy would have a hole, and be told as whole."""
+def test_segment_removed_during_a_copy_fails_it(vault, tmp_path, keyring):
+    """The copy would otherwise have an unreported gap."""
     lost = list_contents(vault).segments[1].name
 
     class Losing(Vault):
@@ -627,13 +624,13 @@ def test_a_part_of_the_log_that_goes_away_during_a_copy_ends_it(vault, tmp_path,
         copy_vault(Losing(vault.url, keyring=keyring), Vault(f"memory://{tmp_path}/copy", keyring=keyring), nothing)
 
 
-def test_a_hold_is_of_an_image_that_is_there(vault):
+def test_hold_needs_an_existing_image(vault):
     for change in (hold, release):
         with pytest.raises(UnfitArchive, match="There is no image nothing"):
             change(vault, "nothing")
 
 
-def test_a_table_that_only_one_side_has_is_told_also_without_rows(tmp_path, history):
+def test_table_on_only_one_side_is_reported_even_if_empty(tmp_path, history):
     vault = Vault(f"memory://{tmp_path}/compared")
     history.image(vault)
     [image] = list_contents(vault).images

@@ -1,4 +1,4 @@
-"""What a verification, a drill and a new image say of a small vault, word for word, and what they need for it."""
+"""The reports of verifications, drills and synthetic backups of a small vault."""
 
 from __future__ import annotations
 
@@ -48,23 +48,27 @@ def name_for(time_ms: int, log_index: int) -> str:
     return f"made-{time_ms}-{log_index}"
 
 
-def test_a_report_has_only_so_many_problems_and_all_damaged_images() -> None:
+def test_report_limits_problems_but_lists_all_damaged_images() -> None:
     report = VerifyReport(FILES)
     for number in range(MAX_PROBLEMS + 2):
         report.add(str(number), "last" if number > MAX_PROBLEMS else "")
     assert (len(report.problems), report.damaged) == (MAX_PROBLEMS, {"last"})
 
 
-def test_a_hole_says_whether_an_image_begins_anew_behind_it(past: ScriptedHistory) -> None:
+def test_gap_report_says_whether_a_later_image_bridges_it(past: ScriptedHistory) -> None:
     past.image(1)
     past.ship((2, 2), (5, 6))
-    hole = "the log lacks the entries 3 to 4: moments in between cannot be restored"
-    for index, selection, more in ((3, [], ""), (5, ["shop.notes"], ""), (4, [], "; later images begin anew after it")):
+    hole = "the log lacks the entries 3 to 4: points in time in between cannot be restored"
+    for index, selection, more in (
+        (3, [], ""),
+        (5, ["shop.notes"], ""),
+        (4, [], "; later images cover the time after it"),
+    ):
         past.image(index, *selection)
         assert verify(past.vault, MANIFEST, ignore_progress).problems == [hole + more]
 
 
-def test_what_does_not_belong_into_a_vault_is_told(past: ScriptedHistory, tmp_path: Path) -> None:
+def test_foreign_files_and_open_permissions_are_noted(past: ScriptedHistory, tmp_path: Path) -> None:
     past.vault = Vault(f"file://{tmp_path}/vault")
     past.image(1)
     _, cut = past.ship((2, 5), (6, 6))
@@ -78,10 +82,10 @@ def test_what_does_not_belong_into_a_vault_is_told(past: ScriptedHistory, tmp_pa
     assert manifest.count("images/image-2/manifest") == 1 and label.startswith(f"{LABEL} in ")
     assert short == f"{cut} has 3 bytes, so it does not hold what its name says"
     strange, exposed = report.notes
-    assert strange == "log/readme is no slice of the log" and "is open to other accounts" in exposed
+    assert strange == "log/readme is not an archived segment" and "is accessible to other OS users" in exposed
 
 
-def test_each_damaged_object_is_told_once_and_its_image_counts_no_more(past: ScriptedHistory) -> None:
+def test_damaged_object_is_reported_once_and_its_image_stops_counting(past: ScriptedHistory) -> None:
     images = [past.image(index) for index in (2, 3, 4)]
     assert find_damaged(past.vault, images, ignore_progress) == {}
     gone, damaged, sound = (image.tables[0].blocks[0] for image in images)
@@ -100,10 +104,8 @@ def test_each_damaged_object_is_told_once_and_its_image_counts_no_more(past: Scr
     assert report.damaged == set(find_damaged(past.vault, images, ignore_progress)) == {"image-2", "image-3"}
 
 
-def test_an_image_is_blamed_only_for_what_differs_when_it_is_rebuilt_alone(
-    past: ScriptedHistory, scratch: Path
-) -> None:
-    """The log leads from the first to the second, the third is of the same entry, and the last is behind a hole."""
+def test_image_is_blamed_only_if_it_fails_on_its_own(past: ScriptedHistory, scratch: Path) -> None:
+    """The log leads from the first to the second. The third is at the same entry, and the last follows a gap."""
     past.ship((3, 3))
     for index, names in ((2, ["a"]), (3, ["b", "c"]), (5, ["d"])):
         image = past.image(index)
@@ -120,7 +122,7 @@ def test_an_image_is_blamed_only_for_what_differs_when_it_is_rebuilt_alone(
     assert (report.damaged, list(scratch.parent.iterdir())) == ({"a", "d"}, [])
 
 
-def test_each_history_is_rebuilt_from_its_own_log_and_none_is_drilled(past: ScriptedHistory, scratch: Path) -> None:
+def test_each_history_is_verified_separately_and_drills_are_refused(past: ScriptedHistory, scratch: Path) -> None:
     other = ScriptedHistory(past.folder).fill(2)
     other.vault, other.raft_term = past.vault, 2
     for _ in range(3):
@@ -138,7 +140,7 @@ def test_each_history_is_rebuilt_from_its_own_log_and_none_is_drilled(past: Scri
         synthesise(past.vault, scratch, name_for, "1", ignore_progress)
 
 
-def test_all_differences_from_a_manifest_are_told(past: ScriptedHistory) -> None:
+def test_all_differences_from_a_manifest_are_reported(past: ScriptedHistory) -> None:
     image = past.image(past.write(*(put_row(2, number) for number in range(5))), block_rows=2)
     orders, notes = image.tables
     with CheckpointReader(past.folder / "checkpoints" / past.checkpoint(7).name) as found:
@@ -148,7 +150,7 @@ def test_all_differences_from_a_manifest_are_told(past: ScriptedHistory) -> None
 
         assert told(orders, notes) == []
         for index in (6, 8):
-            assert told(orders, notes, log_index=index) == [f"it is of log index 7, not {index}"]
+            assert told(orders, notes, log_index=index) == [f"it is at log index 7, not {index}"]
         for changes in (
             {"rows": 4},
             {"rows": 6},
@@ -163,7 +165,7 @@ def test_all_differences_from_a_manifest_are_told(past: ScriptedHistory) -> None
             ]
 
 
-def test_rows_need_a_quarter_more_room_and_some_is_left_for_others(
+def test_rebuild_needs_spare_space(
     past: ScriptedHistory, scratch: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     free = {tmp_path: (500 << 20) + SPARE_BYTES}
@@ -183,7 +185,7 @@ def test_rows_need_a_quarter_more_room_and_some_is_left_for_others(
     assert list(tmp_path.glob("not*")) == []
 
 
-def test_a_drill_proves_the_log_from_the_whole_image_before_the_newest(past: ScriptedHistory, scratch: Path) -> None:
+def test_drill_replays_the_log_from_the_previous_full_backup(past: ScriptedHistory, scratch: Path) -> None:
     for index, selection in ((1, []), (3, []), (4, ["shop.notes"]), (5, [])):
         past.image(index, *selection)
     past.ship((4, 6))
@@ -192,9 +194,7 @@ def test_a_drill_proves_the_log_from_the_whole_image_before_the_newest(past: Scr
     assert list(scratch.parent.iterdir()) == []
 
 
-def test_a_drill_counts_the_rows_that_came_back(
-    past: ScriptedHistory, scratch: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_drill_counts_the_restored_rows(past: ScriptedHistory, scratch: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     past.image(2)
     past.ship()
     blocks = CheckpointReader.blocks
@@ -207,7 +207,9 @@ def test_a_drill_counts_the_rows_that_came_back(
         ]
 
 
-def test_a_new_image_is_of_the_last_entry_and_leaves_no_rows_behind(past: ScriptedHistory, scratch: Path) -> None:
+def test_synthetic_backup_is_at_the_last_entry_and_leaves_no_scratch_files(
+    past: ScriptedHistory, scratch: Path
+) -> None:
     past.image(2)
     past.raft_term = 3
     past.fill(7).ship()
@@ -218,7 +220,7 @@ def test_a_new_image_is_of_the_last_entry_and_leaves_no_rows_behind(past: Script
     assert line.steps[-1][1:] == (1, 1) and list(scratch.parent.iterdir()) == []
 
 
-def test_a_drill_and_a_new_image_fail_with_the_damage_that_they_meet(past: ScriptedHistory, scratch: Path) -> None:
+def test_drill_and_synthesis_fail_on_damage(past: ScriptedHistory, scratch: Path) -> None:
     past.image(2)
     [name] = past.ship()
     past.damage(name)

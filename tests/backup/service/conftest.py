@@ -1,4 +1,4 @@
-"""The small world with backups, for tests of several parts at once."""
+"""A fake server with the backup service, for tests that involve several components."""
 
 import pytest
 
@@ -7,7 +7,7 @@ from tests.backup.service.fake_server import FakeServer
 
 @pytest.fixture
 def world(tmp_path, monkeypatch):
-    """One server; `world.again()` gives the server that is started next on the same folder."""
+    """One server. `world.again()` restarts it on the same data directory."""
     worlds = []
 
     def start():

@@ -1,7 +1,7 @@
-"""Servers of one cluster with backups: small worlds with the same log, joined as `assemble` joins real ones.
+"""A cluster of fake servers with the backup service.
 
-One rule: only the network is stood in for, and the copying of the log. Real cores decide who leads, and what the
-servers tell each other goes through the real `Cluster`.
+Only the network and log replication are faked. Real Raft cores elect the leader, and messages between the members go
+through the real `Cluster`.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ FREE_BYTES, LOW_BYTES = 1 << 30, 1 << 20
 
 
 class SharedLog(DiskLog):
-    """What the leader proposes is on all members at once."""
+    """A log whose entries reach all members immediately."""
 
     def __init__(self, machine: Machine, store: Any, core: RaftCore) -> None:
         super().__init__(machine, store)
@@ -61,7 +61,7 @@ class SharedLog(DiskLog):
 
 
 class FakeLinks:
-    """What a member sends arrives in the next turn (the port `FakeLinks` of server/cluster)."""
+    """Links that deliver messages in the next iteration."""
 
     def __init__(self, members: FakeCluster, member_id: int) -> None:
         self._members = members
@@ -74,7 +74,7 @@ class FakeLinks:
         return True
 
     def set_members(self, addresses: Mapping[int, tuple[str, int]]) -> None:
-        """All are linked from the start."""
+        """Does nothing: all members are linked from the start."""
 
     def is_linked(self, member: int) -> bool:
         return not self._members.is_cut
@@ -84,7 +84,7 @@ class FakeLinks:
 
 
 class FakeMember(FakeServer):
-    """One of the servers. Time passes for all of them."""
+    """One of the servers. Its `turn` advances all of them."""
 
     log: SharedLog
     free_bytes = FREE_BYTES
@@ -137,14 +137,14 @@ class FakeMember(FakeServer):
         self._members.turn(wait_s, step_s)
 
     def tick(self) -> None:
-        """Once per second."""
+        """Called once per second."""
         self.cluster.every_second()
         self.shared_status.tick()
         self.tell_alarms()
 
 
 class FakeCluster:
-    """The first one leads at first. learners: those that never lead."""
+    """The first member leads initially. `learners` names those that never lead."""
 
     def __init__(self, path: Path, monkeypatch: Any, *names: str, learners: Sequence[str] = ()) -> None:
         self.learners = learners
@@ -162,7 +162,7 @@ class FakeCluster:
 
     @property
     def leader(self) -> FakeMember:
-        """The one that leads; the first one if nobody does."""
+        """The leader, or the first member if there is none."""
         worlds = list(self.worlds.values())
         return next((world for world in worlds if world.log.is_leader), worlds[0])
 
@@ -181,13 +181,13 @@ class FakeCluster:
         elected.log.followers = [world.log for world in self.worlds.values() if world is not elected]
 
     def retire(self) -> None:
-        """Nobody leads any more."""
+        """Leaves the cluster without a leader."""
         for world in self.worlds.values():
             world.raft.core.become_follower(world.raft.core.raft_term + 1, NO_MEMBER)
             world.log.followers = []
 
     def turn(self, wait_s: float = THREAD_WAIT_S, step_s: float = STEP_S) -> None:
-        """A moment passes on all members, and what they have sent arrives."""
+        """Runs one iteration on all members, and delivers their messages."""
         before, self.tenths = self.tenths, self.tenths + round(10 * step_s)
         for world in self.worlds.values():
             FakeServer.turn(world, wait_s / len(self.worlds), step_s)

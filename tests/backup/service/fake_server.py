@@ -1,11 +1,6 @@
-"""A small world with backups: one server's real log, rows, tables, fibers and backup service, without network.
+"""A server with a real log, storage, tables, fibers and backup service, but no network.
 
-One rule: only processes are stood in for. What a child process would do runs in a thread, by the same functions, and
-hears and says the same JSON.
-
-    world.ask(SYSTEM.table("vaults").insert({"name": "main", "url": world.url("vault")}))
-    world.until(lambda: world.vault()["state"] == "ok")
-    world.do("backups")                         # a job, waited for; its row, or the error as a text
+Only processes are faked: workers run the same handlers in threads, and exchange the same JSON.
 """
 
 from __future__ import annotations
@@ -162,7 +157,7 @@ class ThreadLauncher:
 
 
 class DiskLog(InstantLog):
-    """A log of one server on disk, as the shipping reads it; what is proposed is synced and applied at once."""
+    """A single server's log on disk. Proposals are synced and applied immediately."""
 
     def __init__(self, machine: Machine, store: LogStore) -> None:
         super().__init__(machine)
@@ -183,10 +178,7 @@ class DiskLog(InstantLog):
 
 
 class FakeServer(SmallWorld):
-    """One server. Its database is `test`, as in all small worlds.
-
-    disk_percent: how much of the disk checkpoints may take; 0: the past is in vaults, and in the log.
-    """
+    """One server, whose default database is `test`."""
 
     def __init__(
         self,
@@ -197,7 +189,11 @@ class FakeServer(SmallWorld):
         disk_percent: int = 0,
         takes_vaults: bool = True,
     ) -> None:
-        """path: for vaults, and for the data where no folder is given. takes_vaults: the setting `backup.enabled`."""
+        """`path` holds the vaults, and the data unless `folder` is given. `disk_percent` limits checkpoints, and
+        `takes_vaults` is the setting `backup.enabled`.
+
+        Without checkpoints, past data come from the vaults and the log.
+        """
         self.path = path
         self._turns = 0
         self._proposals: list[tuple[bytes, Deferred[None]]] = []
@@ -264,7 +260,7 @@ class FakeServer(SmallWorld):
         self.log.propose(encode(effects, self.now_ms))
 
     def _propose_late(self, effects: list[Effect]) -> Deferred[None]:
-        """The service's own changes. As with a real log they are applied later: in the next turn, or at a query."""
+        """Proposes the service's own changes. As in a real log, they apply in the next iteration or query."""
         self._proposals.append((encode(effects, self.now_ms), Deferred()))
         return self._proposals[-1][1]
 
@@ -282,10 +278,10 @@ class FakeServer(SmallWorld):
     # -- time
 
     def before_iteration(self, turn: int) -> None:
-        """For tests that look at what lasts only a moment."""
+        """A hook for tests that observe transient states."""
 
     def turn(self, wait_s: float = THREAD_WAIT_S, step_s: float = STEP_S) -> None:
-        """Lets everybody do something: the threads, then the server, for which a moment passes."""
+        """Runs one iteration: waits for the threads, advances the clock, and ticks the server."""
         self._turns += 1
         self.apply_proposals()
         self.before_iteration(self._turns)
@@ -302,12 +298,12 @@ class FakeServer(SmallWorld):
         self.service.tick()
 
     def pass_time(self, seconds: float) -> None:
-        """So many seconds, with little time for threads."""
+        """Advances the clock, giving the threads little real time."""
         for _ in range(round(seconds)):
             self.turn(0.001, 1.0)
 
     def until(self, ask: Callable[[], Any]) -> Any:
-        """Lets time pass until the answer is true, and gives it."""
+        """Runs iterations until `ask` returns a true value, and returns that."""
         for _ in range(MAX_ITERATIONS):
             if answer := ask():
                 return answer
@@ -317,7 +313,7 @@ class FakeServer(SmallWorld):
     # -- what a driver does
 
     def ask(self, query: Any, user: str = "admin", **options: Any) -> Any:
-        """What a query comes to, in a fiber of its own; its errors are raised. options: of `run` in a driver."""
+        """Runs a query in a fiber and returns its result. `options` are those of a driver's `run`."""
 
         def run() -> Any:
             self.user = user
@@ -335,7 +331,7 @@ class FakeServer(SmallWorld):
         return value
 
     def do(self, jobs: str, /, **row: Any) -> Any:
-        """The finished row of a job, or its error as a text."""
+        """Runs a job, and returns its final row or its error message."""
         said = self.ask(SYSTEM.table(jobs).insert({**row, "wait": True}, return_changes="always"))
         return said["first_error"] if said["errors"] else said["changes"][0]["new_val"]
 
@@ -343,7 +339,7 @@ class FakeServer(SmallWorld):
         return f"file://{self.path}/{name}"
 
     def add_vault(self, name: str = "main", **fields: Any) -> None:
-        """A vault that the log flows into."""
+        """Adds a vault and waits until archiving works."""
         said = self.ask(SYSTEM.table("vaults").insert({"name": name, "url": self.url(name), **fields}))
         assert said["inserted"] == 1, said
         self.until(lambda: self.vault(name)["state"] == "ok")
@@ -367,7 +363,7 @@ class FakeServer(SmallWorld):
         self.launcher.stop()
 
     def stop(self) -> None:
-        """As the server stops; the folder can be opened again."""
+        """Shuts down, so that the data directory can be opened again."""
         self.stop_children()
         self.log.store.close()
         self.engine.close()

@@ -1,4 +1,4 @@
-"""When schedules are due, above all where clocks are changed."""
+"""Due times of cron expressions, especially around daylight saving changes."""
 
 from bisect import bisect_right
 from datetime import UTC, datetime
@@ -17,12 +17,12 @@ FORWARD = "2026-03-29"  # at 2:00 they show 3:00
 
 
 def ms(text):
-    """Milliseconds of a time in UTC."""
+    """Returns a UTC time in milliseconds."""
     return int(datetime.fromisoformat(text).replace(tzinfo=UTC).timestamp() * 1000)
 
 
 def due(cron, zone, start, end):
-    """All times at which it is due after `start` and until `end`: milliseconds."""
+    """Returns all due times after `start` and up to `end`, in milliseconds."""
     times = [next_due_ms(cron, zone, start)]
     while times[-1] <= end:
         times.append(next_due_ms(cron, zone, times[-1]))
@@ -31,7 +31,7 @@ def due(cron, zone, start, end):
 
 
 def shown(times, zone=BERLIN):
-    """What the clocks show then."""
+    """Formats times as local times."""
     return [datetime.fromtimestamp(time / 1000, ZoneInfo(zone)).strftime("%H:%M%z") for time in times]
 
 
@@ -51,14 +51,14 @@ def shown(times, zone=BERLIN):
         ("0 */2 * * *", FORWARD, ["00:00+0100"]),
     ],
 )
-def test_days_on_which_clocks_are_changed(cron, day, expected):
+def test_daylight_saving_changes(cron, day, expected):
     midnight = ms(day) - (2 if day == BACK else 1) * HOUR_MS
     end = ms(f"{day} 02:59") if day == BACK else ms(f"{day} 01:59")
     assert shown(due(cron, BERLIN, midnight - 1, end)) == expected
 
 
 def changes(zone):
-    """The noons, in UTC, before the clocks of a zone are changed in 2026."""
+    """Returns noon UTC before each clock change of a zone in 2026."""
     noons = range(ms("2026-01-01 12:00"), ms("2027-01-01"), 24 * HOUR_MS)
     offsets = [datetime.fromtimestamp(noon / 1000, ZoneInfo(zone)).utcoffset() for noon in noons]
     return [noons[day - 1] for day in range(1, len(noons)) if offsets[day] != offsets[day - 1]]
@@ -68,8 +68,8 @@ def changes(zone):
 @pytest.mark.parametrize(
     "cron", ["30 2 * * *", "0 0 * * *", "45 1 * * *", "*/20 * * * *", "15 * * * *", "0 */2 * * *", "*/10 1 * * 0"]
 )
-def test_whoever_looks_and_whenever_finds_the_same_times(cron, zone):
-    """A server that was down, and a schedule that was made at any minute, go on with the next of them."""
+def test_due_times_do_not_depend_on_the_starting_point(cron, zone):
+    """For example after downtime, or for a schedule created at any minute."""
     assert len(changes(zone)) == 2
     for noon in changes(zone):
         times = due(cron, zone, noon, noon + 9 * 24 * HOUR_MS)
@@ -77,7 +77,7 @@ def test_whoever_looks_and_whenever_finds_the_same_times(cron, zone):
             assert next_due_ms(cron, zone, after) == times[bisect_right(times, after)]
 
 
-def test_a_daily_schedule_runs_each_day_of_a_year_once():
+def test_daily_schedule_runs_once_on_every_day_of_a_year():
     for zone in (BERLIN, "America/Havana", "Australia/Lord_Howe"):
         for cron in ("30 2 * * *", "0 0 * * *", "59 23 * * *"):
             times = due(cron, zone, ms("2026-01-01 12:00"), ms("2027-01-01 12:00"))
@@ -85,7 +85,7 @@ def test_a_daily_schedule_runs_each_day_of_a_year_once():
             assert len(days) == len(set(days)) == 365
 
 
-def test_what_is_never_due_or_nowhere_is_refused():
+def test_impossible_date_or_unknown_zone_is_rejected():
     with pytest.raises(BadSetting, match=r"^'0 0 31 2 \*' is not a cron expression"):
         next_due_ms("0 0 31 2 *", "UTC", 0)
     with pytest.raises(BadSetting, match="time zone"):
@@ -100,13 +100,13 @@ def test_what_is_never_due_or_nowhere_is_refused():
         *(("0 0 * * *", zone, "^There is no time zone") for zone in ("", "/etc", "Europe", "x" * 300)),
     ],
 )
-def test_a_timetable_is_refused_with_the_reason(cron, zone, why):
+def test_error_names_the_invalid_part(cron, zone, why):
     check_cron("0 0 29 2 *", BERLIN)
     with pytest.raises(BadSetting, match=why):
         check_cron(cron, zone)
 
 
-def test_a_skipped_time_is_due_at_the_very_change_and_seconds_may_be_named():
+def test_skipped_time_is_due_at_the_change_and_seconds_are_accepted():
     for minute in range(0, 60, 7):
         assert next_due_ms(f"{minute} 2 * * *", BERLIN, ms(FORWARD)) == ms(f"{FORWARD} 01:00")
     assert due("5 30 * * * *", BERLIN, ms(BACK), ms(f"{BACK} 02:00")) == [

@@ -93,7 +93,7 @@ def test_activity(source):
         (["index:1", end], "two times"),
         (["-1h", "latest", 59], "up to 15 minutes"),
         (["-3000m", "latest", 60], "more than 2000 steps"),
-        (["soon", "latest"], "names no moment"),
+        (["soon", "latest"], "is not a recovery target"),
     ):
         with pytest.raises(ReqlOpFailedError, match=why):
             source.ask(SYSTEM.table("activity").get(key))

@@ -1,4 +1,4 @@
-"""Each state of a vault or a backup in which data may be lost has its alarm, and the alarm ends with the state."""
+"""Every state in which data may be lost raises an issue, which ends with the state."""
 
 import pytest
 from rethinkdb import r
@@ -13,7 +13,7 @@ UNKNOWN = {"age": None}  # of the newest backup
 
 @pytest.fixture
 def backed(world):
-    """A table, a vault, and a backup in it: nothing is wrong."""
+    """A healthy server with a table, a vault and a backup."""
     world.ask(r.table_create("t"))
     world.add_vault()
     assert world.do("backups")["state"] == "successful"
@@ -22,7 +22,7 @@ def backed(world):
 
 
 def alarms(world):
-    """By kind what is said. All but one tell that data may be lost."""
+    """Returns the issues' descriptions by kind, and checks which are critical."""
     issues = world.service.issues()
     assert all(
         issue.is_critical == (issue.kind != "backup_vault_exposed" and issue.info != UNKNOWN) for issue in issues
@@ -31,14 +31,14 @@ def alarms(world):
 
 
 def release_log(world):
-    """As it goes when a vault is paused for so long that the log has no room."""
+    """Releases the log, as when a vault is paused for too long."""
     for at in range(2):
         world.ask(r.table("t").insert({"id": at}))
         world.log.store.roll()
     world.log.store.release_before(world.machine.applied_index)
 
 
-def test_a_vault_that_lacks_released_log_needs_a_new_backup(backed):
+def test_vault_that_lacks_released_log_needs_a_new_backup(backed):
     world = backed
     world.ask(SYSTEM.table("vaults").update({"pause": True}))
     world.until(lambda: world.vault()["state"] == "paused")
@@ -53,7 +53,7 @@ def test_a_vault_that_lacks_released_log_needs_a_new_backup(backed):
     world.until(lambda: alarms(world) == {} and world.vault()["state"] == "ok")
 
 
-def test_a_vault_that_the_log_is_not_kept_for_any_longer_is_told_of(backed):
+def test_exceeding_the_log_limit_is_reported(backed):
     world = backed
     world.ask(SYSTEM.table("vaults").update({"pause": True}))
     world.until(lambda: world.vault()["state"] == "paused")
@@ -64,13 +64,13 @@ def test_a_vault_that_the_log_is_not_kept_for_any_longer_is_told_of(backed):
 
 
 def begin_anew(world):
-    """Has the server look at its vault again."""
+    """Makes the server reopen its vault."""
     world.ask(SYSTEM.table("vaults").update({"pause": True}))
     world.until(lambda: world.vault()["state"] == "paused")
     world.ask(SYSTEM.table("vaults").update({"pause": False}))
 
 
-def test_a_vault_that_others_can_read_is_told_of(backed):
+def test_vault_readable_by_others_is_reported(backed):
     world = backed
     (world.path / "main").chmod(0o755)
     begin_anew(world)
@@ -80,7 +80,7 @@ def test_a_vault_that_others_can_read_is_told_of(backed):
     world.until(lambda: alarms(world) == {})
 
 
-def test_a_vault_that_never_answers(world):
+def test_unresponsive_vault_is_reported(world):
     world.launcher.hanging.add("ship")
     world.ask(SYSTEM.table("vaults").insert({"name": "main", "url": world.url("main")}))
     world.pass_time(59)
@@ -89,7 +89,7 @@ def test_a_vault_that_never_answers(world):
     assert "61 s" in alarms(world)["backup_gap"]
 
 
-def test_a_paused_vault_says_how_to_go_on(backed):
+def test_paused_vault_issue_names_the_resume_command(backed):
     world = backed
     world.ask(SYSTEM.table("vaults").update({"pause": True}))
     world.ask(r.table("t").insert({}))
@@ -97,7 +97,7 @@ def test_a_paused_vault_says_how_to_go_on(backed):
     assert "`rewinddb vault resume main`" in alarms(world)["backup_gap"]
 
 
-def test_a_vault_that_cannot_be_written_to(backed):
+def test_unwritable_vault_is_reported(backed):
     world = backed
     (world.path / "main" / "vault.json").unlink()
     world.ask(r.table("t").insert({}))
@@ -108,7 +108,7 @@ def test_a_vault_that_cannot_be_written_to(backed):
     assert why == f"backup failed: {alarms(world)['backup_failed'].removeprefix('The last backup failed: ')}"
 
 
-def test_the_newest_backup_is_old(backed):
+def test_old_backup_is_reported(backed):
     world = backed
     world.now_ms += 47 * 3_600_000
     assert alarms(world) == {}
@@ -116,7 +116,7 @@ def test_the_newest_backup_is_old(backed):
     assert alarms(world) == {"backup_too_old": "The newest backup of the whole server is 2 days old."}
 
 
-def test_a_failed_task_counts_until_it_is_done_well(backed):
+def test_failed_task_is_reported_until_one_succeeds(backed):
     world = backed
     [image] = (world.path / "main" / "images").iterdir()
     damaged = max(image.rglob("*"), key=lambda path: path.stat().st_size if path.is_file() else 0)
@@ -129,7 +129,7 @@ def test_a_failed_task_counts_until_it_is_done_well(backed):
     assert "backup_verify_failed" not in alarms(world)
 
 
-def test_a_cluster_whose_only_vault_was_refused_as_another_ones_has_an_alarm(world):
+def test_refused_vault_of_another_cluster_is_reported(world):
     Vault(world.url("old")).claim("lost", 1)
     world.ask(SYSTEM.table("vaults").insert({"id": "old", "url": world.url("old")}))
     world.until(lambda: world.vault("old")["state"] == "refused")

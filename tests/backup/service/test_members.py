@@ -1,4 +1,4 @@
-"""Backups in a cluster: who does what, what all know, and what happens when another server leads."""
+"""Backups in a cluster: delegation, shared state and failover."""
 
 import pytest
 from rethinkdb import r
@@ -23,7 +23,7 @@ def members(tmp_path, monkeypatch):
     members.stop()
 
 
-def test_the_member_that_has_less_to_do_takes_the_image(members):
+def test_follower_takes_the_backup(members):
     leader = members.leader
     row = leader.do("backups")
     assert (row["state"], row["server"], row["rows"], row["warnings"]) == ("successful", "beta", 5, [])
@@ -33,8 +33,8 @@ def test_the_member_that_has_less_to_do_takes_the_image(members):
     assert not list((members.named("beta").folder.path / "backup").iterdir())
 
 
-def test_of_several_members_the_one_that_is_least_busy_takes_the_image(tmp_path, monkeypatch):
-    """Of equals a learner, which has nothing else to do."""
+def test_least_busy_member_takes_the_backup(tmp_path, monkeypatch):
+    """Among equals, a learner is preferred."""
     members = FakeCluster(tmp_path, monkeypatch, "alpha", "beta", "gamma", learners=["gamma"])
     leader, beta, gamma = (members.named(name) for name in ("alpha", "beta", "gamma"))
     leader.ask(r.table_create("t"))
@@ -55,8 +55,8 @@ def test_of_several_members_the_one_that_is_least_busy_takes_the_image(tmp_path,
     members.stop()
 
 
-def test_another_leader_goes_on_with_the_vault_at_once(members):
-    """It has heard of the signs that the one before gave there. Else it would wait for 45 seconds."""
+def test_next_leader_takes_over_the_vault_at_once(members):
+    """It has received the lease tokens, without which it would wait for 45 seconds."""
     alpha, beta = members.named("alpha"), members.named("beta")
     alpha.shipped()
     alpha.pass_time(1)
@@ -73,8 +73,8 @@ def test_another_leader_goes_on_with_the_vault_at_once(members):
     assert alpha.do("restores", to=f"index:{row['log_index']}", table="test.t", replace=True)["rows"] == 6
 
 
-def test_a_sign_that_cannot_be_kept_harms_nothing(members, caplog):
-    """It is only for the next leader, which otherwise waits."""
+def test_failure_to_store_a_token_is_harmless(members, caplog):
+    """It only makes the next leader wait."""
     leader, beta = members.leader, members.named("beta")
     kept = beta.folder.path / "writers"
     names = {path.name for path in kept.iterdir()}
@@ -91,7 +91,7 @@ def test_a_sign_that_cannot_be_kept_harms_nothing(members, caplog):
     leader.shipped()
 
 
-def test_a_member_that_cannot_reach_a_vault_is_told_of_everywhere(members):
+def test_member_without_access_is_reported_on_all_members(members):
     leader, beta = members.leader, members.named("beta")
     beta.launcher.hanging.add("check_access")
     leader.add_vault("far")
@@ -104,7 +104,7 @@ def test_a_member_that_cannot_reach_a_vault_is_told_of_everywhere(members):
         assert not issue.is_critical, "the log gets there now"
 
 
-def test_what_the_leader_knows_of_backups_is_known_on_all_members(members):
+def test_leaders_summary_is_known_on_all_members(members):
     leader, beta = members.leader, members.named("beta")
     leader.do("backups")
     leader.shipped()
@@ -112,7 +112,7 @@ def test_what_the_leader_knows_of_backups_is_known_on_all_members(members):
     assert beta.service.summary().vaults[0].images == 1
 
 
-def test_an_image_is_taken_here_if_the_other_member_is_lost(members):
+def test_leader_takes_the_backup_if_the_member_is_lost(members):
     leader, beta = members.leader, members.named("beta")
     beta.launcher.hanging.add("capture")
     leader.ask(SYSTEM.table("backups").insert({"id": "b"}))
@@ -125,7 +125,7 @@ def test_an_image_is_taken_here_if_the_other_member_is_lost(members):
     assert not list((beta.folder.path / "backup").iterdir())
 
 
-def test_no_backup_where_another_server_writes(members, monkeypatch):
+def test_backup_fails_without_the_lease(members, monkeypatch):
     leader = members.leader
     monkeypatch.setattr(archive_job, "POLL_INTERVAL_S", 0.01)
     [own] = (leader.path / "main" / "writers").iterdir()
@@ -136,7 +136,7 @@ def test_no_backup_where_another_server_writes(members, monkeypatch):
     assert leader.launcher.of("capture") == members.named("beta").launcher.of("capture") == []
 
 
-def test_who_leads_again_drops_what_the_leader_between_has_left_of_a_restore(members):
+def test_reelected_leader_drops_an_unfinished_restore(members):
     alpha, beta = members.named("alpha"), members.named("beta")
     alpha.pass_time(1)
     members.let_lead("beta")

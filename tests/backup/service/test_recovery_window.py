@@ -24,7 +24,7 @@ def vault(**days):
     return VaultListing(url="", reaches=windows)
 
 
-def test_what_leads_furthest_back_counts():
+def test_longest_window_counts():
     assert compute_recovery_window(NOW_MS - DAY_MS, [], TABLES) == RecoveryWindow(NOW_MS - DAY_MS)
     assert compute_recovery_window(
         NOW_MS - DAY_MS, [vault(everything=9), vault(everything=5)], TABLES
@@ -32,13 +32,13 @@ def test_what_leads_furthest_back_counts():
     assert compute_recovery_window(None, [], TABLES) == RecoveryWindow(None)
 
 
-def test_tables_that_backups_leave_out_are_named():
+def test_tables_outside_the_backups_are_listed():
     found = compute_recovery_window(None, [vault(shop=9, shop__carts=3)], TABLES)
     assert found == RecoveryWindow(NOW_MS - 9 * DAY_MS, {"logs.events": None})
     found = compute_recovery_window(None, [vault(shop__items=9, shop__carts=3)], TABLES[:2])
     assert found == RecoveryWindow(NOW_MS - 9 * DAY_MS, {"shop.carts": NOW_MS - 3 * DAY_MS})
     assert describe_window(found, NOW_MS) == (
-        "Single queries of the last 9 days can be taken back. On shop.carts only those of the last 3 days."
+        "Queries of the last 9 days can be undone. On shop.carts, only those of the last 3 days."
     )
 
 
@@ -52,14 +52,11 @@ def test_tables_that_backups_leave_out_are_named():
         (70_000, "70 seconds"),
     ],
 )
-def test_it_is_said_as_people_say_it(ago_ms, said):
-    assert (
-        describe_window(RecoveryWindow(NOW_MS - ago_ms), NOW_MS)
-        == f"Single queries of the last {said} can be taken back."
-    )
+def test_duration_is_described_in_natural_units(ago_ms, said):
+    assert describe_window(RecoveryWindow(NOW_MS - ago_ms), NOW_MS) == f"Queries of the last {said} can be undone."
 
 
-def test_it_is_an_alarm_where_it_is_less_than_a_day():
+def test_window_shorter_than_desired_is_an_issue():
     wanted_ms = NOW_MS - DAY_MS
     assert list(recovery_window_issues(RecoveryWindow(NOW_MS - DAY_MS), NOW_MS, wanted_ms)) == []
     assert list(recovery_window_issues(RecoveryWindow(NOW_MS - 23 * HOUR_MS), NOW_MS, wanted_ms)) == []
@@ -71,8 +68,8 @@ def test_it_is_an_alarm_where_it_is_less_than_a_day():
         (NOW_MS - 5 * HOUR_MS) // 1000,
     )
     [issue] = recovery_window_issues(RecoveryWindow(None), NOW_MS, wanted_ms)
-    assert issue.description.startswith("Nothing can be taken back")
+    assert issue.description.startswith("Nothing can be undone")
     [issue] = recovery_window_issues(RecoveryWindow(NOW_MS - 9 * DAY_MS, {"logs.events": None}), NOW_MS, wanted_ms)
-    assert issue.description.startswith("Those on logs.events cannot") and issue.info["table"] == "logs.events"
+    assert issue.description.startswith("Queries on logs.events cannot") and issue.info["table"] == "logs.events"
     assert (issue.about, issue.is_critical) == ("logs.events", False)
     assert list(recovery_window_issues(RecoveryWindow(None), NOW_MS, NOW_MS)) != [], "nothing at all is known"

@@ -1,4 +1,4 @@
-"""What backups ask of a server's own log."""
+"""The archiver's view of the server's log."""
 
 from types import SimpleNamespace
 
@@ -23,8 +23,8 @@ def seen(server, applied_index=None):
     return ServerLog(SimpleNamespace(applied_index=applied_index or last, last_index=last), server.store)
 
 
-def test_when_the_first_change_behind_an_entry_was_made(server):
-    """Entries about the cluster are no changes, and entries that are gone tell nothing."""
+def test_time_of_the_next_change(server):
+    """Raft entries are no changes, and released entries are skipped."""
     made_ms = {}
     for number in range(200):
         server.now_ms += 1000
@@ -42,7 +42,7 @@ def test_when_the_first_change_behind_an_entry_was_made(server):
 
 
 def test_elections_are_no_changes(server):
-    """Else a vault would seem to lack changes since the last one."""
+    """Otherwise a vault would seem to lag since the last one."""
     put, *_, elected = server.put(1), *(server.append(b"") for _ in range(2 * SCAN_BYTES // ENTRY_OVERHEAD_BYTES))
     assert seen(server).next_change_ms(put) is None
     server.now_ms += 5000
@@ -51,8 +51,8 @@ def test_elections_are_no_changes(server):
 
 
 @pytest.mark.parametrize(("applied", "synced", "last"), [(5, 7, 7), (7, 5, 7), (7, 7, 9), (7, 7, 7)])
-def test_a_vault_gets_what_is_applied_and_on_disk(applied, synced, last):
-    """Another leader may write something else in the place of the rest."""
+def test_only_applied_and_synced_entries_are_archivable(applied, synced, last):
+    """Another leader may overwrite the rest."""
     node, store = (
         SimpleNamespace(applied_index=applied, last_index=last),
         SimpleNamespace(synced_index=synced, directory="/log"),
@@ -61,7 +61,7 @@ def test_a_vault_gets_what_is_applied_and_on_disk(applied, synced, last):
     assert (log.archivable_index, log.is_idle) == (min(applied, synced), applied == synced == last)
 
 
-def test_how_much_log_there_is_from_an_entry_on(server):
+def test_log_size_from_an_entry(server):
     for number in range(300):
         server.put(number)
     log, segments = seen(server), server.store.segments
@@ -71,7 +71,7 @@ def test_how_much_log_there_is_from_an_entry_on(server):
     assert log.bytes_from(segments[-1].first_index - 1) == sum(segment.end for segment in segments[-2:])
 
 
-def test_a_member_that_comes_or_goes_is_no_change():
+def test_membership_change_is_no_change():
     entries = [Entry(1, 1, kind, encode([], 1000)) for kind in EntryKind if kind != EntryKind.NORMAL]
     entries.append(Entry(2, 1, EntryKind.NORMAL, encode([], 2000)))
     store = SimpleNamespace(directory="/log", synced_index=2, first_index=lambda: 1, entries=lambda *_: entries)

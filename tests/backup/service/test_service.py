@@ -1,4 +1,4 @@
-"""A server with its vaults from end to end: backups, restores, retention, schedules, and what is told of them."""
+"""The backup service end to end: backups, restores, retention, schedules and monitoring."""
 
 import threading
 
@@ -39,7 +39,7 @@ def alarms(world):
     return {issue.kind: issue for issue in world.service.issues()}
 
 
-def test_a_backup_and_a_restore_of_what_came_after_it(filled):
+def test_backup_and_restore_of_later_writes(filled):
     world = filled
     row = world.do("backups", name="first")
     assert (row["state"], row["rows"], row["percent"], row["requested_by"]) == ("successful", 5, 100, "admin")
@@ -59,7 +59,7 @@ def test_a_backup_and_a_restore_of_what_came_after_it(filled):
     assert f"in main ({world.url('main')})" in told["message"]
 
 
-def test_the_log_of_backups_tells_what_was_only_planned_and_what_failed(filled):
+def test_event_log_lists_previews_and_failures(filled):
     world = filled
     world.do("backups", name="first")
     world.do("restores", name="try", to="latest", table="test.t", replace=True, dry_run=True)
@@ -81,7 +81,7 @@ def test_the_log_of_backups_tells_what_was_only_planned_and_what_failed(filled):
     assert [line.startswith(beginning) for line, beginning in zip(told, beginnings, strict=True)] == [True] * 6, told
 
 
-def test_a_restore_from_the_newest_image_as_it_was(filled):
+def test_restore_from_a_named_image(filled):
     world = filled
     assert world.do("backups")["state"] == "successful"
     world.ask(r.table("t").delete())
@@ -96,7 +96,7 @@ def test_a_restore_from_the_newest_image_as_it_was(filled):
     assert len(world.rows("t")) == 5
 
 
-def test_the_retention_works_after_each_backup_and_the_rows_tell(filled):
+def test_retention_runs_after_each_backup(filled):
     world = filled
     world.ask(SYSTEM.table("vaults").update({"retention": {"keep_images": 2}}))
     for _ in range(4):
@@ -111,7 +111,7 @@ def test_the_retention_works_after_each_backup_and_the_rows_tell(filled):
     assert not any(row["images"][0].get("lost") for row in rows)
 
 
-def test_an_image_that_somebody_deleted_is_lost_and_there_is_an_alarm(filled):
+def test_deleted_image_is_reported_as_lost(filled):
     world = filled
     assert "backup_too_old" in alarms(world) and not alarms(world)["backup_too_old"].is_critical
     assert world.do("backups")["state"] == "successful"
@@ -125,8 +125,8 @@ def test_an_image_that_somebody_deleted_is_lost_and_there_is_an_alarm(filled):
 
 
 @pytest.mark.slow
-def test_a_vault_that_cannot_be_listed_keeps_no_other_from_it(world):
-    """Neither one that was never reached, nor one that does not answer any more."""
+def test_unlistable_vault_does_not_block_others(world):
+    """Neither one that was never reached, nor one that has stopped responding."""
     (world.path / "file").touch()
     world.ask(SYSTEM.table("vaults").insert({"id": "1", "name": "nowhere", "url": world.url("file/vault")}))
     for key, name in (("2", "silent"), ("3", "good")):
@@ -138,8 +138,8 @@ def test_a_vault_that_cannot_be_listed_keeps_no_other_from_it(world):
     assert world.vault("silent")["state"] == "starting"
 
 
-def test_a_server_that_leads_again_looks_at_its_vaults_at_once(filled):
-    """Another one has written to them meanwhile."""
+def test_reelected_leader_lists_its_vaults_at_once(filled):
+    """Another leader has written to them meanwhile."""
     world = filled
     assert world.do("backups")["state"] == "successful"
     world.until(lambda: world.vault()["inventory"] and world.vault()["inventory"]["images"])
@@ -153,8 +153,8 @@ def test_a_server_that_leads_again_looks_at_its_vaults_at_once(filled):
     assert "backup_lost" in alarms(world)
 
 
-def test_a_job_that_a_stop_of_the_server_ends_has_not_failed(filled):
-    """It is the next start that decides what becomes of it."""
+def test_shutdown_does_not_fail_a_running_job(filled):
+    """The next startup decides its outcome."""
     world = filled
     world.launcher.hanging.add("verify")
     world.ask(SYSTEM.table("backup_tasks").insert({"id": "one", "task": "verify"}))
@@ -165,18 +165,18 @@ def test_a_job_that_a_stop_of_the_server_ends_has_not_failed(filled):
     assert world.documents.all(TASKS)["one"].state == "running"
 
 
-def test_everybody_is_told_how_far_back_the_past_reaches(filled):
+def test_recovery_window_is_shown(filled):
     world = filled
     assert world.do("backups")["state"] == "successful"
     world.until(lambda: world.vault()["inventory"] and world.vault()["inventory"]["images"])
     world.pass_time(120)
     [row] = world.ask(SYSTEM.table("restorable").coerce_to("array"))
     assert row["id"] == "everything" and row["since"]["epoch_time"] < world.now_ms / 1000 - 60
-    assert row["description"].startswith("Single queries of the last ")
+    assert row["description"].startswith("Queries of the last ")
 
 
-def test_the_past_reaches_no_further_than_the_log_without_a_gap(filled):
-    """A vault was paused for so long that the server has released what it lacks."""
+def test_recovery_window_needs_a_contiguous_log(filled):
+    """A vault was paused for so long that the server has released the entries that it lacks."""
     world = filled
     assert world.do("backups")["state"] == "successful"
     world.until(lambda: world.vault()["inventory"] and world.vault()["inventory"]["images"])
@@ -191,11 +191,11 @@ def test_the_past_reaches_no_further_than_the_log_without_a_gap(filled):
     world.log.store.release_before(world.log.store.last_index())
     rows = world.ask(SYSTEM.table("restorable").coerce_to("array"))
     assert [row["since"] for row in rows] == [None]
-    assert "has the log behind it up to now" in rows[0]["description"]
+    assert "complete log" in rows[0]["description"]
 
 
-def test_tables_that_no_backup_has_are_told_of(filled):
-    """And where nobody leads, nobody knows how far back the past reaches."""
+def test_tables_without_a_backup_are_listed(filled):
+    """Without a leader, the window is unknown."""
     world = filled
     world.ask(r.table_create("u"))
     assert world.do("backups", table="test.t")["state"] == "successful"
@@ -205,13 +205,13 @@ def test_tables_that_no_backup_has_are_told_of(filled):
     assert rows.keys() == {"everything", "test.u"} and rows["everything"]["since"] is not None
     assert (rows["test.u"]["since"], rows["test.u"]["description"]) == (
         None,
-        "Those on test.u cannot: no backup has that table.",
+        "Queries on test.u cannot be undone: no backup has that table.",
     )
     world.log.can_serve = False
     assert list(restorable_table(world.service.recovery_window, lambda: world.now_ms).rows(None, "name")) == []
 
 
-def test_each_vault_gets_the_same_image_and_one_that_fails_is_named(filled):
+def test_each_vault_gets_the_same_image_and_failures_are_named(filled):
     world = filled
     world.add_vault("far")
     row = world.do("backups")
@@ -227,8 +227,7 @@ def test_each_vault_gets_the_same_image_and_one_that_fails_is_named(filled):
     assert "backup_failed" in alarms(world) and "backup_vault_unavailable" in alarms(world)
 
 
-def test_a_backup_of_one_database_holds_no_other(filled):
-    """Who gets the image sees what is in it."""
+def test_backup_of_one_database_holds_no_other(filled):
     world = filled
     world.ask(r.db_create("staff"))
     world.ask(r.db("staff").table_create("t"))
@@ -248,7 +247,7 @@ def test_a_backup_of_one_database_holds_no_other(filled):
     ]
 
 
-def test_tasks_on_vaults(filled):
+def test_vault_tasks(filled):
     world = filled
     image = world.do("backups")["images"][0]["image"]
     world.ask(r.table("t").insert({}))
@@ -276,7 +275,7 @@ def test_tasks_on_vaults(filled):
     assert not list((world.folder.path / "backup").glob("scratch*"))
 
 
-def test_schedules_make_jobs(filled):
+def test_schedules_create_jobs(filled):
     world = filled
     schedules = SYSTEM.table("backup_schedules")
     world.ask(schedules.insert({"id": "s", "name": "nightly", "cron": "0 3 * * *", "table": "test.t"}))
@@ -294,7 +293,7 @@ def test_schedules_make_jobs(filled):
     assert world.ask(schedules.get("s"))["runs"] == 1
 
 
-def test_a_server_that_does_not_lead_any_more_ends_its_children(filled):
+def test_stepping_down_stops_the_workers(filled):
     world = filled
     world.until(lambda: world.service.local_summary() is not None)
     [status] = world.launcher.of("ship")
@@ -307,7 +306,7 @@ def test_a_server_that_does_not_lead_any_more_ends_its_children(filled):
     world.until(lambda: world.vault()["state"] == "ok")
 
 
-def test_a_server_that_stops_ends_its_children(filled, caplog):
+def test_shutdown_stops_the_workers(filled, caplog):
     world = filled
     running = [worker for worker in world.launcher.started if not worker.is_over]
     assert running
@@ -316,8 +315,8 @@ def test_a_server_that_stops_ends_its_children(filled, caplog):
     assert "ERROR" not in caplog.text, "no vault has failed"
 
 
-def test_what_a_crash_left_on_the_disk_goes_at_the_next_start(world):
-    """Checkpoints hold files that the rows need no more, and scratch folders hold rows."""
+def test_scratch_files_are_removed_at_startup(world):
+    """Checkpoints pin obsolete files, and scratch directories hold unencrypted rows."""
     folder = world.folder.path / "backup"
     for name in ("checkpoint-1", "scratch-2", "restore-3"):
         (folder / name).mkdir(parents=True)
@@ -326,7 +325,7 @@ def test_what_a_crash_left_on_the_disk_goes_at_the_next_start(world):
     assert not folder.exists() or list(folder.iterdir()) == []
 
 
-def test_what_a_crash_left_of_a_restore_goes_when_a_server_leads(filled):
+def test_leader_drops_the_leftovers_of_a_crashed_restore(filled):
     world = filled
     leftover, running = SCRATCH_UUID + "1", SCRATCH_UUID + "2"
     world.apply(
@@ -342,7 +341,7 @@ def test_what_a_crash_left_of_a_restore_goes_when_a_server_leads(filled):
     assert "t" in world.ask(r.table_list())
 
 
-def test_what_a_crash_left_is_dropped_later_if_the_log_takes_nothing_at_first(filled, monkeypatch):
+def test_dropping_leftovers_is_retried_if_the_log_is_full(filled, monkeypatch):
     world = filled
     world.apply((Kind.CREATE_DATABASE, SCRATCH_UUID + "1", f"{SCRATCH_NAME}1"))
     world = world.again()
@@ -359,7 +358,7 @@ def test_what_a_crash_left_is_dropped_later_if_the_log_takes_nothing_at_first(fi
     assert len(tried) == 3
 
 
-def test_the_leaders_summary_is_known_on_other_members(filled):
+def test_summary_reaches_other_members(filled):
     world = filled
     world.do("backups")
     world.shipped()
@@ -375,14 +374,14 @@ def test_the_leaders_summary_is_known_on_other_members(filled):
     assert world.service.summary() is told and world.service.issues() == told.issues
 
 
-def test_vaults_hold_up_as_much_log_as_the_setting_and_the_disk_allow(world):
+def test_log_limit_is_the_lower_of_the_setting_and_free_space(world):
     assert world.service.archiver.log_limit() == Backup().max_log_bytes
     world.room_for_log = 5_000
     assert world.service.archiver.log_limit() == 5_000
 
 
 def figures(world):
-    """By name and label."""
+    """Returns the metrics by name and label."""
     return {
         (sample.name, *sample.labels.values()): sample.value
         for metric in BackupCollector(world.service).collect()
@@ -390,7 +389,7 @@ def figures(world):
     }
 
 
-def test_figures_for_prometheus(filled):
+def test_metrics_of_a_healthy_server(filled):
     world = filled
     world.do("backups")
     world.do("backup_tasks", task="drill")
@@ -407,7 +406,7 @@ def test_figures_for_prometheus(filled):
     assert found[("rewinddb_drill_restore_seconds",)] > 0 and 0 <= found[("rewinddb_backup_age_seconds",)] < 600
 
 
-def test_figures_for_prometheus_of_what_is_wrong(filled):
+def test_metrics_of_a_failing_server(filled):
     world = filled
     world.do("backups")
     world.shipped()
@@ -437,8 +436,7 @@ def test_removing_the_last_vault_stops_archiving_and_backups(filled):
     assert "`rewinddb vault add" in world.do("backups")
 
 
-def test_the_tables_of_a_restore_that_is_under_way_are_no_leftovers(filled, monkeypatch):
-    """A server that begins to lead meanwhile, and one that only looks again, drop what others left, and not these."""
+def test_tables_of_a_running_restore_are_no_leftovers(filled, monkeypatch):
     world = filled
     world.ask(r.table("t").insert([{"id": 100 + at, "text": "x" * 2000} for at in range(3000)]))
     assert world.do("backups")["state"] == "successful"
@@ -465,7 +463,7 @@ def test_the_tables_of_a_restore_that_is_under_way_are_no_leftovers(filled, monk
     assert scratch_databases(world.machine.catalog) == []
 
 
-def test_a_restore_that_is_cancelled_asks_no_other_vault(filled):
+def test_cancelled_restore_tries_no_other_vault(filled):
     world = filled
     world.add_vault("far")
     world.do("backups")
@@ -486,7 +484,7 @@ LOST = ArchiveError("no route")
 
 
 def add_vaults(world, **vaults):
-    """By name the fields of its document. Nothing is heard of them."""
+    """Adds vaults, given as name=fields, whose workers do nothing."""
     world.launcher.hanging |= {"ship", "look", "delete", "synthesise", "expire", "read_tables", "read_row_histories"}
     for name, fields in vaults.items():
         vault = VaultDocument(id=name, name=name, url=world.url(name), **{"claimed": True, **fields})
@@ -500,7 +498,7 @@ def ship(world, name, event):
 
 
 def listed(world, seconds, last_index=None, images=()):
-    """The vaults that are listed after so many seconds. They have the log up to an entry, and images at these."""
+    """Advances the clock, answers the listings with that log and those images, and returns the vaults listed."""
     world.turn(0, seconds)
     looks = [worker for worker in world.launcher.of("look") if not worker.is_over]
     found = [ListedImage(image=str(index), log_index=index, time_ms=0) for index in images]
@@ -510,8 +508,8 @@ def listed(world, seconds, last_index=None, images=()):
     return [worker.request.vault.access.name for worker in looks]
 
 
-def test_a_vault_is_listed_when_its_state_changes_and_else_seldom(world):
-    """Not one that never was this server's, nor one that is being entered."""
+def test_vault_is_listed_on_state_changes_and_periodically(world):
+    """Except one that was never claimed, or is still being opened."""
     add_vaults(world, foreign={"claimed": False}, starting={}, main={}, paused={"pause": True})
     assert listed(world, 1) == ["paused"]
     ship(world, "foreign", LOST)
@@ -533,7 +531,7 @@ def test_a_vault_is_listed_when_its_state_changes_and_else_seldom(world):
         (15, [], 30, False),
     ],
 )
-def test_a_vault_is_listed_soon_only_if_it_has_got_the_log_up_to_its_newest_image_since(
+def test_listing_is_repeated_soon_only_if_the_log_has_caught_up_with_the_newest_image(
     world, last_index, images, shipped, is_listed
 ):
     add_vaults(world, main={})
@@ -543,7 +541,7 @@ def test_a_vault_is_listed_soon_only_if_it_has_got_the_log_up_to_its_newest_imag
     assert listed(world, 2) == ["main"] * is_listed
 
 
-def test_other_members_can_be_told_of_a_vault_that_has_said_nothing_yet(world):
+def test_summary_includes_a_starting_vault(world):
     add_vaults(world, main={})
     [vault] = decode_summary(encode_summary(world.service.local_summary())).vaults
     assert (vault.state, vault.is_up, vault.shipped_index, vault.images) == ("starting", True, 0, None)
@@ -559,7 +557,7 @@ def do_task(world, task, outcome, **fields):
 
 
 @pytest.mark.parametrize("task", ["expire", "delete"])
-def test_an_image_counts_as_expired_only_in_the_vault_that_it_was_deleted_from(world, task):
+def test_image_is_marked_expired_only_in_its_vault(world, task):
     add_vaults(world, main={}, far={})
     images = [stored_image(image, vault) for vault in ("main", "far") for image in ("old", "new")]
     world.propose([BACKUPS.put(world.machine.catalog, "b", backup_job(state="successful", images=images))])
@@ -569,7 +567,7 @@ def test_an_image_counts_as_expired_only_in_the_vault_that_it_was_deleted_from(w
     assert [bool(image.expired) for image in world.documents.all(BACKUPS)["b"].images] == [False, False, True, False]
 
 
-def test_the_retention_works_after_a_synthesised_image_too(world):
+def test_retention_runs_after_a_synthetic_backup(world):
     add_vaults(world, main={"retention": {"keep_images": 1}})
     do_task(world, "synthesise", ImageSummary(image="i", log_index=1, time_ms=1))
     [worker] = world.launcher.of("expire")
@@ -579,7 +577,7 @@ def test_the_retention_works_after_a_synthesised_image_too(world):
 @pytest.mark.parametrize(
     ("table", "row"), [("restores", {"to": "latest", "table": "test.t"}), ("undos", {"queries": ["1"]})]
 )
-def test_a_job_that_is_cancelled_while_it_waits_for_a_vault_reads_nothing(world, table, row):
+def test_job_cancelled_while_waiting_for_a_vault_reads_nothing(world, table, row):
     add_vaults(world, main={})
     world.ask(SYSTEM.table(table).insert({"id": "j", **row}))
     assert world.service.job_queues[table].running is not None

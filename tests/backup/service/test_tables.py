@@ -1,4 +1,4 @@
-"""What a driver may insert into the tables of backups, change and delete there, and what it is told."""
+"""Inserting, updating and deleting rows of the backup system tables."""
 
 import pytest
 from rethinkdb import r
@@ -12,7 +12,7 @@ from tests.backup.service.fake_server import SYSTEM, FakeServer
 
 @pytest.fixture
 def quiet(world):
-    """Tables, and two vaults in which nothing happens; jobs stay queued."""
+    """Tables and two idle vaults. Jobs stay queued."""
     world.ask(r.table_create("t"))
     for name in ("main", "far"):
         world.ask(SYSTEM.table("vaults").insert({"id": name, "url": world.url(name), "pause": True}))
@@ -23,7 +23,7 @@ def quiet(world):
 
 
 def refusal(world, table, /, **row):
-    """Why a row is refused; nothing changes then."""
+    """Returns the error for a rejected row, and checks that nothing has changed."""
     before = world.machine.applied_index
     said = world.ask(SYSTEM.table(table).insert(row))
     assert said["errors"] == 1 and world.machine.applied_index == before, said
@@ -42,12 +42,12 @@ def refusal(world, table, /, **row):
         ("backups", {"vault": "fra"}, "Vault `fra` does not exist"),
         ("backups", {"name": "x" * 201}, "up to 200 characters"),
         ("backups", {"id": 5}, "`id` .* `backups`"),
-        ("backups", {"hold": 1}, "`hold` of a row of `backups` is true or false"),
-        ("backups", {"max_bytes_per_s": -1}, "a whole number from 0"),
-        ("backups", {"max_bytes_per_s": True}, "a whole number from 0"),
+        ("backups", {"hold": 1}, "`hold` of a row of `backups` must be true or false"),
+        ("backups", {"max_bytes_per_s": -1}, "an integer from 0"),
+        ("backups", {"max_bytes_per_s": True}, "an integer from 0"),
         ("backups", {"colour": 1}, "has no field `colour`; it may have: database, databases, hold"),
         ("backup_tasks", {}, "needs a `task`: one of verify"),
-        ("backup_tasks", {"task": "dance"}, "`task` of a row of `backup_tasks` is one of verify"),
+        ("backup_tasks", {"task": "dance"}, "`task` of a row of `backup_tasks` must be one of verify"),
         ("backup_tasks", {"task": "verify", "depth": "deep"}, "one of manifest, files, rows"),
         ("backup_tasks", {"task": "verify", "part": [3, 2]}, "the k-th of n parts"),
         ("backup_tasks", {"task": "verify", "part": [0, 2]}, "the k-th of n parts"),
@@ -68,15 +68,19 @@ def refusal(world, table, /, **row):
         ("backup_schedules", {"name": "a", "cron": "0 3 * * *", "table": "test.u"}, "Table `test.u` does not exist"),
         ("backup_schedules", {"name": "a", "cron": "0 3 * * *", "vault": "fra"}, "Vault `fra` does not exist"),
         ("backup_schedules", {"name": "a", "cron": "0 3 * * *", "to": "fra"}, "Vault `fra` does not exist"),
-        ("backup_schedules", {"name": "a", "cron": "0 3 * * *", "action": "dance"}, "`action` .* is one of backup"),
-        ("backup_schedules", {"name": "a", "cron": "0 3 * * *", "parts": 0}, "a whole number from 1"),
+        (
+            "backup_schedules",
+            {"name": "a", "cron": "0 3 * * *", "action": "dance"},
+            "`action` .* must be one of backup",
+        ),
+        ("backup_schedules", {"name": "a", "cron": "0 3 * * *", "parts": 0}, "an integer from 1"),
         ("vaults", {"id": 5, "url": "file:///v"}, "`id` .* `vaults`"),
         ("vaults", {"id": "main2", "name": "main", "url": "file:///v"}, "`main` exists already in `vaults`"),
         ("vaults", {"id": "v"}, "needs a `name` and a `url`; it has no `url`\\.$"),
         ("vaults", {"id": "v", "url": "file:///v", "key_file": ""}, "`key_file` is empty"),
         ("vaults", {"id": "v", "url": "file:///v", "passphrase_file": ""}, "`passphrase_file` is empty"),
-        ("vaults", {"id": "v", "url": "dance://x"}, "no kind of place"),
-        ("vaults", {"id": "v", "url": "s3://me:secret@x"}, "must not hold a password"),
+        ("vaults", {"id": "v", "url": "dance://x"}, "not a supported URL scheme"),
+        ("vaults", {"id": "v", "url": "s3://me:secret@x"}, "password"),
         *(
             ("vaults", {"id": "v", "url": "file:///v", "options": options}, "looks like a secret")
             for options in (
@@ -94,12 +98,12 @@ def refusal(world, table, /, **row):
         ("vaults", {"id": "v", "url": "file:///v", "retention": 1}, "`retention` .* keep_images"),
         ("vaults", {"id": "v", "url": "file:///v", "retention": {"keep": 1}}, "no field `keep`"),
         ("vaults", {"id": "v", "url": "file:///v", "claimed": True}, "has no field `claimed`"),
-        ("restores", {"table": "test.t", "to": "soon"}, "names no moment"),
+        ("restores", {"table": "test.t", "to": "soon"}, "is not a recovery target"),
         ("restores", {"name": "x" * 201, "to": "latest"}, "up to 200 characters"),
         ("backup_log", {}, "illegal to write"),
     ],
 )
-def test_what_is_refused(quiet, table, row, why):
+def test_invalid_row_is_rejected(quiet, table, row, why):
     import re
 
     assert re.search(why, refusal(quiet, table, **row))
@@ -114,7 +118,7 @@ def test_what_is_refused(quiet, table, row, why):
         ("undos", {"query": "5"}),
     ],
 )
-def test_keys_are_texts(quiet, table, row, key):
+def test_keys_must_be_strings(quiet, table, row, key):
     assert refusal(quiet, table, id=key, **row) == f"The `id` of a row of `{table}` must be a string."
     assert quiet.ask(SYSTEM.table(table).get(key).delete())["skipped"] == 1
 
@@ -133,8 +137,8 @@ def test_keys_are_texts(quiet, table, row, key):
         ("restores", {"to": "latest", "replace": True}, {"database": "test"}, {"databases": ["test"]}),
     ],
 )
-def test_one_name_may_be_given_alone_or_in_a_list(quiet, table, row, one, several):
-    """A field that nobody knows is refused in each of these tables, since it may be a misspelt one."""
+def test_name_may_be_given_alone_or_in_a_list(quiet, table, row, one, several):
+    """Unknown fields are rejected, since they may be typos."""
     rows = SYSTEM.table(table)
     for key, fields in (("one", one), ("several", several)):
         said = quiet.ask(rows.insert({"id": key, **row, **fields}))
@@ -154,8 +158,8 @@ def test_one_name_may_be_given_alone_or_in_a_list(quiet, table, row, one, severa
         ("restores", {"table": "test.t", "to": "latest", "replace": True}, None),
     ],
 )
-def test_a_write_tells_of_a_row_what_the_table_shows(quiet, table, row, change):
-    """Except for what only the table tells, such as the state of a vault."""
+def test_write_returns_the_row_that_the_table_shows(quiet, table, row, change):
+    """Except for computed fields, such as a vault's state."""
     rows = SYSTEM.table(table)
 
     def written(query, wanted):
@@ -172,7 +176,7 @@ def test_a_write_tells_of_a_row_what_the_table_shows(quiet, table, row, change):
         assert written(rows.get("one").update(change, return_changes=True), change) == before
 
 
-def test_a_row_of_a_job_as_it_begins(quiet):
+def test_initial_row_of_a_job(quiet):
     world = quiet
     [key] = world.ask(SYSTEM.table("backups").insert({"table": "test.t", "hold": True}))["generated_keys"]
     row = world.ask(SYSTEM.table("backups").get(key))
@@ -200,7 +204,7 @@ def test_a_row_of_a_job_as_it_begins(quiet):
     )
 
 
-def test_only_admin_restores(quiet):
+def test_only_admin_may_restore(quiet):
     world = quiet
     world.ask(SYSTEM.table("users").insert({"id": "ann", "password": False}))
     world.ask(SYSTEM.table("restores").grant("ann", {"read": True, "write": True}))
@@ -212,8 +216,8 @@ def test_only_admin_restores(quiet):
     assert world.ask(SYSTEM.table("restores").count()) == 0
 
 
-def test_a_job_that_is_deleted_is_cancelled(world):
-    """Whether it runs or waits; who waits for it is told."""
+def test_deleting_a_job_cancels_it(world):
+    """Whether it is running or queued. Its waiters are notified."""
     world.ask(r.table_create("t"))
     world.add_vault()
     world.launcher.hanging.add("verify")
@@ -244,8 +248,8 @@ def test_a_job_that_is_deleted_is_cancelled(world):
     assert world.ask(SYSTEM.table("backup_tasks").get("first").delete())["skipped"] == 1
 
 
-def test_a_job_writes_nothing_more_once_its_deletion_is_on_its_way(world):
-    """The deletion waits for the other members; a row that came behind it would stay."""
+def test_job_writes_nothing_once_its_deletion_is_in_flight(world):
+    """A later write would recreate the row."""
     world.ask(r.table_create("t"))
     world.add_vault()
     world.launcher.hanging.add("verify")
@@ -264,7 +268,7 @@ def test_a_job_writes_nothing_more_once_its_deletion_is_on_its_way(world):
     assert seen == [True]
 
 
-def test_a_finished_job_is_only_forgotten(world):
+def test_deleting_a_finished_job_only_removes_its_row(world):
     world.ask(r.table_create("t"))
     world.add_vault()
     key = world.do("backups")["id"]
@@ -274,7 +278,7 @@ def test_a_finished_job_is_only_forgotten(world):
     assert len(list((world.path / "main" / "images").iterdir())) == 1
 
 
-def test_changes_of_a_vault_keep_what_is_known_of_its_place(world):
+def test_vault_update_keeps_the_state_of_its_location(world):
     world.add_vault("main", retention={"keep_images": 3})
     table = SYSTEM.table("vaults").filter({"name": "main"})
     [before] = world.service.records.documents("vaults").values()
@@ -298,7 +302,7 @@ def test_changes_of_a_vault_keep_what_is_known_of_its_place(world):
     assert world.service.records.documents("vaults") == {}
 
 
-def test_a_paused_vault_notes_what_it_has(world):
+def test_pausing_records_the_archived_position(world):
     world.ask(r.table_create("t"))
     world.add_vault()
     world.shipped()
@@ -312,15 +316,15 @@ def test_a_paused_vault_notes_what_it_has(world):
     assert world.vault()["shipped_index"] in (has, has + 1)
 
 
-def test_a_branch_takes_neither_vaults_nor_schedules(tmp_path, monkeypatch):
-    """It would write into the vaults of the server that it was made of."""
+def test_branch_rejects_vaults_and_schedules(tmp_path, monkeypatch):
+    """It would otherwise write to the vaults of its parent."""
     world = FakeServer(tmp_path, monkeypatch, takes_vaults=False)
     for table, row in (("vaults", {"url": world.url("v")}), ("backup_schedules", {"cron": "0 3 * * *"})):
         assert "`backup.enabled`" in refusal(world, table, id="a", **row)
     world.stop()
 
 
-def test_changes_of_a_schedule(quiet):
+def test_schedule_updates(quiet):
     world = quiet
     table = SYSTEM.table("backup_schedules")
     world.ask(table.insert({"id": "s", "cron": "0 3 * * *", "action": "verify", "parts": 3}))
@@ -346,7 +350,7 @@ def test_changes_of_a_schedule(quiet):
     assert world.ask(table.count()) == 0
 
 
-def test_a_wait_for_a_job_that_fails(world):
+def test_waiting_insert_fails_with_its_job(world):
     world.ask(r.table_create("t"))
     world.add_vault()
     assert world.do("backup_tasks", task="synthesise").startswith("task failed: in vault main: ")
@@ -354,7 +358,7 @@ def test_a_wait_for_a_job_that_fails(world):
 
 
 @pytest.mark.parametrize("field", ["conflicts", "returned"])
-def test_a_user_sees_own_undos_with_the_values_of_tables_that_they_may_read(quiet, field):
+def test_user_sees_own_undos_with_values_of_readable_tables_only(quiet, field):
     world = quiet
     world.ask(r.table_create("secret"))
     world.ask(SYSTEM.table("users").insert({"id": "ann", "password": False}))

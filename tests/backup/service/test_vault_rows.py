@@ -1,4 +1,4 @@
-"""Rows of `vaults`: each has a place of its own, away from the data, however it is spelled."""
+"""Each vault has its own location outside the data directory, however the URL is spelled."""
 
 import shutil
 from dataclasses import replace
@@ -15,7 +15,7 @@ from tests.backup.service.fake_server import SYSTEM
 
 
 def refusal(world, **row):
-    """Why a vault is not added; then there is no row of it."""
+    """Returns the error for a rejected vault, and checks that it has no row."""
     said = world.ask(SYSTEM.table("vaults").insert({"name": "other", **row}))
     names = sorted(world.ask(SYSTEM.table("vaults")["name"].coerce_to("array")))
     assert names == (["main", "other"] if said["inserted"] else ["main"])
@@ -27,49 +27,49 @@ SAME = ["vault", "vault/", "./vault", "data/../vault", "vault/log", "vault/deepe
 
 @pytest.mark.parametrize("kind", ["file", "local"])
 @pytest.mark.parametrize("name", SAME)
-def test_no_two_vaults_have_one_place(world, name, kind):
+def test_vaults_cannot_share_a_location(world, name, kind):
     world.add_vault("main", url=world.url("vault"))
     (world.path / "link").symlink_to("vault")
     why = refusal(world, url=f"{kind}://{world.path}/{name}")
-    assert "place of the vault `main`" in why or (name == "." and "data folder" in why)
+    assert "location of the vault `main`" in why or (name == "." and "data directory" in why)
 
 
 @pytest.mark.parametrize("name", ["data", "data/backups", "data/log", "link/backups"])
-def test_no_vault_lies_in_the_data_folder(world, name):
+def test_vault_cannot_be_in_the_data_directory(world, name):
     world.add_vault()
     (world.path / "link").symlink_to("data")
-    assert "the data folder" in refusal(world, url=world.url(name))
+    assert "the data directory" in refusal(world, url=world.url(name))
 
 
-def test_a_vault_that_is_moved_is_looked_at_as_a_new_one(world):
+def test_moved_vault_is_checked_like_a_new_one(world):
     world.add_vault("main")
     world.add_vault("far")
     table = SYSTEM.table("vaults").filter({"name": "far"})
     said = world.ask(table.update({"url": world.url("main/x")}))
-    assert "place of the vault `main`" in said["first_error"]
+    assert "location of the vault `main`" in said["first_error"]
     assert world.vault("far")["url"] == world.url("far")
     assert world.ask(table.update({"pause": True}))["replaced"] == 1  # which says nothing of the place
     assert world.ask(table.update({"url": world.url("farther")}))["replaced"] == 1
 
 
-def test_a_folder_that_cannot_be_made_is_refused_to_who_asks_for_that(world):
-    """`rewinddb vault add` does. Without the question a place may be added that will be there later."""
+def test_uncreatable_directory_is_rejected_on_request(world):
+    """`rewinddb vault add` requests that. Otherwise a location may be added before it is mounted."""
     world.add_vault()
     (world.path / "file").touch()
-    assert "cannot be a folder" in refusal(world, url=world.url("file/vault"), check_place=True)
+    assert "is not a directory" in refusal(world, url=world.url("file/vault"), check_place=True)
     assert refusal(world, url=world.url("file/vault"), check_place=False) == ""
     assert "check_place" not in world.vault("other")
 
 
-def test_a_place_that_does_not_answer_may_be_added(world):
-    """A network's folder that hangs: the server waits for it no longer than some seconds."""
+def test_unresponsive_location_is_accepted(world):
+    """The server waits for a hung network file system for only a few seconds."""
     world.add_vault()
     world.service.context = replace(world.service.context, in_thread=lambda *_: Deferred())
     assert refusal(world, url=world.url("vault/log")) == ""
 
 
-def test_one_place_by_two_ways_that_only_its_label_tells(world, monkeypatch):
-    """As by `file://` and `ssh://`: nothing is written there for the second vault."""
+def test_same_location_by_another_url_is_detected_by_its_label(world, monkeypatch):
+    """For example, through `file://` and `ssh://`. Nothing is written for the second vault."""
     world.add_vault()
     monkeypatch.setattr("rewinddb.backup.service.tables.location_conflict", lambda *_: "")
     assert refusal(world, url=world.url("main")) == ""
@@ -83,7 +83,7 @@ def test_one_place_by_two_ways_that_only_its_label_tells(world, monkeypatch):
     world.until(lambda: world.vault("other")["state"] == "refused" and world.vault()["state"] == "ok")
 
 
-def test_a_copy_of_a_vault_becomes_one_of_its_own_without_the_label(world, monkeypatch):
+def test_copy_without_its_label_is_a_separate_vault(world, monkeypatch):
     monkeypatch.setattr("rewinddb.backup.vaults.lease.LEASE_TIMEOUT_S", 0.0)
     monkeypatch.setattr(archive_job, "POLL_INTERVAL_S", 0.0)
     world.add_vault()
@@ -104,8 +104,8 @@ def test_a_copy_of_a_vault_becomes_one_of_its_own_without_the_label(world, monke
     assert world.do("backups")["state"] == "successful"
 
 
-def test_a_row_of_an_earlier_version_goes_on_and_can_be_changed(world, monkeypatch):
-    """Its URL began in the folder where the server was started."""
+def test_row_of_an_earlier_version_works_and_can_be_updated(world, monkeypatch):
+    """Its URL is relative to the server's working directory."""
     monkeypatch.chdir(world.path)
     world.add_vault()
     [(key, document)] = world.service.records.documents(VAULTS).items()
@@ -119,7 +119,7 @@ def test_a_row_of_an_earlier_version_goes_on_and_can_be_changed(world, monkeypat
     world.until(lambda: world.vault()["state"] == "ok")
 
 
-def test_encryption_is_not_switched_off_by_a_variable_that_is_not_set(world):
+def test_unset_variable_does_not_disable_encryption(world):
     (world.path / "phrase").write_text("correct horse")
     world.add_vault("main", passphrase_file=str(world.path / "phrase"))
     table = SYSTEM.table("vaults").filter({"name": "main"})

@@ -130,7 +130,7 @@ def test_filter_by_user_table_and_key(written):
         (["-1h", "latest", {"tables": ["te.s.t"]}], "Invalid db or db"),
         (["latest", "-1h"], "the earlier one first"),
         (["index:5", "latest"], "two times"),
-        (["soon", "latest"], "names no moment"),
+        (["soon", "latest"], "is not a recovery target"),
     ],
 )
 def test_invalid_key_is_rejected(written, key, why):

@@ -10,7 +10,7 @@ from rewinddb.backup.vaults.vault import MAX_TIMEOUTS, Vault, VaultUnavailable
 
 
 class Cloud(AsyncFileSystem):
-    """Like the clients of Azure and Google Cloud, it waits as long as the service does."""
+    """Like the Azure and Google Cloud clients, it has no timeout of its own."""
 
     protocol = "abfs"
     cachable = False
@@ -51,7 +51,7 @@ def vault():
     return Vault("abfs://container/vault", retry_delays_s=(0, 0, 0))
 
 
-def test_a_frozen_store_is_unavailable(cloud, monkeypatch):
+def test_frozen_store_is_unavailable(cloud, monkeypatch):
     monkeypatch.setattr(deadlines, "PROBE_TIMEOUT_S", 0.01)
     cloud.is_frozen = True
     with pytest.raises(VaultUnavailable) as raised:
@@ -59,11 +59,11 @@ def test_a_frozen_store_is_unavailable(cloud, monkeypatch):
     assert isinstance(raised.value.__cause__, TimeoutError) and cloud.requests == MAX_TIMEOUTS
 
 
-def test_a_long_read_goes_on_while_probes_are_answered(cloud):
+def test_long_read_continues_while_probes_are_answered(cloud):
     assert vault().get_stored("object") == b"content" and cloud.requests == 1
 
 
-def test_a_write_ends_at_its_deadline_although_probes_are_answered(cloud, monkeypatch):
+def test_write_ends_at_its_deadline_despite_answered_probes(cloud, monkeypatch):
     monkeypatch.setattr(deadlines, "WRITE_TIMEOUT_S", 0.02)
     with pytest.raises(VaultUnavailable):
         vault().put_stored("object", b"x")

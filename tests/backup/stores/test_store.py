@@ -1,4 +1,4 @@
-"""Objects get their names when they are whole and on the disk, in folders that only their owner reads."""
+"""Objects get their final names only when complete and durable, and are accessible to their owner only."""
 
 import errno
 import json
@@ -57,7 +57,7 @@ def files_in(folder):
     return sorted(str(path.relative_to(folder)) for path in folder.rglob("*") if path.is_file())
 
 
-def test_what_a_vault_does(vault, tmp_path):
+def test_basic_operations(vault, tmp_path):
     assert vault.label() is None and vault.names("log") == [] and not vault.exists("log/a")
     vault.claim("c", 1)
     vault.put_stored("log/a", b"entries")
@@ -81,8 +81,8 @@ def test_what_a_vault_does(vault, tmp_path):
     assert [path.name for path in (tmp_path / "vault" / "images").iterdir()] == []
 
 
-def test_only_its_owner_reads_a_vault(vault, tmp_path):
-    """Users' stored keys are in it."""
+def test_only_the_owner_can_read_a_vault(vault, tmp_path):
+    """It contains the users' credentials."""
     before = os.umask(0o022)
     try:
         vault.claim("c", 1)
@@ -96,19 +96,19 @@ def test_only_its_owner_reads_a_vault(vault, tmp_path):
     assert vault.permissions_warning() == ""
     root.chmod(0o750)
     assert (
-        "open to other accounts" in vault.permissions_warning()
+        "accessible to other OS users" in vault.permissions_warning()
         and f"chmod -R go-rwx {root}" in vault.permissions_warning()
     )
 
 
-def test_a_place_where_nobody_can_make_a_folder_is_told_as_the_system_tells_it():
+def test_uncreatable_directory_gives_the_os_error():
     with pytest.raises(VaultUnavailable, match="No such file or directory"):
         Vault("file:///proc/no/vault").put_stored("log/a", b"")
 
 
 @pytest.mark.parametrize("call", ["replace", "fsync"])
-def test_a_rename_that_fails_leaves_nothing_under_the_final_name(tmp_path, monkeypatch, call):
-    """A copy in its place could break off, and stay as half an object that is never written again."""
+def test_failed_rename_leaves_no_final_object(tmp_path, monkeypatch, call):
+    """A fallback copy could be interrupted and leave a partial object that is never rewritten."""
     vault = Vault(f"file://{tmp_path}/vault")
     vault.put_stored("log/before", b"")
 
@@ -124,8 +124,8 @@ def test_a_rename_that_fails_leaves_nothing_under_the_final_name(tmp_path, monke
     assert vault.get_stored("log/a") == b"0123456789"
 
 
-def test_a_name_is_on_the_disk_before_it_is_told(tmp_path, monkeypatch):
-    """The file before its name, each new folder before what is in it; also when the first attempt broke off there."""
+def test_write_returns_only_when_durable(tmp_path, monkeypatch):
+    """The file is synced before its name, and each new directory before its contents, also on a retry."""
     synced, sync = [], os.fsync
     monkeypatch.setattr(
         os, "fsync", lambda handle: (synced.append(Path(f"/proc/self/fd/{handle}").readlink()), sync(handle))
@@ -140,8 +140,8 @@ def test_a_name_is_on_the_disk_before_it_is_told(tmp_path, monkeypatch):
     assert synced == [last]
 
 
-def test_a_folder_that_cannot_be_listed_is_not_taken_for_an_empty_one():
-    """Else its objects would be missed, and what needs them thrown away."""
+def test_unlistable_directory_is_not_empty():
+    """Otherwise its objects would seem lost, and what depends on them would be deleted."""
 
     class Place(MemoryFileSystem):
         store, cachable = {}, False
@@ -154,7 +154,7 @@ def test_a_folder_that_cannot_be_listed_is_not_taken_for_an_empty_one():
             return [itself, *super().ls(path, detail=detail, **options)]
 
     broken = "nothing"
-    store = FsspecStore(Place(), is_whole=True)
+    store = FsspecStore(Place(), is_atomic=True)
     for name in ("log/a", "images/one/0"):
         store.write(f"/vault/{name}", b"rows", True)
     assert sorted(store.files("/vault")) == [("/vault/images/one/0", 4), ("/vault/log/a", 4)]
@@ -164,7 +164,7 @@ def test_a_folder_that_cannot_be_listed_is_not_taken_for_an_empty_one():
         store.files("/vault")
 
 
-def test_what_goes_away_while_a_folder_is_listed_hides_no_other(tmp_path, monkeypatch):
+def test_file_deleted_during_a_listing_hides_no_other(tmp_path, monkeypatch):
     vault, look = Vault(f"file://{tmp_path}/vault"), os.stat
     for number in range(20):
         vault.put_stored(f"log/{number}", b"")
@@ -179,7 +179,7 @@ def test_what_goes_away_while_a_folder_is_listed_hides_no_other(tmp_path, monkey
     assert sorted(vault.names("log")) == sorted((f"log/{number}", 0) for number in range(20))
 
 
-def test_a_folder_that_goes_away_while_folders_are_listed_hides_no_other(tmp_path, monkeypatch):
+def test_directory_deleted_during_a_listing_hides_no_other(tmp_path, monkeypatch):
     look = os.lstat
     for name in ("a", "goes", "z"):
         (tmp_path / name).mkdir()
@@ -195,14 +195,14 @@ def test_a_folder_that_goes_away_while_folders_are_listed_hides_no_other(tmp_pat
 
 
 @pytest.mark.parametrize("broken", ["pipe_file", "mv"])
-def test_where_an_object_could_be_there_in_part_it_gets_its_name_once_it_is_whole(broken, monkeypatch):
+def test_non_atomic_store_renames_complete_objects(broken, monkeypatch):
     class Place(MemoryFileSystem):
         store, cachable = {}, False
 
     def fail(*arguments, **options):
         raise NO_SPACE
 
-    store = FsspecStore(Place(), is_whole=False)
+    store = FsspecStore(Place(), is_atomic=False)
     with monkeypatch.context() as patched:
         patched.setattr(Place, broken, fail)
         with pytest.raises(OSError, match="No space left"):
@@ -212,7 +212,7 @@ def test_where_an_object_could_be_there_in_part_it_gets_its_name_once_it_is_whol
     assert (store.files("/vault"), store.read("/vault/log/a")) == ([("/vault/log/a", 7)], b"entries")
 
 
-def test_a_vault_of_a_newer_version_is_left_alone(tmp_path):
+def test_vault_of_a_newer_format_is_refused(tmp_path):
     vault = Vault(f"file://{tmp_path}/vault")
     vault.claim("c", 1)
     label = json.loads((tmp_path / "vault" / "vault.json").read_bytes())
@@ -221,7 +221,7 @@ def test_a_vault_of_a_newer_version_is_left_alone(tmp_path):
         Vault(f"file://{tmp_path}/vault").label()
 
 
-def test_an_sftp_server_syncs_and_renames(far, sftp, tmp_path):
+def test_sftp_syncs_and_renames(far, sftp, tmp_path):
     far.put_stored("log/a", b"entries")
     assert [call for call in sftp.calls if call != "remove"] == ["fsync", "posix_rename"]
     sftp.refuses = {"posix_rename": asyncssh.SFTPOpUnsupported("no such extension")}
@@ -233,7 +233,7 @@ def test_an_sftp_server_syncs_and_renames(far, sftp, tmp_path):
     assert files_in(tmp_path / "vault") == ["log/a", "log/b"]
 
 
-def test_a_lost_connection_is_made_anew_with_the_credentials_of_that_time(sftp, options, tmp_path):
+def test_reconnect_uses_the_current_credentials(sftp, options, tmp_path):
     asked = []
 
     def now():
@@ -251,7 +251,7 @@ def test_a_lost_connection_is_made_anew_with_the_credentials_of_that_time(sftp, 
     assert pickle.loads(pickle.dumps(Vault(sftp.url(f"{tmp_path}/vault"), options))).exists("log/b")
 
 
-def test_a_server_that_is_not_known_is_not_trusted(sftp, options, tmp_path, monkeypatch):
+def test_unknown_host_key_is_refused(sftp, options, tmp_path, monkeypatch):
     url = sftp.url(f"{tmp_path}/vault")
     monkeypatch.setenv("HOME", str(tmp_path))
     with pytest.raises(BadSetting, match=r"not trusted.*known_hosts"):
@@ -266,7 +266,7 @@ def test_a_server_that_is_not_known_is_not_trusted(sftp, options, tmp_path, monk
     assert not Vault(url, {**options, "known_hosts": None}).exists("log/a")
 
 
-def test_a_folder_that_an_sftp_server_does_not_list_is_no_empty_one(far, sftp):
+def test_unlistable_sftp_directory_is_not_empty(far, sftp):
     far.put_stored("log/a", b"entries")
     sftp.refuses = {"scandir": asyncssh.SFTPFailure("Input/output error")}
     with pytest.raises(VaultUnavailable):
@@ -278,7 +278,7 @@ def test_a_folder_that_an_sftp_server_does_not_list_is_no_empty_one(far, sftp):
 
 @pytest.fixture
 def s3():
-    """The options of a place that answers as S3 does, with an empty bucket."""
+    """The options of an S3 server with an empty bucket."""
     from moto.server import ThreadedMotoServer  # takes a second
 
     server = ThreadedMotoServer("127.0.0.1", 0)
@@ -290,8 +290,7 @@ def s3():
 
 
 @pytest.mark.slow
-def test_a_vault_on_s3_shows_what_others_have_done(s3):
-    """Its client would keep listings."""
+def test_s3_listings_are_not_cached(s3):
     one, other = (Vault("s3://bucket/vault", s3) for _ in range(2))
     assert one.label() is None and one.names("log") == other.names("log") == []
     one.claim("c", 1)
@@ -306,8 +305,8 @@ def test_a_vault_on_s3_shows_what_others_have_done(s3):
         one.get_stored("log/a")
 
 
-def test_a_write_to_s3_ends_before_another_server_may_take_over():
-    """Else it arrives in a vault that is another one's by then."""
+def test_s3_write_times_out_before_the_lease_does():
+    """Otherwise it could arrive after another server has taken over."""
     for given in ({}, {"config_kwargs": {"max_pool_connections": 3}}):
         store, _ = open_store("s3://bucket/vault", {"key": "k", "secret": "s", **given})
         config = store._fs.config_kwargs
@@ -324,7 +323,7 @@ def test_a_write_to_s3_ends_before_another_server_may_take_over():
         "certificate verify failed: certificate is not yet valid",
     ],
 )
-def test_a_place_that_refuses_the_clock_is_told_as_that(tmp_path, monkeypatch, said):
+def test_clock_skew_error_gets_a_hint(tmp_path, monkeypatch, said):
     vault = Vault(f"file://{tmp_path}/vault")
 
     def refuse(store, path):
@@ -335,8 +334,8 @@ def test_a_place_that_refuses_the_clock_is_told_as_that(tmp_path, monkeypatch, s
         vault.label()
 
 
-def test_all_of_an_object_is_synced_and_its_name_once_it_is_settled(tmp_path, monkeypatch):
-    """Whatever is small enough to wait in a buffer; and no folder is synced again for each of its objects."""
+def test_object_is_synced_at_once_and_its_name_on_sync(tmp_path, monkeypatch):
+    """Even an object that fits in a buffer. The directory is not synced for each object."""
     vault, synced = Vault(f"file://{tmp_path}"), []
     (tmp_path / "log").mkdir()
 
@@ -358,8 +357,8 @@ def test_all_of_an_object_is_synced_and_its_name_once_it_is_settled(tmp_path, mo
     assert synced_by(vault.claim, "c", 1)[1:] == [tmp_path]
 
 
-def test_folders_above_a_vault_are_made_as_any_others(tmp_path):
-    """Other accounts may have their own vaults in them."""
+def test_parent_directories_get_default_permissions(tmp_path):
+    """Other OS users may have their own vaults in them."""
     before = os.umask(0o022)
     try:
         Vault(f"file://{tmp_path}/all/vault").put_stored("log/a", b"")
@@ -368,7 +367,7 @@ def test_folders_above_a_vault_are_made_as_any_others(tmp_path):
     assert [stat.S_IMODE((tmp_path / name).stat().st_mode) for name in ("all", "all/vault")] == [0o755, 0o700]
 
 
-def test_a_folder_that_cannot_be_removed_is_told_of(tmp_path):
+def test_failure_to_remove_a_directory_is_raised(tmp_path):
     (tmp_path / "file").touch()
     (tmp_path / "folder").mkdir()
     (tmp_path / "link").symlink_to(tmp_path / "folder")
@@ -378,18 +377,18 @@ def test_a_folder_that_cannot_be_removed_is_told_of(tmp_path):
         store.delete_empty(f"{tmp_path}/link")
 
 
-def test_links_are_followed_and_one_that_leads_nowhere_is_no_absence(vault, tmp_path):
+def test_links_are_followed_and_a_dangling_one_is_an_error(vault, tmp_path):
     (tmp_path / "volume").mkdir()
     (tmp_path / "volume" / "0").write_bytes(b"rows")
     (tmp_path / "vault" / "images").mkdir(parents=True)
     (tmp_path / "vault" / "images" / "one").symlink_to(tmp_path / "volume")
     assert vault.names("images") == [("images/one/0", 4)]
     (tmp_path / "volume").rename(tmp_path / "away")
-    with pytest.raises(VaultUnavailable, match="one is a link, and what it leads to is not there"):
+    with pytest.raises(VaultUnavailable, match="one is a dangling symbolic link"):
         vault.names("images")
 
 
-def test_an_sftp_server_that_lists_names_only_is_asked_for_each(far, tmp_path, monkeypatch):
+def test_sftp_listing_without_attributes_is_completed_by_stat(far, tmp_path, monkeypatch):
     for name in ("images/a", "images/goes", "images/one/0"):
         far.put_stored(name, b"rows")
     listed = asyncssh.SFTPClient.readdir
@@ -403,7 +402,7 @@ def test_an_sftp_server_that_lists_names_only_is_asked_for_each(far, tmp_path, m
     assert far.names("images") == [("images/a", 4), ("images/one/0", 4)]
 
 
-def test_an_sftp_server_that_cannot_sync_is_used_and_one_that_fails_to_is_not(far, sftp, tmp_path):
+def test_sftp_without_fsync_is_accepted_but_a_failed_fsync_is_not(far, sftp, tmp_path):
     sftp.refuses = {"fsync": asyncssh.SFTPOpUnsupported("no such extension")}
     far.put_stored("log/a", b"entries")
     sftp.refuses = {"fsync": asyncssh.SFTPFailure("Input/output error"), "remove": asyncssh.SFTPFailure("nor that")}
@@ -413,14 +412,14 @@ def test_an_sftp_server_that_cannot_sync_is_used_and_one_that_fails_to_is_not(fa
     assert far.names("log") == [("log/a", 7)] and far.sweep("log") == 1
 
 
-def test_a_vault_on_an_sftp_server_names_the_package_that_it_needs(sftp, options, monkeypatch):
+def test_missing_sftp_package_is_named(sftp, options, monkeypatch):
     monkeypatch.setattr(factory, "find_spec", lambda name: None)
     with pytest.raises(BadSetting, match=r"^Vaults on SFTP servers need the package sshfs"):
         Vault(sftp.url("/vault"), options)
 
 
 @pytest.mark.parametrize("protocol", ["place", ("place", "memory")])
-def test_each_opening_connects_anew_and_renames_unless_objects_are_whole_there(protocol):
+def test_each_open_reconnects_and_renames_unless_writes_are_atomic(protocol):
     calls = []
 
     class Place(MemoryFileSystem):
@@ -448,8 +447,8 @@ def test_each_opening_connects_anew_and_renames_unless_objects_are_whole_there(p
 
 
 @pytest.mark.parametrize("lists_at_once", [False, True])
-def test_a_place_with_folders_and_listings_of_its_own(tmp_path, lists_at_once):
-    """Its client keeps listings, makes no folders, and has other errors for what is not there."""
+def test_file_system_with_directories_and_cached_listings(tmp_path, lists_at_once):
+    """Its client creates no directories, and raises its own errors for missing files."""
 
     class Place(LocalFileSystem):
         cachable, kept = False, {}
@@ -470,7 +469,7 @@ def test_a_place_with_folders_and_listings_of_its_own(tmp_path, lists_at_once):
 
     if lists_at_once:
         Place.find = lambda self, path, detail: {one["name"]: one for one in self.ls(path, detail=True)}
-    store, log = FsspecStore(Place(), is_whole=False), f"{tmp_path}/log"
+    store, log = FsspecStore(Place(), is_atomic=False), f"{tmp_path}/log"
     assert store.files(log) == []
     store.write(f"{log}/a", b"", True)
     assert store.files(log) == [(f"{log}/a", 0)]
@@ -481,7 +480,7 @@ def test_a_place_with_folders_and_listings_of_its_own(tmp_path, lists_at_once):
     assert store.files(log) == [(f"{log}/b", 4)]
 
 
-def test_of_a_write_that_cannot_be_cleared_away_either_the_first_error_is_told():
+def test_first_error_is_raised_if_cleanup_fails_too():
     class Place(MemoryFileSystem):
         store, cachable = {}, False
 
@@ -492,12 +491,12 @@ def test_of_a_write_that_cannot_be_cleared_away_either_the_first_error_is_told()
             raise ConnectionResetError
 
     with pytest.raises(OSError, match="No space left"):
-        FsspecStore(Place(), is_whole=False).write("/vault/log/a", b"entries", True)
+        FsspecStore(Place(), is_atomic=False).write("/vault/log/a", b"entries", True)
 
 
 @pytest.mark.parametrize("has_own_find", [False, True])
-def test_a_client_with_a_loop_lists_at_once_only_in_its_own_way(has_own_find):
-    """fsspec's way would take a folder that fails for an empty one."""
+def test_async_file_system_uses_find_only_if_native(has_own_find):
+    """fsspec's default would treat a directory that fails to list as empty."""
 
     class Place(AsyncFileSystem):
         cachable = False
@@ -510,13 +509,13 @@ def test_a_client_with_a_loop_lists_at_once_only_in_its_own_way(has_own_find):
 
     if has_own_find:
         Place._find = find
-        assert FsspecStore(Place(), is_whole=True).files("images") == [("images/one/0", 4)]
+        assert FsspecStore(Place(), is_atomic=True).files("images") == [("images/one/0", 4)]
     else:
         with pytest.raises(OSError, match="Input/output"):
-            FsspecStore(Place(), is_whole=True).files("images")
+            FsspecStore(Place(), is_atomic=True).files("images")
 
 
-def test_the_options_of_an_sftp_client_reach_it(sftp, options, tmp_path):
+def test_sftp_client_options_are_passed_on(sftp, options, tmp_path):
     latin = Vault(sftp.url(f"{tmp_path}/ä"), {**options, "sftp_client_kwargs": {"path_encoding": "latin-1"}})
     latin.put_stored("log/a", b"")
     assert os.fsdecode(b"\xe4") in [path.name for path in tmp_path.iterdir()]

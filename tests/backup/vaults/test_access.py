@@ -1,4 +1,4 @@
-"""What a vault's row may say, and whether the place that it leads to is the vault that it was."""
+"""Validation of a vault's settings, and detection of a missing or foreign vault at its location."""
 
 import os
 
@@ -30,20 +30,20 @@ ROW = {"name": "a", "url": "memory://small"}
     [
         ({"name": None}, "it has no `name`"),
         ({"url": None}, "it has no `url`"),
-        *(({"name": name}, "cannot be a vault's name") for name in (5, "", "-a", "a/b", "a\n", "a" * 65)),
+        *(({"name": name}, "not a valid vault name") for name in (5, "", "-a", "a/b", "a\n", "a" * 65)),
         ({"url": "s3"}, "is not the URL of a vault"),
-        *(({"url": url}, "must not hold a password") for url in ("ssh://ann:secret@host/x", "ssh://ann:@host/x")),
-        *(({"level": level}, "`level` is a whole number") for level in (-1, 20, 2.5, "3", True, [])),
-        ({"key_file": "/a", "passphrase_file": "/b"}, "either a `key_file` or a `passphrase_file`"),
-        *(({"environment": given}, "`environment` is an object") for given in (["A"], "A", {"a": "A", "b": 1})),
-        ({"options": "anon"}, "`options` is an object"),
+        *(({"url": url}, "password") for url in ("ssh://ann:secret@host/x", "ssh://ann:@host/x")),
+        *(({"level": level}, "`level` must be an integer") for level in (-1, 20, 2.5, "3", True, [])),
+        ({"key_file": "/a", "passphrase_file": "/b"}, "`key_file` or a `passphrase_file`"),
+        *(({"environment": given}, "`environment` must be an object") for given in (["A"], "A", {"a": "A", "b": 1})),
+        ({"options": "anon"}, "`options` must be an object"),
         *(
             ({"options": {"anon": True, option: "x"}}, f"`{option}` looks like a secret")
             for option in ("key", "Password", "client_secret", "sas_token", "passphrase", "credentials")
         ),
     ],
 )
-def test_a_row_that_cannot_be_is_refused_with_the_reason(fields, why):
+def test_invalid_settings_are_rejected(fields, why):
     with pytest.raises(BadSetting) as refused:
         parse_access({**ROW, **fields})
     assert why in refused.value.message
@@ -62,13 +62,13 @@ def test_a_row_that_cannot_be_is_refused_with_the_reason(fields, why):
         {"environment": {"secret": "A"}, "options": {"client_keys": ["/a"], "anon": True}},
     ],
 )
-def test_a_row_that_can_be_is_taken_as_it_is(fields):
+def test_valid_settings_are_kept_as_given(fields):
     access = parse_access({"key_file": None, "retention": {}, **ROW, **fields})
     assert access.as_plain() == {**VaultAccess(**ROW).as_plain(), **fields}
     assert stored_access(access.as_plain()) == access
 
 
-def test_a_vault_is_opened_as_its_row_says():
+def test_vault_is_opened_with_its_settings():
     assert open_vault(parse_access({**ROW, "level": 7})).level == 7
     access = access_for_url("memory://small", key_file="/k", options_file="/o")
     assert (access.key_file, access.passphrase_file, access.options_file) == ("/k", "", "/o")
@@ -76,7 +76,7 @@ def test_a_vault_is_opened_as_its_row_says():
 
 
 @pytest.mark.parametrize("field", FILE_FIELDS)
-def test_each_file_of_a_vault_is_watched(tmp_path, field):
+def test_fingerprints_cover_every_file(tmp_path, field):
     file = tmp_path / "file"
     access = parse_access({**ROW, field: str(file)})
     versions = [file_fingerprints(access)]
@@ -101,7 +101,7 @@ def test_each_file_of_a_vault_is_watched(tmp_path, field):
         ("other", {"is_known": True, "cluster_id": CLUSTER}, "belongs to the cluster other, not to this one"),
     ],
 )
-def test_a_job_gets_a_vault_only_if_it_is_the_one_that_it_means(owner, fields, why):
+def test_reference_opens_only_the_expected_vault(owner, fields, why):
     vault = new_vault()
     vault.delete("vault.json")
     if owner:
@@ -113,15 +113,15 @@ def test_a_job_gets_a_vault_only_if_it_is_the_one_that_it_means(owner, fields, w
             open_job_vault({"vault": ROW, **fields})
 
 
-def test_who_asks_for_no_cluster_gets_a_vault_whose_label_is_damaged():
-    """That is the way to what it still holds."""
+def test_damaged_label_is_ignored_without_an_expected_cluster():
+    """Its backups can then still be restored."""
     vault = new_vault()
     vault.delete("vault.json")
     vault.put_stored("vault.json", b"")
     assert open_job_vault({"vault": ROW}).url == vault.url
 
 
-def test_a_new_vault_is_claimed_once():
+def test_new_vault_is_claimed_once():
     new_vault().delete("vault.json")
     vault = Vault(ROW["url"])
     prepare_for_writing(vault, CLUSTER, False, 77)
@@ -132,7 +132,7 @@ def test_a_new_vault_is_claimed_once():
 
 
 @pytest.mark.parametrize("befell", ["gone before", "gone meanwhile", "another one"])
-def test_work_counts_only_if_the_vault_was_there_from_its_beginning_to_its_end(befell):
+def test_work_fails_if_the_vault_disappears_meanwhile(befell):
     vault = new_vault()
     with check_still_mounted(vault):
         pass
@@ -144,13 +144,13 @@ def test_work_counts_only_if_the_vault_was_there_from_its_beginning_to_its_end(b
             vault.claim(CLUSTER, 1)
 
 
-def test_a_stored_vault_with_a_nested_secret_still_opens():
+def test_stored_vault_with_a_nested_secret_still_opens():
     stored = {"name": "v", "url": "abfs://c/v", "options": {"account_key": "x"}}
     assert stored_access(stored).options == {"account_key": "x"}
     assert find_secret(stored) == "options.account_key"
 
 
-def test_ordinary_options_are_not_taken_for_secrets():
+def test_ordinary_options_are_not_mistaken_for_secrets():
     options = {
         "account_name": "a",
         "client_keys": ["/a"],

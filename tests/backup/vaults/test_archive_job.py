@@ -116,15 +116,15 @@ def server(tmp_path, monkeypatch):
 
 
 def shipped(server, keyring=None):
-    """The last entry up to which the log in the vault has no hole."""
+    """Returns the last archived entry, and checks that there is no gap before it."""
     have = 0
-    for piece in list_segments(Vault(server.url, keyring=keyring)):
-        assert piece.first_index <= have + 1
-        have = max(have, piece.last_index)
+    for segment in list_segments(Vault(server.url, keyring=keyring)):
+        assert segment.first_index <= have + 1
+        have = max(have, segment.last_index)
     return have
 
 
-def test_it_tells_what_it_has_and_ships_what_comes(server):
+def test_reports_its_position_and_archives_new_entries(server):
     server.idle_ms = 7000
     assert server.run(None, silence, server.write, None) is None
     [ready] = server.events(ArchiveReady)
@@ -132,21 +132,21 @@ def test_it_tells_what_it_has_and_ships_what_comes(server):
     assert (ready.index, ready.label, ready.warning) == (0, vault.label(), "")
     assert [event.index for event in server.events(SegmentArchived)] == [5, 10]
     assert all(event.bytes > 0 for event in server.events(SegmentArchived))
-    [sign] = list_tokens(vault)
-    assert server.events(LeaseRenewed)[-1].token == sign.name
+    [token] = list_tokens(vault)
+    assert server.events(LeaseRenewed)[-1].token == token.name
     assert [(mark.index, mark.time_ms) for mark in list_marks(vault)] == [(5, 7000)]  # the next one after some seconds
     assert shipped(server) == 10
     assert server.run(server.write) is None
     assert server.events(ArchiveReady)[0].index == 10 and shipped(server) == 15
 
 
-def test_a_vault_that_begins_later_gets_the_log_from_there(server):
+def test_new_vault_starts_after_the_given_entry(server):
     server.job = {"start_after": 3}
     server.run(None)
     assert list_segments(Vault(server.url))[0].first_index == 4
 
 
-def test_what_was_released_is_told_as_missed(server):
+def test_released_entries_are_reported_as_missed(server):
     server.run(None)
     server.write(300)
     server.store.release_before(250)
@@ -156,28 +156,28 @@ def test_what_was_released_is_told_as_missed(server):
     assert server.events(EntriesMissed) == [EntriesMissed(6, first - 1)]
     assert server.events(SegmentArchived)[-1].index == 305
     contents = list_contents(Vault(server.url))
-    assert [piece.first_index for piece in contents.segments][:2] == [1, first]
+    assert [segment.first_index for segment in contents.segments][:2] == [1, first]
 
 
 @pytest.mark.parametrize("is_entered", [False, True])
-def test_what_is_released_while_it_is_read_is_looked_for_again(server, monkeypatch, is_entered):
-    """The order still says that it is there. The vault was entered before, or is entered just then."""
+def test_entries_released_during_a_read_are_retried(server, monkeypatch, is_entered):
+    """The command still lists them. The vault is either open already or being opened."""
     server.run(None)
-    next_order, old = server.latest_command, []
+    next_command, old = server.latest_command, []
 
     def release():
         for _ in range(6):  # files of the log
             server.write(50)
         server.steps.insert(0, None)
-        old.append(next_order(0))
+        old.append(next_command(0))
         server.store.release_before(250)
         server.write(1)  # once the files are gone
 
-    def stale_order(timeout_s):
-        order = next_order(timeout_s)
-        return old.pop() if old else order
+    def stale_command(timeout_s):
+        command = next_command(timeout_s)
+        return old.pop() if old else command
 
-    monkeypatch.setattr(server, "latest_command", stale_order)
+    monkeypatch.setattr(server, "latest_command", stale_command)
     assert server.run(*[None] * is_entered, release, None, None) is None
     first = server.store.first_index()
     assert len(server.events(ArchiveError)) == 1
@@ -185,7 +185,7 @@ def test_what_is_released_while_it_is_read_is_looked_for_again(server, monkeypat
     assert server.events(SegmentArchived)[-1].index == 306
 
 
-def test_what_another_server_still_wrote_after_its_turn_is_told_and_deleted(server, tmp_path, monkeypatch):
+def test_late_segment_of_a_former_lease_holder_is_deleted(server, tmp_path, monkeypatch):
     monkeypatch.setattr(archive_job, "MERGE_INTERVAL_S", 0.0)
     server.run(None)
     vault = Vault(server.url)
@@ -196,10 +196,10 @@ def test_what_another_server_still_wrote_after_its_turn_is_told_and_deleted(serv
 
     assert server.run(server.write, arrive) is None
     assert server.events(LateSegmentDeleted) == [LateSegmentDeleted(6, 7)]
-    assert [(piece.first_index, piece.last_index) for piece in list_segments(vault)] == [(1, 5), (6, 10)]
+    assert [(segment.first_index, segment.last_index) for segment in list_segments(vault)] == [(1, 5), (6, 10)]
 
 
-def test_a_new_key_is_used_at_once(server, tmp_path):
+def test_new_key_is_used_immediately(server, tmp_path):
     keys = [new_key(), new_key()]
     file = tmp_path / "key"
     lines = [base64.b64encode(key) + b"\n" for key in keys]
@@ -212,7 +212,7 @@ def test_a_new_key_is_used_at_once(server, tmp_path):
 
     assert server.run(None, rotate, None) is None
     vault = Vault(server.url, keyring=Keyring(keys))
-    used = [vault.get_stored(piece.name)[6:14] for piece in list_segments(vault)]
+    used = [vault.get_stored(segment.name)[6:14] for segment in list_segments(vault)]
     assert used == [key_id(keys[0]), key_id(keys[1])]
     assert len(server.events(ArchiveReady)) == 2 and shipped(server, vault.keyring) == 10
     before = sorted(name for name, _ in vault.names("log"))
@@ -225,27 +225,27 @@ def test_a_new_key_is_used_at_once(server, tmp_path):
     assert sorted(name for name, _ in vault.names("log")) == before
 
 
-def test_an_older_copy_in_the_place_of_the_vault(server, tmp_path):
-    """The server goes on at once with what its log still has; it does not take its own old signs for another's."""
-    place = tmp_path / "vault"
+def test_vault_replaced_by_an_older_copy_is_refilled(server, tmp_path):
+    """The server does not mistake its own old lease tokens for another server's."""
+    location = tmp_path / "vault"
 
     def copy():
-        shutil.copytree(place, tmp_path / "copy")
+        shutil.copytree(location, tmp_path / "copy")
         server.write()
 
     def put_back():
-        shutil.rmtree(place)
-        (tmp_path / "copy").rename(place)
+        shutil.rmtree(location)
+        (tmp_path / "copy").rename(location)
         server.write()
 
     assert server.run(None, copy, put_back, None) is None
     [lost] = server.events(ArchiveError)
-    assert "entry 10 any more" in lost.message
+    assert "up to entry 10:" in lost.message
     assert server.events(LeaseDenied) == [] and shipped(server) == 15
     assert [event.index for event in server.events(ArchiveReady)] == [0, 5]
 
 
-def test_lost_parts_are_shipped_again_at_the_start_and_now_and_then(server, monkeypatch):
+def test_lost_segments_are_repaired_at_startup_and_periodically(server, monkeypatch):
     server.run(None, server.write, server.write, server.write)
     vault = Vault(server.url)
 
@@ -260,26 +260,26 @@ def test_lost_parts_are_shipped_again_at_the_start_and_now_and_then(server, monk
     assert server.events(SegmentRewritten) == [SegmentRewritten(11, 15)] and shipped(server) == 20
 
 
-def test_many_small_slices_become_one(server, monkeypatch):
+def test_small_segments_are_merged(server, monkeypatch):
     monkeypatch.setattr(archive_job, "MERGE_INTERVAL_S", 0.0)
     monkeypatch.setattr("rewinddb.backup.vaults.shipping.MIN_MERGE_SEGMENTS", 4)
     server.run(None, server.write, server.write, server.write)
     assert server.events(SegmentRewritten)[-1] == SegmentRewritten(1, 20)
 
 
-def test_a_place_that_went_away_is_entered_again_when_it_is_back(server, tmp_path):
-    place, elsewhere = tmp_path / "vault", tmp_path / "unmounted"
+def test_remounted_vault_is_reopened(server, tmp_path):
+    location, elsewhere = tmp_path / "vault", tmp_path / "unmounted"
 
     def unmount():
-        place.rename(elsewhere)
+        location.rename(elsewhere)
         server.write()
 
-    assert server.run(None, unmount, None, lambda: elsewhere.rename(place)) is None
+    assert server.run(None, unmount, None, lambda: elsewhere.rename(location)) is None
     assert ["mounted" in error.message for error in server.events(ArchiveError)] == [True, True]
     assert shipped(server) == 10 and len(server.events(ArchiveReady)) == 2
 
 
-def test_the_pause_after_errors_doubles_up_to_a_limit(server, tmp_path, monkeypatch):
+def test_retry_delay_doubles_up_to_a_limit(server, tmp_path, monkeypatch):
     monkeypatch.setattr(archive_job, "MIN_RETRY_DELAY_S", 0.001)
     monkeypatch.setattr(archive_job, "MAX_RETRY_DELAY_S", 0.003)
     monkeypatch.setattr(archive_job, "time", SimpleNamespace(**{**vars(time), "sleep": (slept := []).append}))
@@ -296,32 +296,32 @@ def test_the_pause_after_errors_doubles_up_to_a_limit(server, tmp_path, monkeypa
     assert slept == [0.001, 0.002, 0.003, 0.003, 0.001, 0.002]
 
 
-def test_another_server_that_writes_there_is_told_until_it_is_silent(server, tmp_path, monkeypatch):
+def test_other_lease_holder_is_reported_until_it_stops(server, tmp_path, monkeypatch):
     server.run(None)
     other = tmp_path / "other"
     other.mkdir()
     (other / "lock").touch()
     clock = [0.0]
-    fence = WriterLease(Vault(server.url), other, lambda key, sign: None, lambda: clock[0], lambda seconds: None)
+    lease = WriterLease(Vault(server.url), other, lambda key, token: None, lambda: clock[0], lambda seconds: None)
     for _ in range(60):
         clock[0] += 3.0
         try:
-            fence.acquire()
+            lease.acquire()
             break
         except LeaseHeld:
             continue
     for _ in range(MAX_MISSED_RENEWALS + 1):
         clock[0] += 10.0
-        fence.check()
+        lease.check()
 
-    def beat():
+    def renewal():
         clock[0] += 10.0
-        fence.check()
+        lease.check()
 
-    assert server.run(None, beat, beat) is None
-    told = server.events(LeaseDenied)
-    assert [event.is_seen for event in told] == [False, True, True]
-    assert "other" in told[-1].message and server.events(ArchiveReady) == []
+    assert server.run(None, renewal, renewal) is None
+    events = server.events(LeaseDenied)
+    assert [event.is_seen for event in events] == [False, True, True]
+    assert "other" in events[-1].message and server.events(ArchiveReady) == []
     server.write()
     monkeypatch.setattr("rewinddb.backup.vaults.lease.LEASE_TIMEOUT_S", 0.0)
     monkeypatch.setattr("rewinddb.backup.vaults.lease.VISIBILITY_DELAY_S", 0.0)
@@ -329,10 +329,10 @@ def test_another_server_that_writes_there_is_told_until_it_is_silent(server, tmp
     assert shipped(server) == 10
     clock[0] += 10.0
     with pytest.raises(LeaseHeld):
-        fence.check()
+        lease.check()
 
 
-def test_a_vault_of_another_history_names_who_wrote_there(server, tmp_path):
+def test_history_mismatch_names_the_last_writer(server, tmp_path):
     server.run(None)
     other = Server(tmp_path / "other", server.url)
     other.write(3)
@@ -343,7 +343,7 @@ def test_a_vault_of_another_history_names_who_wrote_there(server, tmp_path):
     other.store.close()
 
 
-def test_the_place_of_another_vault_is_left_alone(server):
+def test_location_of_another_vault_is_refused(server):
     server.run(None)
     label = Vault(server.url).label()
     server.job |= {"older_labels": {"first": label}}
@@ -358,7 +358,7 @@ def test_the_place_of_another_vault_is_left_alone(server):
 
 @pytest.fixture
 def clock(server, monkeypatch):
-    """The time of the child, which passes only when a test says so; the vault is in memory."""
+    """The worker's clock, which only the test advances. The vault is in memory."""
     clock = SimpleNamespace(s=100.0, slept=[])
     time = SimpleNamespace(monotonic=lambda: clock.s, sleep=clock.slept.append, time_ns=lambda: 7_000_999_999)
     monkeypatch.setattr(archive_job, "time", time)
@@ -371,7 +371,7 @@ def clock(server, monkeypatch):
 
 
 def upon(server, event_type, act):
-    """Something happens right when the child says an event for the first time."""
+    """Calls `act` when the worker first sends an event of that type."""
     acts = [act]
 
     def send(event):
@@ -382,27 +382,27 @@ def upon(server, event_type, act):
     server.send = send
 
 
-def test_a_quiet_log_is_marked_and_looked_after_at_intervals(server, clock, monkeypatch):
-    """And signs are given although nothing is written: else another server takes this one for gone."""
+def test_idle_log_is_marked_and_merged_periodically(server, clock, monkeypatch):
+    """The lease is renewed even without writes, or another server would take over."""
     monkeypatch.setattr("rewinddb.backup.vaults.lease.RENEW_INTERVAL_S", 0.0)
     vault, seen, merged_s = Vault(server.url), [], []
     monkeypatch.setattr(archive_job.Shipper, "merge", lambda shipper: merged_s.append(clock.s))
 
     def at(now_s, is_quiet=True):
         def act():
-            seen.append(([mark.time_ms for mark in list_marks(vault)], list_tokens(vault)[-1].beat))
+            seen.append(([mark.time_ms for mark in list_marks(vault)], list_tokens(vault)[-1].renewal))
             clock.s, server.idle_ms = now_s, now_s if is_quiet else None
 
         return act
 
     server.run(None, at(101), at(110), at(112), at(159, False), at(161), at(220), at(222), at(222))
     assert [marks for marks, _ in seen] == [[], [101], [101], [112], [112], [161], [220], [220]]
-    beats = [beat for _, beat in seen]
-    assert beats == sorted(set(beats)) and merged_s == [161, 222]
+    renewals = [renewal for _, renewal in seen]
+    assert renewals == sorted(set(renewals)) and merged_s == [161, 222]
     assert vault.label()["created_ms"] == 7000 and clock.slept == [] and server.events(SegmentRewritten) == []
 
 
-def test_each_start_takes_one_turn_and_a_lost_end_takes_none(server, clock):
+def test_only_a_restart_starts_a_new_lease_epoch(server, clock):
     vault = Vault(server.url)
 
     def lose():
@@ -411,12 +411,12 @@ def test_each_start_takes_one_turn_and_a_lost_end_takes_none(server, clock):
 
     for starts in (1, 2):
         server.run(server.write, lose, None)
-        assert [sign.epoch for sign in list_tokens(vault)] == [starts]
+        assert [token.epoch for token in list_tokens(vault)] == [starts]
         assert len(server.events(ArchiveReady)) == 2 and shipped(server) == server.store.last_index()
 
 
-def test_what_an_earlier_process_left_is_cleared_away_at_the_start(server, clock):
-    """Also entries that came after their server's turn, and go beyond this one's log."""
+def test_leftovers_of_an_earlier_process_are_removed(server, clock):
+    """They include late entries beyond the end of this server's log."""
     server.run(None, server.write)
     vault = Vault(server.url)
     late = [(at, 2, 0, encode([], at * 1000)) for at in range(6, 13)]
@@ -429,7 +429,7 @@ def test_what_an_earlier_process_left_is_cleared_away_at_the_start(server, clock
     assert vault.sweep("log") == vault.sweep("marks") == 0
 
 
-def test_a_server_that_lost_its_turn_waits_and_goes_on_behind_what_the_other_one_shipped(server, clock, monkeypatch):
+def test_lost_lease_is_reacquired_and_archiving_resumes_after_the_other_writer(server, clock, monkeypatch):
     monkeypatch.setattr(archive_job, "POLL_INTERVAL_S", 3.0)
     vault = Vault(server.url)
 
@@ -447,10 +447,10 @@ def test_a_server_that_lost_its_turn_waits_and_goes_on_behind_what_the_other_one
     assert [event.is_seen for event in server.events(LeaseDenied)] == [True, False] and clock.slept == [3.0, 3.0]
     assert [event.index for event in server.events(ArchiveReady)] == [0, 8]
     assert [(one.first_index, one.last_index) for one in list_segments(vault)] == [(1, 5), (6, 8), (9, 10)]
-    assert [sign.epoch for sign in list_tokens(vault)] == [3]
+    assert [token.epoch for token in list_tokens(vault)] == [3]
 
 
-def test_a_vault_that_is_known_is_not_claimed_anew_and_each_attempt_is_waited_for(server, clock, monkeypatch):
+def test_known_vault_is_not_claimed_again(server, clock, monkeypatch):
     monkeypatch.setattr(archive_job, "MIN_RETRY_DELAY_S", 0.5)
     monkeypatch.setattr(archive_job, "MAX_RETRY_DELAY_S", 30.0)
     server.is_known = True
@@ -458,7 +458,7 @@ def test_a_vault_that_is_known_is_not_claimed_anew_and_each_attempt_is_waited_fo
     assert clock.slept == [0.5, 1.0, 2.0, 4.0] and Vault(server.url).label() is None
 
 
-def test_a_key_that_comes_while_much_is_shipped_seals_the_next_slice_and_sign(server, clock, tmp_path, monkeypatch):
+def test_key_added_during_a_backlog_seals_the_next_segment_and_token(server, clock, tmp_path, monkeypatch):
     read, keys, file = LogTail.read, [new_key(), new_key()], tmp_path / "key"
     monkeypatch.setattr(LogTail, "read", lambda *what: read(*what)[:2])
     file.write_bytes(base64.b64encode(keys[0]))
@@ -470,7 +470,7 @@ def test_a_key_that_comes_while_much_is_shipped_seals_the_next_slice_and_sign(se
     assert used == [key_id(keys[0]), *[key_id(keys[1])] * 3]
 
 
-def test_the_first_entry_of_the_log_is_not_missed_because_it_could_not_be_read_once(server, clock, monkeypatch):
+def test_transient_read_error_does_not_skip_the_first_entry(server, clock, monkeypatch):
     def gone(*what):
         monkeypatch.setattr(LogTail, "read", read)
         raise EntriesGone("A file was released.")

@@ -1,4 +1,4 @@
-"""Times of logs whose clock leapt: which entry was the last one then."""
+"""Resolving a time to a log entry when the clock has jumped."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ BEGAN = 1_800_000_000_000
 
 
 class Log:
-    """Entries with the times that the clock showed; one slice for every few of them."""
+    """Entries with the timestamps that the clock showed, a few per segment."""
 
     def __init__(self, times, effects=None, per_slice=4, steps=()):
         self.times = [BEGAN + time for time in times]
@@ -69,11 +69,11 @@ def told(step: ClockStep) -> Effect:
 
 
 def each_second(count, leaps=()):
-    """Times of entries, one a second; leaps: (first entry, last entry, how far the clock was ahead)."""
+    """Returns one timestamp per second. Each jump is (first entry, last entry, how far the clock was ahead)."""
     return [at * SECOND + sum(by for first, last, by in leaps if first <= at <= last) for at in range(1, count + 1)]
 
 
-def test_in_a_log_in_order_the_names_of_slices_say_enough():
+def test_ordered_log_is_resolved_from_segment_names():
     log = Log(each_second(40))
     assert resolve_time(log.contents, BEGAN + 17 * SECOND, log.read) == StopPoint(time_ms=BEGAN + 17 * SECOND)
     assert log.reads <= 8, "the newest slice alone"
@@ -82,22 +82,22 @@ def test_in_a_log_in_order_the_names_of_slices_say_enough():
 
 @pytest.mark.parametrize("by", [DAY, -DAY, 30 * DAY, HOUR, -HOUR, 60 * SECOND])
 @pytest.mark.parametrize("per_slice", [1, 4, 100])
-def test_a_leap_there_and_back(by, per_slice):
+def test_jump_and_its_reversal(by, per_slice):
     log = Log(each_second(60, [(20, 26, by)]), per_slice=per_slice)
     found = [log.last_at(at * SECOND + 500) for at in range(1, 60)]
     assert [last for at, last in enumerate(found, 1) if not 18 <= at <= 27] == [*range(1, 18), *range(28, 60)]
     assert all(abs(last - at) <= 2 for at, last in enumerate(found, 1)), "moments in the leap, by a second or two"
 
 
-def test_two_leaps_and_a_small_one():
+def test_two_jumps_and_a_small_one():
     log = Log(each_second(90, [(20, 26, DAY), (50, 52, HOUR), (70, 71, 2 * SECOND)]))
     found = [log.last_at(at * SECOND + 500) for at in range(1, 90)]
     assert all(abs(last - at) <= 2 for at, last in enumerate(found, 1))
     assert found[40] == 41 and found[60] == 61 and found[80] == 81
 
 
-def test_what_nobody_can_know_is_asked():
-    """The clock was set back by five minutes, which was right, or was not."""
+def test_ambiguous_time_is_an_error():
+    """The clock was set back by five minutes, which may or may not have been a correction."""
     log = Log([*range(0, 700_000, 10_000), *range(400_000, 900_000, 10_000)])
     with pytest.raises(AmbiguousTime, match="entry 51 and at entry 81") as caught:
         log.last_at(505_000)
@@ -105,7 +105,7 @@ def test_what_nobody_can_know_is_asked():
     assert log.last_at(95_000) == 10 and log.last_at(805_000) == 111
 
 
-def test_the_log_tells_that_it_was_ahead_for_a_week():
+def test_logged_clock_step_corrects_a_week():
     week = 7 * DAY
     times = [*(at * HOUR + week for at in range(1, 169)), *(at * HOUR for at in range(169, 200))]
     step = ClockStep(1, 168, 168, -week)
@@ -117,7 +117,7 @@ def test_the_log_tells_that_it_was_ahead_for_a_week():
         assert [log.last_at(at * HOUR + 1) for at in (1, 2, 100, 168, 169, 198)] == [1, 2, 100, 168, 169, 198]
 
 
-def test_a_servers_own_log_knows_no_times_of_its_parts():
+def test_local_log_has_no_segment_times():
     log = Log(each_second(60, [(20, 26, DAY)]))
     image = replace(log.contents.images[0], image=OWN_LOG)
     whole, mark = SliceName(1, 60, 0, 0), IdleMark(60, BEGAN + 90 * SECOND)
@@ -125,7 +125,7 @@ def test_a_servers_own_log_knows_no_times_of_its_parts():
     assert [log.last_at(at * SECOND + 1) for at in (10, 40, 80)] == [10, 40, 60]
 
 
-def test_a_time_after_the_end_of_what_is_known():
+def test_time_after_the_end_of_the_log():
     log = Log(each_second(60, [(50, 58, DAY)]))
     with pytest.raises(LogEndsEarly):
         log.last_at(70 * SECOND)
@@ -133,8 +133,8 @@ def test_a_time_after_the_end_of_what_is_known():
     assert log.last_at(70 * SECOND) == 60
 
 
-def test_a_time_before_the_first_entry_is_that_of_none():
-    """Also where a leap right behind it has the entries looked at."""
+def test_time_before_the_first_entry():
+    """Also when a jump right after it causes the entries to be read."""
     log = Log(each_second(12, [(3, 5, DAY)]))
     assert [log.last_at(time) for time in (1, 999, 1000)] == [0, 0, 1]
     assert last_entry_at([5000, 6000], 4999, str) is None
@@ -148,8 +148,8 @@ def test_a_time_before_the_first_entry_is_that_of_none():
     st.integers(HOUR, 400 * DAY),
     st.booleans(),
 )
-def test_a_great_leap_is_straightened(gaps, first, length, by, is_back):
-    """To within the time in which nothing was written."""
+def test_large_jump_is_removed(gaps, first, length, by, is_back):
+    """The error is at most the idle time around it."""
     right, now = [], 0
     for gap in gaps:
         now += gap
@@ -165,8 +165,8 @@ def test_a_great_leap_is_straightened(gaps, first, length, by, is_back):
 @pytest.mark.parametrize("where", ["log", "image", "beside"])
 @pytest.mark.parametrize("by", [DAY, -DAY])
 @pytest.mark.parametrize("per_slice", [1, 2, 3, 4, 5])
-def test_with_all_steps_told_each_moment_is_found_however_the_log_is_sliced(where, by, per_slice):
-    """Also the step that ends a time in which the clock was behind, of which the names of slices show nothing."""
+def test_logged_steps_resolve_every_time_for_any_segmentation(where, by, per_slice):
+    """Segment names do not show the step that ends a period in which the clock was behind."""
     times = [10 * at * SECOND + by * (9 <= at <= 16) for at in range(1, 31)]
     steps = [ClockStep(1, 8, 8, by), ClockStep(9, 16, 16, -by)]
     effects = {step.last_index + 1: [told(step)] for step in steps}
@@ -180,7 +180,7 @@ def test_with_all_steps_told_each_moment_is_found_however_the_log_is_sliced(wher
         assert [log.last_at(10 * at * SECOND + after) for after in (0, 9999)] == [at, at]
 
 
-def test_steps_are_looked_for_in_all_of_the_log_that_the_newest_image_does_not_tell_of():
+def test_steps_are_searched_in_the_log_after_the_newest_image():
     times = [at * HOUR + 7 * DAY * (at <= 20) for at in range(1, 41)]
     log = Log(times, {21: [told(ClockStep(1, 20, 20, -7 * DAY))]})
     [image] = log.contents.images
@@ -189,9 +189,9 @@ def test_steps_are_looked_for_in_all_of_the_log_that_the_newest_image_does_not_t
         assert [log.last_at(at * HOUR) for at in (3, 20, 21, 39)] == [3, 20, 21, 39]
 
 
-@pytest.mark.parametrize("changes", [{}, {"tells_all_steps": True}])
-def test_little_is_read_of_a_log_in_order_and_nothing_twice(changes):
-    """Slices may begin at the time at which the one before ends, and small ones lie beside their merge."""
+@pytest.mark.parametrize("changes", [{}, {"has_all_clock_steps": True}])
+def test_ordered_log_needs_few_reads(changes):
+    """A segment may start at the time at which the previous one ends, and merged segments coexist with their parts."""
     log = Log([at // 2 * SECOND for at in range(1, 41)])
     inside = [SliceName(at, at, log.times[at - 1], log.times[at - 1]) for at in (5, 6, 8, 37, 40)]
     log.contents = replace(log.contents, segments=(*inside, *log.contents.segments), **changes)
@@ -205,30 +205,30 @@ def test_little_is_read_of_a_log_in_order_and_nothing_twice(changes):
     assert log.reads == (8 if changes else 16)
 
 
-def test_without_a_log_or_an_image_of_everything_a_time_is_left_to_the_plan():
+def test_time_is_left_to_the_plan_without_a_log_or_full_backup():
     log = Log(each_second(12, [(3, 5, DAY)]))
     part = replace(log.contents.images[0], selection=("shop",))
-    for changes in ({"images": ()}, {"images": (part,)}, {"slices": ()}):
+    for changes in ({"images": ()}, {"images": (part,)}, {"segments": ()}):
         assert resolve_time(replace(log.contents, **changes), 5, log.read) == StopPoint(time_ms=5)
 
 
 @pytest.mark.parametrize("error", [UnfitArchive, NotInVault])
-def test_a_slice_that_cannot_be_read_does_not_stand_in_the_way_of_earlier_times(error):
+def test_unreadable_segment_does_not_affect_earlier_times(error):
     def read(plan):
         raise error("It cannot be read.")
 
     assert resolve_time(Log(each_second(40)).contents, BEGAN + SECOND, read) == StopPoint(time_ms=BEGAN + SECOND)
 
 
-def test_entries_without_a_time_belong_to_the_moment_before_them():
-    """An image may be of one of them."""
+def test_entries_without_a_timestamp_belong_to_the_preceding_time():
+    """A base backup may be at one of them."""
     log = Log(each_second(12, [(3, 5, DAY)]), per_slice=100)
     for index in (8, 9, 11):
         log.times[index - 1], log.payloads[index - 1] = 0, b""
     assert [log.last_at(at * SECOND) for at in (6, 7, 10, 12)] == [6, 9, 11, 12]
 
 
-def test_the_latest_mark_of_the_last_entry_says_how_far_the_log_is_known():
+def test_latest_mark_bounds_the_known_log():
     log = Log(each_second(12, [(3, 5, DAY)]))
     marks = (IdleMark(12, BEGAN + 15 * SECOND), IdleMark(12, BEGAN + 20 * SECOND), IdleMark(11, BEGAN + DAY))
     log.contents = replace(log.contents, marks=marks)
@@ -259,7 +259,7 @@ def test_the_latest_mark_of_the_last_entry_says_how_far_the_log_is_known():
         ([500, 600, 700, 200, 300, 50], [500, 600, 700, 200, 300, 50], [3, 5]),
     ],
 )
-def test_a_leap_back_is_undone_where_one_leap_ahead_fits_it(seconds, right, unknown):
+def test_backward_jump_is_reversed_if_one_forward_jump_matches(seconds, right, unknown):
     assert JUMP_THRESHOLD_MS == 2 * SECOND
     assert remove_jumps([int(one * SECOND) for one in seconds]) == ([one * SECOND for one in right], unknown)
 
@@ -267,12 +267,12 @@ def test_a_leap_back_is_undone_where_one_leap_ahead_fits_it(seconds, right, unkn
 @pytest.mark.parametrize(
     ("second", "found"), [(9, None), (10, 0), (14, 0), (15, (0, 4)), (20, (1, 4)), (39, (2, 5)), (40, 5), (99, 6)]
 )
-def test_only_times_that_the_log_has_twice_are_refused(second, found):
+def test_only_times_that_occur_twice_are_rejected(second, found):
     times = [one * SECOND for one in (10, 20, 30, 40, 15, 25, 95)]
     if isinstance(found, tuple):
         with pytest.raises(AmbiguousTime, match=f"at entry {found[0]} and at entry {found[1]}"):
             last_entry_at(times, second * SECOND, str)
     else:
         assert last_entry_at(times, second * SECOND, str) == found
-    with pytest.raises(AmbiguousTime, match=r"^The clock .* at entry 0 and at entry 1"):
+    with pytest.raises(AmbiguousTime, match=r"clock jumped.* at entry 0 and at entry 1"):
         last_entry_at([50_000, 10_000], 20_000, str)

@@ -1,4 +1,4 @@
-"""A copy of a vault gets each object that it lacks, once and checked, and says how many these were."""
+"""Copying a vault transfers each missing object once, verifies it and counts it."""
 
 import pytest
 
@@ -42,7 +42,7 @@ def target(source):
     ("there", "images"),
     [("nothing", 2), ("images/i2/t/0", 2), ("images/i2/", 1), ("images/", 0), ("log/", 2), ("holds/", 2), ("", 0)],
 )
-def test_what_the_target_lacks_is_copied_and_counted(source, target, there, images):
+def test_missing_objects_are_copied_and_counted(source, target, there, images):
     lacking = []
     for name, stored in objects(source).items():
         target.put_stored(name, stored) if name.startswith(there) else lacking.append(stored)
@@ -54,14 +54,14 @@ def test_what_the_target_lacks_is_copied_and_counted(source, target, there, imag
     assert (target.label()["cluster_id"], target.label()["created_ms"]) == (CLUSTER, 1)
 
 
-def test_named_images_are_copied_alone_with_the_log(source, target):
+def test_named_images_are_copied_with_the_log(source, target):
     assert copy_vault(source, target, no_progress, ["i4"]).images == 1
     contents = list_contents(target)
     assert ([image.image for image in contents.images], contents.segments) == (["i4"], list_contents(source).segments)
 
 
 @pytest.mark.parametrize("name", ["images/i2/t/1", "images/i4/t/0", segment_name(5, 6).name, "holds/i2"])
-def test_nothing_that_is_damaged_arrives(source, target, name):
+def test_damaged_object_is_not_copied(source, target, name):
     corrupt_object(source, name)
     with pytest.raises(UnfitArchive, match="damaged"):
         copy_vault(source, target, no_progress)
@@ -69,7 +69,7 @@ def test_nothing_that_is_damaged_arrives(source, target, name):
 
 
 def test_each_object_is_read_back(source, target):
-    """Each read of the target fails once; the first two and the last one are of its label."""
+    """Each read of the target fails once. The first two and the last are of its label."""
     count = len(objects(source))
     for number in range(3, 3 + count):
         faulty = make_faulty(Vault(f"{target.url}{number}"), at_operation(number, "flip", ("read",)))
@@ -77,38 +77,38 @@ def test_each_object_is_read_back(source, target):
             copy_vault(source, faulty, no_progress)
 
 
-def test_the_vault_of_another_cluster_gets_nothing(source, target):
+def test_vault_of_another_cluster_is_refused(source, target):
     target.claim("other", 1)
     with pytest.raises(UnfitArchive, match=r"^The vault memory://copy belongs to the cluster other"):
         copy_vault(source, target, no_progress)
     assert objects(target) == {}
 
 
-def test_a_copy_into_a_place_that_went_away_is_none(source, target):
+def test_copy_fails_if_the_target_disappears(source, target):
     with pytest.raises(VaultMissing):
         copy_vault(source, target, lambda *step: target.delete("vault.json"))
 
 
 @pytest.mark.parametrize("name", [segment_name(5, 6).name, "images/i4/t/1"])
-def test_what_a_restore_needs_may_not_go_away_meanwhile(source, target, name):
+def test_copy_fails_if_a_required_object_disappears(source, target, name):
     with pytest.raises(NotInVault):
         copy_vault(source, target, lambda *step: source.delete(name))
 
 
-def test_another_block_that_came_meanwhile_under_the_same_name_is_no_copy(source, target):
+def test_conflicting_block_fails_the_copy(source, target):
     with pytest.raises(UnfitArchive, match="with other content"):
         copy_vault(source, target, lambda *step: target.put("images/i4/t/1", b""))
     assert not target.exists("images/i4/manifest")
 
 
-def test_what_the_target_shipped_itself_meanwhile_stays_and_is_not_counted(source, target):
+def test_segment_archived_by_the_target_meanwhile_is_kept_and_not_counted(source, target):
     name, own = segment_name(5, 6).name, Vault(target.url, level=0)
     copied = copy_vault(source, target, lambda *step: own.put(name, source.get(name)))
     assert copied.objects == len(objects(source)) - 1 and objects(target).keys() == objects(source).keys()
 
 
 @pytest.mark.parametrize("has_log", [False, True])
-def test_a_gap_is_excused_only_in_a_copy_that_never_had_the_log(source, target, has_log):
+def test_expiry_index_is_copied_only_to_a_vault_without_log(source, target, has_log):
     record_expired_index(source, 2)
     put_segment(target, 1, 1) if has_log else put_image(target, 1)
     copy_vault(source, target, no_progress)

@@ -1,4 +1,4 @@
-"""A vault that two servers wrote into, one started from a copy of the other: their entries are told apart."""
+"""Separating the histories in a vault that a server and its copy both wrote to."""
 
 import random
 from dataclasses import replace
@@ -35,7 +35,7 @@ FORK = 12
 
 
 class Server:
-    """A log that is shipped a few entries at a time, without any fence, as versions before did."""
+    """Archives a few entries at a time without a lease, as earlier versions did."""
 
     def __init__(self, vault, copied=(), slice_bytes=30):
         self.records = list(copied)
@@ -75,7 +75,7 @@ def vault():
 
 @pytest.fixture
 def mixed(vault):
-    """The original writes 9 entries after the fork, its copy 30, in turns."""
+    """The original writes 9 entries after the fork and its copy 30, alternately."""
     original = Server(vault)
     original.write(FORK, 1, 0)
     original.ship()
@@ -101,7 +101,7 @@ def test_each_history_has_its_own_entries_and_images(vault, mixed):
 
 
 @pytest.mark.parametrize("moment", ["latest", "index:15", "1970-01-01T00:00:20Z"])
-def test_a_moment_after_the_fork_needs_a_choice(vault, mixed, moment):
+def test_target_after_the_fork_needs_a_history(vault, mixed, moment):
     with pytest.raises(AmbiguousHistory, match="--history") as raised:
         plan_from_vault(vault, parse_recovery_target(moment, 0))
     for told in ("entries 13 to 21, until 1970-01-01T00:00:21.002Z, newest image original", "newest image copy"):
@@ -109,24 +109,23 @@ def test_a_moment_after_the_fork_needs_a_choice(vault, mixed, moment):
 
 
 @pytest.mark.parametrize("moment", ["index:12", "1970-01-01T00:00:12.500Z", "image:copy", "image:common"])
-def test_what_all_have_or_one_image_says_needs_none(vault, mixed, moment):
+def test_common_entries_and_named_images_need_no_history(vault, mixed, moment):
     assert plan_from_vault(vault, parse_recovery_target(moment, 0)).plan
 
 
-def test_a_damaged_slice_hides_nothing_of_the_others(vault, mixed):
+def test_damaged_segment_does_not_hide_the_fork(vault, mixed):
     damaged = min((piece for piece in list_segments(vault) if piece.first_index > FORK), key=lambda piece: piece.name)
     vault.delete(damaged.name)
     vault.put_stored(damaged.name, b"damaged")
     assert {one.last_index for one in list_contents(vault).histories} == {21, 42}
 
 
-def test_verify_tells_of_it(vault, mixed):
+def test_verify_reports_the_fork(vault, mixed):
     [problem] = verify(vault, "manifest", lambda *step: None).problems
     assert "Two servers wrote into this vault" in problem and "after entry 12" in problem.lower()
 
 
-def test_a_merged_slice_belongs_to_the_history_of_its_parts(vault, mixed):
-    """The small ones stay for a while."""
+def test_merged_segment_belongs_to_the_history_of_its_parts(vault, mixed):
     before = {one.history: (one.after_index, one.last_index) for one in list_contents(vault).histories}
     for server, parts in zip(mixed, ((1, 2), (2, 1)), strict=True):
         term = parts[0]
@@ -141,13 +140,13 @@ def test_a_merged_slice_belongs_to_the_history_of_its_parts(vault, mixed):
     assert {one.history: (one.after_index, one.last_index) for one in list_contents(vault).histories} == before
 
 
-def test_the_moments_of_each_history_are_listed(vault, mixed):
+def test_ranges_of_each_history_are_listed(vault, mixed):
     told = to_builtins(list_vault(vault))
     assert sorted((one["first_index"], one["last_index"]) for one in told["ranges"]) == [(FORK, 21), (FORK, 42)]
     assert {one["last_index"]: one["images"] for one in told["histories"]} == {21: ["original"], 42: ["copy"]}
 
 
-def test_a_history_is_only_named_where_there_are_several(vault):
+def test_history_cannot_be_named_without_a_fork(vault):
     server = Server(vault)
     server.write(5, 1, 0)
     server.ship()
@@ -156,7 +155,7 @@ def test_a_history_is_only_named_where_there_are_several(vault):
         plan_from_vault(vault, parse_recovery_target("latest", 0), history="abcd")
 
 
-def test_a_sound_vault_has_one_history_and_nothing_is_read_for_that(vault, monkeypatch):
+def test_healthy_vault_needs_no_reads(vault, monkeypatch):
     server = Server(vault)
     server.write(300, 1, 0)
     server.ship()
@@ -168,8 +167,8 @@ def test_a_sound_vault_has_one_history_and_nothing_is_read_for_that(vault, monke
     assert list_contents(vault).histories == ()
 
 
-def test_the_same_entries_in_other_slices_are_no_fork(vault):
-    """A new leader may ship again what the one before was sending."""
+def test_same_entries_in_other_segments_are_no_fork(vault):
+    """A new leader may archive again what its predecessor was sending."""
     server = Server(vault)
     server.write(10, 1, 0)
     other = Server(vault, server.records, slice_bytes=70)
@@ -178,8 +177,8 @@ def test_the_same_entries_in_other_slices_are_no_fork(vault):
     assert len(list_contents(vault).segments) > 4 and list_contents(vault).histories == ()
 
 
-def test_two_that_share_one_slice_boundary_entry_differ_there(vault):
-    """The last entry of one slice is the first of another one, and the two are not the same."""
+def test_fork_at_a_shared_boundary_entry(vault):
+    """The last entry of one segment has the same index as the first of another, but differs."""
     server = Server(vault)
     server.write(4, 1, 0)
     other = Server(vault, server.records[:3])
@@ -191,8 +190,7 @@ def test_two_that_share_one_slice_boundary_entry_differ_there(vault):
     assert {one.after_index for one in list_contents(vault).histories} == {3}
 
 
-def test_branches_of_unequal_length_part_where_the_shorter_one_ends():
-    """Where nothing tells two apart but their length, they are one up to the end of the shorter one."""
+def test_branches_of_unequal_length_fork_where_the_shorter_ends():
 
     def branch(*entries):
         pieces = [SliceName(index, index, index, index) for index in entries]
@@ -205,13 +203,13 @@ def test_branches_of_unequal_length_part_where_the_shorter_one_ends():
 
 
 class Written:
-    """Slices as several servers wrote them. Each has a clock of its own, which tells its entries apart."""
+    """Segments written by several servers. Each has its own clock, which distinguishes its entries."""
 
     def __init__(self):
         self.parts = {}
 
     def add(self, ahead_ms, raft_term, *spans):
-        """raft_term: of all entries, or of each one."""
+        """`raft_term` is that of all entries, or a list with one per entry."""
         names = [SliceName(first, last, first * 1000 + ahead_ms, last * 1000 + ahead_ms) for first, last in spans]
         for name in names:
             indexes = range(name.first_index, name.last_index + 1)
@@ -238,7 +236,7 @@ def cut(dice, first, last):
 
 
 @pytest.mark.parametrize("terms", [(1, 1), (1, 2), (3, 2), (2, 3, 4), (1, 1, 1)])
-def test_histories_are_what_each_server_wrote_behind_the_common_part(terms):
+def test_histories_are_what_each_server_wrote_after_the_fork(terms):
     dice = random.Random(3)
     for _ in range(30):
         written, fork = Written(), dice.randrange(1, 9)
@@ -255,7 +253,7 @@ def test_histories_are_what_each_server_wrote_behind_the_common_part(terms):
         assert len({one.history for one in found}) == len(terms)
 
 
-def test_a_history_keeps_its_name_while_it_grows_and_a_copy_of_a_copy_has_its_own():
+def test_history_names_are_stable_and_distinct():
     written = Written()
     common = written.add(0, 1, (1, 2))
     first, second = written.add(1, 1, (3, 3), (4, 6), (7, 8)), written.add(2, 2, (3, 4))
@@ -276,16 +274,16 @@ def test_a_history_keeps_its_name_while_it_grows_and_a_copy_of_a_copy_has_its_ow
         ((0, 1), (9000, 1), (9000, 2)),  # in one term the nearest time
     ],
 )
-def test_a_copy_of_a_copy_goes_on_from_the_history_that_fits_best(others, parents, copys):
-    """Each has its clock ahead by some milliseconds, and a term."""
+def test_nested_fork_continues_the_closest_history(others, parents, copys):
+    """Each server has its own clock offset and term."""
     written = Written()
     other, parent = written.add(*others, (1, 2), (3, 3)), written.add(*parents, (1, 2), (3, 3))
     copy = written.add(*copys, (3, 4))
     assert written.chains() == {tuple(other), tuple(parent), (parent[0], *copy)}
 
 
-def test_a_slice_goes_on_with_the_nearest_history_whose_term_is_not_later():
-    """Then with that of the nearest term, whatever the clocks say."""
+def test_segment_continues_the_nearest_history_with_no_later_term():
+    """Ties go to the nearest term, whatever the clocks say."""
     written = Written()
     low, high, short = written.add(900, 2, (1, 2)), written.add(5, 4, (1, 2)), written.add(7, 1, (1, 1))
     high += written.add(900, 5, (3, 3))
@@ -295,7 +293,7 @@ def test_a_slice_goes_on_with_the_nearest_history_whose_term_is_not_later():
     assert written.chains() == {tuple(low), tuple(high), tuple(short)}
 
 
-def test_an_image_belongs_to_the_history_of_its_term_before_that_of_its_time():
+def test_image_is_assigned_by_term_before_time():
     written = Written()
     written.add(0, (1, 2, 5), (1, 3))
     written.add(900, (1, 3, 3, 3), (1, 4))
@@ -304,7 +302,7 @@ def test_an_image_belongs_to_the_history_of_its_term_before_that_of_its_time():
 
 
 @pytest.mark.parametrize("error", [NotInVault("merged"), UnfitArchive("damaged")])
-def test_a_slice_that_cannot_be_read_is_of_no_history(error):
+def test_unreadable_segment_belongs_to_no_history(error):
     written = Written()
     first = written.add(0, 1, (1, 3), (4, 5))
     [unread] = written.add(2, 1, (1, 1))
@@ -314,7 +312,7 @@ def test_a_slice_that_cannot_be_read_is_of_no_history(error):
     assert written.chains() == {tuple(first), tuple(second)}
 
 
-def test_entries_that_were_shipped_twice_are_in_their_history_once():
+def test_duplicate_entries_appear_once_in_their_history():
     written = Written()
     other = written.add(1, 2, (1, 1))
     first, _, merged, further = written.add(0, 1, (1, 2), (3, 3), (1, 4), (4, 6))
@@ -332,14 +330,14 @@ def test_entries_that_were_shipped_twice_are_in_their_history_once():
         ([(7, 9), (9, 9), (5, 5), (1, 2), (2, 3)], [[(1, 2), (2, 3)], [(7, 9), (9, 9)]]),
     ],
 )
-def test_slices_that_share_entries_are_suspect_unless_one_is_the_merge_of_the_others(spans, groups):
+def test_overlapping_segments_conflict_unless_one_is_their_merge(spans, groups):
     found = conflicting_groups(segment_name(*span) for span in spans)
     assert [[(one.first_index, one.last_index) for one in group] for group in found] == groups
 
 
 @pytest.fixture
 def forked():
-    """Both have the entries 1 to 4, and an image of these; one goes on to 6, and the other to 9, with two images."""
+    """Entries 1 to 4 and a base backup are common. One history goes on to 6, the other to 9, with two base backups."""
     written = Written()
     written.add(0, 1, (1, 2), (3, 4), (5, 6))
     written.add(1, 2, (5, 9))
@@ -348,7 +346,7 @@ def forked():
     return VaultContents(images, tuple(written.parts), frozenset(), marks, (), histories=written.histories(*images))
 
 
-def test_what_is_read_of_a_vault_is_all_of_one_history_or_of_their_common_part(forked):
+def test_contents_are_restricted_to_one_history_or_the_common_prefix(forked):
     short, long = sorted(forked.histories, key=lambda one: one.last_index)
     one = replace(forked, histories=())
     assert select_history(forked, short.history) == replace(
@@ -360,7 +358,7 @@ def test_what_is_read_of_a_vault_is_all_of_one_history_or_of_their_common_part(f
     assert short.describe("then") == f"{short.history}: entries 5 to 6, until then"
     assert long.describe("then") == f"{long.history}: entries 5 to 9, until then, newest image i9"
     assert replace(long, images=()).describe("then").endswith("until then")
-    with pytest.raises(AmbiguousHistory, match=r"After entry 4 of the log there are 2 histories: .*image i9\. Say"):
+    with pytest.raises(AmbiguousHistory, match=r"After entry 4 of the log there are 2 histories: .*image i9\. Choose"):
         select_history(forked, "neither")
 
 
@@ -381,8 +379,8 @@ def test_what_is_read_of_a_vault_is_all_of_one_history_or_of_their_common_part(f
         ("image:none", None, None, None),
     ],
 )
-def test_a_history_has_to_be_named_unless_the_moment_or_the_image_tells(forked, moment, base, chosen, last):
-    """Histories are named by their last entries here."""
+def test_history_must_be_named_unless_the_target_implies_it(forked, moment, base, chosen, last):
+    """Histories are identified by their last entries here."""
     names = {one.last_index: one.history for one in forked.histories}
     if last is None:
         with pytest.raises(AmbiguousHistory, match=f"'{moment}' is in more than one of them"):
@@ -393,8 +391,7 @@ def test_a_history_has_to_be_named_unless_the_moment_or_the_image_tells(forked, 
         )
 
 
-def test_in_one_term_an_image_belongs_to_the_history_that_had_its_entry_at_about_its_time():
-    """However far apart the two are before and after that."""
+def test_within_a_term_an_image_is_assigned_by_the_time_of_its_entry():
     written = Written()
     for ahead_ms, spans in ((0, [(1, 1), (2, 5), (6, 30)]), (700, [(1, 3), (4, 5), (6, 6)])):
         written.add(ahead_ms, 1, *spans)

@@ -1,4 +1,4 @@
-"""One server writes into a vault, whatever was copied, paused or cut off; the next one takes over by itself."""
+"""Only one server writes to a vault, whatever was copied, paused or partitioned, and takeover is automatic."""
 
 import copy
 import json
@@ -34,13 +34,13 @@ from tests.backup.vault_kit import new_vault
 
 
 class World:
-    """Servers with data folders, one vault, one clock."""
+    """Servers with data directories, one vault and one clock."""
 
     def __init__(self, tmp_path, url):
         self.s = 1000.0
         self.url = url
         self.directories = tmp_path
-        self.told = []
+        self.reported = []
         Vault(url).claim("c1", 1)
 
     def folder(self, name):
@@ -50,20 +50,20 @@ class World:
         return folder
 
     def copy(self, name, copied):
-        """As `cp -a` does."""
+        """Like `cp -a`."""
         shutil.copytree(self.directories / name, self.directories / copied)
         return self.directories / copied
 
     def server(self, folder, vault=None):
-        def pause(seconds):
+        def sleep(seconds):
             self.s += seconds
 
         return WriterLease(
-            vault or Vault(self.url), folder, lambda *sign: self.told.append(sign), lambda: self.s, pause
+            vault or Vault(self.url), folder, lambda *token: self.reported.append(token), lambda: self.s, sleep
         )
 
     def wait(self, waiting, seconds, *writing):
-        """`waiting` looks again and again while others go on; when it was its turn, or None."""
+        """Polls for the lease while the others renew theirs. Returns when it was acquired, or None."""
         until, began = self.s + seconds, self.s
         while self.s < until:
             self.s += POLL_INTERVAL_S
@@ -90,10 +90,10 @@ def original(world):
     return server
 
 
-def test_a_copy_waits_as_long_as_the_original_writes_and_then_takes_over(world, original):
+def test_copy_waits_while_the_original_writes_and_then_takes_over(world, original):
     copy = world.server(world.copy("a", "b"))
     assert world.wait(copy, 300, original) is None
-    assert world.error.is_seen and "data folder" in str(world.error) and "--as-new-cluster" in str(world.error)
+    assert world.error.is_seen and "data directory" in str(world.error) and "--as-new-cluster" in str(world.error)
     with pytest.raises(LeaseHeld):
         check_lease(Vault(world.url), world.directories / "b")
     check_lease(Vault(world.url), world.directories / "a")
@@ -107,15 +107,15 @@ def test_a_copy_waits_as_long_as_the_original_writes_and_then_takes_over(world, 
         original.check()
 
 
-def test_the_same_folder_goes_on_at_once_whatever_the_machine_is_called(world, original, monkeypatch):
+def test_same_data_directory_resumes_at_once_on_any_host(world, original, monkeypatch):
     monkeypatch.setattr("socket.gethostname", lambda: "another-container")
     assert not world.server(world.directories / "a").acquire()
     assert len(list_tokens(Vault(world.url))) == 1
 
 
-def test_a_vault_that_was_emptied_gets_no_sign_and_can_be_made_anew_at_once(world, original):
+def test_emptied_vault_gets_no_token_and_can_be_recreated(world, original):
     vault = Vault(world.url)
-    for name in ("vault.json", *(sign.name for sign in list_tokens(vault))):
+    for name in ("vault.json", *(token.name for token in list_tokens(vault))):
         vault.delete(name)
     world.s += RENEW_INTERVAL_S
     with pytest.raises(VaultMissing, match="mounted"):
@@ -125,17 +125,17 @@ def test_a_vault_that_was_emptied_gets_no_sign_and_can_be_made_anew_at_once(worl
     assert not world.server(world.directories / "a").acquire()
 
 
-def test_a_copy_that_is_started_at_once_waits_too(world, original):
-    """The newest sign is in the copied folder as well."""
+def test_copy_that_starts_immediately_waits_too(world, original):
+    """The copied directory also has the newest token."""
     copy = world.server(world.copy("a", "b"))
     with pytest.raises(LeaseHeld):
         copy.acquire()
 
 
-def test_the_next_leader_of_a_cluster_goes_on_at_once(world, original):
+def test_next_leader_takes_over_at_once(world, original):
     follower = world.folder("b")
-    key, sign = world.told[-1]
-    save_token(follower, key, sign)
+    key, token = world.reported[-1]
+    save_token(follower, key, token)
     world.s += RENEW_INTERVAL_S
     original.check()  # this sign was lost on its way
     assert not world.server(follower).acquire()
@@ -144,7 +144,7 @@ def test_the_next_leader_of_a_cluster_goes_on_at_once(world, original):
         original.check()
 
 
-def test_a_paused_process_looks_before_it_writes_again(world, original):
+def test_paused_process_checks_the_lease_before_writing(world, original):
     heir = world.server(world.copy("a", "b"))
     assert world.wait(heir, 300) is not None  # meanwhile the original stood still
     with pytest.raises(LeaseHeld):
@@ -152,7 +152,7 @@ def test_a_paused_process_looks_before_it_writes_again(world, original):
     heir.check()
 
 
-def test_of_two_that_take_over_at_the_same_time_one_stays(world, original):
+def test_simultaneous_takeover_has_one_winner(world, original):
     one, other = (world.server(world.copy("a", name)) for name in "bc")
     with pytest.raises(LeaseHeld):
         one.acquire()
@@ -161,7 +161,7 @@ def test_of_two_that_take_over_at_the_same_time_one_stays(world, original):
     outcomes = []
 
     def meanwhile(seconds):
-        one._pause = lambda seconds: None
+        one._sleep = lambda seconds: None
         outcomes.append(attempt(other))
 
     def attempt(server):
@@ -173,7 +173,7 @@ def test_of_two_that_take_over_at_the_same_time_one_stays(world, original):
 
     for _ in range(20):  # both have seen all the same
         world.s += POLL_INTERVAL_S
-        one._pause = meanwhile
+        one._sleep = meanwhile
         first = attempt(one)
         if outcomes:
             break
@@ -182,7 +182,7 @@ def test_of_two_that_take_over_at_the_same_time_one_stays(world, original):
     assert len(list_tokens(Vault(world.url))) == 1
 
 
-def test_a_vault_that_nobody_reaches_is_no_sign_that_the_original_is_gone(world, original):
+def test_unreachable_vault_does_not_count_as_idle_time(world, original):
     vault = Vault(world.url)
     copy = world.server(world.copy("a", "b"), vault)
     with pytest.raises(LeaseHeld):
@@ -201,7 +201,7 @@ def test_a_vault_that_nobody_reaches_is_no_sign_that_the_original_is_gone(world,
     assert world.wait(copy, LEASE_TIMEOUT_S - POLL_INTERVAL_S) is None
 
 
-def test_a_server_that_slept_has_not_seen_that_nothing_happened(world, original):
+def test_suspended_time_does_not_count_as_idle_time(world, original):
     copy = world.server(world.copy("a", "b"))
     with pytest.raises(LeaseHeld):
         copy.acquire()
@@ -210,8 +210,8 @@ def test_a_server_that_slept_has_not_seen_that_nothing_happened(world, original)
         copy.acquire()
 
 
-def test_a_version_that_gives_no_signs_is_seen_by_what_it_writes(world):
-    """It marks the end of the log every ten seconds."""
+def test_writer_without_leases_is_detected_by_its_marks(world):
+    """Such a version marks the end of the log every ten seconds."""
     vault = Vault(world.url)
     vault.put("marks/0000000000000005-000000000001", b"")
     copy = world.server(world.folder("b"))
@@ -223,8 +223,8 @@ def test_a_version_that_gives_no_signs_is_seen_by_what_it_writes(world):
     assert world.wait(copy, 60) <= LEGACY_WRITER_TIMEOUT_S + 3 * POLL_INTERVAL_S
 
 
-def test_two_that_decide_at_the_same_moment_are_told_apart_by_what_both_gave(world, original):
-    """Each has seen the vault at rest, and puts its sign before it sees the other's. The pause after it shows both."""
+def test_simultaneous_tokens_are_resolved_after_the_visibility_delay(world, original):
+    """Each server writes its token before it sees the other's."""
     decided, settled = threading.Barrier(2, timeout=20), threading.Barrier(2, timeout=20)
     outcomes, pauses = {}, []
 
@@ -234,12 +234,12 @@ def test_two_that_decide_at_the_same_moment_are_told_apart_by_what_both_gave(wor
 
     def take_over(name, folder):
         clock = [0.0]
-        fence = WriterLease(Vault(world.url), folder, lambda *sign: decided.wait(), lambda: clock[0], settle)
+        lease = WriterLease(Vault(world.url), folder, lambda *token: decided.wait(), lambda: clock[0], settle)
         try:
             while True:
                 clock[0] += POLL_INTERVAL_S
                 try:
-                    outcomes[name] = fence.acquire()
+                    outcomes[name] = lease.acquire()
                     return
                 except LeaseHeld as error:
                     if decided.n_waiting == 0 and "has taken over" in str(error):
@@ -258,7 +258,7 @@ def test_two_that_decide_at_the_same_moment_are_told_apart_by_what_both_gave(wor
     assert len(list_tokens(Vault(world.url))) == 1
 
 
-def test_a_vault_whose_signs_were_deleted_is_taken_again_by_the_same_server(world, original):
+def test_deleted_tokens_are_rewritten_by_the_same_server(world, original):
     vault = Vault(world.url)
     for name, _ in vault.names("writers"):
         vault.delete(name)
@@ -266,12 +266,12 @@ def test_a_vault_whose_signs_were_deleted_is_taken_again_by_the_same_server(worl
     assert len(list_tokens(vault)) == 1
 
 
-def test_a_copy_that_saw_nobody_write_takes_over_soon(world, original):
+def test_uncontested_takeover_uses_the_short_timeout(world, original):
     copy = world.server(world.copy("a", "b"))
     assert LEASE_TIMEOUT_S - RENEW_INTERVAL_S <= world.wait(copy, 300) <= LEASE_TIMEOUT_S + 3 * POLL_INTERVAL_S
 
 
-def test_a_virtual_machine_whose_clock_stood_still_writes_nothing_once_another_one_took_over(world, original):
+def test_frozen_virtual_machine_writes_nothing_after_a_takeover(world, original):
     copy = world.server(world.copy("a", "b"))
     assert world.wait(copy, 300) is not None
     original._seconds = lambda now=original._renewed_s: now  # it was paused all the while, and does not know
@@ -281,13 +281,13 @@ def test_a_virtual_machine_whose_clock_stood_still_writes_nothing_once_another_o
 
 
 @pytest.mark.parametrize("lag", [0, 1, 3])
-def test_of_two_clones_that_run_in_step_one_stays(world, lag, monkeypatch):
-    """A virtual machine was cloned while it ran: its disk with all inodes, and what the server had in its memory."""
+def test_one_of_two_running_clones_keeps_the_lease(world, lag, monkeypatch):
+    """A running virtual machine was cloned, with its inodes and the server's memory."""
     monkeypatch.setattr("rewinddb.backup.vaults.lease.data_dir_inode", lambda folder: 7)
     original = world.server(world.folder("a"))
     original.acquire()
     clone = copy.copy(original)
-    clone._memory = LastToken(world.copy("a", "b"), Vault(world.url).label())
+    clone._last_token = LastToken(world.copy("a", "b"), Vault(world.url).label())
     clone.check()
     outcomes = []
     for server, beats in ((original, 1 + lag), (clone, 1)):
@@ -304,27 +304,27 @@ def test_of_two_clones_that_run_in_step_one_stays(world, lag, monkeypatch):
 
 
 @pytest.mark.parametrize("is_refused", [True, False])
-def test_a_clone_that_gives_the_same_sign_at_the_same_moment_goes_on_alone(world, monkeypatch, is_refused):
-    """Some places refuse the second sign of that name. In others it takes the place of the first one."""
+def test_clones_that_write_the_same_token_leave_one_holder(world, monkeypatch, is_refused):
+    """Some stores refuse the second token of that name; in others it replaces the first."""
     monkeypatch.setattr("rewinddb.backup.vaults.lease.data_dir_inode", lambda folder: 7)
     original = world.server(world.folder("a"))
     original.acquire()
     clone = copy.copy(original)
-    clone._memory = LastToken(world.copy("a", "b"), Vault(world.url).label())
+    clone._last_token = LastToken(world.copy("a", "b"), Vault(world.url).label())
     world.s += RENEW_INTERVAL_S
     if is_refused:
-        original._on_token = lambda *sign: clone.check()
+        original._on_token = lambda *token: clone.check()
     else:
         original.check()
-        [sign] = list_tokens(original._vault)
-        original._vault.delete(sign.name)
-        clone._put_sign(sign)
+        [token] = list_tokens(original._vault)
+        original._vault.delete(token.name)
+        clone._put_token(token)
     with pytest.raises(LeaseHeld, match=r"^A clone of this server") as refused:
         original.check()
     assert refused.value.is_seen
     clone.check()
     for call in (original.check, original.renew):
-        with pytest.raises(LeaseHeld, match="does not write into"):
+        with pytest.raises(LeaseHeld, match="does not hold the lease"):
             call()
     with pytest.raises(LeaseHeld):
         original.acquire()
@@ -332,7 +332,7 @@ def test_a_clone_that_gives_the_same_sign_at_the_same_moment_goes_on_alone(world
     clone.check()
 
 
-SIGN = LeaseToken(26, "ab" * 8, 16)
+TOKEN = LeaseToken(26, "ab" * 8, 16)
 
 
 @pytest.fixture
@@ -340,30 +340,30 @@ def small(tmp_path):
     return World(tmp_path, new_vault().url)
 
 
-def test_signs_are_ordered_by_their_numbers_and_other_names_are_none(small):
-    assert SIGN.name == "writers/0000001a-abababababababab-00000010" and parse_token(SIGN.name) == SIGN
-    vault, signs = Vault(small.url), [LeaseToken(9, "f" * 16, 99), replace(SIGN, beat=15), SIGN]
-    for name in (*(sign.name for sign in signs), "writers/notes", f"{SIGN.name}.old"):
+def test_tokens_are_ordered_numerically_and_other_names_are_ignored(small):
+    assert TOKEN.name == "writers/0000001a-abababababababab-00000010" and parse_token(TOKEN.name) == TOKEN
+    vault, tokens = Vault(small.url), [LeaseToken(9, "f" * 16, 99), replace(TOKEN, renewal=15), TOKEN]
+    for name in (*(token.name for token in tokens), "writers/notes", f"{TOKEN.name}.old"):
         vault.put(name, b"")
-    assert list_tokens(vault) == signs
+    assert list_tokens(vault) == tokens
 
 
 @pytest.mark.parametrize(
     ("newest", "is_remembered", "is_told"),
     [
-        (SIGN, True, True),
-        (replace(SIGN, beat=16 + MAX_MISSED_RENEWALS), True, True),
-        (replace(SIGN, beat=16 - MAX_MISSED_RENEWALS), True, True),
-        (replace(SIGN, beat=17 + MAX_MISSED_RENEWALS), False, True),
-        (replace(SIGN, beat=15 - MAX_MISSED_RENEWALS), False, True),
-        (replace(SIGN, epoch=27), False, False),
-        (replace(SIGN, writer="cd" * 8), False, False),
+        (TOKEN, True, True),
+        (replace(TOKEN, renewal=16 + MAX_MISSED_RENEWALS), True, True),
+        (replace(TOKEN, renewal=16 - MAX_MISSED_RENEWALS), True, True),
+        (replace(TOKEN, renewal=17 + MAX_MISSED_RENEWALS), False, True),
+        (replace(TOKEN, renewal=15 - MAX_MISSED_RENEWALS), False, True),
+        (replace(TOKEN, epoch=27), False, False),
+        (replace(TOKEN, writer="cd" * 8), False, False),
     ],
 )
-def test_whose_the_newest_sign_is(small, newest, is_remembered, is_told):
-    """By what the data folder remembers, and by what the leader tells a job."""
+def test_owner_of_the_newest_token(small, newest, is_remembered, is_told):
+    """It is recognized from the data directory, or from the token that the leader passes to a job."""
     vault, folder, empty = Vault(small.url), small.folder("a"), small.folder("b")
-    fence = small.server(folder)
+    lease = small.server(folder)
 
     def may_write(*how):
         with suppress(LeaseHeld):
@@ -373,46 +373,46 @@ def test_whose_the_newest_sign_is(small, newest, is_remembered, is_told):
 
     assert (
         may_write(empty)
-        and may_write(empty, SIGN.name)
-        and (fence.is_last_writer(), fence.other_writer()) == (False, "")
+        and may_write(empty, TOKEN.name)
+        and (lease.is_last_writer(), lease.other_writer()) == (False, "")
     )
-    LastToken(folder, vault.label()).keep(SIGN)
-    for sign, host in ((LeaseToken(1, "0" * 16, 0), "old"), (LeaseToken(2, "0" * 16, 0), "older"), (newest, "far")):
-        vault.put(sign.name, json.dumps({"host": host, "data_dir": "/data"}).encode())
-    assert (may_write(folder), may_write(empty, SIGN.name), may_write(empty)) == (is_remembered, is_told, False)
-    assert fence.is_last_writer() == is_remembered
-    other = "Another server, on far with the data folder /data,"
-    assert fence.other_writer() == ("" if is_remembered else other)
+    LastToken(folder, vault.label()).save(TOKEN)
+    for token, host in ((LeaseToken(1, "0" * 16, 0), "old"), (LeaseToken(2, "0" * 16, 0), "older"), (newest, "far")):
+        vault.put(token.name, json.dumps({"host": host, "data_dir": "/data"}).encode())
+    assert (may_write(folder), may_write(empty, TOKEN.name), may_write(empty)) == (is_remembered, is_told, False)
+    assert lease.is_last_writer() == is_remembered
+    other = "Another server, on far with the data directory /data,"
+    assert lease.other_writer() == ("" if is_remembered else other)
     with pytest.raises(LeaseHeld, match=f"^{other}") as refused:
         check_lease(vault, empty)
     assert refused.value.is_seen
 
 
 @pytest.mark.parametrize("text", ["", "{", "{}", "[]", '{"sign": 5}', '{"sign": "none", "folder": %d}'])
-def test_what_cannot_be_read_is_no_memory_and_names_nobody(small, text):
+def test_unreadable_saved_token_matches_nothing(small, text):
     vault, folder = Vault(small.url), small.folder("a")
-    memory = LastToken(folder, vault.label())
-    memory.keep(SIGN)
-    assert memory.knows(SIGN) and LastToken(folder, dict(reversed(vault.label().items()))).knows(SIGN)
-    assert not LastToken(folder, {**vault.label(), "id": "of another vault"}).knows(SIGN)
+    last_token = LastToken(folder, vault.label())
+    last_token.save(TOKEN)
+    assert last_token.matches(TOKEN) and LastToken(folder, dict(reversed(vault.label().items()))).matches(TOKEN)
+    assert not LastToken(folder, {**vault.label(), "id": "of another vault"}).matches(TOKEN)
     [file] = (folder / "writers").iterdir()
     file.write_text(text.replace("%d", str((folder / "lock").stat().st_ino)))
-    vault.put(SIGN.name, text.encode())
+    vault.put(TOKEN.name, text.encode())
     assert small.server(folder).other_writer() == "Another server"
     for _ in range(2):
-        memory.forget()
+        last_token.delete()
 
 
-def test_a_sign_is_given_when_it_is_time_and_takes_the_place_of_the_last_one(small):
-    vault, fence = Vault(small.url), small.server(small.folder("a"))
-    for call in (fence.check, fence.renew):
-        with pytest.raises(LeaseHeld, match="does not write into") as refused:
+def test_renewal_replaces_the_last_token(small):
+    vault, lease = Vault(small.url), small.server(small.folder("a"))
+    for call in (lease.check, lease.renew):
+        with pytest.raises(LeaseHeld, match="does not hold the lease") as refused:
             call()
         assert not refused.value.is_seen
-    fence.acquire()
+    lease.acquire()
     [first] = list_tokens(vault)
-    assert (first.epoch, first.beat, small.s) == (1, 0, 1000.0), "there was nobody to wait for"
-    for seconds, beat in (
+    assert (first.epoch, first.renewal, small.s) == (1, 0, 1000.0), "there was nobody to wait for"
+    for seconds, renewal in (
         (0, 0),
         (RENEW_INTERVAL_S - 1, 0),
         (2, 1),
@@ -421,61 +421,61 @@ def test_a_sign_is_given_when_it_is_time_and_takes_the_place_of_the_last_one(sma
         (9 * RENEW_INTERVAL_S, 3),
     ):
         small.s += seconds
-        fence.renew()
-        assert list_tokens(vault) == [replace(first, beat=beat)]
-    assert [name for _, name in small.told] == [replace(first, beat=beat).name for beat in range(4)]
+        lease.renew()
+        assert list_tokens(vault) == [replace(first, renewal=renewal)]
+    assert [name for _, name in small.reported] == [replace(first, renewal=renewal).name for renewal in range(4)]
     small.server(small.directories / "a").acquire()
-    assert [(sign.epoch, sign.beat) for sign in list_tokens(vault)] == [(2, 0)]
+    assert [(token.epoch, token.renewal) for token in list_tokens(vault)] == [(2, 0)]
 
 
 @pytest.mark.parametrize("kind", ["before", "after"])
-def test_a_sign_that_may_not_have_arrived_is_followed_by_the_next_one(small, kind):
+def test_token_of_a_failed_write_is_followed_by_the_next(small, kind):
     faults = []
     vault = make_faulty(Vault(small.url), lambda name: faults.pop() if faults and name == "write" else None)
-    fence = small.server(small.folder("a"), vault)
-    fence.acquire()
+    lease = small.server(small.folder("a"), vault)
+    lease.acquire()
     small.s += RENEW_INTERVAL_S
     faults.append(kind)
-    with pytest.raises(VaultUnavailable, match="fails to write"):
-        fence.check()
-    fence.check()
-    assert [sign.beat for sign in list_tokens(vault)] == [2]
+    with pytest.raises(VaultUnavailable, match="failed to write"):
+        lease.check()
+    lease.check()
+    assert [token.renewal for token in list_tokens(vault)] == [2]
 
 
-def test_who_sees_a_newer_sign_takes_away_its_own_and_gives_no_more(small):
-    vault, fence = Vault(small.url), small.server(small.folder("a"))
-    fence.acquire()
-    vault.put(SIGN.name, b'{"host": "far", "data_dir": "/data"}')
+def test_superseded_holder_deletes_its_token_and_stops(small):
+    vault, lease = Vault(small.url), small.server(small.folder("a"))
+    lease.acquire()
+    vault.put(TOKEN.name, b'{"host": "far", "data_dir": "/data"}')
     small.s += RENEW_INTERVAL_S
     with pytest.raises(LeaseHeld, match=r"on far .* has taken over") as refused:
-        fence.renew()
-    assert refused.value.is_seen and list_tokens(vault) == [SIGN]
-    vault.delete(SIGN.name)
-    with pytest.raises(LeaseHeld, match="does not write into"):
-        fence.check()
+        lease.renew()
+    assert refused.value.is_seen and list_tokens(vault) == [TOKEN]
+    vault.delete(TOKEN.name)
+    with pytest.raises(LeaseHeld, match="does not hold the lease"):
+        lease.check()
     assert list_tokens(vault) == []
 
 
 @pytest.mark.parametrize("folder", ["writers", "marks", "log"])
-def test_each_change_in_a_vault_begins_the_wait_anew_and_makes_it_long_once(small, folder):
-    vault, fence = Vault(small.url), small.server(small.folder("a"))
-    vault.put(SIGN.name, b"")
-    assert small.wait(fence, LEASE_TIMEOUT_S - POLL_INTERVAL_S) is None
+def test_any_change_restarts_and_lengthens_the_wait(small, folder):
+    vault, lease = Vault(small.url), small.server(small.folder("a"))
+    vault.put(TOKEN.name, b"")
+    assert small.wait(lease, LEASE_TIMEOUT_S - POLL_INTERVAL_S) is None
     assert not small.error.is_seen and "was the last one to write" in str(small.error)
     vault.put(f"{folder}/new", b"")
     assert (
-        small.wait(fence, 2 * CONTESTED_LEASE_TIMEOUT_S)
+        small.wait(lease, 2 * CONTESTED_LEASE_TIMEOUT_S)
         == POLL_INTERVAL_S + CONTESTED_LEASE_TIMEOUT_S + VISIBILITY_DELAY_S
     )
     assert small.error.is_seen and "silent for 300 seconds" in small.error.message
-    vault.put(replace(SIGN, epoch=99).name, b"")
-    assert small.wait(fence, 2 * CONTESTED_LEASE_TIMEOUT_S) == POLL_INTERVAL_S + LEASE_TIMEOUT_S + VISIBILITY_DELAY_S
-    assert [sign.epoch for sign in list_tokens(vault)] == [100]
+    vault.put(replace(TOKEN, epoch=99).name, b"")
+    assert small.wait(lease, 2 * CONTESTED_LEASE_TIMEOUT_S) == POLL_INTERVAL_S + LEASE_TIMEOUT_S + VISIBILITY_DELAY_S
+    assert [token.epoch for token in list_tokens(vault)] == [100]
 
 
-def test_a_vault_without_signs_is_waited_for_and_says_why(small):
+def test_vault_without_tokens_is_waited_for(small):
     Vault(small.url).put("log/old", b"")
-    fence = small.server(small.folder("a"))
-    assert small.wait(fence, LEGACY_WRITER_TIMEOUT_S) is None and "that version gave no signs" in str(small.error)
+    lease = small.server(small.folder("a"))
+    assert small.wait(lease, LEGACY_WRITER_TIMEOUT_S) is None and "without writer leases" in str(small.error)
     small.s += POLL_INTERVAL_S
-    assert fence.acquire()
+    assert lease.acquire()

@@ -1,4 +1,4 @@
-"""A vault's URL and its files mean the same, wherever the server is started."""
+"""A vault's URL and files mean the same in any working directory."""
 
 from pathlib import Path
 
@@ -27,15 +27,15 @@ def home(monkeypatch, tmp_path):
 @pytest.mark.parametrize(
     "url", ["file://srv/backups", "local://srv", "file://./srv", "file://", "simplecache::file://x"]
 )
-def test_a_folder_that_does_not_begin_at_the_root_is_refused(tmp_path, url):
+def test_relative_directory_is_rejected(tmp_path, url):
     for access in (lambda: parse_access({"name": "v", "url": url}), lambda: access_for_url(url)):
-        with pytest.raises(BadSetting, match=r"a slash too few.*\n?.*write [a-z:]+:///"):
+        with pytest.raises(BadSetting, match=r"a slash is missing.*\n?.*use [a-z:]+:///"):
             access()
     assert list((tmp_path / "started").iterdir()) == []
 
 
-def test_a_place_of_an_unknown_kind_is_refused_before_it_is_opened():
-    with pytest.raises(BadSetting, match=r"^gopher:// is no kind of place"):
+def test_unknown_scheme_is_rejected():
+    with pytest.raises(BadSetting, match=r"^gopher:// is not a supported URL scheme"):
         access_for_url("gopher://srv/backups")
 
 
@@ -44,59 +44,59 @@ def test_a_place_of_an_unknown_kind_is_refused_before_it_is_opened():
     [
         (" file:///srv", "begins or ends with white space"),
         ("file:///srv/backups\n", "begins or ends with white space"),
-        ("file:///srv/${NAME}", "holds a variable"),
-        ("file:///$HOME/backups", "holds a variable"),
-        ("s3://<bucket>/backups", "holds a variable"),
-        ("gopher::s3://bucket", "is no kind of place"),
-        ("s3://", "names no place"),
-        ("sftp:///", "names no place"),
+        ("file:///srv/${NAME}", "contains a variable"),
+        ("file:///$HOME/backups", "contains a variable"),
+        ("s3://<bucket>/backups", "contains a variable"),
+        ("gopher::s3://bucket", "is not a supported URL scheme"),
+        ("s3://", "no host or bucket"),
+        ("sftp:///", "no host or bucket"),
         ("sftp://host:22a/backups", "Port could not be cast"),
     ],
 )
-def test_a_url_that_cannot_be_meant_is_refused_before_it_is_opened(url, said):
+def test_malformed_url_is_rejected(url, said):
     with pytest.raises(BadSetting) as refused:
         access_for_url(url)
     assert said in refused.value.message
 
 
-def test_a_folder_that_is_there_may_have_any_name(tmp_path):
+def test_existing_directory_may_have_any_name(tmp_path):
     for name in ("$x", "${x}", "x "):
         (tmp_path / name).mkdir()
         assert access_for_url(f"file://{tmp_path}/{name}").url == f"file://{tmp_path}/{name}"
 
 
 @pytest.mark.parametrize("url", ["file://~/backups", "file:///~/backups", "local://~/backups"])
-def test_the_home_folder_in_a_url(home, url):
+def test_home_directory_is_expanded(home, url):
     access = parse_access({"name": "v", "url": url})
     assert open_store(access.url, {})[1] == f"{home}/backups"
     assert parse_access(access.as_plain()) == access
 
 
-def test_the_home_folder_of_another_machine_is_not_known():
+def test_remote_home_directory_is_rejected():
     with pytest.raises(BadSetting, match=r"^ssh:.* another machine"):
         parse_access({"name": "v", "url": "ssh://ann@host/~/backups"})
     assert parse_access({"name": "v", "url": "s3://bucket/~/x"}).url == "s3://bucket/~/x"
 
 
-def test_this_machine_by_name():
+def test_localhost_is_accepted():
     assert parse_access({"name": "v", "url": "file://localhost/srv"}).url == "file:///srv"
 
 
 @pytest.mark.parametrize("field", FILE_FIELDS)
-def test_files_of_a_vault_have_whole_names(tmp_path, home, field):
+def test_file_paths_become_absolute(tmp_path, home, field):
     for given, meant in (("~/x", home / "x"), ("x", tmp_path / "started" / "x"), ("/x", "/x")):
         assert getattr(parse_access({"name": "v", "url": "file:///v", field: given}), field) == str(meant)
 
 
 @pytest.mark.parametrize("name", ["my backups", "100%20", "a#b?c", "ä"])
-def test_a_folder_by_its_name_is_that_folder(tmp_path, name):
+def test_directory_url_round_trips(tmp_path, name):
     folder = tmp_path / name
     open_vault(access_for_url(directory_url(str(folder)))).claim("c", 1)
     assert (folder / "vault.json").exists()
 
 
-def test_rows_of_earlier_versions_mean_what_they_meant(tmp_path, home):
-    """Those versions kept names as they were written, and took them from the folder where the server was started."""
+def test_paths_stored_by_earlier_versions_keep_their_meaning(tmp_path, home):
+    """Those versions stored paths as typed, and resolved them against the working directory."""
     started = tmp_path / "started"
     for url, meant in (
         ("file://srv/backups", f"{started}/srv/backups"),
@@ -111,7 +111,7 @@ def test_rows_of_earlier_versions_mean_what_they_meant(tmp_path, home):
     assert stored_access({"name": "v", "url": "s3://b/x"}).url == "s3://b/x"
 
 
-def test_two_spellings_of_one_place():
+def test_equivalent_urls_overlap():
     for one, other in (
         ("file:///a/b", "file:///a//b/"),
         ("file:///a/b", "local:///a/c/../b"),
@@ -125,14 +125,14 @@ def test_two_spellings_of_one_place():
         assert not urls_overlap(one, other)
 
 
-def test_a_vault_has_a_folder_apart_from_the_data_and_from_other_vaults(tmp_path):
+def test_location_must_not_overlap_the_data_or_another_vault(tmp_path):
     for name in ("data", "main", "free"):
         (tmp_path / name).mkdir()
     (tmp_path / "link").symlink_to(tmp_path / "data")
     (tmp_path / "other").symlink_to(tmp_path / "main")
     others, data = {"first": f"file://{tmp_path}/main", "far": "s3://bucket/x"}, tmp_path / "data"
     for near in ("data", "data/vault", "link/vault", ""):
-        assert "lie in one another" in location_conflict(f"file://{tmp_path}/{near}", others, data)
+        assert "overlaps the data directory" in location_conflict(f"file://{tmp_path}/{near}", others, data)
     for taken in ("main", "main/more", "other"):
         assert "of the vault `first`" in location_conflict(f"file://{tmp_path}/{taken}", others, data)
     assert "of the vault `far`" in location_conflict("s3://bucket/x/y", others, data)
@@ -140,17 +140,17 @@ def test_a_vault_has_a_folder_apart_from_the_data_and_from_other_vaults(tmp_path
         assert location_conflict(free, others, data) == ""
 
 
-def test_a_folder_that_cannot_be_is_refused(tmp_path):
+def test_uncreatable_directory_is_rejected(tmp_path):
     (tmp_path / "file").write_text("x")
     (tmp_path / "nowhere").symlink_to(tmp_path / "gone")
     for name in ("file", "file/inside", "nowhere", "nowhere/inside"):
-        assert "cannot be a folder" in directory_creation_error(f"file://{tmp_path}/{name}")
-    assert "cannot be made" in directory_creation_error(f"file://{tmp_path}/{'x' * 300}")
+        assert "is not a directory" in directory_creation_error(f"file://{tmp_path}/{name}")
+    assert "cannot be created" in directory_creation_error(f"file://{tmp_path}/{'x' * 300}")
     assert directory_creation_error(f"file://{tmp_path}/new/vault") == ""
     assert not (tmp_path / "new").exists()
 
 
-def test_other_kinds_of_places_are_no_folders_here(tmp_path):
+def test_remote_stores_have_no_local_directory(tmp_path):
     for url in ("s3://bucket/x", "ssh://host:22/x/~", "simplecache::s3://bucket/x"):
         assert (local_directory(url), directory_creation_error(url), access_for_url(url).url) == (None, "", url)
     assert local_directory("FILE:///srv") == "/srv"
@@ -160,14 +160,14 @@ def test_other_kinds_of_places_are_no_folders_here(tmp_path):
         access_for_url("s3://bucket/x ")
 
 
-def test_a_second_mount_of_a_vaults_disk_is_the_same_place(tmp_path, monkeypatch):
-    """Names do not tell it, as if links were not seen."""
+def test_second_mount_is_the_same_location(tmp_path, monkeypatch):
+    """Resolving symbolic links does not reveal it."""
     (tmp_path / "main").mkdir()
     (tmp_path / "mount").symlink_to(tmp_path / "main")
     others = {"far": "s3://bucket/x", "first": f"file://{tmp_path}/main"}
     assert "`first`" in location_conflict(
         f"file://{tmp_path}/main/inner", {"first": f"file://{tmp_path}/mount"}, Path("/data")
     )
-    assert "lie in one another" in location_conflict(f"file://{tmp_path}/main", {}, tmp_path / "mount")
+    assert "overlaps the data directory" in location_conflict(f"file://{tmp_path}/main", {}, tmp_path / "mount")
     monkeypatch.setattr("os.path.realpath", lambda folder, **how: folder)
     assert "of the vault `first`" in location_conflict(f"file://{tmp_path}/mount", others, tmp_path / "data")

@@ -1,4 +1,4 @@
-"""Names and descriptions of images and slices mean what they meant, or are refused."""
+"""Stored names, manifests and segments keep their meaning or are rejected."""
 
 import re
 
@@ -25,7 +25,7 @@ from tests.backup.vault_kit import image_at
 NAME = "log/000000000000000a-00000000000000ff-000000000010-000000001000"
 
 
-def test_the_name_of_a_slice_tells_its_entries_and_times():
+def test_segment_name_holds_its_entries_and_times():
     assert parse_segment_name(NAME, 77) == SliceName(10, 255, 16, 4096, 77)
     assert SliceName(10, 255, 16, 4096, 77).name == NAME
     assert parse_segment_name(SliceName(5, 5, 0, 0).name) == SliceName(5, 5, 0, 0, 0)
@@ -43,17 +43,17 @@ def test_the_name_of_a_slice_tells_its_entries_and_times():
         NAME.replace("ff", "09"),
     ],
 )
-def test_other_names_are_no_slices(name):
+def test_other_names_are_not_segments(name):
     assert parse_segment_name(name) is None
 
 
-def test_a_merged_slice_has_the_first_time_and_the_latest_one():
+def test_merged_segment_has_the_first_and_the_latest_time():
     parts = [SliceName(3, 4, 50, 60), SliceName(5, 5, 900, 900), SliceName(6, 9, 20, 70)]
     assert merged_name(parts) == SliceName(3, 9, 50, 900)
 
 
 @pytest.mark.parametrize("indexes", [[], [3], [3, 4], [4, 5], [3, 5], [3, 5, 4], [2, 3, 4, 5], [3, 4, 5, 6]])
-def test_a_slice_holds_the_entries_of_its_name(indexes):
+def test_segment_must_hold_the_entries_in_its_name(indexes):
     def decoded(indexes, **fields):
         part = ArchivedSegment("c", [(index, 7, 1, b"data") for index in indexes], **fields)
         return decode_segment(encode_segment(part), SliceName(3, 5, 0, 0))
@@ -65,14 +65,14 @@ def test_a_slice_holds_the_entries_of_its_name(indexes):
         decoded([3, 4, 5], format=2)
 
 
-def test_what_is_no_slice_and_no_manifest_is_said_to_be_none():
-    with pytest.raises(UnfitArchive, match="is not one"):
+def test_malformed_segment_or_manifest_is_rejected():
+    with pytest.raises(UnfitArchive, match="is malformed"):
         decode_segment(b"\x80", SliceName(3, 5, 0, 0))
-    with pytest.raises(UnfitArchive, match="The manifest m is not one"):
+    with pytest.raises(UnfitArchive, match="The manifest m is malformed"):
         decode(b"{}", "m")
 
 
-def test_an_image_is_shown_with_its_sums_and_its_duration():
+def test_summary_has_totals_and_duration():
     blocks = (ImageBlock("a", 1, 10, 7, "s"), ImageBlock("b", 2, 20, 8, "s", "h"))
     tables = (
         TableImage(1, "u", "shop", "a", 3, 30, "", blocks),
@@ -97,6 +97,6 @@ def test_an_image_is_shown_with_its_sums_and_its_duration():
     }
 
 
-def test_the_name_of_an_image_tells_when_it_was_begun():
-    """What is left of an unfinished one is deleted by that."""
+def test_image_name_holds_its_start_time():
+    """Unfinished backups are deleted by that time."""
     assert re.fullmatch(r"20260301T120000Z-17-[0-9a-f]{6}", image_name(1_772_366_400_999, 17))

@@ -1,4 +1,4 @@
-"""The moments that a vault says it can restore are those for which there is a plan, and no others."""
+"""The targets that a vault lists as restorable are exactly those that can be planned."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def image(index: int, *selection: str) -> ImageManifest:
 
 
 def random_vault(dice: random.Random) -> tuple[list[ImageManifest], list[SliceName]]:
-    """Some images, and a log with holes, of which parts were merged and the small slices are still there."""
+    """Some base backups and a log with gaps. Some segments were merged, and their parts still exist."""
     segments, first = [], 1
     while first <= LAST:
         last = min(first + dice.randrange(8), LAST)
@@ -53,7 +53,7 @@ def has_plan(images: list[ImageManifest], segments: list[SliceName], index: int)
 
 
 @pytest.mark.parametrize("seed", range(60))
-def test_ranges_have_each_moment_that_can_be_restored(seed: int) -> None:
+def test_ranges_cover_every_restorable_target(seed: int) -> None:
     images, segments = random_vault(random.Random(seed))
     ranges = restorable_ranges(images, segments)
     told = [index for found in ranges for index in range(found.first_index, found.last_index + 1)]
@@ -63,7 +63,7 @@ def test_ranges_have_each_moment_that_can_be_restored(seed: int) -> None:
     ]
 
 
-def test_the_oldest_moment_is_that_of_an_image_from_which_the_log_has_no_hole() -> None:
+def test_oldest_time_is_that_of_an_image_with_a_contiguous_log() -> None:
     segments = [SliceName(first, first + 9, first * 1000, first * 1000 + 9000) for first in (1, 21, 31)]
     images = [image(5), image(20), image(25), image(8, "shop"), image(33, "shop")]
     assert oldest_restorable_times(images, segments) == {(): 20_000, ("shop",): 33_000}
@@ -73,11 +73,13 @@ def test_the_oldest_moment_is_that_of_an_image_from_which_the_log_has_no_hole() 
 
 
 def outcome(images: list[ImageManifest], segments: list[SliceName], stop: StopPoint, marks: list[IdleMark]) -> object:
-    """The entry of the image and the last one that is applied; or the error, with the numbers that it names."""
+    """Returns the base backup's entry and the last one applied, or the error and the numbers in its message."""
     try:
         plan = plan_restore(images, segments, stop, marks)
     except RewindError as error:
-        assert error.message.startswith(("The vault ", "The log is known", "What is known")), "the hint comes second"
+        assert error.message.startswith(("The vault ", "The log is known", "The oldest base backup")), (
+            "the hint comes second"
+        )
         return type(error), [int(number) for number in re.findall(r"\d+", error.message)]
     have = plan.image.log_index
     for replay in plan.replays:
@@ -95,7 +97,7 @@ def outcome(images: list[ImageManifest], segments: list[SliceName], stop: StopPo
 
 
 def expected(images: list[ImageManifest], segments: list[SliceName], stop: StopPoint, marks: list[IdleMark]) -> object:
-    """The same, entry by entry."""
+    """A model of `outcome` that works entry by entry."""
     there = {index for piece in segments for index in range(piece.first_index, piece.last_index + 1)}
     wanted = stop.index if stop.time_ms is None else stop.time_ms / 1000
     bases = [one.log_index for one in images if wanted is None or one.log_index <= wanted]
@@ -115,7 +117,7 @@ def expected(images: list[ImageManifest], segments: list[SliceName], stop: StopP
 
 
 @pytest.mark.parametrize("seed", range(25))
-def test_each_moment_has_its_plan_or_the_error_that_says_what_is_missing(seed: int) -> None:
+def test_every_target_has_a_plan_or_an_error_that_names_the_gap(seed: int) -> None:
     dice = random.Random(seed)
     images, segments = random_vault(dice)
     segments = [replace(piece, stored_bytes=7) for piece in segments[: dice.randrange(len(segments) + 9)]]
@@ -142,18 +144,18 @@ def test_each_moment_has_its_plan_or_the_error_that_says_what_is_missing(seed: i
         (("shop.a",), ("shop.b",), False),
     ],
 )
-def test_an_image_of_a_part_does_for_what_it_holds_all_of(
+def test_partial_backup_serves_selections_that_it_covers(
     selection: tuple[str, ...], wanted: tuple[str, ...], is_covered: bool
 ) -> None:
     assert covers(selection, wanted) == is_covered
     images, segments = [image(1), image(2, *selection)], [SliceName(2, 3, 2000, 3000)]
-    assert plan_restore(images, segments, StopPoint(newest=True), wanted=wanted).image == images[is_covered]
+    assert plan_restore(images, segments, StopPoint(newest=True), requested=wanted).image == images[is_covered]
     if not is_covered:
         with pytest.raises(NoBaseImage, match=f"^The vault holds no image .* only of {selection[0]}"):
-            plan_restore(images[1:], segments, StopPoint(newest=True), wanted=wanted)
+            plan_restore(images[1:], segments, StopPoint(newest=True), requested=wanted)
 
 
-def test_a_range_begins_with_an_image_of_everything_and_never_ends_before_it() -> None:
+def test_range_starts_at_a_full_backup_and_never_ends_before_it() -> None:
     segments = [SliceName(6, 7, 6000, 90_000), SliceName(8, 9, 8000, 9000), SliceName(21, 22, 400, 500)]
     assert restorable_ranges([image(20), image(2, "shop"), image(5)], segments) == [
         RestorableRange(5, 9, 5000, 90_000),

@@ -1,4 +1,4 @@
-"""Words for moments mean exactly one moment, or are refused; drops are found in the log."""
+"""Parsing recovery targets, and finding drops in the log."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ NOON_MS = 1_772_366_400_000  # 2026-03-01T12:00:00Z
         "2026-03-01-12:00",
     ],
 )
-def test_many_ways_to_write_one_time(text: str) -> None:
+def test_time_formats(text: str) -> None:
     assert parse_time_ms(text) == NOON_MS
 
 
@@ -64,19 +64,19 @@ def test_many_ways_to_write_one_time(text: str) -> None:
         ("2026-03-01 12:00", "no time zone"),
         ("2026-03-01", "no time zone"),
         ("2026-03-29 02:30 Europe/Berlin", "skip"),
-        ("2026-10-25 02:30 Europe/Berlin", "comes twice"),
+        ("2026-10-25 02:30 Europe/Berlin", "occurs twice"),
         ("2026-03-01T12:00Z Europe/Berlin", "two time zones"),
         ("2026-03-01 12:00 Europe/Atlantis", "no time zone 'Europe/Atlantis'"),
-        ("2026-03-01 12:00 ../../etc/passwd", "names no moment"),
-        ("2026-02-30T12:00Z", "names no moment"),
-        ("yesterday", "names no moment"),
+        ("2026-03-01 12:00 ../../etc/passwd", "is not a recovery target"),
+        ("2026-02-30T12:00Z", "is not a recovery target"),
+        ("yesterday", "is not a recovery target"),
         ("index:-1", "no log index"),
         ("index:", "no log index"),
-        *((word, "names no moment") for word in ("index", "image", "before-drop", "other:1")),
+        *((word, "is not a recovery target") for word in ("index", "image", "before-drop", "other:1")),
         ("2026-10-25 02:30 Europe/Berlin", r"02:30:00\+02:00 or 2026-10-25T02:30:00\+01:00"),
         ("2026-03-01 12:00 Europe", "no time zone 'Europe'"),
         ("1969-12-31T23:59:59.999Z", "before 1970"),
-        ("-10", "names no moment"),
+        ("-10", "is not a recovery target"),
         ("before-drop:rethinkdb.users", "special"),
         ("before-drop:a.b.c", "Invalid db or db.table name"),
         ("0001-01-01T00:00+14:00", "before 1970"),
@@ -86,14 +86,14 @@ def test_many_ways_to_write_one_time(text: str) -> None:
         ("index:²", "no log index"),
     ],
 )
-def test_what_is_not_one_moment_is_refused(text: str, why: str) -> None:
+def test_invalid_or_ambiguous_target_is_rejected(text: str, why: str) -> None:
     with pytest.raises(BadSetting, match=why) as refused:
         parse_recovery_target(text, NOON_MS)
     assert not refused.value.message.startswith(("Give ", "Say ", "Names ")), "that is the hint"
 
 
 @pytest.mark.parametrize("text", ["2026-03-01", "20260301", "2026-03-01 12:00"])
-def test_what_the_error_for_a_time_without_a_zone_proposes_can_be_written(text: str) -> None:
+def test_suggestions_for_a_time_without_a_zone_are_valid(text: str) -> None:
     with pytest.raises(BadSetting, match="has no time zone") as refused:
         parse_recovery_target(text, 0)
     proposed = re.fullmatch(r"Write (.+) for UTC, (.+), or (.+)\.", refused.value.hint)
@@ -102,7 +102,7 @@ def test_what_the_error_for_a_time_without_a_zone_proposes_can_be_written(text: 
     assert utc - 3_600_000 == east == berlin
 
 
-def test_moments_that_are_no_times() -> None:
+def test_targets_other_than_times() -> None:
     assert parse_recovery_target(" latest ", 0) == RecoveryTarget("latest", newest=True)
     assert parse_recovery_target("index:17", 0).index == 17
     assert parse_recovery_target("image:full-1", 0).image == "full-1"
@@ -115,7 +115,7 @@ def test_moments_that_are_no_times() -> None:
     st.datetimes(datetime(1970, 1, 2), datetime(9000, 1, 1)),
     st.integers(-14 * 60, 14 * 60).map(lambda minutes: timezone(timedelta(minutes=minutes))),
 )
-def test_iso_times_come_back(time: datetime, zone: timezone) -> None:
+def test_iso_times_round_trip(time: datetime, zone: timezone) -> None:
     placed = time.replace(microsecond=time.microsecond // 1000 * 1000, tzinfo=zone)
     since = placed - datetime(1970, 1, 1, tzinfo=UTC)
     time_ms = since // timedelta(milliseconds=1)
@@ -149,7 +149,7 @@ def reader(log: dict[int, list[Effect]]):
     return read
 
 
-def test_the_newest_drop_of_a_table_is_found() -> None:
+def test_newest_drop_of_a_table_is_found() -> None:
     log: dict[int, list[Effect]] = {
         2: [table(1, "orders")],
         3: [(int(Kind.DROP_TABLE), 1)],
@@ -165,13 +165,13 @@ def test_the_newest_drop_of_a_table_is_found() -> None:
     assert last_drop(contents, TableName("shop", "memos"), read).table_id == 3
     assert last_drop(contents, TableName("shop"), read).log_index == 8
     assert resolve_stop(contents, parse_recovery_target("before-drop:shop.orders", 0), read) == StopPoint(index=5)
-    with pytest.raises(NeverDropped, match=r"does not tell of a drop of the table shop\.notes"):
+    with pytest.raises(NeverDropped, match=r"has no drop of the table shop\.notes"):
         last_drop(contents, TableName("shop", "notes"), read)
-    with pytest.raises(NeverDropped, match="does not tell of a drop of the database ship"):
+    with pytest.raises(NeverDropped, match="has no drop of the database ship"):
         last_drop(contents, TableName("ship"), read)
 
 
-def test_a_drop_is_chosen_by_its_log_index() -> None:
+def test_drop_is_chosen_by_log_index() -> None:
     log: dict[int, list[Effect]] = {2: [table(1, "t")], 3: [dropped(1)], 4: [table(2, "t")], 5: [dropped(2)]}
     contents, _ = shelf_of([image("a", 1, database("shop")), image("b", 4, database("shop"), table(2, "t"))], log)
     for words, index in (("shop.t", 4), ("shop.t@5", 4), ("shop.t@3", 2)):
@@ -188,8 +188,8 @@ def test_a_drop_is_chosen_by_its_log_index() -> None:
 @pytest.mark.parametrize(
     ("is_written", "is_one_query", "first"), [(False, False, 2), (True, False, 4), (True, True, 2)]
 )
-def test_a_database_that_was_emptied_first_is_restored_with_its_tables(is_written, is_one_query, first) -> None:
-    """An image lies between the drops of its tables."""
+def test_database_emptied_before_its_drop_is_restored_with_its_tables(is_written, is_one_query, first) -> None:
+    """A base backup lies between the drops of its tables."""
     query = WritingQuery("anna", "::1", "drop")
     log: dict[int, list[Effect]] = {2: [catalog_mark(query), dropped(1)]}
     if is_one_query:
@@ -208,7 +208,7 @@ def test_a_database_that_was_emptied_first_is_restored_with_its_tables(is_writte
         last_drop(contents, TableName("shop"), reader(log), 7)
 
 
-def test_a_drop_before_the_newest_image_is_found_too() -> None:
+def test_drop_before_the_newest_image_is_found() -> None:
     log: dict[int, list[Effect]] = {
         2: [table(1, "orders")],
         3: [(int(Kind.DROP_TABLE), 1)],
@@ -220,13 +220,13 @@ def test_a_drop_before_the_newest_image_is_found_too() -> None:
     assert last_drop(contents, TableName("shop", "orders"), reader(log)).log_index == 3
 
 
-def test_a_drop_behind_a_gap_is_found_where_an_image_bridges_it() -> None:
+def test_drop_after_a_gap_is_found_if_an_image_bridges_it() -> None:
     log: dict[int, list[Effect]] = {2: [table(1, "orders")], 3: [(int(Kind.DROP_TABLE), 1)], 9: []}
     contents, _ = shelf_of([image("a", 1, database("shop")), image("b", 8, database("shop"))], log)
     assert last_drop(contents, TableName("shop", "orders"), reader(log)).log_index == 3
 
 
-def test_effects_that_cannot_be_are_refused() -> None:
+def test_invalid_effects_are_rejected() -> None:
     for bad in ([(int(Kind.CREATE_TABLE), 9)], [(int(Kind.ALTER_TABLE), 1, 7)], [(int(Kind.RENAME_INDEX), [], 1, 2)]):
         log: dict[int, list[Effect]] = {2: [table(1, "orders")], 3: bad}  # type: ignore[dict-item]
         contents, _ = shelf_of([image("a", 1, database("shop"))], log)
@@ -234,7 +234,7 @@ def test_effects_that_cannot_be_are_refused() -> None:
             last_drop(contents, TableName("shop", "orders"), reader(log))
 
 
-def test_images_by_name() -> None:
+def test_image_is_found_by_name() -> None:
     contents, _ = shelf_of([image("a", 1), image("b", 8)], {})
     assert resolve_stop(contents, parse_recovery_target("image:b", 0), reader({})) == StopPoint(index=8)
     with pytest.raises(UnfitArchive, match=r"^There is no image 'c'"):
@@ -243,7 +243,7 @@ def test_images_by_name() -> None:
         resolve_stop(contents, parse_recovery_target("image:torn", 0), reader({}))
 
 
-def test_a_walk_notes_when_a_copy_was_not_in_step() -> None:
+def test_walk_records_replication_gaps() -> None:
     states = [{"in_step": False, "since_ms": 4000}, {"in_step": True, "since_ms": 6000, "lost_ms": 4000}]
     entries = [
         (at, 1, at * 1000, encode([(int(Kind.PUT_SYSTEM), COPY_STATES, "7", state)], at * 1000))
@@ -271,7 +271,7 @@ def test_a_walk_notes_when_a_copy_was_not_in_step() -> None:
         ),
     ],
 )
-def test_a_moment_has_words_that_mean_the_same_later(text: str, moment: RecoveryTarget, lasting: str) -> None:
+def test_relative_target_has_an_absolute_form(text: str, moment: RecoveryTarget, lasting: str) -> None:
     assert parse_recovery_target(text, NOON_MS) == moment and moment.absolute_text == lasting
     assert parse_recovery_target("9999-12-31T23:59:59.999Z", 0).time_ms == MAX_TIME_MS
 
@@ -281,14 +281,14 @@ def dropped(table_id: int) -> Effect:
 
 
 def walk_along(start: ImageManifest, *log: list[Effect], **how: bool) -> LogWalk:
-    """An entry without effects has no time."""
+    """An entry without effects has no timestamp."""
     entries = [
         (at, at + 5, 1000 * at * bool(made), encode(made, at * 1000) if made else b"") for at, made in enumerate(log, 2)
     ]
     return LogWalk(ReplayPlan(start, (), None), entries, **how)
 
 
-def test_a_walk_is_where_its_last_step_left_it_and_tells_what_changed_the_catalog() -> None:
+def test_walk_tracks_its_position_and_catalog_changes() -> None:
     row, packed = (PUT_ROW, 1, b"k", b"{}"), (PUT_ROWS, 1, pack_rows([b"k"], [b"{}"]))
     log = [[], [table(1, "orders"), row, dropped(9)], [], [packed]]
     walk = walk_along(image("a", 1, database("shop")), *log)
@@ -302,7 +302,7 @@ def test_a_walk_is_where_its_last_step_left_it_and_tells_what_changed_the_catalo
     assert [step.effects for step in walk_along(image("a", 1), [packed], expand_rows=False)] == [[packed]]
 
 
-def test_each_drop_is_told_once_with_the_names_of_that_time() -> None:
+def test_each_drop_is_reported_once_with_the_names_of_its_time() -> None:
     start = image("a", 1, database("shop"), table(1, "a"), table(2, "b"), table(3, "c"))
     log = [[dropped(1)], [dropped(1), (int(Kind.RENAME_DATABASE), "d1", "old")], [(int(Kind.DROP_DATABASE), "d1")], []]
     assert [drop for entry in find_drops(walk_along(start, *log)) for drop in entry.tables] == [
@@ -346,10 +346,8 @@ def table_in(uuid: str, table_id: int = 1) -> Effect:
         ([table_in("unknown"), renamed("unknown", "b")], {"shop": ("today", [])}),
     ],
 )
-def test_before_an_own_log_stand_the_databases_of_today_as_far_as_it_says_nothing_else(
-    log: list[Effect], databases: dict[str, object]
-) -> None:
-    """Today there is `shop`. One that had another name then, which the log does not tell, goes by its UUID."""
+def test_local_log_assumes_the_current_databases(log: list[Effect], databases: dict[str, object]) -> None:
+    """The current database is `shop`. One whose earlier name is not in the log goes by its UUID."""
     walk = walk_along(image(OWN_LOG, 1, database("shop", "today")), log)
     list(walk)
     assert {
@@ -376,10 +374,10 @@ def test_before_an_own_log_stand_the_databases_of_today_as_far_as_it_says_nothin
         ((), {}, 0, "shop.a", NeverDropped),
     ],
 )
-def test_a_table_that_went_where_the_log_has_a_hole_is_not_looked_for_before_it(
+def test_search_stops_at_a_gap_that_may_hide_the_drop(
     entries: tuple[int, ...], images: dict[int, str], mark: int, name: str, outcome: object
 ) -> None:
-    """At first there are `a` and `b`; the entries 3 and 5 drop a `b`. images: later ones, with their tables."""
+    """At first there are `a` and `b`; entries 3 and 5 drop a `b`. `images` are later base backups with their tables."""
     log: dict[int, list[Effect]] = {index: [dropped(2)] * (index % 2) for index in entries}
     tables = {"a": table(1, "a"), "b": table(2, "b")}
     first = image("first", 1, database("shop"), *tables.values())
@@ -389,11 +387,11 @@ def test_a_table_that_went_where_the_log_has_a_hole_is_not_looked_for_before_it(
     if isinstance(outcome, int):
         assert last_drop(contents, TableName(*name.split(".")), reader(log)).log_index == outcome
     else:
-        with pytest.raises(outcome, match="^The log lacks entries after 3" if outcome is LogGap else "does not tell"):
+        with pytest.raises(outcome, match="^The log lacks entries after 3" if outcome is LogGap else "has no drop of"):
             last_drop(contents, TableName(*name.split(".")), reader(log))
 
 
-def test_a_name_that_was_never_dropped_is_answered_with_a_near_one_that_was() -> None:
+def test_name_that_was_never_dropped_gets_a_suggestion() -> None:
     log: dict[int, list[Effect]] = {2: [dropped(1)], 3: []}
     contents, _ = shelf_of([image("a", 1, database("shop"), table(1, "orders")), image("b", 2)], log)
     for name, hint in (("shop.order", "`shop.orders`"), ("shops", "`shop`"), ("nothing.alike", "Give a time")):
@@ -402,7 +400,7 @@ def test_a_name_that_was_never_dropped_is_answered_with_a_near_one_that_was() ->
         assert hint in refused.value.hint
 
 
-def test_a_chain_goes_as_far_as_the_log_has_no_hole() -> None:
+def test_contiguous_replay_ends_at_the_first_gap() -> None:
     segments = [SliceName(first, last, 0, 0) for first, last in ((11, 12), (4, 5), (3, 8), (9, 9), (1, 2))]
     ends = [
         plan_contiguous_replay(image("a", at), segments, until).last_index
@@ -411,7 +409,7 @@ def test_a_chain_goes_as_far_as_the_log_has_no_hole() -> None:
     assert ends == [9, 4, 9, 12, 20]
 
 
-def test_an_image_that_is_named_is_the_one_that_is_planned_with_and_gives_what_it_has() -> None:
+def test_named_image_is_used_with_its_own_selection() -> None:
     whole, part = image("whole", 2), replace(image("part", 2), selection=("shop",))
     contents, _ = shelf_of([whole, part], {3: []})
     contents = replace(contents, describe=lambda one: replace(one, next_id=7), marks=(IdleMark(3, 9000),))

@@ -1,4 +1,4 @@
-"""What the log tells of the times at which a copy was not in step, however late it tells."""
+"""Reconstructing replication gaps from the log, however late they were recorded."""
 
 import random
 
@@ -54,7 +54,7 @@ IN_STEP = (1001, put("7", in_step=True, since_ms=1000, lost_ms=0))
         (9000, []),
     ],
 )
-def test_a_gap_has_the_times_that_are_told_not_those_of_the_entries(time_ms, expected):
+def test_gap_has_the_recorded_times_not_those_of_the_entries(time_ms, expected):
     lost = (8000, put("7", in_step=False, since_ms=5000))
     back = (9001, put("7", in_step=True, since_ms=9000, lost_ms=5000))
     gaps = gaps_of(FIRST_COPY, IN_STEP, lost, back, (9100, put(SEEN, seen_ms=9100)))
@@ -62,24 +62,24 @@ def test_a_gap_has_the_times_that_are_told_not_those_of_the_entries(time_ms, exp
     assert gaps.between(8, time_ms, time_ms) == []
 
 
-def test_a_gap_that_was_over_before_it_was_told_is_one():
+def test_gap_recorded_after_its_end_counts():
     gaps = gaps_of(FIRST_COPY, IN_STEP, (4000, put("7", in_step=True, since_ms=3500, lost_ms=3000)))
     assert gaps.between(7, 2000, 9999) == [ReplicationGap(3000, 3500)]
 
 
-def test_a_copy_that_follows_no_more_has_no_gap_from_then_on():
+def test_gap_ends_when_replication_stops():
     gaps = gaps_of(FIRST_COPY, (600, (int(Kind.DELETE_SYSTEM), COPY_STATES, "7")))
     assert gaps.between(7, 0, 9999) == [ReplicationGap(0, 600)]
 
 
-def test_an_image_tells_of_the_present_gap_and_the_last_one():
+def test_image_knows_the_current_and_the_last_gap():
     state = put("7", in_step=True, since_ms=1000, lost_ms=400), put("8", in_step=False, since_ms=900)
     gaps = gaps_of(catalog=state)
     assert gaps.between(7, 0, 9999) == [ReplicationGap(400, 1000)]
     assert gaps.between(8, 0, 9999) == [ReplicationGap(900)]
 
 
-def test_parts_of_the_log_are_put_together():
+def test_parts_of_the_log_are_joined():
     known = []
     for later in (
         [ReplicationGap(0, 10), ReplicationGap(20)],
@@ -92,7 +92,7 @@ def test_parts_of_the_log_are_put_together():
     assert known == [ReplicationGap(0, 10), ReplicationGap(20, 30), ReplicationGap(40, 60)]
 
 
-def test_words_say_what_is_missing():
+def test_gap_lines_describe_what_is_missing():
     gaps = [
         {"table": "a.b", **format_gap(gap)}
         for gap in (ReplicationGap(0, 1000), ReplicationGap(1000, 2000), ReplicationGap(1000))
@@ -105,7 +105,7 @@ def test_words_say_what_is_missing():
     assert "from 1970-01-01T00:00:01.000Z on" in lasting
 
 
-def test_many_gaps_of_a_table_are_one_line():
+def test_many_gaps_are_summarized_in_one_line():
     gaps = [{"table": "shop.a", "since": None, "until": "00:00"}]
     gaps += [{"table": "shop.a", "since": f"0{n}:00", "until": f"0{n}:01"} for n in range(1, 5)]
     gaps += [
@@ -119,8 +119,8 @@ def test_many_gaps_of_a_table_are_one_line():
     assert "shop.b was not in step with its source from 06:00 to 06:01" in other
 
 
-def test_each_answer_about_a_copy_that_was_not_in_step_says_so(tmp_path):
-    """What a restore, a survey, a comparison and a list of versions tell, and only of the time that they are about."""
+def test_results_report_the_gaps_that_affect_them(tmp_path):
+    """For restores, surveys, diffs and version listings."""
     vault, history = Vault(f"file://{tmp_path}/vault"), History(tmp_path, random.Random(1))
     history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
     history.write((int(Kind.CREATE_TABLE), 1, "t1", "d", "orders", "id", {}))
@@ -154,7 +154,7 @@ def test_each_answer_about_a_copy_that_was_not_in_step_says_so(tmp_path):
     assert told(find_versions({**job, "table": "shop.orders", "key": 7})) == [first, gap]
 
 
-def test_a_drill_says_which_copies_were_not_in_step(tmp_path):
+def test_drill_reports_gaps(tmp_path):
     vault, history = Vault(f"file://{tmp_path}/vault"), History(tmp_path / "server", random.Random(1))
     history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
     for table_id, name in ((1, "orders"), (2, "notes")):
@@ -190,20 +190,20 @@ def deleted(key, collection=COPY_STATES):
         ),
     ],
 )
-def test_what_is_told_again_or_of_something_else_changes_no_gap(effects, expected):
+def test_repeated_or_unrelated_documents_change_no_gap(effects, expected):
     gaps = gaps_of(FIRST_COPY)
     gaps.note(2000, effects)
     assert gaps.between(7, 0, 9999) == expected and list(gaps.tables) == [7]
 
 
-def test_a_gap_that_follows_one_that_is_over_is_another_one():
+def test_gap_after_a_finished_one_is_separate():
     known = [ReplicationGap(0, 10)]
     extend_gaps(known, [ReplicationGap(20, 30), ReplicationGap(40)])
     extend_gaps(known, [])
     assert known == [ReplicationGap(0, 10), ReplicationGap(20, 30), ReplicationGap(40)]
 
 
-def test_a_few_gaps_are_told_one_by_one_and_none_not_at_all():
+def test_few_gaps_are_listed_individually():
     gaps = [
         {"table": "a.b", "since": since, "until": until}
         for since, until in ((None, "1"), (None, "2"), "34", "56", "78")

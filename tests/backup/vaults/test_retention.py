@@ -1,4 +1,4 @@
-"""Which images and slices a retention keeps, and why; what the log lacks beyond that."""
+"""Which base backups and segments a retention policy keeps, and which entries are missing beyond that."""
 
 import random
 from dataclasses import replace
@@ -23,7 +23,7 @@ SELECTIONS = ((), (), (), ("a", "b"), ("b", "a"), ("a",))
 
 
 def by_the_words(images, held, policy):
-    """(why each image stays, those on which deletions rely), as the documentation says it of each image."""
+    """A model of the documented policy: the reason for keeping each base backup, and those that deletions rely on."""
     kept, relied_on = {}, set()
     for image in images:
         alike = [other for other in images if set(other.selection) == set(image.selection)]
@@ -45,7 +45,7 @@ def by_the_words(images, held, policy):
     return kept, relied_on
 
 
-def test_an_image_stays_for_the_first_reason_that_it_has_and_the_log_behind_it_unless_that_is_a_hold():
+def test_plan_matches_the_documented_policy():
     dice, segments = random.Random(1), [segment_name(first, first + 1) for first in range(1, 12, 2)]
     for _ in range(400):
         images = [
@@ -71,8 +71,8 @@ def test_an_image_stays_for_the_first_reason_that_it_has_and_the_log_behind_it_u
         assert sorted(image.image for image in qualifying_images(images, policy, NOW_MS)) == sorted(relied_on)
 
 
-def test_the_log_lacks_what_is_in_no_slice_from_the_oldest_image_of_everything_on():
-    """Behind its end only what a mark tells of and no image holds; never what a retention has deleted."""
+def test_missing_entries_are_those_in_no_segment_after_the_oldest_full_backup():
+    """Beyond the last segment, only entries that a mark proves and no backup holds. Never expired ones."""
     dice = random.Random(2)
     for _ in range(500):
         images = [image_at(dice.randrange(20), *dice.choice(SELECTIONS)) for _ in range(dice.randrange(4))]
@@ -92,12 +92,12 @@ def test_the_log_lacks_what_is_in_no_slice_from_the_oldest_image_of_everything_o
         assert all(first <= last for first, last in found)
 
 
-def test_a_retention_has_numbers_from_one_on():
+def test_policy_numbers_start_at_one():
     plain = {"keep_images": 1, "keep_days": 1, "window_days": 1.5, "minimum_images": 2}
     assert parse_policy(plain) == RetentionPolicy(1, 1, 1.5, 2)
     assert parse_policy(dict.fromkeys(plain)) == RetentionPolicy()
     for name, value, why in (
-        ("minimum_images", 2.0, "`minimum_images` of a retention is a whole number, at least 1"),
+        ("minimum_images", 2.0, "`minimum_images` of a retention policy must be an integer, at least 1"),
         ("keep_days", 0.5, "`keep_days` of a retention is a number, at least 1"),
         ("keep", 1, "has no field `keep`"),
     ):

@@ -1,4 +1,4 @@
-"""What was sealed once opens in every later version, and nothing else does."""
+"""Sealed objects open in every later version, and nothing else does."""
 
 import base64
 import hashlib
@@ -43,7 +43,7 @@ def with_hash(before, name="log/a"):
 
 
 @pytest.mark.parametrize("kind", WRITTEN)
-def test_objects_that_vaults_hold_are_opened_whole_and_under_their_name_only(kind):
+def test_stored_objects_open_only_intact_and_under_their_name(kind):
     stored, ring = bytes.fromhex(WRITTEN[kind]), Keyring([KEY, new_key()])
     assert unseal("log/a", stored, ring) == unseal("log/a", stored, ring, is_known=True) == b"entries"
     assert open_sealed("log/a", stored, ring)[1] == (kind in ("compressed", "both"))
@@ -56,7 +56,7 @@ def test_objects_that_vaults_hold_are_opened_whole_and_under_their_name_only(kin
                 unseal("log/a", damaged, ring)
 
 
-def test_hashes_that_vaults_hold_stay_what_they_are():
+def test_stored_hashes_are_stable():
     assert key_id(KEY).hex() == KEY_ID
     assert content_hash(b"rows") == content_hash(bytearray(b"rows")) == "fc082ddadbf7e3ce681bd16f6a0fabe8"
     assert seal("log/a", b"entries", Keyring(), 0).stored.hex() == WRITTEN["plain"]
@@ -64,7 +64,7 @@ def test_hashes_that_vaults_hold_stay_what_they_are():
 
 @pytest.mark.parametrize("keys", [[], [KEY]])
 @pytest.mark.parametrize("level", [0, 1, 2, 3])
-def test_any_content_comes_back(keys, level):
+def test_any_content_round_trips(keys, level):
     ring = Keyring(keys)
     for content in (b"", b"x", b"row " * 500):
         stored, sha256 = seal("log/a", content, ring, level)
@@ -75,7 +75,7 @@ def test_any_content_comes_back(keys, level):
     assert (seal("log/a", content, ring, level).stored == stored) == (not keys), "no nonce is used twice"
 
 
-def test_a_high_level_finds_what_repeats_far_apart():
+def test_high_level_finds_distant_repeats():
     content = random.Random(1).randbytes(300_000) * 2
     assert len(seal("a", content, Keyring(), 3).stored) < 0.6 * len(content)
 
@@ -94,27 +94,27 @@ def test_a_high_level_finds_what_repeats_far_apart():
         (b"RWND\2\2" + bytes.fromhex(KEY_ID) + bytes(40), "is damaged, or"),
     ],
 )
-def test_what_has_the_right_hash_is_not_guessed_at_either(before, why, is_known):
+def test_malformed_object_with_a_valid_hash_is_rejected(before, why, is_known):
     with pytest.raises(UnfitArchive, match=f"^log/a {why}"):
         unseal("log/a", with_hash(before), Keyring([KEY]), is_known)
 
 
-def test_an_object_names_the_key_that_it_needs():
+def test_error_names_the_required_key():
     for keys in ([], [new_key()]):
         with pytest.raises(UnknownKey, match=f"^log/a is encrypted with key {KEY_ID}, which"):
             unseal("log/a", bytes.fromhex(WRITTEN["both"]), Keyring(keys))
 
 
-def test_nothing_is_unpacked_that_may_be_too_large(monkeypatch):
+def test_oversized_object_is_not_decompressed(monkeypatch):
     monkeypatch.setattr(sealing, "MAX_OBJECT_BYTES", 100)
     assert decompress("a", zstandard.compress(bytes(100))) == bytes(100)
-    with pytest.raises(UnfitArchive, match="a would unpack to 101 bytes; the limit is 100"):
+    with pytest.raises(UnfitArchive, match="a would decompress to 101 bytes; the limit is 100"):
         decompress("a", zstandard.compress(bytes(101)))
-    with pytest.raises(UnfitArchive, match="a does not say how large it is"):
+    with pytest.raises(UnfitArchive, match="a does not declare"):
         decompress("a", zstandard.ZstdCompressor(write_content_size=False).compress(b"x"))
 
 
-def test_a_key_file_has_keys_and_comments_and_nothing_else(tmp_path):
+def test_key_file_holds_only_keys_and_comments(tmp_path):
     file, line = tmp_path / "key", base64.b64encode(KEY).decode()
     file.write_text(f"\n# the first one\n  {line}  # since May\n\n")
     assert load_keyring({"key_file": str(file)}).ids == [KEY_ID]
@@ -127,7 +127,7 @@ def test_a_key_file_has_keys_and_comments_and_nothing_else(tmp_path):
 @pytest.mark.parametrize(
     ("encoding", "phrases"), [("utf-8", ["old", " new "]), ("utf-8-sig", ["\ufeffold", "old", " new "])]
 )
-def test_each_line_is_a_passphrase_and_the_last_one_writes(tmp_path, monkeypatch, encoding, phrases):
+def test_each_line_is_a_passphrase_and_the_last_one_encrypts(tmp_path, monkeypatch, encoding, phrases):
     monkeypatch.setattr(sealing, "key_from_passphrase", lambda phrase: phrase.encode().ljust(32, b"."))
     (tmp_path / "phrases").write_text("old\n\n  \n new \n", encoding=encoding)
     ring = load_keyring({"passphrase_file": str(tmp_path / "phrases")})

@@ -1,4 +1,4 @@
-"""What is counted as shipped is in the vault, whatever the store does; merging never leaves a hole."""
+"""What counts as archived is in the vault, whatever the store does, and merging never leaves a gap."""
 
 import random
 import shutil
@@ -43,13 +43,13 @@ names = count()
 
 
 def place_for(url):
-    """A place of its own; what is in memory of the ones before is let go, since every look goes through it."""
+    """Returns a new location. Earlier in-memory vaults are dropped, since every listing would scan them."""
     MemoryFileSystem.store.clear()
     return f"{url}{next(names)}"
 
 
 class Log:
-    """A log in memory in the place of the tail of a file."""
+    """An in-memory `LogTail`."""
 
     def __init__(self, first=1):
         self.first = first
@@ -84,12 +84,12 @@ class Time:
 
 @pytest.fixture(params=["memory", "file"])
 def url(request, tmp_path):
-    """A store in which objects are there whole or not at all, and one in which they are renamed."""
+    """A store with atomic writes, and one that renames objects."""
     return f"{request.param}://{tmp_path}/vault"
 
 
 def operations(url, last):
-    """The operations to try a fault at: all of them, or some where each costs a sync of the disk."""
+    """The operations at which to inject a fault: all, or a sample where each costs a disk sync."""
     return range(1, last, 1 if url.startswith("memory") else 5)
 
 
@@ -117,7 +117,7 @@ def ship_all(shipper, log):
 
 
 def shipped_entries(vault):
-    """What a restore would follow: entry numbers in order, each once."""
+    """Returns the entries that a restore would replay, in order."""
     pieces = [piece for piece in list_segments(vault) if piece.name not in covered_segments(list_segments(vault))]
     for before, after in pairwise(pieces):
         assert after.first_index <= before.last_index + 1
@@ -128,7 +128,7 @@ def shipped_entries(vault):
 
 
 @pytest.mark.parametrize("encrypted", [False, True])
-def test_all_is_shipped_and_gone_on_with(url, log, encrypted):
+def test_log_is_archived_and_resumed(url, log, encrypted):
     keyring = Keyring([new_key()]) if encrypted else None
     vault = Vault(url, keyring=keyring)
     ship_all(begun(vault, log), log)
@@ -142,8 +142,8 @@ def test_all_is_shipped_and_gone_on_with(url, log, encrypted):
 
 
 @pytest.mark.parametrize("kind", ["before", "after", "half", "full", "flip"])
-def test_any_single_fault_is_made_up_for(url, log, kind):
-    """At every operation in turn: an error, then the next attempt; nothing is lost, double or wrongly counted."""
+def test_any_single_fault_is_recovered_from(url, log, kind):
+    """Each operation in turn fails once. Nothing is lost, duplicated or miscounted."""
     for number in operations(url, 40):
         place = place_for(url)
         vault = make_faulty(Vault(place), at_operation(number, kind, READS if kind == "flip" else WRITES + READS))
@@ -159,7 +159,7 @@ def test_any_single_fault_is_made_up_for(url, log, kind):
 
 
 @pytest.mark.parametrize("kind", ["kill", "killed"])
-def test_a_process_that_ends_anywhere_is_followed_by_one_that_goes_on(url, log, kind):
+def test_next_process_resumes_after_a_crash_at_any_point(url, log, kind):
     for number in operations(url, 60):
         place = place_for(url)
         keyring = Keyring([new_key()])
@@ -194,7 +194,7 @@ def test_packed_rows_are_not_compressed_again(tmp_path, keys):
     assert not packed[5] & ZSTD and plain[5] & ZSTD and len(plain) < 400
 
 
-def test_another_history_is_refused(url, log):
+def test_other_history_is_refused(url, log):
     ship_all(begun(Vault(url), log), log)
     younger = Log()
     younger.write(10)
@@ -210,8 +210,8 @@ def test_another_history_is_refused(url, log):
 
 
 @pytest.mark.parametrize("is_same", [True, False])
-def test_entries_that_an_earlier_process_still_stored_count_if_they_are_the_same(url, is_same):
-    """Sealed anew, equal entries have other bytes."""
+def test_identical_entries_from_an_earlier_process_count(url, is_same):
+    """Sealing the same entries again gives different bytes."""
     vault, log, other = Vault(url, keyring=Keyring([new_key()])), Log(), Log()
     log.write(3)
     other.write(3)
@@ -230,8 +230,8 @@ def test_entries_that_an_earlier_process_still_stored_count_if_they_are_the_same
     assert {name: vault.get_stored(name) for name, _ in vault.names("log")} == stored
 
 
-def test_half_a_slice_under_its_name_is_written_again(tmp_path, log):
-    """As a copy leaves it that broke off: the log still has all of it."""
+def test_truncated_segment_is_rewritten(tmp_path, log):
+    """An interrupted copy leaves one, and the WAL still has all its entries."""
     vault, place = Vault(f"file://{tmp_path}/vault"), tmp_path / "vault"
     shipper = begun(vault, log)
     ship_all(shipper, log)
@@ -252,7 +252,7 @@ def test_half_a_slice_under_its_name_is_written_again(tmp_path, log):
     assert len(list_segments(vault)) > 1
 
 
-def test_half_a_slice_that_this_attempt_left_is_written_again(tmp_path, log):
+def test_partial_segment_of_this_attempt_is_rewritten(tmp_path, log):
     vault = Vault(f"file://{tmp_path}/vault")
     shipper = begun(vault, log)
     shipper.ship(log.known)
@@ -280,14 +280,14 @@ def test_half_a_slice_that_this_attempt_left_is_written_again(tmp_path, log):
     assert shipped_entries(vault) == 20
 
 
-def test_a_place_that_lost_its_label_is_not_taken_for_a_new_vault(url, log):
+def test_location_without_its_label_is_not_a_new_vault(url, log):
     with pytest.raises(VaultUnavailable, match="mounted"):
         shipper_to(Vault(url), log).begin(True, 0, log.known)
 
 
 @pytest.mark.parametrize("is_writing", [False, True])
-def test_what_is_in_the_place_of_a_vault_that_went_is_not_counted(tmp_path, log, is_writing):
-    """A volume that is unmounted between two slices, or while one is written, comes back without a hole."""
+def test_writes_to_an_unmounted_vault_do_not_count(tmp_path, log, is_writing):
+    """A volume that is unmounted between or during writes has no gap once it returns."""
     place, elsewhere = tmp_path / "vault", tmp_path / "elsewhere"
     vault = Vault(f"file://{place}")
     shipper = begun(vault, log)
@@ -320,8 +320,8 @@ def test_what_is_in_the_place_of_a_vault_that_went_is_not_counted(tmp_path, log,
 
 
 @pytest.mark.parametrize("is_quiet", [False, True])
-def test_an_older_copy_in_the_place_of_a_vault_is_filled_up(tmp_path, log, is_quiet):
-    """Also before a word is said of the newest entry, which would hide that others are missing."""
+def test_older_copy_of_the_vault_is_refilled(tmp_path, log, is_quiet):
+    """This happens before the next mark, which would hide the missing entries."""
     place, vault = tmp_path / "vault", Vault(f"file://{tmp_path}/vault")
     shipper = begun(vault, log)
     for _ in range(3):
@@ -333,7 +333,7 @@ def test_an_older_copy_in_the_place_of_a_vault_is_filled_up(tmp_path, log, is_qu
     before = sorted(place.rglob("*"))
     if not is_quiet:
         log.write(5)
-    with pytest.raises(LastSegmentMissing, match="entry 20 any more"):
+    with pytest.raises(LastSegmentMissing, match="up to entry 20:"):
         shipper.mark(20, 5000) if is_quiet else shipper.ship(log.known)
     assert sorted(place.rglob("*")) == before
     shipper.begin(True, 0, log.known)
@@ -342,7 +342,7 @@ def test_an_older_copy_in_the_place_of_a_vault_is_filled_up(tmp_path, log, is_qu
     assert shipped_entries(vault) == log.known.last_index
 
 
-def test_a_merged_slice_in_the_place_of_the_newest_is_no_loss(url):
+def test_merge_of_the_newest_segment_is_no_loss(url):
     log, time = Log(), Time()
     log.write(MIN_MERGE_SEGMENTS)
     vault = Vault(place_for(url))
@@ -367,7 +367,7 @@ LOSSES = {
 
 
 @pytest.mark.parametrize("befell", LOSSES)
-def test_slices_that_are_lost_in_the_middle_are_shipped_again(tmp_path, befell):
+def test_lost_segments_in_the_middle_are_repaired(tmp_path, befell):
     log, time = Log(), Time()
     log.write(MIN_MERGE_SEGMENTS + 5)
     vault = Vault(f"file://{tmp_path}/vault")
@@ -390,7 +390,7 @@ def test_slices_that_are_lost_in_the_middle_are_shipped_again(tmp_path, befell):
     assert len(list_segments(vault)) == 1, "what was shipped again is merged as well"
 
 
-def test_only_what_the_server_still_has_is_shipped_again(tmp_path, log):
+def test_only_entries_in_the_wal_are_repaired(tmp_path, log):
     vault = Vault(f"file://{tmp_path}/vault")
     shipper = begun(vault, log, slice_bytes=10)
     ship_all(shipper, log)
@@ -407,8 +407,8 @@ def test_only_what_the_server_still_has_is_shipped_again(tmp_path, log):
     assert shipper.mend(released) is None and emptied.name in [piece.name for piece in list_segments(vault)]
 
 
-def test_a_slice_that_there_is_no_key_for_is_neither_replaced_nor_merged(tmp_path):
-    """Another history may be in it. All the same, the log is shipped on."""
+def test_undecryptable_segment_is_neither_replaced_nor_merged(tmp_path):
+    """It may hold another history. Archiving continues."""
     log, old = Log(), Keyring([new_key()])
     log.write(MIN_MERGE_SEGMENTS)
     vault = Vault(f"file://{tmp_path}/vault", keyring=old)
@@ -429,8 +429,8 @@ def test_a_slice_that_there_is_no_key_for_is_neither_replaced_nor_merged(tmp_pat
     assert shipper.shipped_index == MIN_MERGE_SEGMENTS + 2
 
 
-def test_a_vault_whose_newest_slice_is_locked_stays_as_it_is(url, log):
-    """Also the attempt to write the same entries again: what stands under their name may be another history."""
+def test_vault_whose_newest_segment_is_undecryptable_is_left_alone(url, log):
+    """Even the same entries are not rewritten, since the existing object may hold another history."""
     vault, other = (Vault(url, keyring=Keyring([new_key()])) for _ in range(2))
     shipper, late = begun(vault, log, slice_bytes=10_000), begun(other, log, slice_bytes=10_000)
     shipper.ship(log.known)
@@ -443,7 +443,7 @@ def test_a_vault_whose_newest_slice_is_locked_stays_as_it_is(url, log):
     assert vault.get_stored(piece.name) == before
 
 
-def test_where_all_slices_are_damaged_the_log_is_shipped_from_its_first_entry_on(url, log):
+def test_log_is_archived_from_the_start_if_all_segments_are_damaged(url, log):
     vault = Vault(url)
     shipper = begun(vault, log, slice_bytes=10_000)
     shipper.ship(log.known)
@@ -454,7 +454,7 @@ def test_where_all_slices_are_damaged_the_log_is_shipped_from_its_first_entry_on
     assert shipped_entries(vault) == 20
 
 
-def test_a_damaged_beginning_is_written_again_from_where_the_vault_began(url):
+def test_damaged_start_is_rewritten_from_where_the_vault_began(url):
     log = Log(first=50)
     log.write(10)
     vault = Vault(url)
@@ -470,7 +470,7 @@ def test_a_damaged_beginning_is_written_again_from_where_the_vault_began(url):
     assert [len(read_segment(vault, one).entries) for one in list_segments(vault)] == [4, 4, 2]
 
 
-def test_a_hole_is_gone_on_behind(url):
+def test_archiving_resumes_after_a_gap(url):
     log = Log(first=50)
     log.write(10)
     shipper = begun(Vault(url), log)
@@ -481,7 +481,7 @@ def test_a_hole_is_gone_on_behind(url):
     assert shipper.shipped_index == 59
 
 
-def test_a_mark_replaces_the_one_before(url, log):
+def test_mark_replaces_the_previous_one(url, log):
     vault = Vault(url)
     shipper = begun(vault, log)
     shipper.mark(20, 5000)
@@ -494,7 +494,7 @@ def test_a_mark_replaces_the_one_before(url, log):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", [None, "kill", "killed", "before"])
-def test_merging_leaves_a_whole_chain_at_every_moment(url, kind):
+def test_merging_leaves_a_contiguous_chain_at_every_step(url, kind):
     log = Log()
     log.write(MIN_MERGE_SEGMENTS + 5)
     for number in operations(url, 2 if kind is None else 9):
@@ -518,7 +518,7 @@ def test_merging_leaves_a_whole_chain_at_every_moment(url, kind):
 
 
 def merged_log(url):
-    """Many small slices, a merged one beside them, and what goes on with them."""
+    """Many small segments and their merge."""
     log, time, vault = Log(), Time(), Vault(url)
     log.write(MIN_MERGE_SEGMENTS)
     shipper = begun(vault, log, time=time, slice_bytes=10)
@@ -527,8 +527,8 @@ def merged_log(url):
 
 
 @pytest.mark.parametrize("befell", ["other bit", "cut off"])
-def test_a_merged_slice_that_is_damaged_is_made_anew_of_the_small_ones(url, befell):
-    """They stay until then. The server itself may have released its log."""
+def test_damaged_merged_segment_is_recreated_from_its_parts(url, befell):
+    """The parts are kept until then, since the server may have released its log."""
     _, time, vault, shipper, merged = merged_log(url)
     content = LOSSES[befell](vault.get_stored(merged.name))
     vault.delete(merged.name)
@@ -540,7 +540,7 @@ def test_a_merged_slice_that_is_damaged_is_made_anew_of_the_small_ones(url, befe
     assert one.name == merged.name and shipped_entries(vault) == MIN_MERGE_SEGMENTS
 
 
-def test_small_slices_stay_beside_a_merged_one_that_there_is_no_key_for(url):
+def test_parts_are_kept_beside_an_undecryptable_merged_segment(url):
     vault = Vault(url, keyring=Keyring([new_key()]))
     log, time = Log(), Time()
     log.write(MIN_MERGE_SEGMENTS)
@@ -558,7 +558,7 @@ def test_small_slices_stay_beside_a_merged_one_that_there_is_no_key_for(url):
 
 
 @pytest.mark.parametrize("content", ["other entries", "damaged"])
-def test_a_small_slice_that_is_not_a_part_of_the_merged_one_stays(url, content):
+def test_segment_that_differs_from_the_merged_one_is_kept(url, content):
     _, time, vault, shipper, _ = merged_log(url)
     small = list_segments(vault)[3]
     part = read_segment(vault, small)
@@ -577,8 +577,8 @@ def test_a_small_slice_that_is_not_a_part_of_the_merged_one_stays(url, content):
     ]
 
 
-def test_the_slices_of_two_servers_are_not_merged(url):
-    """A raft_term never goes down in the log of one."""
+def test_segments_of_two_servers_are_not_merged(url):
+    """The Raft term never decreases within one log."""
     log = Log()
     log.write(MIN_MERGE_SEGMENTS)
     log.records[7] = log.records[7]._replace(raft_term=2)
@@ -588,7 +588,7 @@ def test_the_slices_of_two_servers_are_not_merged(url):
     assert shipper.merge() is None and len(list_segments(vault)) == MIN_MERGE_SEGMENTS
 
 
-def test_what_is_merged_is_small_and_follows():
+def test_only_small_consecutive_segments_are_merged():
     dice = random.Random(5)
     for _ in range(50):
         pieces, first = [], 1
@@ -606,7 +606,7 @@ def test_what_is_merged_is_small_and_follows():
 
 
 def go_on(log, raft_term, entries):
-    """The same log with other entries behind it."""
+    """Returns the same log with different entries appended."""
     other = Log()
     other.records = list(log.records)
     for index in range(len(other.records) + 1, len(other.records) + 1 + entries):
@@ -615,8 +615,8 @@ def go_on(log, raft_term, entries):
 
 
 @pytest.mark.parametrize("late_entries", [1, 2, 9])
-def test_what_arrives_after_a_server_lost_its_turn_is_deleted(url, log, late_entries):
-    """A request to S3 was under way when another server took over; with it the next start of that one would fail."""
+def test_late_segment_of_a_former_lease_holder_is_deleted(url, log, late_entries):
+    """A request to S3 was in flight during a takeover. Its segment would fail the new holder's next start."""
     vault, mine = Vault(url), go_on(log, 3, 5)
     former = begun(vault, log, slice_bytes=1000)
     ship_all(former, log)
@@ -635,7 +635,7 @@ def test_what_arrives_after_a_server_lost_its_turn_is_deleted(url, log, late_ent
     assert list_contents(vault).histories == () and again.remove_late(mine.known) == []
 
 
-def test_slices_of_another_cluster_are_not_merged(url):
+def test_segments_of_another_cluster_are_not_merged(url):
     vault, log = Vault(url), Log()
     log.write(MIN_MERGE_SEGMENTS + 5)
     shipper = begun(vault, log, slice_bytes=10)
@@ -650,7 +650,7 @@ def test_slices_of_another_cluster_are_not_merged(url):
 
 
 class Turn:
-    """Whose turn it is to write into the vault."""
+    """A lease that the test grants and revokes."""
 
     def __init__(self, vault):
         self.vault = vault
@@ -664,7 +664,7 @@ class Turn:
         return sorted((*self.vault.names("log"), *self.vault.names("marks")))
 
     def is_asked_for(self, call):
-        """Whether nothing is written or deleted as long as it is another's turn, and something once it is not."""
+        """Whether an action writes or deletes nothing without the lease, and something with it."""
         before, self.is_mine = self.stored(), False
         with pytest.raises(LeaseHeld):
             call()
@@ -674,7 +674,7 @@ class Turn:
         return self.stored() != before
 
 
-def test_nothing_is_written_or_deleted_where_it_is_another_servers_turn(url):
+def test_nothing_is_written_or_deleted_without_the_lease(url):
     vault, time, log = Vault(url), Time(), Log()
     log.write(MIN_MERGE_SEGMENTS + 5)
     turn = Turn(vault)
@@ -693,7 +693,7 @@ def test_nothing_is_written_or_deleted_where_it_is_another_servers_turn(url):
     assert shipped_entries(vault) == MIN_MERGE_SEGMENTS + 5
 
 
-def test_what_arrives_late_is_deleted_by_whose_turn_it_is(url, log):
+def test_only_the_lease_holder_deletes_late_segments(url, log):
     vault, mine = Vault(url), go_on(log, 3, 5)
     turn = Turn(vault)
     former = begun(vault, log, slice_bytes=1000)
@@ -706,7 +706,7 @@ def test_what_arrives_late_is_deleted_by_whose_turn_it_is(url, log):
     assert turn.is_asked_for(lambda: heir.remove_late(mine.known))
 
 
-def test_what_arrived_late_stays_while_the_other_slice_with_these_entries_is_damaged(url, log):
+def test_late_segment_is_kept_while_its_counterpart_is_damaged(url, log):
     vault, mine = Vault(url), go_on(log, 3, 5)
     former = begun(vault, log, slice_bytes=1000)
     ship_all(former, log)
@@ -723,8 +723,8 @@ def test_what_arrived_late_stays_while_the_other_slice_with_these_entries_is_dam
     assert sorted(vault.names("log")) == before
 
 
-def test_a_history_from_long_ago_stays(url, log):
-    """Builds that gave no signs let two servers write into one vault."""
+def test_old_history_is_kept(url, log):
+    """Versions without leases let two servers write to one vault."""
     vault, mine = Vault(url), go_on(log, 3, 5)
     ship_all(begun(vault, log), log)
     for part in (mine, go_on(log, 2, 5), go_on(mine, 4, MAX_LATE_WRITE_MS // 1000 + 1)):
@@ -739,7 +739,7 @@ def spans(segments):
     return [(one.first_index, one.last_index) for one in segments]
 
 
-def test_holes_and_covered_slices_are_those_of_their_entries():
+def test_gaps_and_covered_segments_match_their_entries():
     dice = random.Random(2)
     for _ in range(300):
         firsts = [dice.randrange(1, 20) for _ in range(dice.randrange(1, 7))]
@@ -779,16 +779,16 @@ LARGE, THIRD = MERGED_BYTES // 2, MERGED_BYTES // 3
         ([LARGE + 9] * 3, None),
     ],
 )
-def test_slices_are_merged_when_they_are_many_or_no_more_can_join_them(sizes, merged):
-    """sizes: of slices with one entry each; None is a hole."""
+def test_run_is_merged_when_it_is_long_or_cannot_grow(sizes, merged):
+    """`sizes` are those of segments with one entry each; None is a gap."""
     segments = [replace(segment_name(at, at), stored_bytes=size) for at, size in enumerate(sizes, 1) if size]
     assert spans(segments_to_merge(segments)) == [
         (at, at) for at in (range(merged[0], merged[1] + 1) if merged else ())
     ]
 
 
-def test_a_slice_has_its_entries_as_they_are_and_the_times_of_those_that_have_one():
-    """One without any has the time of the entry before it, also when it is shipped again or by another process."""
+def test_segment_has_the_timestamps_of_its_entries():
+    """A segment without any takes that of the preceding entry, also when it is archived again."""
     vault, log = new_vault(), Log()
     batch, conf = int(Kind.ENTRY), int(Kind.CONF_ENTRY_V2)
     written = [(batch, b""), (batch, encode([], 5000)), (batch, encode([], 9000)), (batch, encode([], 7000))]
@@ -818,8 +818,8 @@ def test_a_slice_has_its_entries_as_they_are_and_the_times_of_those_that_have_on
         (9, 12, "of another cluster", HistoryMismatch),
     ],
 )
-def test_shipping_goes_on_behind_the_newest_slice_if_that_is_of_this_log(first, last, other, outcome):
-    """The vault has the entries 1 to 8; the server's log has `first` to `last`."""
+def test_archiving_resumes_after_the_newest_matching_segment(first, last, other, outcome):
+    """The vault has entries 1 to 8, and the server's log has `first` to `last`."""
     vault, log = new_vault(), Log(first)
     log.write(last - first + 1)
     put_segment(vault, 1, 4)
@@ -842,7 +842,7 @@ def test_shipping_goes_on_behind_the_newest_slice_if_that_is_of_this_log(first, 
             begun(vault, log)
 
 
-def test_all_damaged_slices_at_the_end_make_way_and_one_that_is_whole_again_stays(log):
+def test_damaged_segments_at_the_end_are_replaced_unless_repaired_meanwhile(log):
     vault = new_vault()
     names = [put_segment(vault, first, first + 2).name for first in (1, 4, 7, 10)]
     for name in names[1:]:
@@ -854,7 +854,7 @@ def test_all_damaged_slices_at_the_end_make_way_and_one_that_is_whole_again_stay
     assert spans(list_segments(vault)) == [(1, 3), (4, 6), (7, 20)]
 
 
-def test_of_two_slices_that_end_alike_the_larger_one_is_checked(log):
+def test_larger_of_two_segments_with_the_same_end_is_checked(log):
     vault = new_vault()
     put_segment(vault, 8, 8)
     corrupt_object(vault, put_segment(vault, 1, 8).name)
@@ -862,7 +862,7 @@ def test_of_two_slices_that_end_alike_the_larger_one_is_checked(log):
     assert spans(list_segments(vault)) == [(8, 8), (9, 20)]
 
 
-def test_a_slice_that_does_not_read_back_is_removed_and_not_counted(log):
+def test_segment_that_does_not_read_back_is_removed(log):
     class Spoiling(Vault):
         def put_stored(self, name, stored, sync_directory=True):
             super().put_stored(name, stored[:-1], sync_directory)
@@ -874,8 +874,8 @@ def test_a_slice_that_does_not_read_back_is_removed_and_not_counted(log):
     assert shipper.shipped_index == 0 and objects(vault) == {}
 
 
-def test_an_attempt_that_failed_is_repeated_with_the_same_entries(log):
-    """It may have arrived, and what the log has got since belongs into the next slice."""
+def test_failed_attempt_is_retried_with_the_same_entries(log):
+    """It may have been stored, so newer entries belong in the next segment."""
     vault = make_faulty(new_vault(), at_operation(1, "after", ("write",)))
     shipper = begun(vault, log, slice_bytes=1000)
     with pytest.raises(VaultUnavailable):
@@ -886,7 +886,7 @@ def test_an_attempt_that_failed_is_repeated_with_the_same_entries(log):
 
 
 @pytest.mark.parametrize(("first", "shipped"), [(3, (5, 8)), (12, (12, 15))])
-def test_a_skip_never_leads_back_and_gives_up_what_was_under_way(log, first, shipped):
+def test_skip_never_goes_back_and_drops_the_segment_in_flight(log, first, shipped):
     vault = make_faulty(new_vault(), at_operation(2, "before", ("write",)))
     shipper = begun(vault, log)
     with pytest.raises(VaultUnavailable):
@@ -897,7 +897,7 @@ def test_a_skip_never_leads_back_and_gives_up_what_was_under_way(log, first, shi
     assert spans(list_segments(vault)) == [shipped]
 
 
-def test_a_lost_end_is_noticed_beside_slices_before_and_behind_it(log):
+def test_lost_last_segment_is_noticed_among_others(log):
     vault = new_vault()
     put_segment(vault, 1, 4)
     newest = put_segment(vault, 5, 5)
@@ -907,14 +907,14 @@ def test_a_lost_end_is_noticed_beside_slices_before_and_behind_it(log):
     shipper.mark(5, 9000)
     vault.delete(same.name)
     put_segment(vault, 6, 6)
-    with pytest.raises(LastSegmentMissing, match="up to entry 5 any more"):
+    with pytest.raises(LastSegmentMissing, match="up to entry 5:"):
         shipper.ship(log.known)
     vault.delete(segment_name(6, 6).name)
     shipper.begin(True, 0, log.known)
     assert shipper.ship(log.known).last_index == 8 and shipped_entries(vault) == 8
 
 
-def test_a_mark_is_of_what_was_shipped_and_replaces_that_of_the_process_before(log):
+def test_mark_covers_only_archived_entries_and_replaces_an_earlier_one(log):
     vault = new_vault(keyring=Keyring([new_key()]))
     begun(vault, log).mark(0, 500)
     put_segment(vault, 1, 20)
@@ -927,7 +927,7 @@ def test_a_mark_is_of_what_was_shipped_and_replaces_that_of_the_process_before(l
 
 
 @pytest.mark.parametrize(("first", "mended"), [(4, [(4, 5), (6, 6)]), (5, [(5, 6)]), (6, [(6, 6)]), (7, [])])
-def test_a_slice_that_is_cut_off_is_replaced_only_where_the_log_has_all_of_it(log, first, mended):
+def test_truncated_segment_is_replaced_only_if_the_wal_has_all_of_it(log, first, mended):
     vault = new_vault()
     for span in ((1, 3), (4, 6), (7, 9)):
         put_segment(vault, *span)
@@ -947,7 +947,7 @@ def test_a_slice_that_is_cut_off_is_replaced_only_where_the_log_has_all_of_it(lo
 
 @pytest.fixture
 def few(monkeypatch, log):
-    """Four small slices, which are enough to be merged."""
+    """Four small segments, which are enough for a merge."""
     monkeypatch.setattr(shipping, "MIN_MERGE_SEGMENTS", 4)
     vault = new_vault()
     for first in (1, 3, 5, 7):
@@ -955,8 +955,8 @@ def few(monkeypatch, log):
     return vault
 
 
-def test_small_slices_stay_for_restores_that_began_before_their_merge(few, log):
-    """While they are read, signs are given."""
+def test_parts_stay_available_to_running_restores(few, log):
+    """The lease is renewed while they are read."""
     time, renewed = Time(), []
     shipper = Shipper(few, log, "c1", time.ms, time, renew=lambda: renewed.append(1))
     assert shipper.merge() == segment_name(1, 8) and len(renewed) == 4
@@ -965,7 +965,7 @@ def test_small_slices_stay_for_restores_that_began_before_their_merge(few, log):
         assert shipper.merge() is None and len(list_segments(few)) == left
 
 
-def test_a_merged_slice_that_does_not_read_back_is_told_of(few, log):
+def test_merged_segment_that_does_not_read_back_is_an_error(few, log):
     class Forgetful(Vault):
         def get(self, name, expected=None):
             return super().get(name, expected)[: -1 if expected else None]
@@ -977,7 +977,7 @@ def test_a_merged_slice_that_does_not_read_back_is_told_of(few, log):
 @pytest.mark.parametrize(
     ("terms", "is_merged"), [((1, 1, 2, 2), True), ((1, 2, 2, 3), True), ((1, 2, 1, 2), False), ((2, 2, 1, 2), False)]
 )
-def test_slices_are_merged_across_changes_of_the_leader_but_not_back(few, log, terms, is_merged):
+def test_segments_are_merged_only_across_increasing_terms(few, log, terms, is_merged):
     for first, pair in ((5, terms[:2]), (7, terms[2:])):
         few.delete(segment_name(first, first + 1).name)
         entries = [(first + at, raft_term, 0, b"") for at, raft_term in enumerate(pair)]
@@ -986,7 +986,7 @@ def test_slices_are_merged_across_changes_of_the_leader_but_not_back(few, log, t
 
 
 @pytest.mark.parametrize("befell", ["damaged", "locked", "cut off"])
-def test_a_slice_that_cannot_be_read_does_not_keep_later_ones_from_being_merged(few, log, befell):
+def test_unreadable_segment_does_not_block_later_merges(few, log, befell):
     put_segment(few, 9, 9)
     name = segment_name(1, 2).name
     if befell == "locked":
@@ -1010,7 +1010,7 @@ def test_a_slice_that_cannot_be_read_does_not_keep_later_ones_from_being_merged(
     ],
 )
 @pytest.mark.parametrize("own", [(5, 8), (6, 6)])
-def test_a_slice_is_late_only_by_an_entry_that_this_log_and_another_slice_have_otherwise(
+def test_segment_is_late_only_if_the_log_and_another_segment_contradict_it(
     log, first, last, cluster, raft_term, goes, own
 ):
     vault = new_vault()
@@ -1022,8 +1022,8 @@ def test_a_slice_is_late_only_by_an_entry_that_this_log_and_another_slice_have_o
     assert spans(late) == [(5, 7)] * goes and len(list_segments(vault)) == 3 - goes
 
 
-def test_entries_that_only_others_have_shipped_stay_and_are_read_once(log):
-    """They are all that the vault has of that time."""
+def test_entries_archived_only_by_others_are_kept_and_read_once(log):
+    """The vault has no other record of that time."""
     reads = []
     vault = make_faulty(new_vault(), reads.append)
     for last in (6, 7):
@@ -1036,7 +1036,7 @@ def test_entries_that_only_others_have_shipped_stay_and_are_read_once(log):
 
 
 @pytest.mark.parametrize(("damaged", "left"), [((1, 4), [(1, 2), (1, 4), (3, 4)]), ((1, 2), [(1, 2), (1, 4)])])
-def test_a_slice_that_cannot_be_read_keeps_no_others_from_being_removed(few, log, damaged, left):
+def test_unreadable_segment_does_not_block_removals(few, log, damaged, left):
     time = Time()
     for first in (1, 5):
         put_segment(few, first, first + 3)
@@ -1048,13 +1048,13 @@ def test_a_slice_that_cannot_be_read_keeps_no_others_from_being_removed(few, log
     assert spans(list_segments(few)) == [*left, (5, 8)]
 
 
-def test_slices_that_wait_for_their_removal_keep_no_later_ones_from_being_merged(few, log):
+def test_pending_removals_do_not_block_later_merges(few, log):
     put_segment(few, 1, 4)
     put_segment(few, 9, 9)
     assert shipper_to(few, log).merge() == segment_name(1, 9)
 
 
-def test_only_slices_that_hold_an_entry_are_asked_about_it(log):
+def test_only_segments_that_hold_an_entry_are_compared(log):
     vault = new_vault()
     for span in ((4, 5), (6, 6), (7, 9)):
         put_segment(vault, *span)

@@ -1,4 +1,4 @@
-"""Objects by name: which names there may be, what is tried again, and what is said when the place fails."""
+"""Object access: valid names, retries and error reporting."""
 
 import json
 from types import SimpleNamespace
@@ -16,7 +16,7 @@ PAUSES_S = (0.25, 4.0)
 CALLS = {
     "write log/b": lambda vault: vault.put("log/b", b""),
     "read log/a": lambda vault: vault.get("log/a"),
-    "look for log/a": lambda vault: vault.exists("log/a"),
+    "check for log/a": lambda vault: vault.exists("log/a"),
     "delete log/a": lambda vault: vault.delete("log/a"),
     "list log": lambda vault: vault.names("log"),
 }
@@ -31,7 +31,7 @@ def slept(monkeypatch):
 
 @pytest.mark.parametrize("what", CALLS)
 @pytest.mark.parametrize("failures", [0, 1, 2, 3])
-def test_what_fails_is_tried_again_after_each_pause_on_a_new_connection(slept, what, failures):
+def test_failure_is_retried_on_a_new_connection(slept, what, failures):
     new_vault().put("log/a", b"entries")
     opened, faults = [], ["before"] * failures
     vault = Vault("memory://small", lambda: opened.append(1), retry_delays_s=PAUSES_S)
@@ -40,13 +40,13 @@ def test_what_fails_is_tried_again_after_each_pause_on_a_new_connection(slept, w
     if failures > len(PAUSES_S):
         with pytest.raises(VaultUnavailable) as failed:
             CALLS[what](vault)
-        assert failed.value.message == f"The vault memory://small fails to {what}: the connection was refused."
+        assert failed.value.message == f"The vault memory://small failed to {what}: the connection was refused."
         assert not failed.value.hint
     CALLS[what](vault)
     assert slept == list(PAUSES_S[:failures]) and len(opened) == 1 + failures
 
 
-def test_an_answer_is_not_asked_for_again(slept):
+def test_definite_answer_is_not_retried(slept):
     vault = new_vault(retry_delays_s=PAUSES_S)
     vault.put("log/a", b"entries")
     with pytest.raises(NotInVault, match="does not have log/b"):
@@ -56,16 +56,16 @@ def test_an_answer_is_not_asked_for_again(slept):
     assert slept == [] and vault.get("log/a") == b"entries"
 
 
-def test_an_error_without_words_is_told_by_its_kind():
+def test_error_without_a_message_is_reported_by_its_type():
     def fail(name):
         raise TimeoutError
 
-    with pytest.raises(VaultUnavailable, match=r"fails to list log: TimeoutError\."):
+    with pytest.raises(VaultUnavailable, match=r"failed to list log: TimeoutError\."):
         make_faulty(new_vault(), fail).names("log")
 
 
-def test_a_failure_does_not_end_the_connection_that_was_made_since():
-    """Threads share a vault. One of them may still wait for the connection that another has given up."""
+def test_stale_failure_keeps_the_new_connection():
+    """Threads share a vault, and one may still be using a connection that another has replaced."""
     new_vault()
     opened, faults = [], ["slow", "before"]
 
@@ -85,20 +85,20 @@ def test_a_failure_does_not_end_the_connection_that_was_made_since():
     assert not vault.exists("log/a") and len(opened) == 2
 
 
-def test_a_url_with_a_password_is_not_opened():
-    with pytest.raises(BadSetting, match="must not hold a password"):
+def test_url_with_a_password_is_rejected():
+    with pytest.raises(BadSetting, match="password"):
         Vault("memory://ann:secret@small")
 
 
 @pytest.mark.parametrize("name", ["", "/a", "a/", "a//b", "a b", "..", "log/../../a", "../a.part-1", "a\n"])
-def test_no_name_leads_out_of_the_vault(name):
+def test_names_cannot_escape_the_vault(name):
     vault = new_vault()
     for call in (vault.get, vault.exists, vault.delete, vault.names, lambda name: vault.put(name, b"")):
-        with pytest.raises(UnfitArchive, match="cannot be the name of an object"):
+        with pytest.raises(UnfitArchive, match="not a valid name"):
             call(name)
 
 
-def test_objects_are_listed_in_order_and_a_sweep_takes_unfinished_uploads_only(tmp_path):
+def test_listing_is_sorted_and_sweep_removes_only_partial_uploads(tmp_path):
     log = tmp_path / "log"
     (log / "inner").mkdir(parents=True)
     unfinished = ["b.part-0a0a0a0a", "inner/e.part-1", "copy of b.part-2"]
@@ -112,7 +112,7 @@ def test_objects_are_listed_in_order_and_a_sweep_takes_unfinished_uploads_only(t
     assert left == ["a", "c", "copy of a", "d", "other.part-3"]
 
 
-def test_an_object_is_the_one_that_was_stored_or_an_error():
+def test_read_returns_the_stored_object_or_fails():
     vault = new_vault()
     sha256, size = vault.put("log/a", b"entries")
     stored = vault.get_stored("log/a")
@@ -131,7 +131,7 @@ def test_an_object_is_the_one_that_was_stored_or_an_error():
 
 
 @pytest.mark.parametrize("text", [b"", b"\xff", b"{", b"{}", b"[]", b"5", b"null"])
-def test_a_vault_whose_label_is_damaged_is_not_claimed_anew(text):
+def test_vault_with_a_damaged_label_is_not_claimed_again(text):
     vault = new_vault()
     replace_stored(vault, "vault.json", text)
     with pytest.raises(DamagedLabel, match=r"^vault\.json in memory://small is damaged"):
@@ -139,7 +139,7 @@ def test_a_vault_whose_label_is_damaged_is_not_claimed_anew(text):
     assert vault.get_stored("vault.json") == text
 
 
-def test_a_label_is_in_clear_and_tells_two_places_apart():
+def test_label_is_unencrypted_and_unique():
     first = new_vault().label()
     vault = new_vault()
     assert json.loads(vault.get_stored("vault.json")) == vault.label() != first
@@ -147,7 +147,7 @@ def test_a_label_is_in_clear_and_tells_two_places_apart():
 
 
 @pytest.mark.parametrize("mode", [0o700, 0o500, 0o740, 0o720, 0o710, 0o704, 0o702, 0o701])
-def test_each_right_of_others_is_told(tmp_path, mode):
+def test_any_permission_for_others_gives_a_warning(tmp_path, mode):
     (tmp_path / "vault").mkdir()
     (tmp_path / "vault").chmod(0o2000 | mode)
     told = Vault(f"file://{tmp_path}/vault").permissions_warning()

@@ -1,4 +1,4 @@
-"""What a vault's objects tell of it, whatever others put beside them."""
+"""Listing a vault, also when it contains foreign files."""
 
 import random
 import shutil
@@ -29,7 +29,7 @@ from tests.backup.vault_kit import new_vault, objects, put_block, put_image, put
 
 @pytest.fixture
 def vault(tmp_path):
-    """An image, and the log behind it."""
+    """A base backup and the log after it."""
     vault, history = Vault(f"file://{tmp_path}/vault"), History(tmp_path / "server", random.Random(1))
     vault.claim("c1", 1)
     history.steps(10)
@@ -40,8 +40,8 @@ def vault(tmp_path):
     return vault
 
 
-def test_a_copied_folder_is_no_image_of_its_own(vault, tmp_path):
-    """It would count for a retention, and the image that it was copied from might go."""
+def test_copied_directory_is_not_a_separate_image(vault, tmp_path):
+    """It would count for retention, and the original might be deleted."""
     [image] = list_contents(vault).images
     images = tmp_path / "vault" / "images"
     shutil.copytree(images / image.image, images / "copy")
@@ -50,11 +50,11 @@ def test_a_copied_folder_is_no_image_of_its_own(vault, tmp_path):
     assert contents.images == (image,)
     damaged = dict(contents.damaged)
     assert "was stored under another name" in damaged.pop("images/copy/manifest")
-    assert f"is of the image {image.image}" in damaged.pop("images/sealed-anew/manifest")
+    assert f"belongs to the image {image.image}" in damaged.pop("images/sealed-anew/manifest")
     assert not damaged
 
 
-def test_an_image_of_a_later_version_is_said_to_be_one(vault):
+def test_image_of_a_newer_format_is_reported(vault):
     [image] = list_contents(vault).images
     manifest = orjson.loads(vault.get(f"images/{image.image}/manifest"))
     vault.put("images/later/manifest", orjson.dumps({**manifest, "image": "later", "format": 99}))
@@ -64,7 +64,7 @@ def test_an_image_of_a_later_version_is_said_to_be_one(vault):
     assert "has format 99; this version reads" in why
 
 
-def test_what_others_put_there_tells_nothing_of_the_log(vault):
+def test_foreign_files_do_not_count_as_log(vault):
     vault.put("marks/0000000000000014-000000004e20", b"")
     before = list_contents(vault)
     assert before.marks == (IdleMark(20, 20_000),)
@@ -74,7 +74,7 @@ def test_what_others_put_there_tells_nothing_of_the_log(vault):
     assert (after.segments, after.marks, after.images) == (before.segments, before.marks, before.images)
 
 
-def test_how_far_the_log_has_expired_is_said_once(vault):
+def test_only_one_expiry_index_is_kept(vault):
     assert expired_index(vault) == 0
     for index in (5, 9, 9, 300):
         record_expired_index(vault, index)
@@ -82,7 +82,7 @@ def test_how_far_the_log_has_expired_is_said_once(vault):
         assert len(list(vault.names("expired"))) == 1
 
 
-def test_a_look_tells_each_object_in_order():
+def test_listing_is_sorted():
     vault = new_vault()
     images = [put_image(vault, index, image=name) for index, name in ((9, "z"), (10, "a"), (10, "a-b"), (100, "i"))]
     segments = [put_segment(vault, *entries) for entries in ((1, 9), (10, 100))]
@@ -104,14 +104,14 @@ def test_a_look_tells_each_object_in_order():
     assert contents.without(["a", "i"]) == replace(contents, images=(images[0], images[2]))
 
 
-def test_a_late_word_of_what_has_expired_takes_nothing_back():
+def test_lower_expiry_index_does_not_replace_a_higher_one():
     vault = new_vault(keyring=Keyring([new_key()]))
     for index in (9, 9, 5):
         record_expired_index(vault, index)
     assert expired_index(vault) == 9
 
 
-def test_each_block_that_is_missing_or_of_another_size_is_named():
+def test_missing_or_resized_blocks_are_reported():
     vault = new_vault()
     image = put_image(vault, 5)
     first, second = image.tables[0].blocks
@@ -125,7 +125,7 @@ def test_each_block_that_is_missing_or_of_another_size_is_named():
     ]
 
 
-def test_a_lacking_key_is_the_reason_also_beside_a_damaged_image():
+def test_missing_key_is_reported_even_beside_a_damaged_image():
     vault = new_vault()
     put_image(Vault(vault.url, keyring=Keyring([new_key()])), 1)
     vault.put("images/torn/manifest", b"")
@@ -155,8 +155,8 @@ def test_a_lacking_key_is_the_reason_also_beside_a_damaged_image():
         ("", "mine noise", False),
     ],
 )
-def test_the_newest_object_that_tells_its_key_decides_who_may_write(images, log, is_refused):
-    """The log before images, which may be taken rarely. Objects are named from the oldest on."""
+def test_newest_object_decides_which_key_writers_need(images, log, is_refused):
+    """The log takes precedence over base backups, which may be rare. Objects are given oldest first."""
     mine, other = Keyring([new_key()]), Keyring([new_key()])
     gone = []
 
@@ -176,8 +176,8 @@ def test_the_newest_object_that_tells_its_key_decides_who_may_write(images, log,
         check_keys(vault)
 
 
-def test_a_vault_without_a_label_tells_what_it_has():
-    """As a folder into which somebody has copied images and the log."""
+def test_vault_without_a_label_can_be_listed():
+    """For example, a directory into which backups and log were copied."""
     vault = new_vault()
     vault.delete("vault.json")
     assert to_builtins(list_vault(vault))["log"] == {"slices": 0, "bytes": 0, "first_index": None, "last_index": None}

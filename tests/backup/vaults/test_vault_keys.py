@@ -1,4 +1,4 @@
-"""Secrets that are empty, lost or others: what is written can be read with the vault's key, and never without."""
+"""Empty, lost and wrong secrets: what is written can be read with the vault's key, and never without it."""
 
 import base64
 import pickle
@@ -9,15 +9,18 @@ import pytest
 from rewinddb.backup import vault_jobs
 from rewinddb.backup.images.integrity import find_damaged
 from rewinddb.backup.recovery.verify import verify
+from rewinddb.backup.vault_requests import CaptureImage, ExpireImages, SetHolds, SynthesiseImage, WriteImage
 from rewinddb.backup.vaults.access import (
     UnusableAccess,
+    VaultRef,
     _client_options,
     file_fingerprints,
-    open_job_vault,
     open_vault,
     parse_access,
 )
 from rewinddb.backup.vaults.copying import copy_vault
+from rewinddb.backup.vaults.manifest import CaptureRequest
+from rewinddb.backup.vaults.retention import RetentionPolicy
 from rewinddb.backup.vaults.sealing import (
     Keyring,
     UnknownKey,
@@ -32,11 +35,11 @@ from rewinddb.backup.vaults.vault_contents import list_contents
 from rewinddb.model.errors import BadSetting, UnfitArchive
 from tests.backup.random_history import CLUSTER
 from tests.backup.recovery.test_verify import history  # noqa: F401  (a fixture)
-from tests.backup.test_vault_jobs import Line
+from tests.backup.test_vault_jobs import Pipe
 
 
-def nothing(*_):
-    """Nobody wants to know how far it is."""
+def no_progress(*_):
+    pass
 
 
 def key_line(key):
@@ -45,7 +48,7 @@ def key_line(key):
 
 @pytest.fixture
 def key(tmp_path):
-    """The key of the vault, in its file."""
+    """The vault's key, written to its key file."""
     made = new_key()
     (tmp_path / "key").write_bytes(key_line(made))
     return made
@@ -56,17 +59,16 @@ def access(tmp_path, **changes):
 
 
 def take(history, tmp_path, vault, name="one"):  # noqa: F811
-    """An image by the job of a child process."""
+    """Takes a base backup with the worker's handler."""
     place = tmp_path / f"checkpoint-{name}"
     history.machine.checkpoint(place)
-    order = {"image": name, "cluster_id": CLUSTER, "raft_term": 1, "time_ms": 5, "server_version": "1", "selection": []}
-    job = {"vault": vault, "cluster_id": CLUSTER, "is_known": True, "label": None}
-    return vault_jobs.capture(job, Line({"checkpoint": str(place), "order": order, "hold": False}))
+    request = CaptureImage(vault=VaultRef(parse_access(vault), True), cluster_id=CLUSTER, label=None, data_dir=tmp_path)
+    return vault_jobs.capture(request, Pipe(WriteImage(place, CaptureRequest(name, CLUSTER, 1, 5, "1"), hold=False)))
 
 
 @pytest.fixture
 def filled(history, tmp_path, key):  # noqa: F811
-    """A vault with an image and some of the log."""
+    """A vault with a base backup and some log."""
     vault = open_vault(parse_access(access(tmp_path)))
     vault.claim(CLUSTER, 1)
     history.steps(5)
@@ -83,7 +85,7 @@ def files(tmp_path):
 @pytest.mark.slow
 @pytest.mark.parametrize("has_log", [True, False])
 @pytest.mark.parametrize("befell", ["exchanged", "taken out of the row", "a passphrase in its place"])
-def test_no_image_is_written_without_the_key_of_the_vault(history, filled, tmp_path, key, befell, has_log):  # noqa: F811
+def test_no_image_is_written_without_the_key(history, filled, tmp_path, key, befell, has_log):  # noqa: F811
     changes = {}
     if befell == "exchanged":
         (tmp_path / "key").write_bytes(key_line(new_key()))
@@ -97,14 +99,19 @@ def test_no_image_is_written_without_the_key_of_the_vault(history, filled, tmp_p
     before = files(tmp_path)
     with pytest.raises(UnknownKey, match=f"encrypted with key {key_id(key).hex()}.*\n?.*vault key --add"):
         take(history, tmp_path, access(tmp_path, **changes), "two")
-    for job in (vault_jobs.hold, vault_jobs.expire, vault_jobs.synthesise):
+    common = {"vault": VaultRef(parse_access(access(tmp_path, **changes))), "data_dir": tmp_path}
+    for handler, request in (
+        (vault_jobs.hold, SetHolds(**common, images=["one"], held=True)),
+        (vault_jobs.expire, ExpireImages(**common, retention=RetentionPolicy(), now_ms=1)),
+        (vault_jobs.synthesise, SynthesiseImage(**common, scratch=tmp_path, server_version="1")),
+    ):
         with pytest.raises(UnknownKey):
-            job({"vault": access(tmp_path, **changes), "images": ["one"]}, Line())
+            handler(request, Pipe())
     assert files(tmp_path) == before
 
 
 @pytest.mark.parametrize("text", [None, b"", b"\n", b"# old\n", b"c2hvcnQ=\n", b"not base64!\n"])
-def test_a_key_file_that_is_lost_or_holds_no_key_is_no_leave_to_write_plain_text(history, filled, tmp_path, text):  # noqa: F811
+def test_missing_or_empty_key_file_never_means_plain_text(history, filled, tmp_path, text):  # noqa: F811
     (tmp_path / "key").unlink()
     if text is not None:
         (tmp_path / "key").write_bytes(text)
@@ -116,13 +123,13 @@ def test_a_key_file_that_is_lost_or_holds_no_key_is_no_leave_to_write_plain_text
 
 @pytest.mark.parametrize("setting", ["key_file", "passphrase_file"])
 @pytest.mark.parametrize("text", ["", "\n", "  \n\t\n", "\ufeff"])
-def test_a_secret_that_was_not_filled_in(tmp_path, setting, text):
+def test_unexpanded_secret_is_rejected(tmp_path, setting, text):
     (tmp_path / "secret").write_text(text, encoding="utf-8")
     with pytest.raises(BadSetting, match=r"^/.* holds no"):
         load_keyring({setting: str(tmp_path / "secret")})
 
 
-def test_a_new_key_behind_the_old_one_is_used_and_both_are_read(history, filled, tmp_path, key):  # noqa: F811
+def test_appended_key_encrypts_and_both_keys_decrypt(history, filled, tmp_path, key):  # noqa: F811
     added = new_key()
     (tmp_path / "key").write_bytes(key_line(key) + key_line(added))
     history.steps(3)
@@ -131,20 +138,20 @@ def test_a_new_key_behind_the_old_one_is_used_and_both_are_read(history, filled,
     history.ship(vault)
     assert vault.get_stored("images/two/manifest")[6:14] == key_id(added)
     assert [image.image for image in list_contents(vault).images] == ["one", "two"]
-    assert verify(vault, "files", nothing).problems == []
+    assert verify(vault, "files", no_progress).problems == []
     (tmp_path / "key").write_bytes(key_line(added))  # without the old one, the newest can still be gone on with
     take(history, tmp_path, access(tmp_path), "three")
 
 
-def test_what_a_vault_holds_is_not_to_be_read_without_its_key(filled, tmp_path):
-    """Neither rows nor names of tables."""
+def test_contents_are_unreadable_without_the_key(filled, tmp_path):
+    """That includes table names."""
     stored = b"".join(content for path, content in files(tmp_path).items() if path.name != "vault.json")
     assert len(stored) > 500
     for plain in (b'"id"', b"table0", b"db0", b"durability"):
         assert plain not in stored
 
 
-def test_a_vault_that_was_plain_is_encrypted_from_the_key_on(history, tmp_path):  # noqa: F811
+def test_plain_vault_is_encrypted_once_it_has_a_key(history, tmp_path):  # noqa: F811
     plain = {"name": "main", "url": f"file://{tmp_path}/vault"}
     Vault(plain["url"]).claim(CLUSTER, 1)
     history.steps(5)
@@ -157,19 +164,19 @@ def test_a_vault_that_was_plain_is_encrypted_from_the_key_on(history, tmp_path):
         take(history, tmp_path, plain, "three")
 
 
-def test_no_copy_is_put_where_its_key_is_not_known(filled, tmp_path):
+def test_copy_needs_the_key_at_the_target(filled, tmp_path):
     for keys in ([], [new_key()]):
         target = Vault(f"file://{tmp_path}/far{len(keys)}", keyring=Keyring(keys))
         with pytest.raises(UnknownKey):
-            copy_vault(filled, target, nothing)
+            copy_vault(filled, target, no_progress)
         assert [path.name for path in (tmp_path / f"far{len(keys)}").rglob("*")] == ["vault.json"]
     target = Vault(f"file://{tmp_path}/same", keyring=filled.keyring)
-    copy_vault(filled, target, nothing)
-    assert verify(target, "files", nothing).problems == []
+    copy_vault(filled, target, no_progress)
+    assert verify(target, "files", no_progress).problems == []
 
 
 def test_options_from_variables_and_files(tmp_path, monkeypatch):
-    """Read anew at each connection. A variable that is not set or empty is no secret."""
+    """They are read again for each connection. An unset or empty variable is an error."""
     (tmp_path / "options").write_text('{"auto_mkdir": true}')
     monkeypatch.setenv("TOLD", "x")
     plain = {"name": "v", "url": f"file://{tmp_path}/v", "options_file": str(tmp_path / "options")}
@@ -181,7 +188,7 @@ def test_options_from_variables_and_files(tmp_path, monkeypatch):
             BadSetting, match=r"^The vault v takes `key` from the environment variable TOLD, which is not"
         ):
             open_vault(parse_access(told))
-    for text, why in (("", "is not JSON"), ("[]", "has to hold a JSON object"), (None, "cannot be read")):
+    for text, why in (("", "is not JSON"), ("[]", "must hold a JSON object"), (None, "cannot be read")):
         (tmp_path / "options").unlink()
         if text is not None:
             (tmp_path / "options").write_text(text)
@@ -189,7 +196,7 @@ def test_options_from_variables_and_files(tmp_path, monkeypatch):
             open_vault(parse_access(plain))
 
 
-def test_a_key_file_names_the_line_that_is_wrong(tmp_path):
+def test_key_file_error_names_the_line(tmp_path):
     (tmp_path / "key").write_bytes(key_line(new_key()) + b"# the next one\nbm8=\n")
     with pytest.raises(BadSetting, match="key, line 3: not a base64 key"):
         load_keyring({"key_file": str(tmp_path / "key")})
@@ -198,7 +205,7 @@ def test_a_key_file_names_the_line_that_is_wrong(tmp_path):
     assert ring.ids == [key_id(b"1" * 32).hex(), key_id(b"2" * 32).hex()] and ring.current()[1] == b"2" * 32
 
 
-def test_a_vault_goes_with_its_key_to_a_process_that_helps(tmp_path, filled):
+def test_pickled_vault_keeps_its_key(tmp_path, filled):
     helping = pickle.loads(pickle.dumps(filled))
     assert helping.get("images/one/manifest") == filled.get("images/one/manifest")
     helping.put("images/one/more", b"x")
@@ -206,8 +213,8 @@ def test_a_vault_goes_with_its_key_to_a_process_that_helps(tmp_path, filled):
 
 
 @pytest.mark.slow
-def test_a_passphrase_file_with_a_mark_at_its_beginning_opens_what_was_written_with_it(tmp_path):
-    """Some editors put it there. Earlier versions took it for a part of the passphrase."""
+def test_passphrase_file_with_a_bom_opens_older_objects(tmp_path):
+    """Earlier versions took the byte order mark for part of the passphrase."""
     (tmp_path / "phrase").write_text("correct horse", encoding="utf-8-sig")
     ring = load_keyring({"passphrase_file": str(tmp_path / "phrase")})
     assert ring.ids == [
@@ -217,23 +224,23 @@ def test_a_passphrase_file_with_a_mark_at_its_beginning_opens_what_was_written_w
     assert ring.current()[1].hex() == on_every_server
 
 
-def test_an_object_under_another_name_is_not_opened(filled):
-    """Also where its hash is known, so that nothing else is looked at."""
+def test_renamed_object_is_rejected(filled):
+    """Also when its hash is known, so that the trailing hash is skipped."""
     stored = filled.get_stored("images/one/manifest")
     assert unseal("images/one/manifest", stored, filled.keyring, is_known=True)
     with pytest.raises(UnfitArchive, match="stored under another name"):
         unseal("images/two/manifest", stored, filled.keyring, is_known=True)
 
 
-def test_an_image_that_there_is_no_key_for_is_not_taken_for_a_sound_one(filled):
-    """Or the images before it would go."""
+def test_undecryptable_image_does_not_count_for_retention(filled):
+    """Otherwise older backups would be deleted."""
     images = list_contents(filled).images
     with pytest.raises(UnknownKey):
-        find_damaged(Vault(filled.url, keyring=Keyring([new_key()])), images, nothing)
+        find_damaged(Vault(filled.url, keyring=Keyring([new_key()])), images, no_progress)
     assert filled.names("checks") == []
 
 
-def test_a_file_that_was_changed_or_lost_makes_another_version(tmp_path, key):
+def test_changed_or_removed_file_changes_the_fingerprint(tmp_path, key):
     wanted = parse_access(access(tmp_path))
     first = file_fingerprints(wanted)
     assert file_fingerprints(wanted) == first and None not in first
@@ -243,7 +250,7 @@ def test_a_file_that_was_changed_or_lost_makes_another_version(tmp_path, key):
     assert file_fingerprints(wanted) not in (first, [None])
 
 
-def test_a_vault_that_cannot_be_opened_here_is_no_reason_to_give_up_others(tmp_path):
+def test_unusable_access_is_blamed_on_that_vault_only(tmp_path):
     with pytest.raises(UnusableAccess, match="cannot be read") as caught:
-        open_job_vault({"vault": access(tmp_path)})
+        VaultRef(parse_access(access(tmp_path))).open()
     assert caught.value.as_plain()["is_of_source"]

@@ -1,4 +1,4 @@
-"""Machines whose clock is wrong, and what they may do to a vault."""
+"""A wrong clock must not make retention delete anything early."""
 
 from dataclasses import replace
 
@@ -32,7 +32,7 @@ def put_slice(vault, first, times):
 
 @pytest.fixture
 def vault(tmp_path):
-    """Images of the last hours, and the log up to now."""
+    """Base backups of the last hours, and the log up to now."""
     vault = Vault(f"file://{tmp_path}/vault")
     vault.claim("c", 1)
     for index in (10, 20, 30):
@@ -42,7 +42,7 @@ def vault(tmp_path):
     return vault
 
 
-def test_a_clock_that_is_a_month_ahead_makes_nothing_old(vault):
+def test_clock_a_month_ahead_expires_nothing(vault):
     ahead_ms = NOW_MS + 30 * DAY_MS
     done = expire(vault, RetentionPolicy(keep_days=2), ahead_ms)
     assert done.expiry.images == () and len(done.expiry.kept) == 3
@@ -51,8 +51,8 @@ def test_a_clock_that_is_a_month_ahead_makes_nothing_old(vault):
     assert expire(vault, RetentionPolicy(keep_images=1), ahead_ms).expiry.images == ("i10", "i20")
 
 
-def test_an_unfinished_backup_is_not_old_by_a_clock_that_is_ahead(vault):
-    """Its age is in its name: another machine may be writing it now."""
+def test_clock_ahead_does_not_expire_an_unfinished_backup(vault):
+    """Another machine may still be writing it."""
     begun = "20241003T000000Z-5-abcdef"  # a day before NOW_MS
     vault.put(f"images/{begun}/t/00000000", b"x")
     assert expire(vault, RetentionPolicy(keep_days=2), NOW_MS + 30 * DAY_MS, dry_run=True).leftovers == ()
@@ -60,7 +60,7 @@ def test_an_unfinished_backup_is_not_old_by_a_clock_that_is_ahead(vault):
     assert expire(vault, RetentionPolicy(keep_days=2), NOW_MS + 30 * DAY_MS, dry_run=True).leftovers == (begun,)
 
 
-def test_the_end_of_the_log_tells_the_time_not_a_leap_before_it(vault):
+def test_time_is_taken_from_the_end_of_the_log(vault):
     assert log_end_ms(vault) == NOW_MS
     put_slice(vault, 33, [NOW_MS + 30 * DAY_MS, NOW_MS + HOUR_MS])
     assert log_end_ms(vault) == NOW_MS + HOUR_MS
@@ -68,14 +68,14 @@ def test_the_end_of_the_log_tells_the_time_not_a_leap_before_it(vault):
     assert log_end_ms(vault) == NOW_MS + 2 * HOUR_MS
 
 
-def test_a_damaged_end_of_the_log_makes_nothing_older(vault, tmp_path):
+def test_damaged_end_of_the_log_ages_nothing(vault, tmp_path):
     put_slice(vault, 33, [NOW_MS + HOUR_MS, NOW_MS + DAY_MS])
     [file] = (tmp_path / "vault/log").glob(f"{33:016x}-*")
     file.write_bytes(b"rot")
     assert log_end_ms(vault) == NOW_MS + HOUR_MS
 
 
-def test_an_image_of_a_clock_that_was_behind_is_no_older_than_those_before_it():
+def test_image_from_a_slow_clock_is_no_older_than_its_predecessors():
     behind = image(20, 24 * 30)
     assert [one.time_ms for one in with_corrected_times([image(10, 3), behind, image(30, 1)])] == [
         image(10, 3).time_ms,
@@ -86,14 +86,14 @@ def test_an_image_of_a_clock_that_was_behind_is_no_older_than_those_before_it():
     assert with_corrected_times([image(10, 3), ahead, image(30, 1)]) == [image(10, 3), ahead, image(30, 1)]
 
 
-def test_what_the_log_tells_of_its_clock_corrects_the_age_of_images():
+def test_logged_clock_steps_correct_image_times():
     week = image(10, -24 * 7)
     step = tuple(step_effects({}, ClockStep(1, 1, 15, -7 * DAY_MS)))
     newest = image(30, 1, step)
     assert with_corrected_times([week, newest]) == [replace(week, time_ms=NOW_MS), newest]
 
 
-def test_the_time_is_that_of_the_last_entry_of_which_anything_tells():
+def test_time_is_that_of_the_last_known_entry():
     vault = new_vault()
     assert log_end_ms(vault) == 0
     put_slice(vault, 1, [100, 200])
@@ -113,7 +113,7 @@ def test_the_time_is_that_of_the_last_entry_of_which_anything_tells():
     assert listing_end_ms(vault, [IdleMark(4, 600)], [SliceName(5, 6, 400, 400)]) == 600
 
 
-def test_ages_are_corrected_by_the_newest_image_of_everything_and_by_steps_that_are_known():
+def test_times_are_corrected_by_the_newest_full_backup_and_known_steps():
     step = ClockStep(1, 1, 15, -7 * DAY_MS)
     week, newest = image(10, -24 * 7), image(30, 1, tuple(step_effects({}, step)))
     part = replace(image(40, -1), selection=("shop",))

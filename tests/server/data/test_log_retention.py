@@ -1,4 +1,4 @@
-"""The log that is kept: whole segments, the newest first, never less than the open one."""
+"""WAL retention keeps whole segments, newest first, and always the open one."""
 
 from dataclasses import dataclass, field
 
@@ -24,24 +24,24 @@ def kept(sizes, retain_bytes):
     return LogRetention(log, retain_bytes).first_index()
 
 
-def test_without_retention_the_rest_decides():
+def test_without_retention_only_needs_count():
     assert kept([100, 100], 0) is None
 
 
-def test_a_log_that_fits_is_kept_whole():
+def test_log_within_the_limit_is_kept_whole():
     assert kept([100, 100, 50], 250) == 1
 
 
-def test_the_oldest_segments_go_first():
+def test_oldest_segments_are_released_first():
     assert kept([100, 100, 50], 249) == 11
 
 
-def test_the_open_segment_always_stays():
+def test_open_segment_is_always_kept():
     assert kept([100, 1000], 10) == 11
 
 
 @given(st.lists(st.integers(1, 100), min_size=1), st.integers(1, 300))
-def test_what_is_kept_fits_or_is_one_segment(sizes, retain_bytes):
+def test_retained_log_fits_or_is_one_segment(sizes, retain_bytes):
     first = kept(sizes, retain_bytes)
     kept_sizes = sizes[(first - 1) // 10 :]
     assert sum(kept_sizes) <= retain_bytes or len(kept_sizes) == 1
@@ -54,25 +54,25 @@ def catch_up(sizes, size, slowest):
     return CatchUpRetention(LogRetention(log, 0), size, lambda: slowest).first_index()
 
 
-def test_what_a_member_lags_behind_is_kept():
+def test_log_is_kept_for_a_lagging_member():
     assert catch_up([100, 100, 100], 1000, 7) == 8
     assert catch_up([100, 100, 100], 1000, None) is None
 
 
-def test_a_member_that_lags_too_far_does_not_hold_the_log():
+def test_member_too_far_behind_retains_no_more():
     assert catch_up([100, 100, 100], 200, 7) == 11
     assert catch_up([100, 100, 100], 200, 15) == 16
     assert catch_up([100, 100, 100], 10, 0) == 21
 
 
-def test_nothing_is_kept_that_the_disk_has_no_room_for():
+def test_retention_is_limited_by_disk_space():
     log = Segments([Segment(1, 100), Segment(11, 100), Segment(21, 100)])
     kept = LogRetention(log, 300, lambda: 250)
     kept.needs.append(lambda: 2)
     assert kept.first_index() == 11
 
 
-def test_the_log_is_kept_from_the_first_entry_that_anybody_needs():
+def test_log_is_kept_from_the_first_needed_entry():
     log = Segments([Segment(1, 100), Segment(11, 100), Segment(21, 100)])
     for retain_bytes, needs, first in (
         (0, [None, 25, 15], 15),

@@ -1,4 +1,4 @@
-"""A program is started without copying the server's memory, which would stop the reactor for a tenth of a second."""
+"""Spawning does not copy the server's memory, which would block the reactor for a tenth of a second."""
 
 import asyncio
 import mmap
@@ -33,7 +33,7 @@ class Listener(asyncio.SubprocessProtocol):
 
 
 def pages_copied(memory):
-    """How many page faults it costs to write to every page."""
+    """Returns the number of page faults caused by writing to every page."""
     before = resource.getrusage(resource.RUSAGE_THREAD).ru_minflt
     for page in range(PAGES):
         memory[page * mmap.PAGESIZE] = 1
@@ -48,7 +48,7 @@ async def run(code):
 
 
 @pytest_twisted.ensureDeferred
-async def test_what_a_program_says_and_how_it_ends_is_told():
+async def test_output_and_exit_code_are_delivered():
     code = "import sys; print(input()); print('oh', file=sys.stderr); sys.exit(3)"
     program, listener = await Deferred.fromFuture(asyncio.ensure_future(run(code)))
     program.get_pipe_transport(0).write(b"hello\n")
@@ -57,7 +57,7 @@ async def test_what_a_program_says_and_how_it_ends_is_told():
 
 
 @pytest_twisted.ensureDeferred
-async def test_the_memory_is_not_copied():
+async def test_memory_is_not_copied():
     with mmap.mmap(-1, PAGES * mmap.PAGESIZE, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS) as memory:
         memory.madvise(mmap.MADV_NOHUGEPAGE)
         assert pages_copied(memory) >= PAGES
@@ -68,8 +68,8 @@ async def test_the_memory_is_not_copied():
 
 
 @pytest.mark.slow
-def test_the_end_of_a_program_closes_no_file_of_another_thread():
-    """A number closed twice is another file's by then: one that is gone, for who opened it, once in 20 programs."""
+def test_exit_closes_no_descriptor_of_another_thread():
+    """A descriptor that is closed twice may have been reused in between, in about 1 of 20 runs."""
     lost, is_over = [], threading.Event()
 
     def open_and_close():

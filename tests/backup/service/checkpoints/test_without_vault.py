@@ -101,9 +101,9 @@ def test_short_window_is_an_issue_for_a_day(world):
     world.ask(r.table("t").insert({"id": 1}))
     world.checkpoints.replaced()  # by the rows of another server, which has another past
     [issue] = world.service.issues()
-    assert (issue.kind, issue.description[:26]) == ("past_short", "Nothing can be taken back:")
+    assert (issue.kind, issue.description[:26]) == ("past_short", "Nothing can be undone:")
     pass_hours(world, 5)
     [issue] = world.service.issues()
-    assert "the last 5 hours can be taken back" in issue.description
+    assert "the last 5 hours" in issue.description
     pass_hours(world, 20)
     assert world.service.issues() == []

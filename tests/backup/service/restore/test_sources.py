@@ -281,7 +281,7 @@ def test_time_before_local_log_is_unknown(world):
     world.pass_time(60)
     begin = format_time(world.now_ms)
     release_log(world)
-    with pytest.raises(ReqlOpFailedError, match="after the wanted moment"):
+    with pytest.raises(ReqlOpFailedError, match="after the recovery target"):
         world.ask(SYSTEM.table("differences").get([early, "latest"]))
     assert world.ask(SYSTEM.table("writes").get([early, "latest"]))["since"] == begin
     assert "older tables" in restored(world, to=early)

@@ -1,4 +1,4 @@
-"""A moment of a vault as an archive: what `dump` would have written then, as the code that loads archives reads it."""
+"""Exporting a recovery target gives the archive that `dump` would have written at that time."""
 
 import json
 import os
@@ -27,7 +27,7 @@ from tests.terminal import terminal
 
 
 def nothing(*_):
-    """Nobody wants to know how far it is."""
+    pass
 
 
 @pytest.fixture
@@ -50,7 +50,7 @@ def source(world):
 
 
 def exported(world, tmp_path, *wanted, codec="gz", to="latest"):
-    """(summary, name in the archive -> its text) of an export."""
+    """Exports, and returns the summary and the text of each archive member by name."""
     vault = Vault(world.url("main"))
     planned = plan_from_vault(vault, parse_recovery_target(to, world.now_ms), wanted=wanted)
     temp = tmp_path / "temp"
@@ -77,7 +77,7 @@ def exported(world, tmp_path, *wanted, codec="gz", to="latest"):
     return summary, texts
 
 
-def test_everything_at_a_moment(source, tmp_path):
+def test_full_export(source, tmp_path):
     summary, texts = exported(source, tmp_path)
     assert (summary.rows, summary.tables, summary.indexes, summary.hooks, summary.is_one_point) == (10, 3, 1, 1, True)
     assert set(texts) == {CONTENTS, MANIFEST} | {
@@ -101,7 +101,7 @@ def test_everything_at_a_moment(source, tmp_path):
 
 
 @pytest.mark.parametrize("codec", ["gz", "none"])
-def test_a_part_has_neither_other_tables_nor_users(source, tmp_path, codec):
+def test_partial_export_has_neither_other_tables_nor_users(source, tmp_path, codec):
     _, texts = exported(source, tmp_path, "test.u", codec=codec)
     assert set(texts) == {CONTENTS, MANIFEST, "test/u.info", "test/u.json"}
     manifest = json.loads(texts[MANIFEST])
@@ -110,8 +110,8 @@ def test_a_part_has_neither_other_tables_nor_users(source, tmp_path, codec):
     assert set(texts) == {CONTENTS, MANIFEST, "shop/t.info", "shop/t.json"}
 
 
-def test_an_export_that_nobody_reads_any_more_fails(source, monkeypatch):
-    """As in a pipe, and without leaving threads that compress."""
+def test_closed_output_fails_the_export(source, monkeypatch):
+    """No compression threads are left behind."""
     planned = plan_from_vault(Vault(source.url("main")), parse_recovery_target("latest", source.now_ms))
     reader, writer = os.pipe()
     os.close(reader)
@@ -122,7 +122,7 @@ def test_an_export_that_nobody_reads_any_more_fails(source, monkeypatch):
     assert not [thread for thread in threading.enumerate() if thread.name.startswith("compress")], failure
 
 
-def test_an_export_that_fails_leaves_no_archive(source, tmp_path):
+def test_failed_export_leaves_no_archive(source, tmp_path):
     with pytest.raises(NotFoundAtTarget):
         exported(source, tmp_path, "test.gone")
     assert not (tmp_path / "archive").exists()
@@ -134,7 +134,7 @@ def test_an_export_that_fails_leaves_no_archive(source, tmp_path):
     assert not (tmp_path / "archive").exists()
 
 
-def test_a_function_that_no_server_made_is_neither_exported_nor_written_back(source, tmp_path):
+def test_invalid_stored_function_is_neither_exported_nor_restored(source, tmp_path):
     table = source.machine.catalog.databases["test"].tables["u"]
     source.propose([(int(Kind.SET_WRITE_HOOK), table.table_id, {"function": [69]})])
     source.shipped()
