@@ -9,7 +9,6 @@ import tempfile
 from collections.abc import Callable
 from dataclasses import asdict
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any, Final, NoReturn
 
 import click
@@ -44,6 +43,7 @@ from rewinddb.model.digits import parse_digits
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import format_size, plural
 from rewinddb.model.selection import parse_name
+from rewinddb.server.jobs.pipe import NullPipe
 
 DEPTHS: Final = ("manifest", "files", "rows")
 
@@ -156,6 +156,17 @@ def export_archive(to: str, image: str | None, file: str | None, selected: tuple
         document = {"file": None if path is None else str(path), **asdict(summary), "plan": planned.as_plain()}
         document |= gaps_field(gaps)
         output.done([f"    {summary.line()}", *format_gap_lines(document), done], document)
+
+
+class _ProgressPipe(NullPipe):
+    """Shows the progress of a job handler that runs in this process."""
+
+    def __init__(self, bar: RestoreProgressBar) -> None:
+        super().__init__()
+        self._bar = bar
+
+    def step(self, what: str, done: int, total: int) -> None:
+        self._bar(what, done, total)
 
 
 class VaultTask:
@@ -302,7 +313,7 @@ def expire(images: tuple[str, ...], dry_run: bool, **flags: Any) -> None:
         from rewinddb.backup.vaults.retention import parse_policy
 
         ref, policy = VaultRef(task.vault_args.access()), parse_policy(retention)
-        pipe: Any = SimpleNamespace(step=progress)
+        pipe = _ProgressPipe(progress)
         if images:
             named = DeleteImages(vault=ref, images=list(images), retention=policy, now_ms=now_ms(), dry_run=dry_run)
             return vault_jobs.delete(named, pipe)

@@ -388,9 +388,9 @@ def create(**flags: Any) -> None:
     settings = translate_options(pop_options(flags)).settings
     if "admin.initial_password" in settings:
         raise BadSetting("`create` cannot store a password.", "Give --initial-password to `rewinddb serve`.")
-    folder = DataDirectory(Path(settings.get("server.data_dir", REWINDDB_DIRECTORY)))
-    is_new, path = folder.is_new, folder.path
-    folder.close()
+    directory = DataDirectory(Path(settings.get("server.data_dir", REWINDDB_DIRECTORY)))
+    is_new, path = directory.is_new, directory.path
+    directory.close()
     if not is_new:
         raise BadSetting(f"{path} is already a data directory.")
     click.echo(f"Created directory {path}")

@@ -74,7 +74,9 @@ def test_dependencies_have_arm64_wheels():
     lines = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
     machine = {"platform_machine": "aarch64", "platform_system": "Linux", "sys_platform": "linux"}
     names = {
-        wanted.name for wanted in map(Requirement, lines) if wanted.marker is None or wanted.marker.evaluate(machine)
+        requirement.name
+        for requirement in map(Requirement, lines)
+        if requirement.marker is None or requirement.marker.evaluate(machine)
     }
     assert "s2-py" in names
     assert "s2geometry" not in names

@@ -145,8 +145,8 @@ def test_cluster_conf_files_form_a_cluster(tmp_path):
         command = (*hosts.machines["db3"].inside, *COMMAND, "status", "--json")
 
         def members():
-            told = subprocess.run(command, capture_output=True, text=True, check=False).stdout
-            return [(one["name"], one["health"]) for one in json.loads(told)["members"]]
+            status = subprocess.run(command, capture_output=True, text=True, check=False).stdout
+            return [(one["name"], one["health"]) for one in json.loads(status)["members"]]
 
         wait_until(lambda: sorted(members()) == [(name, "ok") for name in names], "one cluster")
     finally:

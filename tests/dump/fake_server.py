@@ -107,8 +107,8 @@ class FakeServer(SmallWorld):
         self.system = SystemTables(replace(self.system.site, version=version))
         if has_views:
             self.system.add(views_table(self.views))
-        self.before = lambda asked: None
-        self.after = lambda asked, answer: answer
+        self.before = lambda recorded: None
+        self.after = lambda recorded, answer: answer
         self.connections, self.queries, self.pauses = [], [], []
         self.batches = 0
         self.target = SimpleNamespace(connect=self.connect)
@@ -122,17 +122,17 @@ class FakeServer(SmallWorld):
         self.connections.append(link)
         return link
 
-    def answer(self, asked):
+    def answer(self, recorded):
         with self._lock:
-            self.queries.append(asked)
-            self.before(asked)
+            self.queries.append(recorded)
+            self.before(recorded)
             try:
-                return self.after(asked, self.run(asked.term, **asked.options))
+                return self.after(recorded, self.run(recorded.term, **recorded.options))
             except ReqlError as error:
                 raise getattr(errors, type(error).__name__, errors.ReqlRuntimeError)(error.message) from error
 
     def kinds(self):
-        return [asked.kind for asked in self.queries]
+        return [recorded.kind for recorded in self.queries]
 
     def command(self, subcommand, *arguments, code=0, standard_input=None):
         """Runs a command and returns click's result. `code` is the expected exit code, or None for any."""
@@ -205,8 +205,8 @@ def fail_query(number, error, kind=None):
     """Returns a `before` hook that fails query `number`, counting from 0 and, if given, only queries of `kind`."""
     numbers = count()
 
-    def before(asked):
-        if kind in (None, asked.kind) and next(numbers) == number:
+    def before(recorded):
+        if kind in (None, recorded.kind) and next(numbers) == number:
             raise error
 
     return before

@@ -43,7 +43,7 @@ class RecordingSession(DriverSession):
 def restored(
     session: RecordingSession, users: list[dict[str, Any]], force: bool = False
 ) -> tuple[int, list[str], list[str]]:
-    said: list[str] = []
+    output: list[str] = []
     warned: list[str] = []
     permissions = [
         {"user": "ann", "permissions": {"read": True}},
@@ -54,8 +54,8 @@ def restored(
     ]
     manifest = DumpManifest({}, users, permissions)
     renames = Renames.parse(["shop=store", "shop.orders=store.sales"])
-    count = restore_accounts(session, manifest, renames, force, said.append, warned.append)
-    return count, said, warned
+    count = restore_accounts(session, manifest, renames, force, output.append, warned.append)
+    return count, output, warned
 
 
 def test_users_are_restored_with_credentials_and_permissions() -> None:
@@ -72,7 +72,7 @@ def test_users_are_restored_with_credentials_and_permissions() -> None:
 def test_grants_on_dropped_objects_are_skipped() -> None:
     """RethinkDB keeps such grants, so they must not fail a restore."""
     session = RecordingSession(["admin"])
-    said: list[str] = []
+    output: list[str] = []
     warned: list[str] = []
     rows = [
         {"user": "ann", "database": "__deleted_database__", "permissions": {"read": True}},
@@ -80,10 +80,10 @@ def test_grants_on_dropped_objects_are_skipped() -> None:
         {"user": "ann", "database": "store", "table": "sales", "permissions": {"read": True}},
     ]
     manifest = DumpManifest({}, [{"id": "ann", "password": False}], rows)
-    assert restore_accounts(session, manifest, Renames.parse([]), False, said.append, warned.append) == 1
+    assert restore_accounts(session, manifest, Renames.parse([]), False, output.append, warned.append) == 1
     assert warned == []
-    assert ["__deleted_database__" in said[0], "store.gone" in said[1], len(said)] == [True, True, 2]
-    assert [json.loads(asked)[0] for asked in session.queries[1:]] == [188]
+    assert ["__deleted_database__" in output[0], "store.gone" in output[1], len(output)] == [True, True, 2]
+    assert [json.loads(recorded)[0] for recorded in session.queries[1:]] == [188]
 
 
 def test_user_without_password_stays_without() -> None:
@@ -118,9 +118,9 @@ def test_missing_credentials_give_random_password_and_warning() -> None:
 
 def test_existing_users_are_kept_without_force() -> None:
     session = RecordingSession(["ann"])
-    count, said, warned = restored(session, [{"id": "ann", "password": False}])
+    count, output, warned = restored(session, [{"id": "ann", "password": False}])
     assert (count, warned, session.queries) == (0, [], [])
-    assert "--force" in said[0]
+    assert "--force" in output[0]
     assert restored(RecordingSession(["ann"]), [{"id": "ann", "password": False}], force=True)[0] == 1
     both = [{"id": "ann", "password": False}, {"id": "bob", "password": False}]
     assert restored(RecordingSession(["ann"]), both)[0] == 1
@@ -137,7 +137,7 @@ def test_older_server_gets_single_password_encoding() -> None:
     session = RecordingSession([], refuse='"latin1"')
     count, _, warned = restored(session, [{"id": "ann", "password": True, "credentials": credentials}])
     assert count == 1 and not any("random" in line for line in warned)
-    assert any('"stored_key"' in asked for asked in session.queries)
+    assert any('"stored_key"' in recorded for recorded in session.queries)
 
 
 def test_server_rejection_is_a_warning() -> None:
@@ -152,7 +152,7 @@ def test_server_rejection_is_a_warning() -> None:
 
 def test_grants_keep_their_scope_and_apply_only_to_restored_users() -> None:
     server = populated_server()
-    said: list[str] = []
+    output: list[str] = []
     users = [{"id": name, "password": False} for name in ("admin", "ann", "bob")]
     scopes: list[dict[str, str]] = [
         {},
@@ -166,7 +166,7 @@ def test_grants_keep_their_scope_and_apply_only_to_restored_users() -> None:
     rows = [{"user": user, "permissions": {"write": True}, **scope} for user in ("ann", "bob") for scope in scopes]
     renames = Renames.parse(["old=shop", "old.moved=logs.lines"])
     session = DriverSession(server.target)
-    assert restore_accounts(session, DumpManifest({}, users, rows), renames, False, said.append, said.append) == 1
+    assert restore_accounts(session, DumpManifest({}, users, rows), renames, False, output.append, output.append) == 1
     granted = SYSTEM.table("permissions").filter(r.row["permissions"]["write"] & (r.row["user"] != "admin"))
     assert sorted((row["user"], row.get("database", ""), row.get("table", "")) for row in server.run(granted)) == [
         ("bob", "", ""),
@@ -176,7 +176,7 @@ def test_grants_keep_their_scope_and_apply_only_to_restored_users() -> None:
         ("bob", "shop", ""),
         ("bob", "shop", "orders"),
     ]
-    assert said == [
+    assert output == [
         "NOTE: the user `ann` exists and was not changed; --force replaces users.",
         "NOTE: the permissions of `bob` on gone were left out: the archive does not hold it.",
     ]

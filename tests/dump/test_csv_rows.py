@@ -236,9 +236,11 @@ def test_unclosed_quotes_are_rejected_quickly() -> None:
         rows_of(b'a\n"' + b"\n" * 200_000, chunk=5000)
 
 
-LOOK = "Look for a quote or a separator that is missing or extra."
+QUOTE_HINT = "Look for a quote or a separator that is missing or extra."
 TITLE = "If the names of the columns are in line {}, add --skip-lines {}."
-NUMBERED = f"{LOOK} If each row begins with its number, as R writes them, name all columns: --custom-header NAME1,a,b."
+NUMBERED = (
+    f"{QUOTE_HINT} If each row begins with its number, as R writes them, name all columns: --custom-header NAME1,a,b."
+)
 
 
 @pytest.mark.parametrize(
@@ -249,8 +251,8 @@ NUMBERED = f"{LOOK} If each row begins with its number, as R writes them, name a
         (b"a,b\n1,2\nx,y,z\n", "3 for 2 names", NUMBERED),
         (b"a,b\nx,y,z\n", "3 for 2 names", TITLE.format(2, 1)),
         (b"a\n1\n2,3\n", "2 for 1 names", TITLE.format(3, 2)),
-        (b"a,b,c\nx,y\n", "2 for 3 names", LOOK),
-        (b"a,b\n" + b"1," * 100 + b"1\n", "....", LOOK),
+        (b"a,b,c\nx,y\n", "2 for 3 names", QUOTE_HINT),
+        (b"a,b\n" + b"1," * 100 + b"1\n", "....", QUOTE_HINT),
         (b"a,,b,\n1,,2,3\n", "column 4, which holds '3'", "Name all columns: --custom-header a,NAME2,b,NAME4."),
         (b",a,\n1,2,\n", "column 1, which holds '1'", "Name all columns: --custom-header NAME1,a,NAME3."),
         (b"1,Ann\n2,Bob\n", "holds values", "Name the columns: --no-header --custom-header NAME1,NAME2. If"),

@@ -178,8 +178,8 @@ def test_retries_are_limited(server):
             tried.append(connection)
             raise ReqlDriverError("Connection is closed.")
 
-    with pytest.raises(ToolFailed, match="Connection error during 'look': Connection is closed"):
-        DriverSession(ConnectionParams("127.0.0.1", server.port)).run("look", Query())
+    with pytest.raises(ToolFailed, match="Connection error during 'probe': Connection is closed"):
+        DriverSession(ConnectionParams("127.0.0.1", server.port)).run("probe", Query())
     assert len({id(connection) for connection in tried}) == len(tried) == MAX_ATTEMPTS
 
 
@@ -230,7 +230,7 @@ def test_session_reconnects_with_one_connection_at_a_time(monkeypatch):
     assert [link.is_open() for link in small.connections] == [False, False]
     refusals.append(ToolFailed("Wrong password."))
     with pytest.raises(ToolFailed, match="Wrong password"):
-        session.run("look", r.expr(1))
+        session.run("probe", r.expr(1))
 
 
 @pytest.mark.parametrize(("answer", "tries"), [(b"{", 2), (b"H", 1), (b"", 1)])

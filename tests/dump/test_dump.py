@@ -68,7 +68,7 @@ def test_archive_and_summary(tmp_path, has_views):
 def test_concurrent_writes_are_not_included(tmp_path):
     server = populated_server()
 
-    def write(asked):
+    def write(recorded):
         if server.views.rows():
             server.run([2, [LINES.insert({}), ORDERS.limit(1).delete()]])
 
@@ -125,8 +125,8 @@ def test_write_error_stops_reading(tmp_path, monkeypatch, error):
 
     monkeypatch.setattr(TarMemberWriter, "write", fail)
     done = server.command(dump.dump, "-f", tmp_path / "all.tar", "--clients", 1, code=1)
-    said = f"Error: Cannot write {tmp_path}/all.tar: No space left on device.\n"
-    assert done.stderr == (said if isinstance(error, OSError) else "Interrupted\n")
+    output = f"Error: Cannot write {tmp_path}/all.tar: No space left on device.\n"
+    assert done.stderr == (output if isinstance(error, OSError) else "Interrupted\n")
     assert server.kinds().count("OrderBy") == 1 and server.batches < 50
     assert list(tmp_path.iterdir()) == [] and server.views.rows() == []
 
@@ -174,9 +174,9 @@ def test_messages_go_to_stderr_when_archive_goes_to_stdout(tmp_path):
 
 def test_read_outdated_needs_no_leader(tmp_path):
     server = populated_server()
-    for verb, flag in ((dump.dump, "-f"), (dump.export, "-d")):
-        server.command(verb, flag, tmp_path / flag, "-e", "logs", "--read-outdated")
-        assert {asked.options.get("read_mode") for asked in server.queries[1:]} == {"outdated"}
+    for subcommand, flag in ((dump.dump, "-f"), (dump.export, "-d")):
+        server.command(subcommand, flag, tmp_path / flag, "-e", "logs", "--read-outdated")
+        assert {recorded.options.get("read_mode") for recorded in server.queries[1:]} == {"outdated"}
 
 
 def test_debug_propagates_errors(tmp_path):

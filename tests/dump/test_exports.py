@@ -13,15 +13,17 @@ from rewinddb.dump import exports
 from tests.dump.fake_server import ORDERS, ROWS, FakeServer, fail_query, populated_server
 
 
-def files_in(folder):
-    return {str(path.relative_to(folder)): path.read_bytes() for path in sorted(folder.rglob("*")) if path.is_file()}
+def files_in(directory):
+    return {
+        str(path.relative_to(directory)): path.read_bytes() for path in sorted(directory.rglob("*")) if path.is_file()
+    }
 
 
 @pytest.mark.parametrize("has_views", [True, False])
 def test_directory_and_summary(tmp_path, has_views):
-    server, folder = populated_server(has_views=has_views), tmp_path / "some" / "new" / "folder"
-    assert server.json_output(dump.export, "-d", folder) == {
-        "directory": str(folder),
+    server, directory = populated_server(has_views=has_views), tmp_path / "some" / "new" / "folder"
+    assert server.json_output(dump.export, "-d", directory) == {
+        "directory": str(directory),
         "rows": 7,
         "tables": 3,
         "indexes": 1,
@@ -31,18 +33,18 @@ def test_directory_and_summary(tmp_path, has_views):
         "seconds": len(server.queries),
         "warnings": [],
     }
-    files = files_in(folder)
+    files = files_in(directory)
     names = ["logs/lines", "shop/empty", "shop/orders"]
     assert list(files) == [f"{name}.{kind}" for name in names for kind in ("info", "json")]
     assert [json.loads(files[f"{name}.json"]) for name in names] == [[{"id": "a"}, {"id": "b"}], [], ROWS]
-    assert list(folder.parent.iterdir()) == [folder] and folder.stat().st_mode & 0o777 == 0o755
+    assert list(directory.parent.iterdir()) == [directory] and directory.stat().st_mode & 0o777 == 0o755
     assert server.views.rows() == []
 
 
 def test_files_are_synced_before_rename_and_parent_after(tmp_path, monkeypatch):
-    folder, synced = tmp_path / "files", set()
-    monkeypatch.setattr(os, "fsync", lambda handle: synced.add((os.fstat(handle).st_ino, folder.exists())))
-    populated_server().command(dump.export, "-d", folder)
+    directory, synced = tmp_path / "files", set()
+    monkeypatch.setattr(os, "fsync", lambda handle: synced.add((os.fstat(handle).st_ino, directory.exists())))
+    populated_server().command(dump.export, "-d", directory)
     before = {(path.stat().st_ino, False) for path in tmp_path.rglob("*")}
     assert len(before) == 9 and synced == {*before, (tmp_path.stat().st_ino, True)}
 
@@ -50,8 +52,8 @@ def test_files_are_synced_before_rename_and_parent_after(tmp_path, monkeypatch):
 def test_default_name_has_date(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     FakeServer().command(dump.export)
-    [folder] = tmp_path.iterdir()
-    assert re.fullmatch(r"rethinkdb_export_\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d", folder.name)
+    [directory] = tmp_path.iterdir()
+    assert re.fullmatch(r"rethinkdb_export_\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d", directory.name)
 
 
 @pytest.mark.parametrize(

@@ -174,12 +174,16 @@ def test_directory_and_summary(tmp_path, form):
         assert server.kinds().count("Sync") == 3 and "Insert" not in server.kinds()[server.kinds().index("Sync") :]
     server = FakeServer()
     (tmp_path / "files" / "notes.txt").touch()
-    told = server.json_output(dump.import_, "-d", tmp_path / "files", "-i", "shop", "--no-secondary-indexes", code=2)
-    assert (told["tables"], told["indexes"], told["warnings"]) == (2, 0, [f"Not imported: {tmp_path}/files/notes.txt"])
+    summary = server.json_output(dump.import_, "-d", tmp_path / "files", "-i", "shop", "--no-secondary-indexes", code=2)
+    assert (summary["tables"], summary["indexes"], summary["warnings"]) == (
+        2,
+        0,
+        [f"Not imported: {tmp_path}/files/notes.txt"],
+    )
     assert server.run(ORDERS.index_list()) == []
     (tmp_path / "files" / "shop" / f"empty.{form}").write_text("x")
-    said = FakeServer().command(dump.import_, "-d", tmp_path / "files", code=1).stderr
-    assert f"The file {tmp_path}/files/shop/empty.{form} begins neither" in said
+    output = FakeServer().command(dump.import_, "-d", tmp_path / "files", code=1).stderr
+    assert f"The file {tmp_path}/files/shop/empty.{form} begins neither" in output
 
 
 def test_any_query_failure_leaves_all_rows_or_none(tmp_path):

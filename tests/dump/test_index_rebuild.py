@@ -31,8 +31,8 @@ def with_indexes():
 def test_outdated_indexes_of_selected_tables_are_rebuilt(flags, said):
     server = with_indexes()
     before = server.run(T.index_status())
-    server.after = lambda asked, answer: (
-        [index | {"outdated": index["index"] in "bd"} for index in answer] if asked.kind == "IndexStatus" else answer
+    server.after = lambda recorded, answer: (
+        [index | {"outdated": index["index"] in "bd"} for index in answer] if recorded.kind == "IndexStatus" else answer
     )
     assert server.command(dump.index_rebuild, *flags).stdout.splitlines()[0] == f"Rebuilding {said}"
     assert server.kinds().count("IndexRename") == int(said[0]) and server.pauses == []
@@ -43,9 +43,9 @@ def test_outdated_indexes_of_selected_tables_are_rebuilt(flags, said):
 def test_concurrency_is_limited_and_only_ready_indexes_replace(at_once, pauses):
     server, seen, counts = with_indexes(), set(), []
 
-    def slowly(asked, answer):
+    def slowly(recorded, answer):
         counts.append(len(server.run(T.index_list())) - 3)
-        if asked.kind != "Nth" or answer["index"] in seen:
+        if recorded.kind != "Nth" or answer["index"] in seen:
             return answer
         seen.add(answer["index"])
         return {"ready": False}

@@ -41,18 +41,18 @@ def load(server, *batches, has_hook=False, job=None, **options):
 
 def sent(server):
     """The keys of the rows in each query."""
-    return [[row["id"] for _, row in asked.term[1][1][1]] for asked in server.queries]
+    return [[row["id"] for _, row in recorded.term[1][1][1]] for recorded in server.queries]
 
 
 def test_each_load_has_its_own_label_where_supported(server):
     for number in range(2):
         load(server, [{"id": number}], [{"id": number + 2}], job="import")
-    labels = [asked.options["query_label"] for asked in server.queries]
+    labels = [recorded.options["query_label"] for recorded in server.queries]
     assert labels[0] == labels[1] != labels[2] == labels[3]
     server.queries.clear()
     server.before = fail_query(0, ReqlCompileError("Unrecognized global optional argument `query_label`."))
     assert load(server, [{"id": 5}], [{"id": 6}], job="import").rows_written == 2
-    assert ["query_label" in asked.options for asked in server.queries] == [True, False, False]
+    assert ["query_label" in recorded.options for recorded in server.queries] == [True, False, False]
 
 
 def test_batches_are_filled_to_row_and_byte_limits(server, monkeypatch):
@@ -86,7 +86,7 @@ def test_failed_batch_stops_the_load(server):
 
 
 def test_batch_is_retried_on_a_new_connection(server):
-    def lose(asked):
+    def lose(recorded):
         if len(server.queries) < MAX_ATTEMPTS:
             raise ReqlDriverError("Connection is closed.")
 

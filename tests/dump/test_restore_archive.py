@@ -53,8 +53,8 @@ def restore(tmp_path):
 @pytest.mark.parametrize("form", ["ours", "descriptions first", "rows first", "table by table"])
 def test_any_member_order_is_restored(restore, tmp_path, form, way):
     server, is_ours = FakeServer(), form == "ours"
-    told = json.loads(restore(server, members(form), "--json", way=way).stdout)
-    assert told == {
+    summary = json.loads(restore(server, members(form), "--json", way=way).stdout)
+    assert summary == {
         "file": str(tmp_path / "some.tar") if way == "file" else "-",
         "rows": 7,
         "tables": 3,
@@ -133,8 +133,8 @@ def test_late_error_in_a_pipe_leaves_nothing(restore, flags, code, why):
 
 def test_pipe_with_info_but_no_rows_is_incomplete(restore):
     server = FakeServer()
-    said = restore(server, {"top/shop/orders.info": b"{}"}, way="pipe", code=1).stderr
-    assert "describes shop.orders, but has no rows of it" in said and server.is_untouched()
+    output = restore(server, {"top/shop/orders.info": b"{}"}, way="pipe", code=1).stderr
+    assert "describes shop.orders, but has no rows of it" in output and server.is_untouched()
 
 
 def test_rows_before_info_are_rejected_in_own_archives(restore):
@@ -162,8 +162,8 @@ def test_truncated_archive_with_keep_partial(restore, way):
     cut = whole[: whole.index(b'"city":"Rome"')]
     assert "The archive is truncated" in restore(server, cut, way=way, code=1).stderr
     assert server.is_untouched()
-    said = restore(server, cut, "--keep-partial", "--batch-size", 1, way=way, code=1).stderr
-    assert f"These tables are incomplete: {', '.join(ALL)}." in said
+    output = restore(server, cut, "--keep-partial", "--batch-size", 1, way=way, code=1).stderr
+    assert f"These tables are incomplete: {', '.join(ALL)}." in output
     assert server.run(LINES.count()) == 2
 
 
@@ -183,14 +183,14 @@ def test_any_query_failure_leaves_all_rows_or_none(restore, error):
             assert "Not now." in done.stderr and "Warning" not in done.stderr
         else:
             assert "Not now." in done.stderr and server.run(ORDERS.count()) == 5
-            told = (2, False) if kind in ("IndexCreate", "SetWriteHook") else (1, True)
-            assert (done.exit_code, "All rows were loaded" in done.stderr) == told
+            expected = (2, False) if kind in ("IndexCreate", "SetWriteHook") else (1, True)
+            assert (done.exit_code, "All rows were loaded" in done.stderr) == expected
 
 
 def test_csv_members_and_other_encodings(restore):
     server, info = FakeServer(), {"top/test/t.info": b"{}"}
-    said = restore(server, info | {"top/test/t.csv": b"id\nCaf\xe9\n"}, code=1).stderr
-    assert said == "Error: The file test.t.csv is not UTF-8: see line 2.\n", "restore has no --encoding"
+    output = restore(server, info | {"top/test/t.csv": b"id\nCaf\xe9\n"}, code=1).stderr
+    assert output == "Error: The file test.t.csv is not UTF-8: see line 2.\n", "restore has no --encoding"
     restore(server, info | {"top/test/t.csv": "id,a\nCafé,1\n".encode("utf-16")})
     assert server.run(r.table("t")) == [{"id": "Café", "a": "1"}]
 
@@ -218,8 +218,8 @@ def test_unreadable_file_is_reported(restore, tmp_path, monkeypatch):
         raise OSError(errno.EIO, "Input/output error")
 
     monkeypatch.setattr(restore_archive, "open_decompressed", fail)
-    said = restore(FakeServer(), {}, code=1).stderr
-    assert said == f"Error: Cannot read {tmp_path}/some.tar: Input/output error.\n"
+    output = restore(FakeServer(), {}, code=1).stderr
+    assert output == f"Error: Cannot read {tmp_path}/some.tar: Input/output error.\n"
 
 
 def test_piped_rows_before_info_are_spooled_to_disk(restore, tmp_path, monkeypatch):

@@ -15,14 +15,16 @@ from rethinkdb.errors import ReqlDriverError, ReqlOpFailedError
 
 from rewinddb import os_calls
 from rewinddb.cli import dump
-from rewinddb.dump import cleanup, exports, index_rebuild, loader, progress, restore_archive
-from rewinddb.dump import dump as dump_module
+from rewinddb.dump import cleanup, index_rebuild, loader, progress, restore_archive
 from rewinddb.dump import source as source_module
-from rewinddb.dump.accounts import _write_user
+from rewinddb.dump.accounts import restore_accounts
+from rewinddb.dump.archive_format import DumpManifest
 from rewinddb.dump.driver_client import MAX_ATTEMPTS, ConnectionParams, DriverSession
 from rewinddb.dump.index_rebuild import TEMPORARY_PREFIX
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.rethinkdb.function_blob import encode_index_function, encode_write_hook, from_func_term
+from rewinddb.model.selection import Renames
+from tests.dump.fake_server import populated_server
 from tests.whole_server import in_thread, whole_server
 
 SHOP = r.db("shop")
@@ -85,11 +87,11 @@ def test_dump_restores_everything(server, tmp_path):
     fill(server)
     before = state(server)
     assert len(before["rows"]) == 31 and before["found"] == [1]
-    said = command(server, dump.dump, "-f", tmp_path / "all.tar.gz")
-    assert "31 rows exported from 2 tables, with 3 secondary indexes, and 1 hook function" in said
+    output = command(server, dump.dump, "-f", tmp_path / "all.tar.gz")
+    assert "31 rows exported from 2 tables, with 3 secondary indexes, and 1 hook function" in output
     server.ask(r.db_drop("shop"), SYSTEM.table("users").get("ann").delete())
-    said = command(server, dump.restore, tmp_path / "all.tar.gz")
-    assert "31 rows imported to 2 tables in" in said
+    output = command(server, dump.restore, tmp_path / "all.tar.gz")
+    assert "31 rows imported to 2 tables in" in output
     assert state(server) == before
     assert server.ask(SYSTEM.table("permissions").filter({"user": "ann"}).count()) == 2
     with server.connect(user="ann", password="secret") as connection:
@@ -101,12 +103,12 @@ def test_progress_bar_on_a_terminal(server, tmp_path, monkeypatch):
     fill(server)
     monkeypatch.setattr(progress, "sys", SimpleNamespace(stderr=SimpleNamespace(isatty=lambda: True)))
     monkeypatch.setenv("FORCE_COLOR", "1")  # so that rich writes as to a terminal
-    archive, folder = tmp_path / "shop.tar", tmp_path / "files"
+    archive, directory = tmp_path / "shop.tar", tmp_path / "files"
     for title, subcommand, *arguments in (
         ("dump", dump.dump, "-f", archive, "-e", "shop"),
         ("restore", dump.restore, archive, "--force"),
-        ("export", dump.export, "-d", folder, "-e", "shop"),
-        ("import", dump.import_, "-d", folder, "--force"),
+        ("export", dump.export, "-d", directory, "-e", "shop"),
+        ("import", dump.import_, "-d", directory, "--force"),
         ("index-rebuild", dump.index_rebuild, "-r", "shop", "--force"),
     ):
         shown = re.sub("\x1b[^a-zA-Z]*[a-zA-Z]", "", command(server, subcommand, *arguments))
@@ -117,7 +119,7 @@ def test_progress_bar_on_a_terminal(server, tmp_path, monkeypatch):
 def test_json_output_is_one_document(server, tmp_path):
     fill(server)
     place = ["-c", f"127.0.0.1:{server.port}", "--json"]
-    archive, folder = str(tmp_path / "shop.tar"), str(tmp_path / "files")
+    archive, directory = str(tmp_path / "shop.tar"), str(tmp_path / "files")
     for subcommand, arguments, expected in (
         (
             dump.dump,
@@ -125,14 +127,14 @@ def test_json_output_is_one_document(server, tmp_path):
             {"file": archive, "rows": 31, "tables": 2, "warnings": []},
         ),
         (dump.restore, [archive, "--force"], {"file": archive, "rows": 31, "tables": 2, "warnings": []}),
-        (dump.export, ["-d", folder, "-e", "shop"], {"directory": folder, "rows": 31, "tables": 2}),
-        (dump.import_, ["-d", folder, "--force"], {"rows": 31, "tables": 2, "warnings": []}),
+        (dump.export, ["-d", directory, "-e", "shop"], {"directory": directory, "rows": 31, "tables": 2}),
+        (dump.import_, ["-d", directory, "--force"], {"rows": 31, "tables": 2, "warnings": []}),
         (dump.index_rebuild, ["-r", "shop", "--force"], {"indexes": 3, "warnings": []}),
     ):
         done = CliRunner().invoke(subcommand, [*arguments, *place])
         assert done.exit_code == 0, done.output
-        told = json.loads(done.stdout)
-        assert {name: told[name] for name in expected} == expected
+        summary = json.loads(done.stdout)
+        assert {name: summary[name] for name in expected} == expected
 
 
 @in_thread
@@ -143,8 +145,8 @@ def test_restore_with_rename_and_force(server, tmp_path):
     command(server, dump.restore, tmp_path / "shop.tar.zst", "--as", "shop=copy")
     assert state(server, "copy") == before
     server.ask(ORDERS.get(1).update({"city": "lost"}), ORDERS.get(2).delete())
-    said = command(server, dump.restore, tmp_path / "shop.tar.zst", code=1)
-    assert "shop.orders" in said and "--force" in said
+    output = command(server, dump.restore, tmp_path / "shop.tar.zst", code=1)
+    assert "shop.orders" in output and "--force" in output
     command(server, dump.restore, tmp_path / "shop.tar.zst", "--force")
     assert state(server) == before
     assert "already exists" in command(server, dump.dump, "-f", tmp_path / "shop.tar.zst", code=2)
@@ -155,8 +157,8 @@ def test_force_rejects_different_primary_key(server, tmp_path):
     fill(server)
     command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
     server.ask(SHOP.table_drop("orders"), SHOP.table_drop("empty"), SHOP.table_create("empty", primary_key="name"))
-    said = command(server, dump.restore, tmp_path / "shop.tar", "--force", code=1)
-    assert "'shop.empty' already exists with a different primary key: name (expected: number)" in said
+    output = command(server, dump.restore, tmp_path / "shop.tar", "--force", code=1)
+    assert "'shop.empty' already exists with a different primary key: name (expected: number)" in output
     assert server.ask(SHOP.table_list()) == ["empty"], "nothing was made before this was known"
 
 
@@ -167,9 +169,9 @@ def test_missing_rows_are_reported(server, tmp_path):
     whole = (tmp_path / "shop.tar").read_bytes()
     (tmp_path / "shop.tar").write_bytes(whole.replace(b'"city":"Rome"', b'"city":"Roma"', 1))
     server.ask(r.db_drop("shop"))
-    said = command(server, dump.restore, tmp_path / "shop.tar", code=1)
-    assert "shop.orders do not match" in said
-    assert "incomplete" not in said
+    output = command(server, dump.restore, tmp_path / "shop.tar", code=1)
+    assert "shop.orders do not match" in output
+    assert "incomplete" not in output
     assert server.ask(r.db_list()) == ["rethinkdb", "test"], "the created tables are dropped"
 
 
@@ -191,8 +193,8 @@ def test_missing_member_is_rejected_and_leaves_nothing(server, tmp_path):
                 part.addfile(member, whole.extractfile(member))
         assert why in command(server, dump.restore, tmp_path / "part.tar", code=1)
         assert server.ask(r.db_list()) == ["rethinkdb", "test"]
-        said = command(server, dump.restore, "-", code=1, standard_input=(tmp_path / "part.tar").read_bytes())
-        assert why in said
+        output = command(server, dump.restore, "-", code=1, standard_input=(tmp_path / "part.tar").read_bytes())
+        assert why in output
         assert server.ask(r.db_list()) == ["rethinkdb", "test"]
 
 
@@ -202,15 +204,15 @@ def test_missing_selection_is_reported(server, tmp_path):
     command(server, dump.dump, "-f", tmp_path / "shop.tar")
     command(server, dump.export, "-d", tmp_path / "files")
     server.ask(r.db_drop("shop"))
-    for wanted in ("shop.order", "ship"):
-        said = command(server, dump.restore, tmp_path / "shop.tar", "-i", wanted, "-i", "shop.empty", code=1)
-        assert f"does not have {wanted}" in said
-        said = command(server, dump.import_, "-d", tmp_path / "files", "-i", wanted, "-i", "shop.empty", code=1)
-        assert f"does not have {wanted}" in said
+    for selected in ("shop.order", "ship"):
+        output = command(server, dump.restore, tmp_path / "shop.tar", "-i", selected, "-i", "shop.empty", code=1)
+        assert f"does not have {selected}" in output
+        output = command(server, dump.import_, "-d", tmp_path / "files", "-i", selected, "-i", "shop.empty", code=1)
+        assert f"does not have {selected}" in output
     assert server.ask(r.db_list()) == ["rethinkdb", "test"]
     (tmp_path / "files" / "shop" / "orders.info").unlink()
-    said = command(server, dump.import_, "-d", tmp_path / "files", code=2)
-    assert "there is no orders.info beside it" in said and "imported to 1 table" in said
+    output = command(server, dump.import_, "-d", tmp_path / "files", code=2)
+    assert "there is no orders.info beside it" in output and "imported to 1 table" in output
     assert server.ask(SHOP.table_list()) == ["empty"]
 
 
@@ -247,8 +249,8 @@ def test_retry_does_not_overwrite_concurrent_write(server, tmp_path, monkeypatch
     command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop.orders")
     server.ask(SHOP.table_drop("orders"))
     broken_once(monkeypatch, lambda: server.ask(ORDERS.get(7).update({"city": "Paris"})))
-    said = command(server, dump.restore, tmp_path / "shop.tar", "--clients", 1, "--keep-partial", code=1)
-    assert "Duplicate primary key" in said
+    output = command(server, dump.restore, tmp_path / "shop.tar", "--clients", 1, "--keep-partial", code=1)
+    assert "Duplicate primary key" in output
     assert server.ask(ORDERS.get(7)["city"]) == "Paris"
 
 
@@ -265,8 +267,8 @@ def test_count_mismatch_is_reported(server, tmp_path, monkeypatch):
         return answer
 
     monkeypatch.setattr(loader, "run_with_rows", run_and_lose)
-    said = command(server, dump.restore, tmp_path / "shop.tar", "--clients", 1, code=1)
-    assert "shop.orders holds 30 rows, but 31 were written to it" in said
+    output = command(server, dump.restore, tmp_path / "shop.tar", "--clients", 1, code=1)
+    assert "shop.orders holds 30 rows, but 31 were written to it" in output
     assert server.ask(r.db_list()) == ["rethinkdb", "test"]
 
 
@@ -285,8 +287,8 @@ def test_container_is_unwrapped_but_object_sequence_is_rows(server, tmp_path):
 def test_duplicate_keys_are_reported_with_force(server, tmp_path):
     (tmp_path / "rows.json").write_text('[{"id": 1, "a": 1}, {"id": 1, "a": 2}]')
     into = ("-f", tmp_path / "rows.json", "--table", "shop.twice")
-    said = command(server, dump.import_, *into, "--force", code=1)
-    assert "holds 1 rows, but 2 were written" in said and "--force" in said
+    output = command(server, dump.import_, *into, "--force", code=1)
+    assert "holds 1 rows, but 2 were written" in output and "--force" in output
     assert "Duplicate primary key" in command(server, dump.import_, *into, code=1)
 
 
@@ -296,9 +298,9 @@ def test_partial_load_into_existing_table_is_reported(server, tmp_path):
     rows = "".join(f'{{"id": {number}}}\n' for number in range(100, 150))
     (tmp_path / "rows.json").write_text(rows + '{"id": 150, "a": }')
     into = ("-f", tmp_path / "rows.json", "--table", "shop.orders", "--force", "--clients", 1, "--keep-partial")
-    said = command(server, dump.import_, *into, code=1)
+    output = command(server, dump.import_, *into, code=1)
     count = server.ask(ORDERS.filter(r.row["id"].type_of() == "NUMBER").filter(r.row["id"] >= 100).count())
-    assert f"hold some of the new rows: shop.orders ({count})" in said
+    assert f"hold some of the new rows: shop.orders ({count})" in output
     assert server.ask(SHOP.table_list()) == ["empty", "orders"], "what was there stays"
 
 
@@ -307,8 +309,8 @@ def test_rows_without_key_are_not_retried(server, tmp_path, monkeypatch):
     server.ask(r.db_list().set_difference(["rethinkdb", "test"]).for_each(lambda name: r.db_drop(name)))
     (tmp_path / "rows.json").write_text('[{"a": 1}, {"a": 2}]')
     answers = broken_once(monkeypatch)
-    said = command(server, dump.import_, "-f", tmp_path / "rows.json", "--table", "shop.rows", code=1)
-    assert "could duplicate" in said
+    output = command(server, dump.import_, "-f", tmp_path / "rows.json", "--table", "shop.rows", code=1)
+    assert "could duplicate" in output
     assert len(answers) == 1
 
 
@@ -339,8 +341,8 @@ def test_piped_archive_may_have_rows_before_info(server, tmp_path):
     (tmp_path / "other.tar").write_bytes(text.getvalue())
     for file, standard_input in (("-", text.getvalue()), (tmp_path / "other.tar", None)):
         server.ask(r.db_drop("shop"))
-        said = command(server, dump.restore, file, standard_input=standard_input)
-        assert "31 rows imported to 2 tables" in said
+        output = command(server, dump.restore, file, standard_input=standard_input)
+        assert "31 rows imported to 2 tables" in output
         assert state(server) == before
 
 
@@ -362,8 +364,8 @@ def test_single_file_round_trip(server, tmp_path):
     command(server, dump.export, "-d", tmp_path / "csv", "-e", "shop.orders", *fields)
     file = tmp_path / "csv" / "shop" / "orders.csv"
     assert "already exists" in command(server, dump.import_, "-f", file, "--table", "shop.empty", code=1)
-    said = command(server, dump.import_, "-f", file, "--table", "shop.new")
-    assert "31 rows imported to 1 table" in said
+    output = command(server, dump.import_, "-f", file, "--table", "shop.new")
+    assert "31 rows imported to 1 table" in output
     assert server.ask(SHOP.table("new").get("7")) == {"id": "7", "city": "Rome", "text": ROWS[7]["text"]}
 
 
@@ -371,8 +373,8 @@ def test_single_file_round_trip(server, tmp_path):
 def test_missing_field_is_reported(server, tmp_path):
     fill(server)
     fields = ("-e", "shop.orders", "--format", "csv", "--fields")
-    said = command(server, dump.export, "-d", tmp_path / "one", *fields, "id,town,city")
-    assert "no row of shop.orders has the field 'town'." in said
+    output = command(server, dump.export, "-d", tmp_path / "one", *fields, "id,town,city")
+    assert "no row of shop.orders has the field 'town'." in output
     assert "no row of" not in command(server, dump.export, "-d", tmp_path / "other", *fields, "id,city,at")
     into = ("-f", tmp_path / "other" / "shop" / "orders.csv", "--table", "shop.new", "--fields")
     assert "no row of orders.csv has the field 'town'." in command(server, dump.import_, *into, "id,town")
@@ -404,7 +406,7 @@ def test_progress_is_complete_when_indexes_are_ready(server, monkeypatch):
     monkeypatch.setattr(
         index_rebuild.ProgressBar, "add", lambda bar, **done: (parts.append(done["parts"]), add(bar, **done))
     )
-    monkeypatch.setattr(index_rebuild, "_POLL_INTERVAL_S", 0)
+
     command(server, dump.index_rebuild, "-r", "shop.orders", "--force")
     assert sum(parts) == 300
     assert parts[:4] == [30, 0, 30, 40]
@@ -442,24 +444,26 @@ def test_full_disk_keeps_the_previous_archive(server, tmp_path, monkeypatch):
         raise OSError(errno.ENOSPC, "No space left on device")
 
     monkeypatch.setattr(os_calls, "sync_file", full)
-    said = command(server, dump.dump, "-f", tmp_path / "shop.tar", "--overwrite-file", code=1)
-    assert "No space left on device" in said
+    output = command(server, dump.dump, "-f", tmp_path / "shop.tar", "--overwrite-file", code=1)
+    assert "No space left on device" in output
     assert [(path.name, path.read_bytes()) for path in tmp_path.iterdir()] == [("shop.tar", b"of yesterday")]
 
 
-@in_thread
-def test_dump_without_views_tolerates_writes_but_not_table_replacement(server, tmp_path, monkeypatch):
-    """RethinkDB has no views."""
-    fill(server)
-    monkeypatch.setattr(source_module, "_create_view", lambda *_: (None, 0))
-    check, changes = dump_module.check_tables_not_replaced, [ORDERS.insert({"id": "late"})]
-    monkeypatch.setattr(dump_module, "check_tables_not_replaced", lambda source: (server.ask(*changes), check(source)))
-    said = command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop")
-    assert "no snapshots" in said and "31 rows exported" in said
-    changes[:] = [SHOP.table_drop("empty"), SHOP.table_create("empty")]
-    said = command(server, dump.dump, "-f", tmp_path / "other.tar", "-e", "shop", code=1)
-    assert "shop.empty was dropped or replaced while it was read" in said
-    assert [path.name for path in tmp_path.iterdir()] == ["shop.tar"]
+@pytest.mark.parametrize(("subcommand", "option"), [(dump.dump, "-f"), (dump.export, "-d")])
+def test_without_views_writes_are_tolerated_but_not_table_replacement(tmp_path, subcommand, option):
+    rethinkdb = populated_server(has_views=False)
+    changes = []
+
+    def change_while_reading(query):
+        while query.kind == "OrderBy" and changes:
+            rethinkdb.run(changes.pop(0))
+
+    rethinkdb.before = change_while_reading
+    changes.append(ORDERS.insert({"id": "late"}))
+    assert rethinkdb.json_output(subcommand, option, tmp_path / "first", "-e", "shop")["is_one_point"] is False
+    changes += [SHOP.table_drop("empty"), SHOP.table_create("empty", primary_key="number")]
+    assert "shop.empty" in rethinkdb.json_output(subcommand, option, tmp_path / "second", "-e", "shop", code=1)["error"]
+    assert [path.name for path in tmp_path.iterdir()] == ["first"]
 
 
 @in_thread
@@ -472,8 +476,8 @@ def test_failed_index_does_not_block_others(server, tmp_path):
     first, *others = [index["index"] for index in described["indexes"]]
     del described["indexes"][0]["function"]
     info.write_text(json.dumps(described))
-    said = command(server, dump.import_, "-d", tmp_path / "files", code=2)
-    assert f"The index shop.orders:{first} was not restored" in said
+    output = command(server, dump.import_, "-d", tmp_path / "files", code=2)
+    assert f"The index shop.orders:{first} was not restored" in output
     assert server.ask(ORDERS.index_list()) == others and len(others) == 2
 
 
@@ -485,8 +489,8 @@ def test_partial_restore_is_verified(server, tmp_path):
     (tmp_path / "shop.tar").write_bytes(whole.replace(b'"city":"Rome"', b'"city":"Roma"', 1))
     server.ask(r.db_drop("shop"))
     assert "0 rows imported to 1 table" in command(server, dump.restore, tmp_path / "shop.tar", "-i", "shop.empty")
-    said = command(server, dump.restore, tmp_path / "shop.tar", "-i", "shop.orders", code=1)
-    assert "shop.orders do not match" in said
+    output = command(server, dump.restore, tmp_path / "shop.tar", "-i", "shop.orders", code=1)
+    assert "shop.orders do not match" in output
 
 
 @in_thread
@@ -537,12 +541,13 @@ def test_queue_timeouts_lose_no_rows(server, tmp_path, monkeypatch):
 @in_thread
 def test_user_is_restored_without_rejected_limits(server):
     warnings, session = [], DriverSession(ConnectionParams("127.0.0.1", server.port))
-    _write_user(session, "eve", {"id": "eve", "password": False, "max_connections": 0}, warnings.append)
-    assert server.ask(SYSTEM.table("users").get("eve")) == {"id": "eve", "password": False}
-    assert "`eve`: max_connections" in warnings[0]
-    with pytest.raises(ToolFailed, match="Empty username"):
-        _write_user(session, "", {"id": "", "password": False}, warnings.append)
+    users = [{"id": "eve", "password": False, "max_connections": 0}, {"id": "", "password": False}]
+    assert (
+        restore_accounts(session, DumpManifest({}, users), Renames.parse(()), True, pytest.fail, warnings.append) == 1
+    )
     session.close()
+    assert server.ask(SYSTEM.table("users").get("eve")) == {"id": "eve", "password": False}
+    assert "`eve`: max_connections" in warnings[0] and "Empty username" in warnings[1]
 
 
 @in_thread
@@ -569,8 +574,8 @@ def test_missing_and_extra_files_are_reported(server, tmp_path):
         assert f"Use -d {tmp_path}/files\n" in command(server, dump.import_, "-d", other, code=1)
     (tmp_path / "files" / "shop" / "notes.txt").write_text("mine")
     server.ask(r.db_drop("shop"))
-    said = command(server, dump.import_, "-d", tmp_path / "files", code=2)
-    assert "Not imported" in said and "notes.txt" in said and "31 rows imported" in said
+    output = command(server, dump.import_, "-d", tmp_path / "files", code=2)
+    assert "Not imported" in output and "notes.txt" in output and "31 rows imported" in output
 
 
 @in_thread
@@ -578,8 +583,8 @@ def test_absent_primary_key_is_rejected(server, tmp_path):
     server.ask(r.db_list().set_difference(["rethinkdb", "test"]).for_each(lambda name: r.db_drop(name)))
     (tmp_path / "rows.csv").write_text("Number,city\n1,Oslo\n2,Rome\n")
     into = ("-f", tmp_path / "rows.csv", "--table", "shop.rows")
-    said = command(server, dump.import_, *into, "--pkey", "number", code=1)
-    assert "No row of rows.csv has the field 'number'" in said and "--pkey Number" in said
+    output = command(server, dump.import_, *into, "--pkey", "number", code=1)
+    assert "No row of rows.csv has the field 'number'" in output and "--pkey Number" in output
     assert server.ask(r.db_list()) == ["rethinkdb", "test"]
     command(server, dump.import_, *into, "--pkey", "Number")
     assert server.ask(SHOP.table("rows").get("2")) == {"Number": "2", "city": "Rome"}
@@ -597,8 +602,8 @@ def test_rounded_numbers_are_reported(server, tmp_path):
 @in_thread
 def test_mongodb_values_are_reported(server, tmp_path):
     (tmp_path / "rows.json").write_text('{"_id": {"$oid": "5f"}, "at": {"$date": "2020-01-01T00:00:00Z"}}')
-    said = command(server, dump.import_, "-f", tmp_path / "rows.json", "--table", "shop.mongo", "--force")
-    assert "$oid in '_id'" in said
+    output = command(server, dump.import_, "-f", tmp_path / "rows.json", "--table", "shop.mongo", "--force")
+    assert "$oid in '_id'" in output
 
 
 @in_thread
@@ -615,8 +620,8 @@ def test_misspelled_key_is_reported(server, tmp_path):
     into = ("-f", tmp_path / "rows.json", "--table", "shop.rows", "--force")
     for field in ("_id", "ID"):
         (tmp_path / "rows.json").write_text(json.dumps([{field: 1}]))
-        said = command(server, dump.import_, *into)
-        assert f"has '{field}', not 'id', so each row gets a new key" in said and f"with --pkey {field}." in said
+        output = command(server, dump.import_, *into)
+        assert f"has '{field}', not 'id', so each row gets a new key" in output and f"with --pkey {field}." in output
     for row in ({"name": 1}, {"_id": {"$oid": "5f"}}):  # an object cannot be a key
         (tmp_path / "rows.json").write_text(json.dumps([row]))
         assert "new key" not in command(server, dump.import_, *into)
@@ -644,8 +649,8 @@ def test_read_error_leaves_no_archive(server, tmp_path, monkeypatch):
             raise ReqlOpFailedError("Its primary replica is away.")
 
     monkeypatch.setattr(source_module, "read_rows", read_a_part)
-    said = command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop.orders", code=1)
-    assert "Reading shop.orders failed: Its primary replica is away." in said
+    output = command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop.orders", code=1)
+    assert "Reading shop.orders failed: Its primary replica is away." in output
     assert list(tmp_path.iterdir()) == []
 
 
@@ -654,18 +659,17 @@ def test_count_mismatch_leaves_no_archive(server, tmp_path, monkeypatch):
     fill(server)
     read = source_module.read_rows
     monkeypatch.setattr(source_module, "read_rows", lambda *arguments: (batch[1:] for batch in read(*arguments)))
-    said = command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop.orders", code=1)
-    assert "shop.orders has 31 rows, but 30 were read" in said
+    output = command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop.orders", code=1)
+    assert "shop.orders has 31 rows, but 30 were read" in output
     assert list(tmp_path.iterdir()) == []
 
 
 @in_thread
-def test_missing_views_differ_from_failing_views(server, monkeypatch):
+def test_user_who_may_not_create_a_view_gets_no_dump(server, tmp_path):
     server.ask(SYSTEM.table("users").insert({"id": "eve", "password": False}, conflict="replace"))
-    with pytest.raises(ToolFailed, match="snapshot"):
-        source_module._create_view(ConnectionParams("127.0.0.1", server.port, user="eve"), {})
-    monkeypatch.setattr(source_module, "SYSTEM_DATABASE", "test")  # which has no such table
-    assert source_module._create_view(ConnectionParams("127.0.0.1", server.port), {}) == (None, 0)
+    server.ask(SYSTEM.table("server_status").grant("eve", {"read": True}))
+    assert "snapshot" in command(server, dump.dump, "-f", tmp_path / "all.tar", "-u", "eve", code=1)
+    assert list(tmp_path.iterdir()) == []
 
 
 @in_thread
@@ -679,8 +683,8 @@ def test_failure_after_loading_keeps_the_rows(server, tmp_path, monkeypatch):
 
     with monkeypatch.context() as patched:
         patched.setattr(restore_archive, "restore_indexes", fail)
-        said = command(server, dump.restore, tmp_path / "shop.tar", code=1)
-    assert "All rows were loaded" in said and "--force" in said
+        output = command(server, dump.restore, tmp_path / "shop.tar", code=1)
+    assert "All rows were loaded" in output and "--force" in output
     assert server.ask(ORDERS.count()) == 31
     command(server, dump.restore, tmp_path / "shop.tar", "--force")
     assert server.ask(ORDERS.index_list()) == ["at", "pair", "tags"]
@@ -741,9 +745,9 @@ def test_rejected_function_does_not_block_others(server, tmp_path):
     for where, function in ((described["indexes"][0], index), (described["write_hook"], hook)):
         where["function"] = {"$reql_type$": "BINARY", "data": b64encode(function).decode()}
     info.write_text(json.dumps(described))
-    said = command(server, dump.import_, "-d", tmp_path / "files", code=2)
-    assert "The index shop.orders:at was not restored: " in said
-    assert "The write hook of shop.orders was not restored: " in said
+    output = command(server, dump.import_, "-d", tmp_path / "files", code=2)
+    assert "The index shop.orders:at was not restored: " in output
+    assert "The write hook of shop.orders was not restored: " in output
     assert server.ask(ORDERS.index_list()) == ["pair", "tags"] and server.ask(ORDERS.count()) == 31
 
 
@@ -779,8 +783,8 @@ def test_unreachable_server_ends_the_restore(server, tmp_path, monkeypatch):
         raise ReqlDriverError("Connection is closed.")
 
     monkeypatch.setattr(loader, "run_with_rows", lose)
-    said = command(server, dump.restore, tmp_path / "shop.tar", "--clients", 1, code=1)
-    assert "Connection error while writing to shop.orders: Connection is closed." in said
+    output = command(server, dump.restore, tmp_path / "shop.tar", "--clients", 1, code=1)
+    assert "Connection error while writing to shop.orders: Connection is closed." in output
     assert len(tried) == MAX_ATTEMPTS and server.ask(SHOP.table_list()) == ["empty"]
 
 
@@ -800,8 +804,8 @@ def test_slow_disk_loses_no_rows(server, tmp_path, monkeypatch):
             super().put(*arguments, **options)
 
     monkeypatch.setattr(source_module.queue, "Queue", Slow)
-    said = command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop.orders")
-    assert "2531 rows exported" in said and len(attempts) > 4
+    output = command(server, dump.dump, "-f", tmp_path / "shop.tar", "-e", "shop.orders")
+    assert "2531 rows exported" in output and len(attempts) > 4
 
 
 @in_thread
@@ -816,9 +820,9 @@ def test_failed_cleanup_is_reported(server, tmp_path, monkeypatch):
         raise ToolFailed("The server is away.")
 
     monkeypatch.setattr(cleanup.CreatedObjects, "drop", fail)
-    said = command(server, dump.restore, tmp_path / "shop.tar", code=1)
-    assert "dropped: The server is away." in said
-    assert "These tables are incomplete: shop.orders." in said
+    output = command(server, dump.restore, tmp_path / "shop.tar", code=1)
+    assert "dropped: The server is away." in output
+    assert "These tables are incomplete: shop.orders." in output
 
 
 @in_thread
@@ -832,22 +836,9 @@ def test_piped_rows_without_info_are_rejected(server, tmp_path):
         for member in filter(tarfile.TarInfo.isfile, whole.getmembers()):
             if member.name.count("/") > 1 and not member.name.endswith("orders.info"):
                 part.addfile(member, whole.extractfile(member))
-    said = command(server, dump.restore, "-", code=1, standard_input=text.getvalue())
-    assert "The archive has rows of shop.orders, but no shop.orders.info" in said
+    output = command(server, dump.restore, "-", code=1, standard_input=text.getvalue())
+    assert "The archive has rows of shop.orders, but no shop.orders.info" in output
     assert server.ask(r.db_list()) == ["rethinkdb", "test"]
-
-
-@in_thread
-def test_export_without_views_tolerates_writes_but_not_table_replacement(server, tmp_path, monkeypatch):
-    fill(server)
-    monkeypatch.setattr(source_module, "_create_view", lambda *_: (None, 0))
-    check, changes = exports.check_tables_not_replaced, [ORDERS.insert({"id": "late"})]
-    monkeypatch.setattr(exports, "check_tables_not_replaced", lambda source: (server.ask(*changes), check(source)))
-    said = command(server, dump.export, "-d", tmp_path / "files", "-e", "shop")
-    assert "no snapshots" in said and "31 rows exported" in said
-    changes[:] = [SHOP.table_drop("empty"), SHOP.table_create("empty")]
-    said = command(server, dump.export, "-d", tmp_path / "others", "-e", "shop", code=1)
-    assert "shop.empty was dropped or replaced while it was read" in said
 
 
 @in_thread
@@ -861,6 +852,6 @@ def test_colliding_or_misspelled_renames_are_rejected(server, tmp_path):
         ("ship=other", "ship is renamed"),
     ):
         for archive, standard_input in ((tmp_path / "shop.tar", None), ("-", whole)):
-            said = command(server, dump.restore, archive, "--as", renames, code=2, standard_input=standard_input)
-            assert why in said
+            output = command(server, dump.restore, archive, "--as", renames, code=2, standard_input=standard_input)
+            assert why in output
             assert server.ask(r.db_list()) == ["rethinkdb", "test"]

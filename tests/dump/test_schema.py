@@ -23,10 +23,10 @@ def prepared(server, *plans, force=False, version=NEW, **create):
 
 
 @pytest.mark.parametrize(
-    ("described", "flag", "wanted"), [(None, None, None), ("a", None, "a"), (None, "b", "b"), ("a", "b", "a")]
+    ("described", "flag", "expected"), [(None, None, None), ("a", None, "a"), (None, "b", "b"), ("a", "b", "a")]
 )
 @pytest.mark.parametrize("there", [None, "id", "a", "b"])
-def test_primary_key_comes_from_info_then_option(described, flag, wanted, there):
+def test_primary_key_comes_from_info_then_option(described, flag, expected, there):
     server, plan, create = (
         FakeServer(),
         TableLoadPlan(U, T, TableInfo(described)),
@@ -34,12 +34,12 @@ def test_primary_key_comes_from_info_then_option(described, flag, wanted, there)
     )
     if there is not None:
         server.make_table("t", [], there)
-    if there is not None and wanted not in (None, there):
-        with pytest.raises(ToolFailed, match=rf"'test.t' .* different primary key: {there} \(expected: {wanted}\)"):
+    if there is not None and expected not in (None, there):
+        with pytest.raises(ToolFailed, match=rf"'test.t' .* different primary key: {there} \(expected: {expected}\)"):
             prepared(server, plan, force=True, **create)
         return
     [(source, table)] = prepared(server, plan, force=True, **create).items()
-    key = there or wanted or "id"
+    key = there or expected or "id"
     assert (source, table.name, table.primary_key, table.is_new, table.has_hook) == (U, T, key, there is None, False)
     assert server.run(r.table("t").info()["primary_key"]) == key
 
@@ -97,8 +97,8 @@ def test_index_polling_backs_off(monkeypatch):
         server.make_table(name, [])
     steps = [0.1, 0.3, 0.2, 0.4, 0.5, 0.6, 0.7, 0.8]
 
-    def slowly(asked, answer):
-        if asked.kind == "IndexStatus" and answer and steps:
+    def slowly(recorded, answer):
+        if recorded.kind == "IndexStatus" and answer and steps:
             answer[1] |= {"ready": False, "progress": steps.pop(0)}
         return answer
 

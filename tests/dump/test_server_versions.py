@@ -40,7 +40,7 @@ class WorldSession:
 
 
 def functions(session):
-    status = session.run("look", USERS.index_status(), **RAW_FORMATS)
+    status = session.run("list indexes", USERS.index_status(), **RAW_FORMATS)
     return {index["index"]: index["function"] for index in status}
 
 

@@ -116,7 +116,9 @@ def test_failure_to_create_view_is_an_error(error, outdated, has_hint):
 
 def test_view_limit_is_reported():
     small = FakeServer()
-    small.after = lambda asked, answer: {"errors": 1, "first_error": "Too many."} if asked.kind == "Insert" else answer
+    small.after = lambda recorded, answer: (
+        {"errors": 1, "first_error": "Too many."} if recorded.kind == "Insert" else answer
+    )
     with pytest.raises(ToolFailed, match="Too many"), open_source(small.target, Selection(), pytest.fail):
         pass
 

@@ -141,9 +141,9 @@ def test_archives_of_other_writers(form: int, mode: str) -> None:
     if form != tarfile.USTAR_FORMAT:
         names.append("top/db/" + "ü" * 150 + ".json")
     with tarfile.open(fileobj=buffer, mode=mode, format=form) as tar:
-        folder = tarfile.TarInfo("top/db")
-        folder.type = tarfile.DIRTYPE
-        tar.addfile(folder)
+        directory = tarfile.TarInfo("top/db")
+        directory.type = tarfile.DIRTYPE
+        tar.addfile(directory)
         link = tarfile.TarInfo("top/db/link.json")
         link.type, link.linkname = tarfile.SYMTYPE, "/etc/passwd"
         tar.addfile(link)
