@@ -107,8 +107,10 @@ class Lifecycle:
         if identity.is_separating:
             await server.cluster_service.wait_until_leader()
             machine, predecessor = server.machine, read_discovery_state(server.directory).predecessor
-            about = identity.cluster_id, machine.applied_index, server.log_time.now_ms(), predecessor
-            await server.propose(separation_effects(machine.catalog, *about))
+            effects = separation_effects(
+                machine.catalog, identity.cluster_id, machine.applied_index, server.log_time.now_ms(), predecessor
+            )
+            await server.propose(effects)
             server.directory.separated()
 
     def refuse_writes(self, reason: str) -> None:

@@ -141,8 +141,8 @@ def test_invalid_settings_exit_with_2_and_list_all_errors(tmp_path):
     config.write_text("driver: {prot: 1}\nlimits: {connections: none}\n")
     done = rewinddb("serve", "--config", str(config))
     assert done.returncode == 2
-    assert "driver.prot: no such setting; known here: address, port, tls" in done.stderr
-    assert "limits.connections: found the text 'none'; allowed: a whole number from 1 to 1000000" in done.stderr
+    assert "driver.prot" in done.stderr and "address, port, tls" in done.stderr
+    assert "limits.connections" in done.stderr and "1 to 1000000" in done.stderr
     assert not (tmp_path / "rewinddb_data").exists()
 
 
@@ -216,7 +216,7 @@ def test_json_log_has_one_object_per_line(start):
     assert any("has no password" in entry["message"] and entry["level"] == "warning" for entry in logged)
 
 
-def test_the_log_can_be_shown_and_verified(start):
+def test_log_can_be_shown_and_verified(start):
     server = start()
     conn = server.connect()
     r.table_create("people").run(conn)

@@ -44,6 +44,7 @@ def restore_newest(
     cluster: str,
     staging: Path,
     say: Callable[[str], None],
+    *,
     now_s: WallClock = wall_seconds,
     sleep: Callable[[float], None] = time.sleep,
 ) -> NewCluster | None:

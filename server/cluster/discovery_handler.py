@@ -71,8 +71,10 @@ class DiscoveryHandler:
         if not isinstance(request, AdmissionRequest):
             me = self._cluster.me
             replica = ReplicaState(me.member_id, *self._last_entry(), self._cluster.leader_id is not None)
-            about = me.server_id, me.name, self._names, me.cluster_id
-            return succeed(encode_peer_message(PeerState(*about, replica=replica, predecessor=self._predecessor)))
+            state = PeerState(
+                me.server_id, me.name, self._names, me.cluster_id, replica=replica, predecessor=self._predecessor
+            )
+            return succeed(encode_peer_message(state))
         admitting: Deferred[Any] = self._cluster.fibers.run_task(lambda: self._admit(request))
         return admitting.addErrback(self._refused, request).addCallback(encode_peer_message)
 

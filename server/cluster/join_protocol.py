@@ -134,10 +134,18 @@ class JoinRequest:
         private_key: bytes | None = None,
     ) -> None:
         self._keys = KeyExchange(invitation_key(invitation.secret), private_key)
-        ids = invitation.cluster_id, invitation.invitation_id, server_id
-        self.payload = _encoder.encode(
-            JoinPayload(VERSION, *ids, name, address, program, features, self._keys.public_key)
+        payload = JoinPayload(
+            version=VERSION,
+            cluster_id=invitation.cluster_id,
+            invitation_id=invitation.invitation_id,
+            server_id=server_id,
+            name=name,
+            address=address,
+            program=program,
+            features=features,
+            public_key=self._keys.public_key,
         )
+        self.payload = _encoder.encode(payload)
 
     def to_bytes(self) -> bytes:
         message = MAGIC + with_length(self.payload)

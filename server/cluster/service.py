@@ -162,10 +162,10 @@ class ClusterService:
             machine,
             store,
             directory,
-            lambda: self.cluster.conf,
-            lambda path: RocksEngine(path, rocks),
-            self._switch,
-            reactor,
+            conf=lambda: self.cluster.conf,
+            open_engine=lambda path: RocksEngine(path, rocks),
+            switch=self._switch,
+            reactor=reactor,
         )
         identity = directory.identity
         secret = bytes.fromhex(identity.cluster_secret)

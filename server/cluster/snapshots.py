@@ -87,6 +87,7 @@ class SnapshotManager:
         machine: Machine,
         store: LogStore,
         data_directory: DataDirectory,
+        *,
         conf: Callable[[], ConfState],
         open_engine: Callable[[Path], Engine],
         switch: Callable[[Engine], Engine],

@@ -70,7 +70,16 @@ def add_monitoring(
     issues.add(lambda catalog, form: _issues_of_servers(cluster, shared_status, local_issues))
     shared_status.publish(LOCAL_ISSUES, lambda: msgspec.to_builtins(list(local_issues())))
     shared_status.publish(WRITE_ERROR, lambda: recent_log.write_error)
-    stats = StatsTable(system, context.replica, traffic, context.clients, sizes, shares, cluster.stalls, rpc.call)
+    stats = StatsTable(
+        system,
+        context.replica,
+        traffic=traffic,
+        connections=context.clients,
+        sizes=sizes,
+        shares=shares,
+        stalls=cluster.stalls,
+        call_members=rpc.call,
+    )
     rpc.publish(STATS, stats.metrics)
     rpc.publish(LOGS, lambda about: list(recent_log.lines))
     rpc.publish(PROCESSES, lambda about: processes())

@@ -45,6 +45,7 @@ class StatsTable:
         self,
         system: SystemTables,
         data: Replica,
+        *,
         traffic: TrafficTotals,
         connections: Clients,
         sizes: Callable[[], dict[str, int]],

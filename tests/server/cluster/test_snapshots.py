@@ -60,11 +60,11 @@ class Server:
             self.machine,
             self.log,
             self.directory,
-            lambda: self.conf,
-            lambda path: RocksEngine(path, SMALL),
-            self.machine.switch,
-            self.clock,
-            maybeDeferred,
+            conf=lambda: self.conf,
+            open_engine=lambda path: RocksEngine(path, SMALL),
+            switch=self.machine.switch,
+            reactor=self.clock,
+            in_thread=maybeDeferred,
         )
 
     def fill(self, rows, width=1000, table_id=1):

@@ -54,7 +54,13 @@ class MonitoredWorld(SmallWorld):
         )
         self.system.add(
             StatsTable(
-                self.system, self.data, traffic, connections, lambda: sizes, self.shares, LoopLag(Clock())
+                self.system,
+                self.data,
+                traffic=traffic,
+                connections=connections,
+                sizes=lambda: sizes,
+                shares=self.shares,
+                stalls=LoopLag(Clock()),
             ).definition(),
             JobsTable(self.system, [Queries()], lambda: sizes, lambda: self.clock_s).definition(),
             issues.definition(),

@@ -228,7 +228,16 @@ def with_stats(cluster: Cluster, answers: Callable[[str], Any]) -> Any:
     traffic = TrafficTotals(lambda: 0.0, lambda: (0, 0))
 
     def stats_of(ask: Any) -> StatsTable:
-        return StatsTable(cluster.system, cluster.data, traffic, FakeClients(), dict, dict, LoopLag(Clock()), ask)
+        return StatsTable(
+            cluster.system,
+            cluster.data,
+            traffic=traffic,
+            connections=FakeClients(),
+            sizes=dict,
+            shares=dict,
+            stalls=LoopLag(Clock()),
+            call_members=ask,
+        )
 
     gamma = stats_of(None)
 
