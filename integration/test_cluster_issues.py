@@ -90,7 +90,7 @@ def test_quorum_loss_is_reported_everywhere_at_once(cluster):
         assert r.table("t").status()["status"]["ready_for_writes"].run(conn) is False
         assert r.table("t").config()["name"].run(conn) == "t"
         assert r.table("t").wait(wait_for="ready_for_outdated_reads").run(conn) == {"ready": 1}
-        with pytest.raises(errors.ReqlOpFailedError, match="No server leads"):
+        with pytest.raises(errors.ReqlOpFailedError, match="no leader"):
             r.table("t").wait().run(conn)
         assert time.monotonic() - asked_s < LEADER_WAIT_S  # which is what a single one of them would wait
 

@@ -185,7 +185,7 @@ def test_minority_serves_only_outdated_reads(cluster_of):
             if member is not last:
                 member.kill()
         assert r.table("t", read_mode="outdated").get(1).run(conn) == {"id": 1}
-        with pytest.raises(errors.ReqlOpFailedError, match="No server leads"):
+        with pytest.raises(errors.ReqlOpFailedError, match="no leader"):
             r.table("t").insert({"id": 2}).run(conn)
         rows = cluster.rows(conn, "outdated")
         assert [row["health"] for row in rows if row["id"] != last.id] == ["unreachable", "unreachable"]

@@ -131,7 +131,7 @@ def test_copy_of_a_member_does_not_replace_it(tmp_path):
                     assert ROWS.insert({"id": number}).run(conn)["inserted"] == 1
             rows = {row["id"]: row for row in cluster.rows()}
             assert rows[member.id]["health"] == "ok" and rows[member.id]["address"].endswith(f":{member.proxy_port}")
-            with pytest.raises(errors.ReqlOpFailedError, match="No server leads"), copy.connect() as copied:
+            with pytest.raises(errors.ReqlOpFailedError, match="no leader"), copy.connect() as copied:
                 ROWS.insert({"id": "copy"}).run(copied)
     finally:
         cluster.close()

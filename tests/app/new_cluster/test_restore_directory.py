@@ -76,7 +76,7 @@ def test_server_starts_on_the_restored_directory(source, tmp_path, monkeypatch):
         [schedule] = new.ask(SYSTEM.table("backup_schedules").coerce_to("array"))
         assert (schedule["name"], schedule["enabled"]) == ("nightly", False)
         assert new.machine.catalog.documents(TARGETS.name)["team"]["enabled"] is False, (
-            "it is no second voice of the old one"
+            "it must not repeat the alerts of the old cluster"
         )
         assert not new.machine.catalog.documents(ALERTS.name)
     finally:
