@@ -30,15 +30,15 @@ class BackupCollector(Collector):
                 yield _gauge("backup_age_seconds", text, summary.age_s)
             if summary.reach is not None and summary.reach.since_ms is not None:
                 text = "Length of the recovery window for undo and restore."
-                yield _gauge("restorable_seconds", text, (service.records.now_ms() - summary.reach.since_ms) / 1000)
+                yield _gauge("restorable_seconds", text, (service.documents.now_ms() - summary.reach.since_ms) / 1000)
             yield from _vault_metrics(summary.vaults)
         backups = GaugeMetricFamily("rewinddb_backups", "Backup jobs in the table, by state.", labels=["state"])
-        jobs = service.records.all(BACKUPS).values()
+        jobs = service.documents.all(BACKUPS).values()
         for state in (SUCCESSFUL, FAILED):
             backups.add_metric([state], sum(job.state == state for job in jobs))
         yield backups
-        drills = [task for task in service.records.all(TASKS).values() if task.task == "drill"]
-        drill = last_finished(drills, service.records.now_ms())
+        drills = [task for task in service.documents.all(TASKS).values() if task.task == "drill"]
+        drill = last_finished(drills, service.documents.now_ms())
         if drill is not None:
             seconds = max((result.get("restore_seconds", 0.0) for result in (drill.result or {}).values()), default=0.0)
             yield _gauge("drill_success", "Whether the last restore drill succeeded.", drill.state == SUCCESSFUL)

@@ -83,7 +83,7 @@ class BackupService:
         in_thread: Callable[..., Deferred[Any]] = deferToThread,
     ) -> None:
         settings = server.settings.backup
-        self.records = documents = server.documents
+        self.documents = documents = server.documents
         self.launcher = launcher = server.launcher
         self.context = context = BackupContext(
             documents=documents,
@@ -173,7 +173,7 @@ class BackupService:
         cluster.add_handler(REQUEST_PREFIX, self._image_requests.on_message)
 
     def tick(self) -> None:
-        if self.records.is_leader():
+        if self.documents.is_leader():
             self.archiver.tick()
             self.scheduler.tick()
             self._list_vaults_if_due()
@@ -182,7 +182,7 @@ class BackupService:
             self.inventory.clear()  # another server writes to the vaults now
             self._listed.clear()
         self.restores.tick()
-        summary = None if self.records.is_leader() else self.peers.summary_of_leader()
+        summary = None if self.documents.is_leader() else self.peers.summary_of_leader()
         self._checks.tick(() if summary is None else summary.vaults)
         for queue in self.job_queues.values():
             queue.tick()
@@ -210,12 +210,12 @@ class BackupService:
 
     def local_summary(self) -> BackupSummary | None:
         """Computes the backup summary. Returns None unless this server leads."""
-        if not self.records.is_leader():
+        if not self.documents.is_leader():
             return None
         vaults = [self._vault_summary(status) for status in self.archiver.statuses.values()]
         issues, window = self.backup_issues.issues(), self._local_recovery_window()
         if (desired_ms := self._checkpoints.desired_since_ms) is not None:
-            issues += recovery_window_issues(window, self.records.now_ms(), desired_ms)
+            issues += recovery_window_issues(window, self.documents.now_ms(), desired_ms)
         return BackupSummary(issues, self.inventory.age_s(), vaults, window)
 
     def recovery_window(self) -> RecoveryWindow | None:
@@ -241,7 +241,7 @@ class BackupService:
         }
 
     def _local_recovery_window(self) -> RecoveryWindow:
-        catalog = self.records.catalog()
+        catalog = self.documents.catalog()
         vaults = [vault for vault in VAULTS.all(catalog).values() if self.archiver.is_contiguous(vault.id)]
         listings = filter(None, map(self.inventory.listing, vaults))
         tables = ((catalog.databases_by_uuid[table.database].name, table.name) for table in catalog.tables.values())

@@ -52,19 +52,19 @@ CHECK_PLACE: Final = "check_place"  # field of a new vault: verify that its dire
 
 def backup_tables(service: BackupService, is_enabled: bool = True) -> list[SystemTable]:
     """Returns the service's system tables. Unless `is_enabled`, vaults and schedules are refused."""
-    records = service.records
+    documents = service.documents
 
     def backup(change: RowChange) -> tuple[BackupJob, bool]:
-        return parse_backup(change.key, _new(change), change.catalog, records.now_ms(), change.env.user)
+        return parse_backup(change.key, _new(change), change.catalog, documents.now_ms(), change.env.user)
 
     def task(change: RowChange) -> tuple[TaskJob, bool]:
-        return parse_task(change.key, _new(change), change.catalog, records.now_ms(), change.env.user)
+        return parse_task(change.key, _new(change), change.catalog, documents.now_ms(), change.env.user)
 
     def backup_rows(env: Env, form: str) -> Iterator[Row]:
         return service.inventory.mark_lost(service.backup_queue.rows())
 
     def vault_rows() -> Iterator[Row]:
-        for key, stored in records.catalog().documents(VAULTS.name).items():
+        for key, stored in documents.catalog().documents(VAULTS.name).items():
             yield {**_visible_fields(stored), **service.vault_status(key)}
 
     return [
@@ -74,12 +74,12 @@ def backup_tables(service: BackupService, is_enabled: bool = True) -> list[Syste
         undos_table(service.undo_queue),
         service.undos.conflicts.table(),
         *history_tables(service.history),
-        restorable_table(service.recovery_window, records.now_ms),
+        restorable_table(service.recovery_window, documents.now_ms),
         _table(VAULTS.name, vault_rows, partial(_write_vault, service) if is_enabled else _reject_write),
         _table(
             SCHEDULES.name, service.scheduler.rows, partial(_write_schedule, service) if is_enabled else _reject_write
         ),
-        SystemTable(EVENT_LOG, lambda env, form: records.catalog().documents(EVENT_LOG).values(), admin_only=False),
+        SystemTable(EVENT_LOG, lambda env, form: documents.catalog().documents(EVENT_LOG).values(), admin_only=False),
     ]
 
 
@@ -124,7 +124,7 @@ def _write_vault(service: BackupService, change: RowChange) -> Row | None:
     _check_unique(VAULTS.name, VAULTS.all(change.catalog), vault)
     if old is None or old.access.url != vault.url:
         _check_location(service, change, vault.url, must_be_creatable)
-        vault = replace(vault, added=Timestamp.at(service.records.now_ms()))
+        vault = replace(vault, added=Timestamp.at(service.documents.now_ms()))
     else:
         vault = replace(vault, claimed=old.claimed, label=old.label, missing=old.missing, added=old.added)
         vault = replace(vault, since_index=old.since_index, noted_index=old.noted_index)
@@ -160,7 +160,7 @@ def _write_schedule(service: BackupService, change: RowChange) -> Row | None:
             change.effects.append(SCHEDULES.delete(change.key))
         return None
     given = change.new if old is None else _settable_fields(change, SCHEDULE_FIELDS)
-    schedule = parse_schedule(change.key, given, change.catalog, service.records.now_ms())
+    schedule = parse_schedule(change.key, given, change.catalog, service.documents.now_ms())
     _check_unique(SCHEDULES.name, SCHEDULES.all(change.catalog), schedule)
     if old is not None:
         schedule = replace(schedule, runs=old.runs)

@@ -204,10 +204,6 @@ class VaultRef:
         return vault
 
 
-def open_job_vault(job: Mapping[str, Any]) -> Vault:
-    return VaultRef(parse_access(job["vault"]), bool(job.get("is_known")), job.get("cluster_id")).open()
-
-
 def prepare_for_writing(vault: Vault, cluster_id: str, is_known: bool, time_ms: int) -> None:
     """Prepares a vault for writing, and claims it for this cluster if it is new.
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable, Mapping
 from itertools import count
-from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Protocol, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Protocol, TypeVar
 
 import msgspec
 from twisted.internet.defer import Deferred, succeed
@@ -32,7 +32,6 @@ log = logging.getLogger("rewinddb.backup")
 
 EVENT_LOG: Final = "backup_log"  # the collection that lists the outcomes of all jobs
 MAX_LOG_ROWS: Final = 2000
-MAX_FINISHED_JOBS: Final = 500
 
 Row = dict[str, Any]
 Number = int | float
@@ -143,10 +142,6 @@ class Lock(Protocol):
     def run(self, change: Callable[[], Deferred[None]], /) -> Deferred[None]: ...
 
 
-class StaleDocument(RewindError):
-    """A document changed between being read and being written, so the write was discarded."""
-
-
 class SystemDocuments:
     """Reads and writes the system documents of a running server.
 
@@ -193,24 +188,16 @@ class SystemDocuments:
         def log_failure(failure: Failure) -> Failure:
             if not isinstance(failure.value, RewindError):
                 log.error("could not update system documents: %s", failure.getTraceback())
-            elif not isinstance(failure.value, StaleDocument):
+            else:
                 log.warning("could not update system documents: %s", failure.value)
             return failure
 
         return self._lock.run(propose).addErrback(log_failure)
 
-    @overload
     def update(
         self, collection: Collection[DocumentT], key: str, modify: Callable[[DocumentT], DocumentT]
-    ) -> Deferred[None]: ...
-
-    @overload
-    def update(self, collection: str, key: str, modify: Row) -> Deferred[None]: ...
-
-    def update(self, collection: Any, key: str, modify: Any) -> Deferred[None]:
+    ) -> Deferred[None]:
         """`change` for one document. Writes nothing if it has been deleted or `modify` returns it unchanged."""
-        if isinstance(collection, str):
-            return self._update_fields(collection, key, modify, None)
 
         def make_effects(catalog: Catalog) -> Iterable[Effect]:
             old = collection.get(catalog, key)
@@ -228,49 +215,6 @@ class SystemDocuments:
         oldest_first = sorted(self.catalog().documents(EVENT_LOG), key=lambda old: (old <= key, old))
         surplus = oldest_first[: max(len(oldest_first) + 1 - MAX_LOG_ROWS, 0)]
         return [put_effect(EVENT_LOG, key, row), *(delete_effect(EVENT_LOG, old) for old in surplus)]
-
-    # -- untyped access
-
-    def documents(self, collection: str) -> Mapping[str, Row]:
-        return self.catalog().documents(collection)
-
-    def commit(self, effects: list[Effect]) -> Deferred[None]:
-        written = [effect[1:3] for effect in effects if effect[0] in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM)]
-        seen = [(collection, key, self.documents(collection).get(key)) for collection, key in written]
-
-        def if_unchanged(catalog: Catalog) -> list[Effect]:
-            for collection, key, document in seen:
-                if collection != EVENT_LOG and self.documents(collection).get(key) != document:
-                    raise StaleDocument(f"`{key}` in `{collection}` was changed concurrently.")
-            return effects
-
-        return self.change(if_unchanged)
-
-    def put(self, collection: str, key: str, document: Row) -> Deferred[None]:
-        return self.commit([put_effect(collection, key, document)])
-
-    def _update_fields(self, collection: str, key: str, changes: Row, expected: Row | None) -> Deferred[None]:
-        def has_fields(document: Row, fields: Row) -> bool:
-            return all(document.get(name) == value for name, value in fields.items())
-
-        def make_effects(catalog: Catalog) -> list[Effect]:
-            document = self.documents(collection).get(key)
-            if document is None or not has_fields(document, expected or {}) or has_fields(document, changes):
-                return []
-            return [put_effect(collection, key, {**document, **changes})]
-
-        return self.change(make_effects)
-
-    def amend(self, collection: str, key: str, changes: Row, expected: Row | None = None) -> None:
-        self._update_fields(collection, key, changes, expected).addErrback(ignore_logged_failure)
-
-    def trim_finished_jobs(self, collection: str) -> list[Effect]:
-        finished = [row for row in self.documents(collection).values() if row["state"] not in ("queued", "running")]
-        now_s = self.now_ms() / 1000
-        finished.sort(key=lambda row: (row["requested"]["epoch_time"] <= now_s, row["requested"]["epoch_time"]))
-        return [
-            delete_effect(collection, row["id"]) for row in finished[: max(len(finished) + 1 - MAX_FINISHED_JOBS, 0)]
-        ]
 
 
 def ignore_logged_failure(failure: Failure) -> None:

@@ -10,9 +10,9 @@ import json
 import logging
 import os
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import Any, Final, Generic, overload
+from typing import Any, Final, Generic
 
 import msgspec
 from twisted.internet.defer import Deferred
@@ -21,6 +21,7 @@ from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import RewindError
 from rewinddb.server.jobs.fork_client import ForkClient
 from rewinddb.server.jobs.messages import (
+    AnyRequest,
     CommandT,
     EventT,
     Progress,
@@ -68,15 +69,15 @@ class Worker(asyncio.SubprocessProtocol, Generic[ResultT, CommandT]):
     def __init__(
         self,
         launcher: WorkerLauncher,
-        request: Any,
-        on_event: Callable[[Any], object],
+        request: WorkerRequest[ResultT, EventT, CommandT],
+        on_event: Callable[[EventT], object],
         on_progress: Callable[[Progress], object],
     ) -> None:
         self.done: Deferred[ResultT] = Deferred()
         self.last_output_s = launcher.seconds()
         self._launcher = launcher
         self._types = message_types(request.__class__)
-        self._on_event = on_event
+        self._on_event: Callable[[Any], object] = on_event
         self._on_progress = on_progress
         self._transport: Any = None
         self._unsent = [encode_line(request)]  # until the process has started
@@ -149,7 +150,7 @@ class Worker(asyncio.SubprocessProtocol, Generic[ResultT, CommandT]):
             if kind == "done":
                 self._result = from_wire(message["result"], self._types.result)
                 return
-            is_progress = kind == "progress" and self._types.event is not Any
+            is_progress = kind == "progress"
             event = from_wire(message, Progress if is_progress else self._types.event)
         except msgspec.ValidationError as error:
             self.kill(f"The worker process sent an invalid `{kind}` message: {error}.")
@@ -195,27 +196,15 @@ class WorkerLauncher:
         self._starting: set[asyncio.Task[None]] = set()
         self._is_stopped = False
 
-    @overload
     def start(
         self,
         request: WorkerRequest[ResultT, EventT, CommandT],
-        on_event: Callable[[EventT], object] = ...,
-        *,
-        on_progress: Callable[[Progress], object] = ...,
-    ) -> Worker[ResultT, CommandT]: ...
-
-    @overload
-    def start(self, request: Mapping[str, Any], on_event: Callable[[Any], object]) -> Worker[Any, Any]: ...
-
-    def start(
-        self,
-        request: Any,
-        on_event: Callable[[Any], object] = _ignore,
+        on_event: Callable[[EventT], object] = _ignore,
         *,
         on_progress: Callable[[Progress], object] = _ignore,
-    ) -> Worker[Any, Any]:
+    ) -> Worker[ResultT, CommandT]:
         """Starts a worker for a request."""
-        worker: Worker[Any, Any] = Worker(self, request, on_event, on_progress)
+        worker = Worker(self, request, on_event, on_progress)
         if self._is_stopped:
             worker.fail_to_start(RewindError("the server is shutting down"))
             return worker
@@ -225,14 +214,11 @@ class WorkerLauncher:
         task.add_done_callback(self._starting.discard)
         return worker
 
-    async def _spawn(self, worker: Worker[Any, Any], request: Any) -> None:
+    async def _spawn(self, worker: Worker[Any, Any], request: AnyRequest) -> None:
         environment = {**MALLOC_ENVIRONMENT, **os.environ, "PYTHONUNBUFFERED": "1"}
-        if isinstance(request, WorkerRequest):
-            kind, is_long_running = str(request.__struct_config__.tag), request.is_long_running
-        else:
-            kind, is_long_running = request["job"], request["job"] in ("ship", "follow", "write_back")
+        kind = str(request.__struct_config__.tag)
         try:
-            if is_long_running or self._is_stopped:
+            if request.is_long_running or self._is_stopped:
                 await spawn(self._loop, worker, self._command, environment)
             else:
                 await attach(self._loop, worker, partial(self._forks.fork, kind, environment))

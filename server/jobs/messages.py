@@ -39,6 +39,9 @@ class WorkerRequest(msgspec.Struct, Generic[ResultT, EventT, CommandT], tag_fiel
     """Such a worker is not forked, because it would keep the fork server in memory."""
 
 
+AnyRequest = WorkerRequest[Any, Any, Any]
+
+
 class SimpleRequest(WorkerRequest[ResultT, Never, Never], frozen=True, kw_only=True):
     """A request whose worker only reports progress and returns a result."""
 
@@ -76,8 +79,6 @@ class MessageTypes(NamedTuple):
 @cache
 def message_types(request_type: type) -> MessageTypes:
     """Returns the type arguments that a request class passes to `WorkerRequest`, through any generic base classes."""
-    if not issubclass(request_type, WorkerRequest):
-        return MessageTypes(Any, Any, Any)
     if request_type is WorkerRequest:
         return MessageTypes(*vars(WorkerRequest)["__parameters__"])
     bases = vars(request_type).get("__orig_bases__", request_type.__bases__)

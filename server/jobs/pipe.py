@@ -9,7 +9,7 @@ from typing import Any, Final, Generic, Never, TypeVar, get_type_hints
 
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.os_calls import monotonic_seconds
-from rewinddb.server.jobs.messages import Progress, WorkerRequest, from_wire, message_types
+from rewinddb.server.jobs.messages import AnyRequest, Progress, from_wire, message_types
 
 PROGRESS_INTERVAL_S: Final = 0.25
 
@@ -89,20 +89,12 @@ class NullPipe(WorkerPipe[Any, Never]):
         super().__init__(lambda event: None, SimpleQueue(), Never)
 
 
-class ServerPipe(WorkerPipe[Any, Any]):
-    """The pipe of handlers that take an untyped request."""
-
-    def send_event(self, event: str, **fields: Any) -> None:
-        self._send({"event": event, **fields})
-
-
-def request_type_of(handler: Handler) -> Any:
-    return next(iter(get_type_hints(handler).values()), None)
+def request_type_of(handler: Handler) -> type[AnyRequest]:
+    request_type: type[AnyRequest] = next(iter(get_type_hints(handler).values()))
+    return request_type
 
 
 def run_handler(handler: Handler, request: Any, send: Callable[[object], None], commands: SimpleQueue[Any]) -> Any:
     """Calls a handler with a request that was received as JSON values, and returns its result."""
     request_type = request_type_of(handler)
-    if not (isinstance(request_type, type) and issubclass(request_type, WorkerRequest)):
-        return handler(request, ServerPipe(send, commands, Any))
     return handler(from_wire(request, request_type), WorkerPipe(send, commands, message_types(request_type).command))

@@ -7,17 +7,17 @@ import signal
 import subprocess
 import time
 from queue import SimpleQueue
+from typing import Never, NoReturn, get_args, get_type_hints
 
 import pytest
 import pytest_twisted
 
 from rewinddb.app import worker
-from rewinddb.backup import vault_jobs
 from rewinddb.backup.vault_requests import CaptureImage, ListVault
 from rewinddb.backup.vaults.access import VaultMissing, VaultRef, access_for_url
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.server.jobs.launcher import COMMAND, WorkerFailed, WorkerLauncher
-from rewinddb.server.jobs.messages import encode_line
+from rewinddb.server.jobs.messages import encode_line, message_types, to_wire
 
 
 def run_job(request):
@@ -26,8 +26,18 @@ def run_job(request):
 
 
 @pytest.mark.parametrize("kind", worker.JOBS)
-def test_every_job_has_a_handler(kind):
-    assert callable(worker.load_handler(kind))
+def test_handler_agrees_with_its_request(kind):
+    """A type checker sees each end of a job, but not that the two ends match."""
+    handler = worker.load_handler(kind)
+    request_type, pipe_type, result_type = get_type_hints(handler).values()
+    declared = message_types(request_type)
+    assert request_type.__struct_config__.tag == kind
+    assert get_args(pipe_type) == (declared.event, declared.command)
+    assert result_type in (declared.result, NoReturn, Never)
+
+
+def test_job_settings_name_known_jobs():
+    assert {*worker.NICENESS_OF, *worker.LAZY_IMPORTS} <= set(worker.JOBS)
 
 
 def test_unknown_job_fails():
@@ -36,8 +46,8 @@ def test_unknown_job_fails():
 
 
 def test_unexpected_exception_is_blamed_on_the_source(monkeypatch, capsys):
-    monkeypatch.setattr(vault_jobs, "look", lambda request, pipe: [][7])
-    code, failed = run_job({"job": "look"})
+    monkeypatch.setattr(VaultRef, "open", lambda ref: [][7])
+    code, failed = run_job(to_wire(ListVault(vault=VaultRef(access_for_url("memory://vault")))))
     assert code == 1 and "IndexError" in failed.message and failed.is_of_source
     assert "Traceback" in capsys.readouterr().err
 

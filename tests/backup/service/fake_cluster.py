@@ -129,7 +129,7 @@ class FakeMember(FakeServer):
             shared_status=self.shared_status,
             system_tables=self.system,
             issues=self.issues,
-            documents=self.service.records,
+            documents=self.service.documents,
         )
         self.tell_alarms = start_alerting(context, self.clock.seconds)  # type: ignore[arg-type]
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from queue import Empty, SimpleQueue
@@ -100,7 +100,7 @@ class ThreadWorker:
             self.answer(WorkerFailed(**{name: value for name, value in message.items() if name != "event"}))
         elif self.is_killed:
             pass
-        elif kind == "progress" and self._types.event is not Any:
+        elif kind == "progress":
             self._on_progress(from_wire(message, Progress))
         else:
             self._on_event(from_wire(message, self._types.event))
@@ -122,7 +122,7 @@ class ThreadWorker:
 
     def _run(self) -> None:
         kind, vault = self.job["job"], self.job.get("vault") or {}
-        names = {kind, f"{kind} {vault.get('access', vault).get('name')}"}
+        names = {kind, f"{kind} {vault.get('access', {}).get('name')}"}
         with suppress(WorkerKilled):
             while names & self._launcher.hanging:
                 with suppress(Empty):
@@ -351,6 +351,10 @@ class FakeServer(SmallWorld):
         """Waits until a vault has the whole log."""
         last = self.log.applied_index
         self.until(lambda: (self.vault(name)["shipped_index"] or 0) >= last)
+
+    def stored(self, collection: str) -> Mapping[str, Any]:
+        """Returns a collection of system documents as the log stores them."""
+        return self.machine.catalog.documents(collection)
 
     def rows(self, table: str) -> Any:
         try:

@@ -3,10 +3,11 @@
 import pytest
 from rethinkdb import r
 
-from rewinddb.backup.service.untyped_rows import job_fields
+from rewinddb.backup.service.documents import SCHEDULES
 from rewinddb.model.effect import Kind, decode
 from rewinddb.model.errors import ReqlPermissionError
-from rewinddb.server.jobs.documents import put_effect
+from rewinddb.server.jobs.documents import Timestamp, put_effect, replace, to_datum
+from rewinddb.server.jobs.queue import JobDocument
 from tests.backup.service.fake_server import SYSTEM, FakeServer
 
 
@@ -281,17 +282,17 @@ def test_deleting_a_finished_job_only_removes_its_row(world):
 def test_vault_update_keeps_the_state_of_its_location(world):
     world.add_vault("main", retention={"keep_images": 3})
     table = SYSTEM.table("vaults").filter({"name": "main"})
-    [before] = world.service.records.documents("vaults").values()
+    [before] = world.stored("vaults").values()
     assert before["claimed"] and before["label"]["cluster_id"] == world.folder.identity.cluster_id
     assert "cannot be set" in world.ask(table.update({"state": "fine"}))["first_error"]
     assert world.ask(table.update({"level": 5, "name": "near"}))["replaced"] == 1
-    [after] = world.service.records.documents("vaults").values()
+    [after] = world.stored("vaults").values()
     assert {**after, "level": 2, "name": "main"} == before
     world.until(lambda: world.vault("near")["state"] == "ok")
     world.now_ms += 5000
     moved_ms = world.now_ms
     assert world.ask(SYSTEM.table("vaults").update({"url": world.url("elsewhere")}))["replaced"] == 1
-    [moved] = world.service.records.documents("vaults").values()
+    [moved] = world.stored("vaults").values()
     assert (moved["claimed"], moved["label"], moved["retention"]) == (False, None, {"keep_images": 3})
     assert moved["since_index"] > before["since_index"]
     assert before["added"]["epoch_time"] < moved_ms / 1000 <= moved["added"]["epoch_time"]
@@ -299,7 +300,7 @@ def test_vault_update_keeps_the_state_of_its_location(world):
     shown = world.vault("near")
     assert not {"claimed", "label", "since_index", "noted_index"} & set(shown)
     assert world.ask(SYSTEM.table("vaults").delete())["deleted"] == 1
-    assert world.service.records.documents("vaults") == {}
+    assert world.stored("vaults") == {}
 
 
 def test_pausing_records_the_archived_position(world):
@@ -308,7 +309,7 @@ def test_pausing_records_the_archived_position(world):
     world.shipped()
     has = world.vault()["shipped_index"]
     world.ask(SYSTEM.table("vaults").update({"pause": True}))
-    [document] = world.service.records.documents("vaults").values()
+    [document] = world.stored("vaults").values()
     assert document["noted_index"] >= has
     world.until(lambda: world.vault()["state"] == "paused")
     world.ask(r.table("t").insert({}))
@@ -329,21 +330,21 @@ def test_schedule_updates(quiet):
     table = SYSTEM.table("backup_schedules")
     world.ask(table.insert({"id": "s", "cron": "0 3 * * *", "action": "verify", "parts": 3}))
     assert "exists already" in refusal(world, "backup_schedules", name="s", cron="0 3 * * *")
-    [before] = world.service.records.documents("backup_schedules").values()
+    [before] = world.stored("backup_schedules").values()
     world.now_ms += 5000
     world.ask(table.get("s").update({"parts": 4}))
-    [after] = world.service.records.documents("backup_schedules").values()
+    [after] = world.stored("backup_schedules").values()
     assert after == {**before, "parts": 4}
     world.ask(table.get("s").update({"cron": "0 4 * * *"}))
-    [after] = world.service.records.documents("backup_schedules").values()
+    [after] = world.stored("backup_schedules").values()
     assert after["last_due_ms"] == before["last_due_ms"] + 5000
     assert "last_due_ms" not in world.ask(table.get("s"))
     assert "cannot be set" in world.ask(table.get("s").update({"runs": 9}))["first_error"]
     for change in ({"timezone": "Europe/Rome"}, {"enabled": False}):
         world.now_ms += 5000
-        world.service.records.amend("backup_schedules", "s", {"runs": 2})
+        world.service.documents.update(SCHEDULES, "s", lambda schedule: replace(schedule, runs=2))
         world.ask(table.get("s").update(change))
-        [after] = world.service.records.documents("backup_schedules").values()
+        [after] = world.stored("backup_schedules").values()
         assert (after["last_due_ms"], after["runs"]) == (world.now_ms, 2)
     assert "cannot be set" in world.ask(table.get("s").replace(r.row.without("runs")))["first_error"]
     assert world.ask(table.get("s").delete())["deleted"] == 1
@@ -365,7 +366,8 @@ def test_user_sees_own_undos_with_values_of_readable_tables_only(quiet, field):
     world.ask(r.table("t").grant("ann", {"read": True}))
     values = [{"table": name, "key": 1, "field": "a"} for name in ("test.t", "test.secret", "test.gone", "gone.t")]
     for user in ("ann", "bob"):
-        row = {**job_fields(user, user, 0, user), "conflicts": [], "returned": [], field: values}
+        job = JobDocument(id=user, name=user, requested=Timestamp.at(0), requested_by=user)
+        row = {**to_datum(job), "conflicts": [], "returned": [], field: values}
         world.propose([put_effect("undos", user, row)])
     shown = SYSTEM.table("undos")[field].coerce_to("array")
     assert (world.ask(shown, "ann"), world.ask(shown)) == ([values[:1]], [values] * 2)

@@ -7,7 +7,6 @@ import pytest
 from rethinkdb import r
 from twisted.internet.defer import Deferred
 
-from rewinddb.backup.service.untyped_rows import VAULTS
 from rewinddb.backup.vaults import archive_job
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.server.jobs.documents import put_effect
@@ -108,9 +107,9 @@ def test_row_of_an_earlier_version_works_and_can_be_updated(world, monkeypatch):
     """Its URL is relative to the server's working directory."""
     monkeypatch.chdir(world.path)
     world.add_vault()
-    [(key, document)] = world.service.records.documents(VAULTS).items()
+    [(key, document)] = world.stored("vaults").items()
     document = {name: value for name, value in document.items() if name != "label"}
-    world.propose([put_effect(VAULTS, key, {**document, "url": "file://main"})])
+    world.propose([put_effect("vaults", key, {**document, "url": "file://main"})])
     world.until(lambda: world.vault()["state"] == "ok" and world.vault()["gap"] == 0)
     assert not (world.path / "main" / "main").exists()
     said = world.ask(SYSTEM.table("vaults").get(key).update({"level": 3}))

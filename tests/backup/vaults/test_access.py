@@ -8,11 +8,11 @@ from rewinddb.backup.vaults.access import (
     FILE_FIELDS,
     VaultAccess,
     VaultMissing,
+    VaultRef,
     access_for_url,
     check_still_mounted,
     file_fingerprints,
     find_secret,
-    open_job_vault,
     open_vault,
     parse_access,
     prepare_for_writing,
@@ -107,10 +107,10 @@ def test_reference_opens_only_the_expected_vault(owner, fields, why):
     if owner:
         vault.claim(owner, 1)
     if why is None:
-        assert open_job_vault({"vault": ROW, **fields}).label() == vault.label()
+        assert VaultRef(parse_access(ROW), **fields).open().label() == vault.label()
     else:
         with pytest.raises(VaultMissing, match=f"^The vault memory://small {why}"):
-            open_job_vault({"vault": ROW, **fields})
+            VaultRef(parse_access(ROW), **fields).open()
 
 
 def test_damaged_label_is_ignored_without_an_expected_cluster():
@@ -118,7 +118,7 @@ def test_damaged_label_is_ignored_without_an_expected_cluster():
     vault = new_vault()
     vault.delete("vault.json")
     vault.put_stored("vault.json", b"")
-    assert open_job_vault({"vault": ROW}).url == vault.url
+    assert VaultRef(parse_access(ROW)).open().url == vault.url
 
 
 def test_new_vault_is_claimed_once():

@@ -26,7 +26,7 @@ class Replica(FakeServer):
     def __init__(self, path, monkeypatch, source, **fields):
         super().__init__(path, monkeypatch)
         scan = self.machine.store.scan_chunk
-        documents = self.service.records
+        documents = self.service.documents
         self.replication = ReplicationService(
             data=self.data,
             scan=scan,
