@@ -95,7 +95,7 @@ def test_full_disk_rejects_writes_but_serves_reads(on_small_disk, small_disk):
 def test_retained_history_never_causes_a_refused_write(start, tmp_path):
     disk = SmallDisk(tmp_path / "larger", 400)
     try:
-        server = start(data_dir=disk.directory / "data", command=disk.server)
+        server = start(data_dir=disk.folder / "data", command=disk.server)
         conn = server.connect()
         r.table_create("t").run(conn)
         r.table("t").insert([{"id": n, "text": token_hex(25_000)} for n in range(100)]).run(conn)
