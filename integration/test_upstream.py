@@ -166,7 +166,7 @@ def test_proxy_replicates_upstream_but_not_itself(front, behind):
         sources = SYSTEM.table("sources")
         try:
             sources.insert({"id": "main", "url": f"rethinkdb://127.0.0.1:{front.port}"}).run(conn)
-            assert "this very server" in until(lambda: sources.get("main")["error"].run(conn))
+            assert "this server" in until(lambda: sources.get("main")["error"].run(conn))
             sources.get("main").update({"url": f"rethinkdb://127.0.0.1:{behind.port}"}).run(conn)
             until(lambda: sources.get("main")["in_step"].run(conn))
             assert r.db("store").table("users").coerce_to("array").run(conn, at="latest") == [{"id": 1}]

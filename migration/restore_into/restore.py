@@ -84,7 +84,7 @@ class RemoteRestore:
             key = present.get(name)
             if key is not None and key != past.primary_key:
                 raise ToolFailed(
-                    f"{name} has the primary key `{key}` on that server; at the recovery target it was `{past.primary_key}`.",
+                    f"{name} has the primary key `{key}` there; at the recovery target it was `{past.primary_key}`.",
                     "Restore it under another name with --as.",
                 )
             plans.append(self._plan(past, name, key is None, bar))
