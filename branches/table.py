@@ -50,7 +50,7 @@ def branches_table(branches: BranchService, context: ServerContext) -> SystemTab
         if is_proxy and not change.env.data.catalog.tables:
             raise refuse(
                 "This server is a proxy (`driver.upstream`) and has no data to branch from. "
-                "Replicate the data with `rewinddb follow` first."
+                "Replicate the data with `rewinddb replicate` first."
             )
         need_password = has_passwords(change.env.data.catalog)
         parsed = parse_request(change.key, change.new, now_ms(), keep_ms, need_password)

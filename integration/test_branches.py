@@ -454,7 +454,7 @@ def test_replicated_table_is_writable_in_branch(serve, source, there):
 
 def test_proxy_only_server_cannot_branch(serve, source):
     conn = serve(driver={"upstream": {"servers": f"127.0.0.1:{source.port}"}}).connect()
-    assert "`rewinddb follow`" in refusal(BRANCHES.insert({"name": "x"}), conn)
+    assert "`rewinddb replicate`" in refusal(BRANCHES.insert({"name": "x"}), conn)
 
 
 def contents(folder):

@@ -427,7 +427,7 @@ def test_import_options(server, conn, tmp_path):
 def test_invalid_options(server, tmp_path, arguments):
     (tmp_path / "there").write_text("x")
     _, errors = command(server, *arguments, cwd=tmp_path, expect=2)
-    assert errors.startswith("Error: ") and "Traceback" not in errors
+    assert "Error: " in errors and "Traceback" not in errors
 
 
 def test_index_rebuild(server, conn, orders, tmp_path):

@@ -389,7 +389,7 @@ def _refuse_foreign_files(path: Path) -> None:
     if {"metadata", "log_file"} <= set(foreign):
         raise Corrupt(
             f"{path} is a RethinkDB data directory, which RewindDB cannot read.",
-            "Start RethinkDB there again, and RewindDB with an empty directory (--data-dir). Then `rewinddb follow "
+            "Start RethinkDB there again, and RewindDB with an empty directory (--data-dir). Then `rewinddb replicate "
             "rethinkdb://HOST` copies the data while both run.",
         )
     has_log = any((path / "log").iterdir()) if (path / "log").exists() else False
