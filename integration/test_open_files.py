@@ -10,6 +10,7 @@ import pytest
 from rethinkdb import errors, r
 
 from integration.backup_kit import add_vault, done
+from integration.cluster_kit import wait_until
 from integration.raw_driver import LOG_IN
 
 
@@ -67,4 +68,4 @@ def test_connections_cannot_exhaust_file_descriptors(start, tmp_path, limit, fla
     assert server.is_running
     for conn in crowds[len(ports) :]:
         conn.close()
-    server.connect().close()
+    wait_until(server.connect, "a new connection once the server has noticed the closed ones").close()

@@ -5,11 +5,11 @@ The limits are query options with RethinkDB's names and defaults (rdb_protocol/b
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from math import inf
 from typing import Any, Final
 
 from rewinddb.model import datum as d
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import ReqlQueryLogicError
 from rewinddb.reql.chunk_size import FULL_CHUNKS, fitting_rows
 from rewinddb.reql.env import NO_ENV, Env
@@ -97,7 +97,7 @@ class ResponseBatch:
     streams_rows = True
 
     def __init__(
-        self, items: list[bytes], min_rows: int, limits: tuple[int, int, float], now_s: Callable[[], float]
+        self, items: list[bytes], min_rows: int, limits: tuple[int, int, float], now_s: MonotonicClock
     ) -> None:
         self.items = items
         self._min_rows = min_rows

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, Final
 
+from rewinddb.model.clocks import WallClock
 from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import MISSING, Node
 from rewinddb.reql.registry import TERMS
@@ -36,7 +37,7 @@ class Trace:
 
     __slots__ = ("_now_s", "tasks")
 
-    def __init__(self, now_s: Callable[[], float]) -> None:
+    def __init__(self, now_s: WallClock) -> None:
         self._now_s = now_s
         self.tasks: list[Task] = []
 

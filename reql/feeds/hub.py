@@ -22,6 +22,7 @@ from collections import deque
 from collections.abc import Callable, Hashable, Iterable
 from typing import Any, Final
 
+from rewinddb.model.clocks import MonotonicClock, MonotonicSeconds
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.reql.feeds.channel import FeedChannel, RowChange, SharedChange, Subscription
 from rewinddb.reql.feeds.routing import KeySpace, Route, Router
@@ -97,7 +98,7 @@ class FeedHub:
         unwatch: Callable[[int], None],
         soon: Callable[[Callable[[], None]], Any],
         later: Callable[[float, Callable[[], None]], Any] | None = None,
-        seconds: Callable[[], float] = lambda: 0.0,
+        seconds: MonotonicClock = lambda: MonotonicSeconds(0.0),
         is_shared: Callable[[int], bool] = lambda log_index: False,
     ) -> None:
         self._watch = watch
