@@ -30,7 +30,7 @@ HTTP_PORT = re.compile("administrative HTTP connections")
 
 @pytest.fixture
 def serve(start, tmp_path):
-    """Starts the server of a test, again with the same ports for branches, whoever else has some."""
+    """Starts the test's server. A restart keeps the port range for branches."""
     first_port = random.randrange(20_000, 28_000)
 
     def serve(*flags, branches=None, data_dir=tmp_path / "data", command=COMMAND, **sections):
@@ -48,9 +48,9 @@ def small_disk(tmp_path):
     disk.close()
 
 
-def make(conn, name, **asked):
-    """Makes a branch; its row."""
-    answer = BRANCHES.insert({"name": name, **asked}, return_changes="always").run(conn)
+def make(conn, name, **request):
+    """Creates a branch and returns its row."""
+    answer = BRANCHES.insert({"name": name, **request}, return_changes="always").run(conn)
     assert answer["inserted"] == 1, answer
     return answer["changes"][0]["new_val"]
 
@@ -74,14 +74,14 @@ def is_running(pid):
 
 
 def command(server, *arguments, **options):
-    """`rewinddb branch ...` on a server, while it runs."""
+    """Starts `rewinddb branch ...` and returns the process."""
     own = {**os.environ, "RETHINKDB_DRIVER_PORT": str(server.port)}
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
     return subprocess.Popen([*COMMAND, "branch", *arguments], env=own, **pipes, **options)
 
 
 def said(server, *arguments):
-    """The exit code of `rewinddb branch ...`, and what it printed."""
+    """Runs `rewinddb branch ...` and returns its exit code and output."""
     process = command(server, *arguments)
     output, complaints = process.communicate()
     return process.returncode, output, complaints
@@ -308,7 +308,7 @@ def test_terminated_run_leaves_no_branch(serve):
     process = command(server, "run", "--", sys.executable, "-c", SUITE, stdin=subprocess.PIPE)
     assert process.stdout.readline() == "0 None\n"
     [name] = names(conn)
-    assert BRANCHES.get(name)["expires"].sub(r.now()).lt(601).run(conn)  # in case that the process is killed
+    assert BRANCHES.get(name)["expires"].sub(r.now()).lt(601).run(conn)  # in case the process is killed
     process.terminate()
     assert process.wait() == 1
     assert names(conn) == []
@@ -458,10 +458,10 @@ def test_proxy_only_server_cannot_branch(serve, source):
 
 
 def contents(folder):
-    """What is in the files of rows in a folder, by inode; of those that are somewhere else, too."""
+    """Returns inode -> contents of the row files in a directory, including hard-linked ones."""
     found = {}
     for path in folder.glob("*.sst"):
-        with suppress(FileNotFoundError):  # the server merges its files meanwhile
+        with suppress(FileNotFoundError):  # the server may be compacting
             if (status := path.stat()).st_nlink > 1:
                 found[status.st_ino] = hashlib.sha256(path.read_bytes()).digest()
     return found

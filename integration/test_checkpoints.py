@@ -17,7 +17,7 @@ SYSTEM = r.db("rethinkdb")
 
 
 def rewinddb(server, *arguments, expect=0):
-    """What a command prints that asks this server."""
+    """Runs a command against the server and returns its output."""
     return run_cli(*arguments, "-c", f"127.0.0.1:{server.port}", expect=expect).stdout
 
 
@@ -38,15 +38,15 @@ def test_wrong_update_is_recovered_without_vault(start):
 
 
 def test_many_targets_in_sequence(start):
-    """As who looks for the moment at which something went wrong."""
+    """Like a user who searches for the time of a mistake."""
     conn = start().connect()
     r.table_create("items").run(conn)
     r.table("items").insert([{"id": at, "price": 0} for at in range(3000)]).run(conn)
-    moments = []
+    targets = []
     for price in range(20):
         r.table("items").get(7).update({"price": price}).run(conn)
-        moments.append(moment(conn))
-    for price, then in enumerate(moments):
+        targets.append(moment(conn))
+    for price, then in enumerate(targets):
         rows = r.table("items").run(conn, at=then)
         next(rows)
         rows.close()
@@ -82,12 +82,12 @@ def test_targets_are_readable_after_kill_and_log_release(start, settings):
     conn = server.connect()
     r.table_create("items").run(conn)
     r.table("items").index_create("round").run(conn)
-    moments = []
+    targets = []
     for at in range(8):
         rows = [{"id": n, "round": at, "pad": "x" * 1000} for n in range(0, 2000, at + 1)]
         r.table("items").insert(rows, conflict="replace").run(conn)
         count = len(kept(server))
-        moments.append((at, len(rows), moment(conn)))
+        targets.append((at, len(rows), moment(conn)))
         wait_for(lambda: len(kept(server)) > count, "a checkpoint")  # noqa: B023
         if at == 4:
             server.kill()
@@ -97,14 +97,14 @@ def test_targets_are_readable_after_kill_and_log_release(start, settings):
             assert not (server.data_dir / "checkpoints" / "new").exists()
     segments = sorted(path.name for path in (server.data_dir / "log").glob("*.wal"))
     assert not segments[0].startswith("00000001-"), "the log has released what is older"
-    for at, count, then in moments:
+    for at, count, then in targets:
         assert r.table("items").get_all(at, index="round").count().run(conn, at=then) == count
     found = json.loads(rewinddb(server, "history", "test.items", 0, "--json"))["versions"]
     assert [version["row"]["round"] for version in found] == list(range(8))
 
 
 def test_follower_has_history_after_becoming_leader(tmp_path):
-    """It joined by a snapshot or the log, and keeps checkpoints of its own."""
+    """It joined by snapshot or log, and keeps its own checkpoints."""
     cluster = Cluster(tmp_path, is_proxied=False, commands=[HASTY])
     try:
         cluster.grow(2)

@@ -42,7 +42,7 @@ def alarms(conn):
 
 @pytest.mark.parametrize(("leap_s", "has_vault"), [(DAY_S, True), (DAY_S, False), (2, False), (-DAY_S, True)])
 def test_targets_are_correct_after_clock_jump(clock, tmp_path, conn, leap_s, has_vault):
-    """`at`, a restore, the history and a comparison agree, whatever the clock did."""
+    """`at`, restore, history and diff agree, whatever the clock did."""
     if has_vault:
         add_vault(conn, (tmp_path / "vault").as_uri())
     say(conn, "before")
@@ -56,19 +56,19 @@ def test_targets_are_correct_after_clock_jump(clock, tmp_path, conn, leap_s, has
     clock.set(0)
     say(conn, "after")
     time.sleep(1.1)
-    moment = datetime.now(UTC)
+    target = datetime.now(UTC)
     time.sleep(1.1)
     say(conn, "late")
     if has_vault:
         shipped(conn)
     assert ROW["v"].run(conn, at=r.iso8601(began.isoformat())) == "meanwhile"
-    assert ROW["v"].run(conn, at=r.iso8601(moment.isoformat())) == "after"
-    asked = {"to": moment.isoformat(), "table": "test.t", "as": {"test.t": "test.then"}, "wait": True}
-    assert SYSTEM.table("restores").insert(asked).run(conn)["errors"] == 0
+    assert ROW["v"].run(conn, at=r.iso8601(target.isoformat())) == "after"
+    request = {"to": target.isoformat(), "table": "test.t", "as": {"test.t": "test.then"}, "wait": True}
+    assert SYSTEM.table("restores").insert(request).run(conn)["errors"] == 0
     assert r.table("then").get(1)["v"].run(conn) == "after"
     versions = SYSTEM.table("history").get(["test", "t", 1])["versions"].run(conn)
     times = [datetime.fromisoformat(version["time"]) for version in versions]
-    assert times == sorted(times) and abs(times[-1] - moment) < timedelta(seconds=30)
+    assert times == sorted(times) and abs(times[-1] - target) < timedelta(seconds=30)
 
 
 def test_archiving_and_schedules_continue_after_backward_jump(clock, tmp_path, server, conn):
@@ -107,11 +107,11 @@ def test_restart_during_jump(clock, tmp_path, server, conn):
             assert abs(r.now().run(conn) - datetime.now(UTC)) < timedelta(seconds=30)
             say(conn, "meanwhile")
             time.sleep(1.1)
-            moment = r.now().run(conn)
+            target = r.now().run(conn)
             time.sleep(1.1)
             clock.set(0)
             say(conn, "after")
-            assert ROW["v"].run(conn, at=moment) == "meanwhile"
+            assert ROW["v"].run(conn, at=target) == "meanwhile"
     finally:
         again.kill()
 
@@ -124,18 +124,18 @@ def test_time_shown_only_by_wrong_clock_is_rejected(clock, conn):
 
 
 def test_initially_wrong_clock_is_corrected(tmp_path):
-    """The log follows after ten minutes, which pass at once here, and tells which entries had the wrong time."""
+    """The log's clock follows after ten minutes, shortened here, and records which entries had the wrong time."""
     clock = OwnClock(tmp_path, DAY_S)
     server = clock.server(tmp_path / "data")
     try:
         with server.connect() as conn:
             r.table_create("t").run(conn)
             add_vault(conn, (tmp_path / "vault").as_uri())
-            moments = {}
+            targets = {}
             for text in ("one", "two"):
                 say(conn, text)
                 time.sleep(1.1)
-                moments[text] = datetime.now(UTC)
+                targets[text] = datetime.now(UTC)
                 time.sleep(1.1)
             clock.set(0)
             until(lambda: "clock_leap" in alarms(conn))
@@ -146,15 +146,15 @@ def test_initially_wrong_clock_is_corrected(tmp_path):
             say(conn, "four")
             done(conn)
             shipped(conn)
-            for text, moment in moments.items():
-                assert ROW["v"].run(conn, at=r.iso8601(moment.isoformat())) == text
+            for text, target in targets.items():
+                assert ROW["v"].run(conn, at=r.iso8601(target.isoformat())) == text
     finally:
         server.kill()
     with clock.server(tmp_path / "data") as again, again.connect() as conn:
-        assert ROW["v"].run(conn, at=r.iso8601(moments["one"].isoformat())) == "one"
-        restore = {"to": moments["two"].isoformat(), "table": "test.t", "as": {"test.t": "test.then"}, "wait": True}
+        assert ROW["v"].run(conn, at=r.iso8601(targets["one"].isoformat())) == "one"
+        restore = {"to": targets["two"].isoformat(), "table": "test.t", "as": {"test.t": "test.then"}, "wait": True}
         assert SYSTEM.table("restores").insert(restore).run(conn)["errors"] == 0
         assert r.table("then").get(1)["v"].run(conn) == "two"
         versions = SYSTEM.table("history").get(["test", "t", 1])["versions"].run(conn)
         times = {version["row"]["v"]: datetime.fromisoformat(version["time"]) for version in versions}
-        assert all(abs(times[text] - moment) < timedelta(seconds=30) for text, moment in moments.items())
+        assert all(abs(times[text] - target) < timedelta(seconds=30) for text, target in targets.items())

@@ -12,10 +12,10 @@ from integration.replication_kit import rewinddb
 
 
 def now():
-    """This moment; nothing that comes later happens in the same millisecond."""
-    moment = datetime.now(UTC)
+    """Returns the current time, and makes sure that later writes have a later timestamp."""
+    target = datetime.now(UTC)
     time.sleep(0.005)
-    return moment
+    return target
 
 
 @pytest.mark.parametrize("has_vault", [True, False])
@@ -85,11 +85,11 @@ def test_activity(start):
     r.table("t").insert([{"id": n} for n in range(30)]).run(conn)
     r.table("t").get(1).delete().run(conn)
     r.table_drop("t").run(conn)
-    told = SYSTEM.table("activity").get(["-5m", "latest", 60]).run(conn)
-    assert (sum(told["written"]), sum(told["deleted"])) == (30, 1)
-    assert [drop["table"] for drop in told["drops"]] == ["test.t"]
-    told = SYSTEM.table("activity").get(["-5m", "latest", 1]).run(conn)
-    assert (len(told["written"]), sum(told["written"]), sum(told["deleted"])) == (300, 30, 1)
+    reported = SYSTEM.table("activity").get(["-5m", "latest", 60]).run(conn)
+    assert (sum(reported["written"]), sum(reported["deleted"])) == (30, 1)
+    assert [drop["table"] for drop in reported["drops"]] == ["test.t"]
+    reported = SYSTEM.table("activity").get(["-5m", "latest", 1]).run(conn)
+    assert (len(reported["written"]), sum(reported["written"]), sum(reported["deleted"])) == (300, 30, 1)
     wrong_steps = (["-5m", "latest", 0], ["-5m", "latest", 1.5], ["-20m", "latest", 30], ["-9w", "latest", 60])
     for wrong in (["-5m"], ["latest", "-5m"], *wrong_steps, "t"):
         with pytest.raises(ReqlOpFailedError):

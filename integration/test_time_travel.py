@@ -24,7 +24,7 @@ MONEY = 100
 
 
 def command(*arguments, expect=0, cwd=None):
-    """Runs a verb of `rewinddb`; -> (standard output, standard error)."""
+    """Runs a `rewinddb` subcommand and returns (stdout, stderr)."""
     result = run_cli(*arguments, expect=expect, cwd=cwd or ROOT)
     return result.stdout, result.stderr
 
@@ -48,7 +48,7 @@ def add_vault(conn, folder, **more):
 
 
 def shipped_all(conn):
-    """Waits until the vault has all of the log as it is now."""
+    """Waits until the vault has the whole current log."""
     views = r.db("rethinkdb").table("views")
     views.insert({"id": "now"}).run(conn)
     index = views.get("now")["log_index"].run(conn)
@@ -64,7 +64,7 @@ def job(conn, table, **fields):
 
 @pytest.fixture
 def server(start, from_vaults):
-    """A server of the test's own: vaults, and what the log holds, are what these tests are about."""
+    """A dedicated server, since these tests depend on its vaults and log."""
     return start(*from_vaults)
 
 
@@ -88,14 +88,14 @@ def shop(conn, tmp_path):
     return shop
 
 
-def transfer(shop, conn, dice):
-    """One entry of the log: the links of three nodes turn, and money goes from one to another."""
-    first = dice.randrange(NODES)
+def transfer(shop, conn, rng):
+    """In one log entry, rotates the links of three nodes and moves money between two."""
+    first = rng.randrange(NODES)
     rows = {row["id"]: row for row in shop.table("ring").run(conn)}
     second = rows[first]["next"]
     third = rows[second]["next"]
     rows[first]["next"], rows[second]["next"], rows[third]["next"] = third, rows[third]["next"], second
-    amount = dice.randrange(50)
+    amount = rng.randrange(50)
     rows[first]["money"] -= amount
     rows[third]["money"] += amount
     changed = [rows[first], rows[second], rows[third]]
@@ -120,9 +120,9 @@ def newest_index(vault):
 
 
 def test_restore_to_new_cluster(start, server, conn, shop, tmp_path, rng):
-    dice = random.Random(rng.random())
+    load_rng = random.Random(rng.random())
     for _ in range(40):
-        transfer(shop, conn, dice)
+        transfer(shop, conn, load_rng)
     before = {row["id"]: row for row in shop.table("ring").run(conn)}
     shop.table("notes").get("n5").update({"at": "later"}).run(conn)
     shop.table_drop("ring").run(conn)
@@ -130,8 +130,8 @@ def test_restore_to_new_cluster(start, server, conn, shop, tmp_path, rng):
     vault = (tmp_path / "vault").as_uri()
     first, last = newest_index(vault)
     old_cluster = json.loads((server.data_dir / "identity.json").read_text())["cluster_id"]
-    moments = [f"index:{dice.randrange(first, last - 10)}", "before-drop:shop.ring", "latest"]
-    for number, words in enumerate(moments):
+    targets = [f"index:{load_rng.randrange(first, last - 10)}", "before-drop:shop.ring", "latest"]
+    for number, words in enumerate(targets):
         folder = tmp_path / f"restored{number}"
         planned, _ = command("restore", "--to", words, "--vault", vault, "--data-dir", folder, "--dry-run")
         assert "install image" in planned and not folder.exists()
@@ -170,7 +170,7 @@ def test_killed_restore_leaves_nothing_and_can_be_repeated(server, conn, shop, t
     vault, folder = (tmp_path / "vault").as_uri(), tmp_path / "restored"
     flags = [sys.executable, "-m", "rewinddb", "restore", "--to", "latest", "--vault", vault, "--data-dir", str(folder)]
     killed, building = 0, tmp_path / "restored.restoring"
-    for attempt in range(6):  # the first is killed as soon as it has begun, the others later and later
+    for attempt in range(6):  # the first is killed at once, the others progressively later
         process = subprocess.Popen(flags, cwd=ROOT, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         wait_for(lambda p=process: building.exists() or p.poll() is not None, "the restore begins")
         time.sleep(rng.random() * 0.1 * attempt)
@@ -189,9 +189,9 @@ def test_killed_restore_leaves_nothing_and_can_be_repeated(server, conn, shop, t
 
 def test_undrop_under_write_load(conn, server, shop, tmp_path, rng):
     connect = server.connect
-    dice = random.Random(rng.random())
+    load_rng = random.Random(rng.random())
     for _ in range(10):
-        transfer(shop, conn, dice)
+        transfer(shop, conn, load_rng)
     lost = {row["id"]: row for row in shop.table("ring").run(conn)}
     uuid = shop.table("ring").info()["id"].run(conn)
     shop.table_drop("ring").run(conn)
@@ -273,7 +273,7 @@ def test_cancelled_or_crashed_restore_leaves_nothing(start, from_vaults, tmp_pat
         rows = [{"id": n, "text": "x" * 400} for n in range(at, at + 400)]
         r.table("big").insert(rows, durability="soft").run(conn)
     job(conn, "backups")
-    asked = {"id": "one", "to": "latest", "as": {"test.big": "test.copy"}}
+    request = {"id": "one", "to": "latest", "as": {"test.big": "test.copy"}}
 
     restores = r.db("rethinkdb").table("restores")
 
@@ -284,21 +284,21 @@ def test_cancelled_or_crashed_restore_leaves_nothing(start, from_vaults, tmp_pat
         return (restores.get(asked_id)["rows"] > 0).default(False).run(conn) and begins_to_write()
 
     with stuck(tmp_path / "vault"):
-        restores.insert(asked).run(conn)
+        restores.insert(request).run(conn)
         wait_for(lambda: has_written("one"), "rows are being written")
         restores.get("one").delete().run(conn)
         wait_for(lambda: not begins_to_write(), "nothing is left")
         assert r.table_list().run(conn) == ["big"]
-        restores.insert({**asked, "id": "two"}).run(conn)
+        restores.insert({**request, "id": "two"}).run(conn)
         wait_for(lambda: has_written("two"), "rows are being written")
         server.kill()
     server = start(*from_vaults)
     conn = server.connect()
     wait_for(lambda: not begins_to_write(), "what the crash left is dropped")
     assert r.table_list().run(conn) == ["big"]
-    row = wait_for(lambda: (row := restores.get("two").run(conn))["state"] == "failed" and row, "it is told")
+    row = wait_for(lambda: (row := restores.get("two").run(conn))["state"] == "failed" and row, "the restore fails")
     assert "stopped before it was done" in row["error"]
-    job(conn, "restores", **{**asked, "id": "three"})
+    job(conn, "restores", **{**request, "id": "three"})
     assert r.table("copy").count().run(conn) == 12_000
     assert not list((server.data_dir / "backup").glob("restore-*"))
 
@@ -341,8 +341,8 @@ def test_history_and_diff(conn, server, shop, tmp_path):
     assert [version["change"] for version in found["versions"]] == ["created", "changed", "deleted"]
     assert [version["row"] and version["row"]["at"] for version in found["versions"]] == [3, "changed", None]
     shipped_all(conn)
-    told = json.loads(command("history", "shop.notes", "n3", "--vault", vault, "--json")[0])
-    assert [version["log_index"] for version in told["versions"]][1:] == [
+    reported = json.loads(command("history", "shop.notes", "n3", "--vault", vault, "--json")[0])
+    assert [version["log_index"] for version in reported["versions"]][1:] == [
         version["log_index"] for version in found["versions"]
     ][1:]
     here = json.loads(command("diff", "shop", "--from", then, "--to", "latest", "--vault", vault, "--json")[0])
@@ -354,20 +354,20 @@ def test_history_and_diff(conn, server, shop, tmp_path):
 
 
 def test_restored_table_has_full_history(start, server, conn, shop, tmp_path):
-    """Its rows are in the log packed: every reader of the log has to see them, at every moment on the way."""
+    """Its rows are packed in the log, and every reader must see them at every intermediate point."""
     port, vault = f"localhost:{server.port}", (tmp_path / "vault").as_uri()
     then = moment(conn)
     command("restore", "--to", then, "-c", port, "-i", "shop.notes", "--as", "shop.notes=shop.copy")
     restored = moment(conn)
     shop.table("copy").get("n3").update({"at": "changed"}).run(conn)
     shop.table("copy").get("n4").delete().run(conn)
-    told = json.loads(command("log", "show", "--data-dir", server.data_dir, "--json")[0])
-    puts = [line for line in told if line["kind"] == "put_row"]
+    reported = json.loads(command("log", "show", "--data-dir", server.data_dir, "--json")[0])
+    puts = [line for line in reported if line["kind"] == "put_row"]
     made, packed, changed = (line for line in puts if line["key"] == "n3")
     assert (made["table"], packed["table"][:10], changed["table"]) == ("shop.notes", "restoring_", "shop.copy")
     created = packed["index"]
     assert sum(line["index"] == created for line in puts) == 300
-    named = max(line["index"] for line in told if line["kind"] == "alter_table")
+    named = max(line["index"] for line in reported if line["kind"] == "alter_table")
 
     shipped_all(conn)
     for source in (("-c", port), ("--vault", vault)):
@@ -436,8 +436,8 @@ def test_denial_applies_to_copies(conn, server, shop, tmp_path):
     port = f"localhost:{server.port}"
     restores = r.db("rethinkdb").table("restores")
     with server.connect(user="eve", password="secret") as eve:
-        asked = {"to": "latest", "database": "shop", "as": {"shop": "copies"}, "wait": True}
-        assert restores.insert(asked).run(conn)["inserted"] == 1
+        request = {"to": "latest", "database": "shop", "as": {"shop": "copies"}, "wait": True}
+        assert restores.insert(request).run(conn)["inserted"] == 1
         assert r.db("copies").table("notes").count().run(eve) == 300
         command("restore", "--to", "latest", "-i", "shop.ring", "--as", "shop.ring=shop.old", "-c", port)
         for copy in (r.db("copies").table("ring"), shop.table("old"), shop.table("ring")):

@@ -22,12 +22,12 @@ ITEMS = r.db("shop").table("items")
 ORDERS = r.db("shop").table("orders")
 ROWS = 5000
 WRONG = 2300
-TEXT = "x" * 10_000  # of an item: so the rows do not all go in one entry
+TEXT = "x" * 10_000  # per item, so that the rows span several entries
 STORY_S = 20.0
 
 
 class Shop:
-    """A shop that sells all the time, and knows what has to be in its tables. port: of a server."""
+    """A shop with continuous sales, and a model of its tables."""
 
     def __init__(self, port):
         self.port = port
@@ -52,7 +52,7 @@ class Shop:
 
     @contextmanager
     def selling(self):
-        """Customers buy, one after the other, as long as this lasts."""
+        """Runs sales, one at a time, for the duration of the block."""
         customer = threading.Thread(target=self._sell)
         customer.start()
         try:
@@ -68,7 +68,7 @@ class Shop:
             while self._is_open:
                 try:
                     conn = conn or self.connect(timeout=5)
-                    if ORDERS.get(number).run(conn) is None:  # an answer may have been lost with its server
+                    if ORDERS.get(number).run(conn) is None:  # a response may have been lost with its server
                         ORDERS.insert({"id": number, "item": item}).run(conn)
                     sold = ITEMS.get(item).update({"sold": self.sold[item] + 1}).run(conn)
                     assert not sold["errors"], sold
@@ -86,7 +86,7 @@ class Shop:
             assert said["replaced"] == WRONG
 
     def check(self, sold=20):
-        """Every price is right, and every sale is there. sold: at least so many."""
+        """Checks that all prices are correct and that no sale is missing. `sold` is the minimum number of sales."""
         with self.connect() as conn:
             rows = list(ITEMS.without("text").run(conn))
         assert {row["id"]: row["price"] for row in rows} == self.prices
@@ -96,13 +96,13 @@ class Shop:
 
 
 def begin(port, *words):
-    """Starts a command of `rewinddb` that ends with JSON."""
+    """Starts a `rewinddb` subcommand with JSON output."""
     words = [sys.executable, "-m", "rewinddb", *map(str, words), "--json", "-c", f"127.0.0.1:{port}"]
     return subprocess.Popen(words, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
 
 def command(port, *words):
-    """What a command says."""
+    """Runs a subcommand and returns its output."""
     return document(begin(port, *words))
 
 
@@ -113,14 +113,14 @@ def document(running):
 
 
 def rows_done(conn):
-    """Waits until an undo has written rows, and gives how many."""
+    """Waits until an undo has written rows, and returns their number."""
     while not (rows := sum(SYSTEM.table("undos").filter({"dry_run": False})["rows"].run(conn))):
         time.sleep(0.002)
     return rows
 
 
 def find(port):
-    """The name of the query that anna regrets."""
+    """Returns the ID of Anna's mistaken query."""
     [query] = command(port, "writes", "shop.items", "--by", "anna")["writes"]
     assert query["changed"] == WRONG and "update({price: ..." in query["text"]
     return query["query"]
@@ -169,7 +169,7 @@ def test_filters_counters_conflict_export_and_chosen_drop(start, tmp_path):
 
 
 def test_undo_resumes_after_interrupt_and_crash(tmp_path):
-    """Ctrl-C, and then the death of the server."""
+    """First Ctrl-C, then a server crash."""
     port = free_port()
     with ServerProcess(tmp_path / "data", "--driver-port", str(port)) as server:
         shop = Shop(port)
@@ -204,13 +204,13 @@ def cluster(tmp_path):
 
 def test_undo_survives_leader_failure(cluster):
     leader = cluster.leader()
-    asked = cluster.followers()[0]
-    shop = Shop(asked.driver_port)
+    request = cluster.followers()[0]
+    shop = Shop(request.driver_port)
     with shop.selling(), ThreadPoolExecutor(1) as pool:
         until(lambda: sum(shop.sold.values()) > 10)
         shop.make_a_mistake()
         name = find(shop.port)
-        killed = pool.submit(kill_in_the_middle, leader, asked)
+        killed = pool.submit(kill_in_the_middle, leader, request)
         began_s = time.monotonic()
         row = command(shop.port, "undo", name)
         assert time.monotonic() - began_s < STORY_S
@@ -219,9 +219,9 @@ def test_undo_survives_leader_failure(cluster):
     shop.check()
 
 
-def kill_in_the_middle(leader, asked):
-    """Ends the leader once the undo has written some rows; how many that were."""
-    with asked.connect() as conn:
+def kill_in_the_middle(leader, request):
+    """Kills the leader once the undo has written some rows, and returns their number."""
+    with request.connect() as conn:
         rows = rows_done(conn)
     leader.kill()
     return rows

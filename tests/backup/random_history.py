@@ -56,11 +56,11 @@ class Model:
 
 
 class History:
-    """A log that is written entry by entry, with the machine and the model that follow it. Time: 1 s per entry."""
+    """A log, with a storage machine and a model that follow it. Entries are 1 s apart."""
 
-    def __init__(self, folder: Path, dice: random.Random) -> None:
+    def __init__(self, folder: Path, rng: random.Random) -> None:
         self.folder = folder
-        self.dice = dice
+        self.rng = rng
         self.machine = Machine(RocksEngine(folder / "rows", SETTINGS))
         self.log: list[tuple[int, int, int, bytes]] = []
         self.model = Model()
@@ -78,7 +78,7 @@ class History:
         return index * 1000
 
     def write(self, *effects: Effect) -> int:
-        """One entry; the model is kept up by the caller."""
+        """Appends an entry. The caller updates the model."""
         index = self.last_index + 1
         payload = encode(list(effects), self.time_ms(index)) if effects else b""
         self.log.append((index, self.raft_term, 0, payload))
@@ -89,8 +89,8 @@ class History:
     # -- random steps
 
     def step(self) -> None:
-        """Something happens: mostly writes of several writers in one entry, now and then a change of the catalog."""
-        dice = self.dice
+        """Appends a random entry: usually writes of several clients, sometimes a catalog change."""
+        rng = self.rng
         kinds: list[tuple[float, Callable[[], list[Effect]]]] = [
             (30, self.rows),
             (2, self.packed_rows),
@@ -104,7 +104,7 @@ class History:
             (0.7, self.set_hook),
             (1, self.new_leader),
         ]
-        chosen = dice.choices([make for _, make in kinds], [weight for weight, _ in kinds])[0]
+        chosen = rng.choices([make for _, make in kinds], [weight for weight, _ in kinds])[0]
         self.write(*chosen())
 
     def steps(self, count: int) -> None:
@@ -112,40 +112,40 @@ class History:
             self.step()
 
     def new_leader(self) -> list[Effect]:
-        self.raft_term += self.dice.randrange(1, 3)
+        self.raft_term += self.rng.randrange(1, 3)
         return []
 
     def rows(self) -> list[Effect]:
         effects: list[Effect] = []
-        for _ in range(self.dice.randrange(1, 8)):
+        for _ in range(self.rng.randrange(1, 8)):
             if not self.model.tables:
                 break
-            table_id = self.dice.choice(list(self.model.tables))
+            table_id = self.rng.choice(list(self.model.tables))
             rows = self.model.tables[table_id].rows
-            number = self.dice.randrange(40)
+            number = self.rng.randrange(40)
             key = primary_key_bytes(number)
-            if self.dice.random() < 0.25:
+            if self.rng.random() < 0.25:
                 rows.pop(key, None)
                 effects.append((DELETE_ROW, table_id, key))
             else:
-                row = b'{"b":%d,"id":%d}' % (self.dice.randrange(5), number)
+                row = b'{"b":%d,"id":%d}' % (self.rng.randrange(5), number)
                 rows[key] = row
                 effects.append((PUT_ROW, table_id, key, row))
         return effects
 
     def packed_rows(self) -> list[Effect]:
-        """Some rows of one table, in the order of their keys, as a restore into a running server writes them."""
+        """Returns rows of one table in key order, as an online restore writes them."""
         if not self.model.tables:
             return []
-        table_id = self.dice.choice(list(self.model.tables))
-        numbers = sorted(self.dice.sample(range(60), self.dice.randrange(1, 30)))
-        rows = {primary_key_bytes(at): b'{"b":%d,"id":%d}' % (self.dice.randrange(5), at) for at in numbers}
+        table_id = self.rng.choice(list(self.model.tables))
+        numbers = sorted(self.rng.sample(range(60), self.rng.randrange(1, 30)))
+        rows = {primary_key_bytes(at): b'{"b":%d,"id":%d}' % (self.rng.randrange(5), at) for at in numbers}
         self.model.tables[table_id].rows.update(rows)
         return [(PUT_ROWS, table_id, pack_rows(list(rows), list(rows.values())))]
 
     def create_database(self) -> list[Effect]:
-        uuid = f"d{self.dice.randrange(1 << 40):x}"
-        name = f"db{self.dice.randrange(4)}"
+        uuid = f"d{self.rng.randrange(1 << 40):x}"
+        name = f"db{self.rng.randrange(4)}"
         if name in self.model.databases.values():
             return []
         self.model.databases[uuid] = name
@@ -154,7 +154,7 @@ class History:
     def drop_database(self) -> list[Effect]:
         if not self.model.databases:
             return []
-        uuid = self.dice.choice(list(self.model.databases))
+        uuid = self.rng.choice(list(self.model.databases))
         gone = [table_id for table_id, table in self.model.tables.items() if table.database == uuid]
         for table_id in gone:
             del self.model.tables[table_id]
@@ -164,8 +164,8 @@ class History:
     def create_table(self) -> list[Effect]:
         if not self.model.databases:
             return self.create_database()
-        uuid = self.dice.choice(list(self.model.databases))
-        name = f"table{self.dice.randrange(5)}"
+        uuid = self.rng.choice(list(self.model.databases))
+        name = f"table{self.rng.randrange(5)}"
         if (self.model.databases[uuid], name) in self.model.by_name():
             return []
         table_id, self._next_id = self._next_id, self._next_id + 1
@@ -175,16 +175,16 @@ class History:
     def drop_table(self) -> list[Effect]:
         if not self.model.tables:
             return []
-        table_id = self.dice.choice(list(self.model.tables))
+        table_id = self.rng.choice(list(self.model.tables))
         del self.model.tables[table_id]
         return [(int(Kind.DROP_TABLE), table_id)]
 
     def alter_table(self) -> list[Effect]:
         if not self.model.tables:
             return []
-        table_id = self.dice.choice(list(self.model.tables))
+        table_id = self.rng.choice(list(self.model.tables))
         table = self.model.tables[table_id]
-        name, uuid = f"table{self.dice.randrange(5)}", self.dice.choice(list(self.model.databases))
+        name, uuid = f"table{self.rng.randrange(5)}", self.rng.choice(list(self.model.databases))
         if (self.model.databases[uuid], name) in self.model.by_name():
             return []
         table.name, table.database = name, uuid
@@ -207,7 +207,7 @@ class History:
     def set_hook(self) -> list[Effect]:
         if not self.model.tables:
             return []
-        table_id = self.dice.choice(list(self.model.tables))
+        table_id = self.rng.choice(list(self.model.tables))
         table = self.model.tables[table_id]
         table.hook = not table.hook
         return [(int(Kind.SET_WRITE_HOOK), table_id, {"function": [1], "query": "x"} if table.hook else None)]
@@ -215,7 +215,7 @@ class History:
     # -- the vault
 
     def image(self, vault: Vault, *selection: str) -> str:
-        """Takes an image of this moment."""
+        """Takes a base backup of the current state."""
         index = self.last_index
         name = f"image-{index}"
         place = self.folder / f"checkpoint-{name}"
@@ -231,10 +231,10 @@ class History:
         return name
 
     def ship(self, vault: Vault) -> None:
-        """Ships what is not shipped yet, in slices of random length."""
+        """Archives the rest of the log, in segments of random length."""
         while self._shipped < self.last_index:
             first = self._shipped + 1
-            last = min(self.last_index, first + self.dice.randrange(1, 30))
+            last = min(self.last_index, first + self.rng.randrange(1, 30))
             part = SliceName(first, last, self.time_ms(first), self.time_ms(last))
             vault.put(part.name, encode_segment(ArchivedSegment(CLUSTER, self.log[first - 1 : last])))
             self._shipped = last
@@ -244,11 +244,11 @@ class History:
 
 
 def random_history(folder: Path, vault: Vault, seed: int, entries: int = 300) -> History:
-    """A history with a few images at random moments and its whole log shipped."""
+    """Returns a fully archived history with a few base backups at random points."""
     history = History(folder, random.Random(seed))
     history.write(*history.create_database())
     history.write(*history.create_table())
-    at = sorted(history.dice.sample(range(3, entries), 3))
+    at = sorted(history.rng.sample(range(3, entries), 3))
     for stop in (*at, entries):
         history.steps(max(stop - history.last_index, 0))
         history.ship(vault)

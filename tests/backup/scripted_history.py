@@ -43,7 +43,7 @@ from rewinddb.storage.catalog_documents import creation_effects
 from tests.backup.history_requests import as_json, log_info
 from tests.backup.random_history import CLUSTER, SETTINGS, Rows
 
-HIDDEN = f"{SCRATCH_UUID}1"  # the database of a restore that is under way
+HIDDEN = f"{SCRATCH_UUID}1"  # the scratch database of an unfinished restore
 HIDE: Effect = (int(Kind.CREATE_DATABASE), HIDDEN, f"{SCRATCH_NAME}1")
 
 _numbers = count()
@@ -78,18 +78,18 @@ def rename_table(table_id: int, name: str, database: str = "d") -> Effect:
 
 
 def second(number: float) -> str:
-    """A time as it is told and asked for."""
+    """Formats seconds since the epoch."""
     return format_time(round(number * 1000))
 
 
 class ScriptedHistory:
-    """Entry 1 makes the tables `shop.orders` (1) and `shop.notes` (2). Time: 1 s per entry, and `later_ms` more."""
+    """Entry 1 creates `shop.orders` (1) and `shop.notes` (2). An entry's time is its index in s, plus `later_ms`."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder / f"past{next(_numbers)}"
         self.vault = Vault(f"memory://{self.folder}")
         self.log: list[tuple[int, int, int, bytes]] = []
-        self.times = [0]  # of each entry; of one without a time, that of the one before
+        self.times = [0]  # by log index; an entry without a timestamp has its predecessor's
         self.raft_term = 1
         self.later_ms = 0
         self.marks = OriginMarks()
@@ -100,32 +100,32 @@ class ScriptedHistory:
         return len(self.log)
 
     def write(self, *effects: Effect) -> int:
-        """One entry; without effects, that of a new leader."""
+        """Appends an entry; without effects, that of a new leader."""
         index = self.last_index + 1
         self.times.append(index * 1000 + self.later_ms if effects else self.times[-1])
         self.log.append((index, self.raft_term, 0, encode(list(effects), self.times[-1]) if effects else b""))
         return index
 
     def write_members(self) -> int:
-        """An entry that changes who is in the cluster."""
+        """Appends a membership change."""
         index = self.write()
         self.log[-1] = (index, self.raft_term, int(EntryKind.CONF_CHANGE), b"no effects")
         return index
 
     def by(self, query: WritingQuery, first: Effect, *others: Effect, new: int = 0) -> int:
-        """An entry with rows of a query, so many of which were not there before."""
+        """Appends an entry with rows of a query, `new` of which are inserts."""
         mark = self.marks.mark(query, new)
         query.began(self.last_index + 1, 0)
         return self.write((*first, mark), *others)
 
     def fill(self, last_index: int) -> ScriptedHistory:
-        """Each entry up to that one writes its number into the order 1."""
+        """Appends entries up to `last_index`. Each writes its index into order 1."""
         while self.last_index < last_index:
             self.write(put_row(1, 1, self.last_index + 1))
         return self
 
     def state(self, index: int) -> tuple[Catalog, dict[int, Rows]]:
-        """What there was after an entry."""
+        """Returns the catalog and the rows after an entry."""
         catalog, rows = Catalog(), {}
         for _, _, kind, payload in self.log[:index]:
             for effect in decode(payload).effects if payload and not kind else ():
@@ -140,7 +140,7 @@ class ScriptedHistory:
     # -- the vault
 
     def image(self, index: int, *selection: str, block_rows: int = 100) -> ImageManifest:
-        """Stores an image of what there was after an entry. selection: "db.table" names."""
+        """Stores a base backup of the state after an entry. `selection` has "db.table" names."""
         (catalog, rows), name = self.state(index), f"image-{index}"
         tables, left_out = [], []
         for table_id, of_table in rows.items():
@@ -167,7 +167,7 @@ class ScriptedHistory:
         return ImageBlock(name, len(rows), sum(map(len, rows.values())), size, sha256, content_hash(plain))
 
     def store(self, image: ImageManifest, /, **changes: Any) -> ImageManifest:
-        """Puts a manifest in the place of the one that there is."""
+        """Stores a manifest, replacing any existing one."""
         image = replace(image, **changes)
         name = f"images/{image.image}/manifest"
         self.vault.delete(name)
@@ -175,7 +175,7 @@ class ScriptedHistory:
         return image
 
     def ship(self, *parts: tuple[int, int]) -> list[str]:
-        """Stores slices of the log, each (first, last); without any, all of it as one. Gives their names."""
+        """Archives (first, last) segments, by default the whole log as one. Returns their names."""
         names = []
         for first, last in parts or [(1, self.last_index)]:
             names.append(SliceName(first, last, self.times[first], self.times[last]).name)
@@ -187,18 +187,18 @@ class ScriptedHistory:
         self.vault.delete(name)
         self.vault.put_stored(name, stored[:-1] + bytes((stored[-1] ^ 1,)))
 
-    def source(self, moment: str = "latest", *wanted: str) -> RestoreSource:
-        return plan_from_vault(self.vault, parse_recovery_target(moment, 0), wanted=wanted).source
+    def source(self, target: str = "latest", *names: str) -> RestoreSource:
+        return plan_from_vault(self.vault, parse_recovery_target(target, 0), wanted=names).source
 
     @property
     def access(self) -> dict[str, Any]:
-        """The field `vault` of a job."""
+        """The vault's settings."""
         return {"name": "main", "url": self.vault.url}
 
-    # -- the server's own
+    # -- the local log and checkpoints
 
     def checkpoint(self, index: int) -> Checkpoint:
-        """The server keeps what there was after an entry."""
+        """Creates a checkpoint of the state after an entry."""
         checkpoint = Checkpoint(index, self.log[index - 1][1], self.times[index])
         folder = self.folder / "checkpoints" / checkpoint.name
         if not folder.exists():
@@ -209,7 +209,7 @@ class ScriptedHistory:
         return checkpoint
 
     def own_log(self, first: int = 1, last: int = 0, checkpoints: Iterable[int] = ()) -> dict[str, Any]:
-        """The field `log` of a job: the server has these entries, and checkpoints of those."""
+        """Stores a local log and checkpoints, and returns their description for `log_info`."""
         folder = self.folder / f"log-{first}-{self.last_index}"
         if not folder.exists():
             before = Snapshot(first - 1, self.log[max(first - 2, 0)][1], ConfState(voters=(1,)))
@@ -260,8 +260,8 @@ class RecordingPipe:
     progress = step
 
 
-def ignore_progress(*told: Any) -> None:
-    """Nobody wants to know how far it is."""
+def ignore_progress(*reported: Any) -> None:
+    """A progress callback that does nothing."""
 
 
 def open_in(folder: Path) -> list[Path]:

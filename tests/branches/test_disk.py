@@ -16,9 +16,11 @@ def test_shared_files_are_free_or_counted_once(tmp_path):
     branches = {"a": tmp_path / "a", "b": tmp_path / "b"}
     total, sizes = measure_branches([tmp_path / "rows", tmp_path / "none"], branches)
     assert 50_000 <= total < 60_000
-    assert sizes["b"] == BranchSize(0, total)  # to drop one of them frees nothing
+    assert sizes["b"] == BranchSize(0, total)  # dropping one of them frees nothing
     assert sizes["a"].own == 0 and 150_000 <= sizes["a"].shared < 170_000
-    (tmp_path / "rows" / "1.sst").unlink()  # as when the server merges its files: the branch has to pay for it
+    (
+        tmp_path / "rows" / "1.sst"
+    ).unlink()  # as after a compaction on the server: the file now counts against the branch
     assert measure_branches([tmp_path / "rows"], branches)[1]["a"] == BranchSize(sizes["a"].shared - total, total)
 
 

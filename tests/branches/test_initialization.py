@@ -20,7 +20,7 @@ ANN = {"has_password": True, "salt": "old", "permissions": {"global": {"read": T
 
 @pytest.fixture
 def rows(tmp_path):
-    """Rows of a server with a document in each collection, and a restore under way."""
+    """A store with a document in each collection, and an unfinished restore."""
     machine = Machine(RocksEngine(tmp_path / "branch" / "rows", SMALL))
     log = AppliedLog(machine)
     log.add(

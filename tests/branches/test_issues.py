@@ -17,16 +17,20 @@ def branch(name, state="asleep", size=BranchSize(1, 5)):  # noqa: B008
     )
 
 
-def told(branches):
+def issues_of(branches):
     return [(issue.kind, issue.about) for issue in branch_issues(branches)]
 
 
 def test_issues_match_branch_states():
-    assert told(Branches([branch("a"), branch("b", "awake")])) == []
+    assert issues_of(Branches([branch("a"), branch("b", "awake")])) == []
     found = Branches(
         [branch("large", size=BranchSize(LARGE_BYTES, 5)), branch("failed", "failed"), branch("taken", "port taken")]
     )
-    assert told(found) == [("branch_is_a_copy", "large"), ("branch_failed", "failed"), ("branch_port_taken", "taken")]
+    assert issues_of(found) == [
+        ("branch_is_a_copy", "large"),
+        ("branch_failed", "failed"),
+        ("branch_port_taken", "taken"),
+    ]
     found = Branches([branch("a")])
     found.space_left = 0
-    assert told(found) == [("branches_full", "")]
+    assert issues_of(found) == [("branches_full", "")]

@@ -25,7 +25,7 @@ from tests.storage.storage_log import NEW_DATABASE, SMALL, AppliedLog, new_table
 
 
 class World:
-    """A server's rows and time, with branches beside them."""
+    """A branch service with a fake server and clock."""
 
     def __init__(self, path):
         self.path = path
@@ -37,7 +37,7 @@ class World:
         self.begin()
 
     def begin(self):
-        """As after a start."""
+        """Starts the service from its files."""
         server = BranchHost(
             loop=reactor._asyncioEventloop,
             now_ms=lambda: self.now_ms,

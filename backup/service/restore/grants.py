@@ -102,7 +102,7 @@ def exposure_warnings(catalog: Catalog, copies: Iterable[TableCopy]) -> list[str
 
 
 def _user_warnings(catalog: Catalog, user: str, permissions: UserGrants, copies: Iterable[TableCopy]) -> Iterator[str]:
-    """`rights` are the user's new permissions; the catalog has the previous ones."""
+    """`permissions` are the user's new permissions; the catalog has the previous ones."""
     for copy in copies:
         if (
             is_known(catalog, copy.original)

@@ -33,7 +33,7 @@ MINUTE = 60_000
 
 @pytest.fixture
 def past(tmp_path):
-    """A history of one entry a second, in a vault, and a function that asks for what happened."""
+    """An archived history with one entry per second, and a function that reports its activity."""
     vault = Vault(f"file://{tmp_path}/vault")
     history = History(tmp_path, random.Random(1))
     history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
@@ -79,8 +79,8 @@ def test_each_entry_is_counted_once(past):
 def test_per_second_counts(past):
     for number in range(100):
         put(past, number)
-    told = past.ask(from_ms=30_000, to_ms=90_000, step_ms=1000)
-    assert told["written"] == [1] * 60 and told["is_complete"]
+    reported = past.ask(from_ms=30_000, to_ms=90_000, step_ms=1000)
+    assert reported["written"] == [1] * 60 and reported["is_complete"]
     assert past.ask(from_ms=90_000, to_ms=120_000, step_ms=10_000)["written"] == [10, 3, 0]
     past.write((DELETE_ROW, 1, primary_key_bytes(3)))
     assert past.ask(from_ms=100_000, to_ms=106_000, step_ms=3000)["deleted"] == [0, 1]
@@ -113,46 +113,46 @@ def test_lost_log_is_reported_as_gap(past, tmp_path):
         put(past, number)
     past.ship(vault)
     past.image(vault)
-    lost = {piece.name: vault.get_stored(piece.name) for piece in list_segments(vault) if piece.last_index > known}
+    lost = {chunk.name: vault.get_stored(chunk.name) for chunk in list_segments(vault) if chunk.last_index > known}
     for name in lost:
         vault.delete(name)
     for number in range(5):
         put(past, number)
-    told = past.ask()
-    assert told["gaps"] == [["1970-01-01T00:00:12.000Z", "1970-01-01T00:00:22.000Z"]]
-    assert told["written"] == [15, 0, 0, 0]
+    reported = past.ask()
+    assert reported["gaps"] == [["1970-01-01T00:00:12.000Z", "1970-01-01T00:00:22.000Z"]]
+    assert reported["written"] == [15, 0, 0, 0]
     assert past.ask(from_ms=23_000)["gaps"] == []
     for name, stored in lost.items():
         vault.put_stored(name, stored)
     found = past.ask()
-    assert (found["gaps"], found["written"]) == ([], [25, 0, 0, 0]), "it came back"
+    assert (found["gaps"], found["written"]) == ([], [25, 0, 0, 0]), "the table was restored"
 
 
 def test_local_log_alone_gives_time_range(tmp_path):
     server = Server(tmp_path)
     job = {"from_ms": 0, "to_ms": MINUTE, "step_ms": MINUTE, "file": str(tmp_path / "kept"), "vault": None}
-    told = find_activity({**job, "log": server.own_log(tmp_path / "log")}, None)
-    assert (told["since"], told["until"]) == ("1970-01-01T00:00:01.000Z", "1970-01-01T00:00:03.000Z")
+    reported = find_activity({**job, "log": server.own_log(tmp_path / "log")}, None)
+    assert (reported["since"], reported["until"]) == ("1970-01-01T00:00:01.000Z", "1970-01-01T00:00:03.000Z")
 
 
 def test_long_log_is_counted_over_several_runs(past, monkeypatch):
     for number in range(100):
         put(past, number)
     monkeypatch.setattr(activity, "TIME_LIMIT_S", -1.0)
-    asked = [past.ask() for _ in range(103)]
-    assert [told["is_complete"] for told in asked].count(True) >= 1
-    assert asked[-1]["written"] == [57, 43, 0, 0]
+    request = [past.ask() for _ in range(103)]
+    assert [reported["is_complete"] for reported in request].count(True) >= 1
+    assert request[-1]["written"] == [57, 43, 0, 0]
 
 
 def test_corrupt_cache_is_rebuilt(past, tmp_path):
     put(past, 1)
-    told = past.ask()
+    reported = past.ask()
     (tmp_path / "kept").write_bytes(b"\xc1 nothing")
-    assert past.ask() == told
+    assert past.ask() == reported
 
 
 def test_times_are_corrected_by_clock_steps(past):
-    """The clock was a minute behind, and the log told so after everything was counted."""
+    """The clock was a minute behind, and the step was logged after the cache had been built."""
     for number in range(100):
         put(past, number)
     assert past.ask()["written"] == [57, 43, 0, 0]
@@ -168,12 +168,12 @@ def small(tmp_path):
     return ScriptedHistory(tmp_path)
 
 
-def asked(small, from_ms=0, to_ms=4 * MINUTE, step_ms=MINUTE, **source):
+def activity_of(small, from_ms=0, to_ms=4 * MINUTE, step_ms=MINUTE, **source):
     times = {"from_ms": from_ms, "to_ms": to_ms, "step_ms": step_ms}
     file = small.folder / "not yet" / "kept"
-    told = find_activity({**times, "file": str(file), **(source or {"vault": small.access})}, None)
+    reported = find_activity({**times, "file": str(file), **(source or {"vault": small.access})}, None)
     assert list(file.parent.iterdir()) == [file]
-    return told
+    return reported
 
 
 def write_at(small, time_ms, *effects):
@@ -182,16 +182,16 @@ def write_at(small, time_ms, *effects):
 
 
 def test_drop_has_time_of_its_own_entry(small):
-    """The console brings the table back as it was a millisecond earlier: that has to be behind its last write."""
+    """The console restores the table to one millisecond earlier, which must be after its last write."""
     small.image(1)
     small.write(put_row(1, 1))
     write_at(small, 3 * MINUTE, drop_table(1))
     small.ship()
     drop = {"log_index": 3, "time": second(180), "table": "shop.orders", "uuid": "t1"}
-    assert asked(small)["drops"] == asked(small, 3 * MINUTE, 3 * MINUTE + 1)["drops"] == [drop]
-    assert asked(small, to_ms=3 * MINUTE)["drops"] == asked(small, 3 * MINUTE + 1)["drops"] == []
+    assert activity_of(small)["drops"] == activity_of(small, 3 * MINUTE, 3 * MINUTE + 1)["drops"] == [drop]
+    assert activity_of(small, to_ms=3 * MINUTE)["drops"] == activity_of(small, 3 * MINUTE + 1)["drops"] == []
     step = {"first_index": 3, "doubted_index": 3, "last_index": 3, "by_ms": -MINUTE}
-    corrected = asked(small, log={**small.own_log(), "clock_steps": [step]})
+    corrected = activity_of(small, log={**small.own_log(), "clock_steps": [step]})
     assert corrected["drops"] == [{**drop, "time": second(120)}]
 
 
@@ -201,14 +201,14 @@ def test_database_drop_lists_its_tables_but_not_scratch_tables(small):
     small.write(drop_table(8), (int(Kind.DROP_DATABASE), HIDDEN), (int(Kind.DROP_DATABASE), "d"))
     small.write((int(Kind.CREATE_DATABASE), "e", "other"))
     small.ship()
-    assert [(drop["log_index"], drop["table"]) for drop in asked(small)["drops"]] == [
+    assert [(drop["log_index"], drop["table"]) for drop in activity_of(small)["drops"]] == [
         (3, "shop.orders"),
         (3, "shop.notes"),
     ]
 
 
 def test_each_step_counts_rows_in_its_time_range(small):
-    """Steps of a minute and more have whole minutes, shorter ones are exact."""
+    """Steps of a minute or more cover whole minutes; shorter ones are exact."""
     small.image(1)
     times = [59_999, 60_000, 60_001, 61_000, 119_999, 120_000, 240_000, 299_000]
     for number, time_ms in enumerate(times, 1):
@@ -236,9 +236,12 @@ def test_each_step_counts_rows_in_its_time_range(small):
             if (place := (time_ms - from_ms) // step_ms) in range(steps):
                 written[place] += number % 4
                 deleted[place] += number
-        told = asked(small, from_ms, to_ms, step_ms)
-        assert (told["written"], told["deleted"], told["is_complete"]) == (written, deleted, True), (from_ms, step_ms)
-        assert (told["since"], told["until"], told["log_index"]) == (second(1), second(299), 17)
+        reported = activity_of(small, from_ms, to_ms, step_ms)
+        assert (reported["written"], reported["deleted"], reported["is_complete"]) == (written, deleted, True), (
+            from_ms,
+            step_ms,
+        )
+        assert (reported["since"], reported["until"], reported["log_index"]) == (second(1), second(299), 17)
 
 
 def test_only_new_or_fine_grained_log_is_reread(small):
@@ -247,12 +250,12 @@ def test_only_new_or_fine_grained_log_is_reread(small):
         write_at(small, minute * MINUTE + 5000, put_row(1, 1))
         small.write(put_row(1, 1))
     names = small.ship((2, 3), (4, 4), (5, 5), (6, 7), (8, 9))
-    assert asked(small)["written"] == [2, 2, 2, 2]
+    assert activity_of(small)["written"] == [2, 2, 2, 2]
     for name in (names[0], *names[3:]):
         small.damage(name)
     small.fill(10).ship((10, 10))
-    assert asked(small)["written"] == [2, 2, 2, 3]
-    assert asked(small, MINUTE, 2 * MINUTE, 30_000)["written"] == [2, 0]
+    assert activity_of(small)["written"] == [2, 2, 2, 3]
+    assert activity_of(small, MINUTE, 2 * MINUTE, 30_000)["written"] == [2, 0]
 
 
 def test_timed_out_run_is_incomplete_and_resumes(small, monkeypatch):
@@ -261,23 +264,23 @@ def test_timed_out_run_is_incomplete_and_resumes(small, monkeypatch):
     write_at(small, MINUTE, put_row(1, 1))
     small.ship((4, 4))
     monkeypatch.setattr(activity, "TIME_LIMIT_S", -1.0)
-    looks = [asked(small) for _ in range(4)]
-    assert [(told["log_index"], told["is_complete"]) for told in looks] == [
+    reports = [activity_of(small) for _ in range(4)]
+    assert [(reported["log_index"], reported["is_complete"]) for reported in reports] == [
         (2, False),
         (3, False),
         (4, False),
         (4, True),
     ]
     for from_ms, is_complete in ((0, False), (MINUTE, True)):
-        told = asked(small, from_ms, from_ms + MINUTE, 30_000)
-        assert (told["written"], told["is_complete"]) == ([1, 0], is_complete)
+        reported = activity_of(small, from_ms, from_ms + MINUTE, 30_000)
+        assert (reported["written"], reported["is_complete"]) == ([1, 0], is_complete)
 
 
 def test_cache_is_rebuilt_when_log_extent_changes(small):
     small.fill(6)
     for first, last, written, since in ((4, 6, 3, 4), (4, 5, 2, 4), (3, 5, 3, 3), (5, 6, 4, 5)):
-        told = asked(small, log=small.own_log(first, last))
-        assert (told["written"][0], told["log_index"], told["since"], told["gaps"]) == (
+        reported = activity_of(small, log=small.own_log(first, last))
+        assert (reported["written"][0], reported["log_index"], reported["since"], reported["gaps"]) == (
             written,
             last,
             second(since),
@@ -288,16 +291,16 @@ def test_cache_is_rebuilt_when_log_extent_changes(small):
 def test_cache_of_other_version_is_rebuilt(small, monkeypatch):
     small.image(1)
     [name] = small.fill(3).ship()
-    asked(small)
+    activity_of(small)
     small.damage(name)
     monkeypatch.setattr(activity, "CACHE_VERSION", activity.CACHE_VERSION + 1)
     with pytest.raises(UnfitArchive, match="damaged"):
-        asked(small)
+        activity_of(small)
 
 
 def test_log_without_timestamps_has_no_time_range(small):
-    told = asked(small, log=small.own_log(small.write()))
-    assert (told["since"], told["until"], told["written"]) == (None, None, [0] * 4)
+    reported = activity_of(small, log=small.own_log(small.write()))
+    assert (reported["since"], reported["until"], reported["written"]) == (None, None, [0] * 4)
 
 
 def test_table_names_survive_a_gap(small):
@@ -306,12 +309,12 @@ def test_table_names_survive_a_gap(small):
     [name] = small.fill(3).ship()
     small.fill(7).write(drop_table(2))
     both = {"vault": small.access, "log": small.own_log(7)}
-    told = asked(small, **both)
-    assert (told["written"][0], [drop["table"] for drop in told["drops"]]) == (3, ["shop.notes"])
-    assert asked(small, 0, 9000, 1000, **both)["written"] == [0, 0, 1, 1, 0, 0, 0, 1, 0]
-    small.damage(name)  # a gap that stays is no reason to read it again
-    for from_ms, to_ms, is_told in ((0, 3000, False), (0, 3001, True), (6999, 9000, True), (7000, 9000, False)):
-        assert asked(small, from_ms, to_ms, **both)["gaps"] == [[second(3), second(7)]] * is_told
+    reported = activity_of(small, **both)
+    assert (reported["written"][0], [drop["table"] for drop in reported["drops"]]) == (3, ["shop.notes"])
+    assert activity_of(small, 0, 9000, 1000, **both)["written"] == [0, 0, 1, 1, 0, 0, 0, 1, 0]
+    small.damage(name)  # a permanent gap does not invalidate the cache
+    for from_ms, to_ms, is_reported in ((0, 3000, False), (0, 3001, True), (6999, 9000, True), (7000, 9000, False)):
+        assert activity_of(small, from_ms, to_ms, **both)["gaps"] == [[second(3), second(7)]] * is_reported
 
 
 def test_large_write_is_tracked_across_runs(small):
@@ -320,33 +323,33 @@ def test_large_write_is_tracked_across_runs(small):
     for deleted in ([], [30], [45]):
         index = small.by(query, *(delete_row(2, number) for number in range(15)))
         small.ship((index, index))
-        large = asked(small)["large"]
+        large = activity_of(small)["large"]
         assert [(one["query"], one["time"], one["user"], one["tables"], one["deleted"]) for one in large] == [
             ("2", second(2), "anna", ["shop.notes"], rows) for rows in deleted
         ]
-    assert asked(small, from_ms=2001)["large"] == []
+    assert activity_of(small, from_ms=2001)["large"] == []
 
 
 def test_empty_catalog_is_not_counted_twice(small):
     small.image(1)
     small.fill(2).write(drop_table(1), drop_table(2), (int(Kind.DROP_DATABASE), "d"))
     small.ship()
-    before = asked(small)
+    before = activity_of(small)
     small.write((int(Kind.CREATE_DATABASE), "e", "shop"))
     small.ship((4, 4))
-    assert asked(small) == {**before, "log_index": 4, "until": second(4)}
+    assert activity_of(small) == {**before, "log_index": 4, "until": second(4)}
 
 
 def test_tables_older_than_local_log_are_named_from_checkpoint(small):
     small.fill(4).write(drop_table(2))
     small.by(WritingQuery("anna", "10.0.0.1", "clean"), *(delete_row(1, number) for number in range(30)))
-    told = asked(small, log=small.own_log(3, checkpoints=[4]))
-    assert [drop["table"] for drop in told["drops"]] == ["shop.notes"]
-    assert [one["tables"] for one in told["large"]] == [["shop.orders"]]
-    assert (told["written"][0], told["deleted"][0], told["gaps"]) == (2, 30, [])
+    reported = activity_of(small, log=small.own_log(3, checkpoints=[4]))
+    assert [drop["table"] for drop in reported["drops"]] == ["shop.notes"]
+    assert [one["tables"] for one in reported["large"]] == [["shop.orders"]]
+    assert (reported["written"][0], reported["deleted"][0], reported["gaps"]) == (2, 30, [])
 
 
 def test_per_second_counts_across_checkpoints(small):
     small.fill(2).write()
     log = small.fill(6).own_log(checkpoints=[4])
-    assert asked(small, 0, 7000, 1000, log=log)["written"] == [0, 0, 1, 0, 1, 1, 1]
+    assert activity_of(small, 0, 7000, 1000, log=log)["written"] == [0, 0, 1, 0, 1, 1, 1]

@@ -29,14 +29,14 @@ from tests.backup.random_history import CLUSTER
 from tests.backup.recovery.test_row_histories import Server
 from tests.backup.scripted_history import ScriptedHistory, put_row, second
 
-IMAGE = 20  # the entry that the vault's image is of
+IMAGE = 20  # the log index of the base backup
 
 
 def written(folder: Path, vault: Vault, entries: int, shipped: int) -> Server:
-    """A log of so many entries, the first of which were shipped in short slices."""
+    """Returns a history whose first entries are archived in short segments."""
     server = Server(folder, 5)
     while server.last_index < entries:
-        server.raft_term += server.dice.random() < 0.1
+        server.raft_term += server.rng.random() < 0.1
         server.write(*server.some_rows())
         if server.last_index == IMAGE:
             server.image(vault)
@@ -69,19 +69,19 @@ def expected(server: Server, until: int) -> list[tuple[int, int, bytes]]:
 
 @pytest.mark.parametrize("seed", range(3))
 def test_each_entry_is_read_from_available_source(tmp_path: Path, vault: Vault, seed: int) -> None:
-    """The vault has lost some slices, and the server has released the beginning of its log."""
-    dice = random.Random(seed)
+    """The vault has lost some segments, and the server has released the start of its log."""
+    rng = random.Random(seed)
     server = written(tmp_path, vault, 150, 120)
-    place = own(server, tmp_path, dice.randrange(60, 110))
+    place = own(server, tmp_path, rng.randrange(60, 110))
     later = [segment for segment in list_contents(vault).segments if segment.first_index > 40]
-    for segment in dice.sample(later, 3):
+    for segment in rng.sample(later, 3):
         vault.delete(segment.name)
     there = {
-        index for piece in list_contents(vault).segments for index in range(piece.first_index, piece.last_index + 1)
+        index for chunk in list_contents(vault).segments for index in range(chunk.first_index, chunk.last_index + 1)
     }
     there |= set(range(place.first_index, place.last_index + 1))
     outcomes = set()
-    for index in dice.sample(range(IMAGE, 150), 30):
+    for index in rng.sample(range(IMAGE, 150), 30):
         is_known = there.issuperset(range(IMAGE + 1, index + 1))
         outcomes.add(is_known)
         if is_known:
@@ -97,7 +97,7 @@ def test_each_entry_is_read_from_available_source(tmp_path: Path, vault: Vault, 
 
 
 def test_latest_includes_local_entries(tmp_path: Path, vault: Vault) -> None:
-    """Also a time since which nothing was written: the server knows that."""
+    """The same holds for a time after the last write."""
     server = written(tmp_path, vault, 60, 40)
     place = own(server, tmp_path, 41)
     assert entries_of(plan(vault, "latest", place)) == expected(server, 60)
@@ -112,18 +112,18 @@ def test_latest_includes_local_entries(tmp_path: Path, vault: Vault) -> None:
 
 def test_damaged_segment_is_read_locally(tmp_path: Path, vault: Vault) -> None:
     server = written(tmp_path, vault, 110, 100)
-    first, *_, last = (piece for piece in list_contents(vault).segments if piece.first_index > IMAGE)
+    first, *_, last = (chunk for chunk in list_contents(vault).segments if chunk.first_index > IMAGE)
     place = own(server, tmp_path, last.first_index)
-    for piece in (last, first):
-        path = tmp_path / "vault" / piece.name
+    for chunk in (last, first):
+        path = tmp_path / "vault" / chunk.name
         content = bytearray(path.read_bytes())
         content[len(content) // 2] ^= 1
         path.write_bytes(content)
         for index in (last.first_index, last.last_index, 105):
             planned = plan(vault, f"index:{index}", place)
-            if piece is last:
+            if chunk is last:
                 assert entries_of(planned) == expected(server, index)
-            else:  # the server has no longer what was in it
+            else:  # the server has released those entries
                 with pytest.raises(UnfitArchive, match="damaged"):
                     entries_of(planned)
     server.close()
@@ -131,14 +131,14 @@ def test_damaged_segment_is_read_locally(tmp_path: Path, vault: Vault) -> None:
 
 @pytest.mark.parametrize("differs_in", ["payload", "term"])
 def test_diverged_vault_is_not_continued(tmp_path: Path, vault: Vault, differs_in: str) -> None:
-    """The other one was started from a copy of this server's data."""
+    """The other server was started from a copy of this one's data."""
     server = written(tmp_path, vault, 60, 40)
     place = own(server, tmp_path)
     other = [*server.log[40:44], (45, server.log[44][1], 0, b"")]
     if differs_in == "term":
         other[-1] = (45, server.log[44][1] + 1, 0, server.log[44][3])
-    piece = SliceName(41, 45, server.time_ms(41), server.time_ms(45))
-    vault.put(piece.name, encode_segment(ArchivedSegment(CLUSTER, other)))
+    chunk = SliceName(41, 45, server.time_ms(41), server.time_ms(45))
+    vault.put(chunk.name, encode_segment(ArchivedSegment(CLUSTER, other)))
     assert entries_of(plan(vault, "index:45", place))[-1] == (45, other[-1][1], other[-1][3])
     with pytest.raises(DivergedHistory, match="entry 45"):
         entries_of(plan(vault, "index:46", place))
@@ -163,9 +163,9 @@ def holes(tmp_path: Path) -> ScriptedHistory:
     return past
 
 
-def from_the_server(past: ScriptedHistory, place: LocalLogInfo, *moments: str) -> list[tuple[int, int]]:
+def from_the_server(past: ScriptedHistory, place: LocalLogInfo, *targets: str) -> list[tuple[int, int]]:
     known = extend_with_local_log(
-        vault_history(past.vault), place, *(parse_recovery_target(words, 0) for words in moments)
+        vault_history(past.vault), place, *(parse_recovery_target(words, 0) for words in targets)
     )
     parts = [part for part in known.contents.segments if isinstance(part, LocalSegment)]
     assert all((one.first_ms, one.last_ms) == (one.first_index * 1000, one.last_index * 1000) for one in parts)
@@ -175,7 +175,7 @@ def from_the_server(past: ScriptedHistory, place: LocalLogInfo, *moments: str) -
 def test_only_missing_ranges_are_read_locally(holes: ScriptedHistory) -> None:
     holes.image(2)
     place, everything = holes.place(), [(6, 7), (10, 11), (14, 16)]
-    for moments, parts in (
+    for targets, parts in (
         (["image:image-2"], []),
         (["index:5"], []),
         (["index:6"], [(6, 6)]),
@@ -193,7 +193,7 @@ def test_only_missing_ranges_are_read_locally(holes: ScriptedHistory) -> None:
         (["index:3", "latest"], everything),
         (["index:10", "index:3"], [(6, 7), (10, 10)]),
     ):
-        assert from_the_server(holes, place, *moments) == parts, moments
+        assert from_the_server(holes, place, *targets) == parts, targets
 
 
 def test_local_ranges_are_limited_to_local_log(holes: ScriptedHistory) -> None:
@@ -209,8 +209,8 @@ def test_gaps_before_newest_full_image_are_ignored(holes: ScriptedHistory) -> No
     assert from_the_server(holes, place, "latest") == [(6, 7), (10, 11), (14, 16)]
     holes.image(6)
     holes.image(10)
-    for moment, parts in (("index:9", [(7, 7)]), ("index:10", []), ("latest", [(11, 11), (14, 16)])):
-        assert from_the_server(holes, place, moment) == parts
+    for target, parts in (("index:9", [(7, 7)]), ("index:10", []), ("latest", [(11, 11), (14, 16)])):
+        assert from_the_server(holes, place, target) == parts
 
 
 def test_local_log_supplies_current_time_and_clock_steps(holes: ScriptedHistory) -> None:
@@ -240,7 +240,7 @@ def test_image_is_continued_only_with_matching_term(tmp_path: Path) -> None:
 
 
 def test_reading_stops_at_first_entry_after_target(tmp_path: Path) -> None:
-    """What only the server has is the entry of a new leader, which has no time."""
+    """The only local entry is a new leader's, which has no timestamp."""
     past = ScriptedHistory(tmp_path).fill(5)
     past.image(1)
     past.ship((2, 2), (3, 5))
@@ -267,7 +267,7 @@ def test_each_entry_is_yielded_once_despite_damaged_segment(tmp_path: Path) -> N
 
 
 def test_histories_are_compared_at_last_common_entry(tmp_path: Path) -> None:
-    """The vault has the entries 1 to 6, and from 4 on the server has others."""
+    """The vault has entries 1 to 6, and the local log diverges at 4."""
     other, server = ScriptedHistory(tmp_path).fill(6), ScriptedHistory(tmp_path).fill(3)
     names = other.ship((1, 3), (4, 6))
     for _ in range(5):
@@ -280,7 +280,7 @@ def test_histories_are_compared_at_last_common_entry(tmp_path: Path) -> None:
             return int(error.message.split()[2])
         return None
 
-    assert differs(1, 8) is None, "without an image nothing is read of the vault"
+    assert differs(1, 8) is None, "a vault without a base backup is not read"
     other.image(1)
     assert [differs(1, 8, until) for until in (1, 3, 4, 5, 6, 7)] == [None, None, 4, 5, 6, 6]
     assert [differs(1, last) for last in (3, 4, 5, 8)] == [None, 4, 5, 6]

@@ -69,8 +69,8 @@ def expected(before: Model, after: Model):
     return out
 
 
-def _id(model: Model, wanted) -> int:
-    return next(at for at, table in model.tables.items() if table is wanted)
+def _id(model: Model, selected) -> int:
+    return next(at for at, table in model.tables.items() if table is selected)
 
 
 @pytest.mark.parametrize("seed", range(60, 64))
@@ -79,16 +79,16 @@ def test_diff_matches_model(tmp_path: Path, seed: int) -> None:
     history = random_history(tmp_path, vault, seed, entries=300)
     oldest = min(image.log_index for image in list_contents(vault).images)
     for _ in range(12):
-        first, second = sorted(history.dice.choices(range(oldest, history.last_index + 1), k=2))
+        first, second = sorted(history.rng.choices(range(oldest, history.last_index + 1), k=2))
         found = difference(vault, first, second)
-        told = {}
+        reported = {}
         for table in found.tables:
             pair = (table.before and tuple(table.before), table.after and tuple(table.after))
-            told[pair] = table.deleted if table.after is None else dict(table.keys)
+            reported[pair] = table.deleted if table.after is None else dict(table.keys)
             if table.after is not None:
-                counts = [list(told[pair].values()).count(change) for change in (INSERTED, DELETED, CHANGED)]
+                counts = [list(reported[pair].values()).count(change) for change in (INSERTED, DELETED, CHANGED)]
                 assert [table.inserted, table.deleted, table.changed] == counts
-        assert told == expected(history.states[first], history.states[second])
+        assert reported == expected(history.states[first], history.states[second])
     history.close()
 
 
@@ -160,7 +160,7 @@ def test_too_many_keys_are_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     history = History(tmp_path, random.Random(1))
     history.write((int(Kind.CREATE_DATABASE), "d", "shop"), (int(Kind.CREATE_TABLE), 1, "t", "d", "orders", "id", {}))
     history.image(vault)
-    for number in (1, 2, 3, 1, 2, 4):  # a row that is written again is no other one
+    for number in (1, 2, 3, 1, 2, 4):  # rewriting a row does not change it
         history.write((PUT_ROW, 1, primary_key_bytes(number), b'{"id":%d}' % number))
     history.ship(vault)
     assert difference(vault, 1, 6).tables[0].inserted == 3

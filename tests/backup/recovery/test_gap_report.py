@@ -27,29 +27,29 @@ def lost(table_id: int, since_ms: int) -> Effect:
 
 @pytest.fixture
 def past(tmp_path: Path) -> ScriptedHistory:
-    """Both tables are copies, which are in step at entry 3."""
+    """Both tables are replicated, and in sync at entry 3."""
     past = ScriptedHistory(tmp_path)
     past.image(past.write(in_step(1, 0, 500), in_step(2, 0, 500)))
     return past.fill(3)
 
 
 def not_in_step(past: ScriptedHistory, to: str) -> list[dict[str, Any]]:
-    """What a restore tells; a look at the catalog and a whole rebuild say the same."""
+    """Returns the gaps that a restore reports, and checks that the other jobs agree."""
     job = {"vault": past.access, "to": to, "names": [], "now_ms": 0, "dry_run": True}
     found = read_tables(job, RecordingPipe())
-    told, index = found.get("not_in_step", []), found["log_index"]
+    reported, index = found.get("not_in_step", []), found["log_index"]
     rebuilt = RebuildResult(index, 1, found["time_ms"], 0, past.state(index)[0], {})
-    assert gaps_at_restore(rebuilt, past.source(to), list_contents(past.vault).segments) == told
+    assert gaps_at_restore(rebuilt, past.source(to), list_contents(past.vault).segments) == reported
     effects = read_catalog(job, RecordingPipe())["effects"]
     marked = [{"table": ("shop.orders", "shop.notes")[one[1] - 1], **one[2]["not_in_step"]} for one in effects[3:]]
-    assert marked[::-1] == told
-    return told
+    assert marked[::-1] == reported
+    return reported
 
 
 @pytest.mark.parametrize("pause_ms", [0, 3_600_000])
 @pytest.mark.parametrize("too_late_ms", [0, 1])
 def test_gap_recorded_within_look_ahead_is_reported(past: ScriptedHistory, pause_ms: int, too_late_ms: int) -> None:
-    """The server may have been down until that entry. One of a new leader has no time."""
+    """The server may have been down until that entry. A new leader's entry has no timestamp."""
     past.write()
     past.later_ms = pause_ms
     past.write(put_row(1, 1))
@@ -58,7 +58,7 @@ def test_gap_recorded_within_look_ahead_is_reported(past: ScriptedHistory, pause
     past.later_ms += too_late_ms
     past.write(lost(1, 2500), lost(2, 3000))
     past.later_ms -= 2000
-    past.write(in_step(2, 3000, 4000))  # the clock was put back
+    past.write(in_step(2, 3000, 4000))  # the clock was set back
     past.ship((1, 2), (3, 6), (7, 7), (8, 8))
     assert not_in_step(past, "index:3") == [
         {"table": "shop.notes", "since": second(3), "until": second(4)},
@@ -87,14 +87,14 @@ def test_diff_reports_gaps_between_targets(past: ScriptedHistory) -> None:
     past.ship()
     notes = {"table": "shop.notes", "since": second(3.2), "until": second(3.4)}
     orders = {"table": "shop.orders", "since": second(5.2), "until": second(5.4)}
-    for first, last, names, told in (
+    for first, last, names, reported in (
         ("index:3", "index:5", [], [notes]),
         (second(3.5), "index:5", [], []),
         ("index:3", second(5.3), [], [notes, orders]),
         ("index:3", second(5.3), ["shop.orders"], [orders]),
     ):
         job = {"vault": past.access, "from": first, "to": last, "names": names, "now_ms": 0}
-        assert diff_targets(job, RecordingPipe()).get("not_in_step", []) == told
+        assert diff_targets(job, RecordingPipe()).get("not_in_step", []) == reported
 
 
 def test_damage_after_target_does_not_fail_restore(past: ScriptedHistory, caplog: Any) -> None:

@@ -72,7 +72,7 @@ def test_versions_match_model(tmp_path: Path, seed: int) -> None:
     assert len(known) == 1
     oldest = known[0].plan.image.log_index
     names = {name for state in history.states.values() for name in state.by_name()}
-    told = 0
+    reported = 0
     for name in sorted(names)[:6]:
         for number in (0, 7, 13):
             key = primary_key_bytes(number)
@@ -84,8 +84,8 @@ def test_versions_match_model(tmp_path: Path, seed: int) -> None:
             by_entry = sorted(found, key=lambda version: version[:2])  # tables that one entry writes come in any order
             assert by_entry == expected_versions(history, oldest, name, key)
             assert [version[0] for version in found] == [version[0] for version in by_entry]
-            told += len(found)
-    assert told > 20
+            reported += len(found)
+    assert reported > 20
     history.close()
 
 
@@ -106,7 +106,7 @@ def expected_versions(history: History, oldest: int, name: tuple[str, str], key:
 
 
 def place(folder: Path, last_index: int, databases: Any, now_ms: int) -> LocalLogInfo:
-    """A log as a server names it that tells no more than this."""
+    """Describes a log with the required fields only."""
     return log_info({"folder": str(folder), "last_index": last_index, "databases": databases, "now_ms": now_ms})
 
 
@@ -132,15 +132,15 @@ def test_lifecycle_of_one_document(tmp_path: Path) -> None:
     history.write((int(Kind.DROP_TABLE), 1), (int(Kind.DROP_DATABASE), "d"))
     history.write((int(Kind.CREATE_DATABASE), "e", "other"))
     history.ship(vault)
-    told = document_versions(spans(vault), TableName("shop", "orders"), primary_key_bytes(7))
-    assert [(version.log_index, version.change) for version in told] == [
+    reported = document_versions(spans(vault), TableName("shop", "orders"), primary_key_bytes(7))
+    assert [(version.log_index, version.change) for version in reported] == [
         (3, EXISTED),
         (4, CHANGED),
         (6, DELETED),
         (7, CREATED),
         (8, DROPPED),
     ]
-    assert as_json(told[1].as_row()) == {
+    assert as_json(reported[1].as_row()) == {
         "log_index": 4,
         "time": "1970-01-01T00:00:04.000Z",
         "change": "changed",
@@ -152,7 +152,7 @@ def test_lifecycle_of_one_document(tmp_path: Path) -> None:
         "address": "10.0.0.7",
         "text": "r.table(...).update(...)",
     }
-    assert [version.query for version in told] == ["", "4.1", "4.1", "", ""]
+    assert [version.query for version in reported] == ["", "4.1", "4.1", "", ""]
     assert document_versions(spans(vault), TableName("shop", "orders"), primary_key_bytes(70)) == []
     with pytest.raises(NotFoundAtTarget, match=r"no table shop\.notes"):
         document_versions(spans(vault), TableName("shop", "notes"), primary_key_bytes(7))
@@ -160,7 +160,7 @@ def test_lifecycle_of_one_document(tmp_path: Path) -> None:
 
 
 def restore_begins(history: History, name: str, *rows: Effect) -> str:
-    """Writes what a restore into a running server does first; the database in which it gathers."""
+    """Writes the first entry of an online restore, and returns its scratch database."""
     scratch = f"{SCRATCH_UUID}{name}"
     history.write(
         (int(Kind.CREATE_DATABASE), scratch, f"{SCRATCH_NAME}{name}"),
@@ -171,14 +171,14 @@ def restore_begins(history: History, name: str, *rows: Effect) -> str:
 
 
 def restore_ends(history: History, scratch: str, name: str, *gone: Effect) -> int:
-    """The entry that names the table."""
+    """Writes the entry that gives the table its final name."""
     named = (int(Kind.ALTER_TABLE), 9, {"database": "d", "name": name})
     return history.write(*gone, named, (int(Kind.DROP_DATABASE), scratch))
 
 
 @pytest.mark.parametrize("is_image_between", [False, True])
 def test_restored_document_exists_from_table_rename(tmp_path: Path, is_image_between: bool) -> None:
-    """The table that the restored one replaced is gone, but the document is not: its last version says so."""
+    """The replaced table is dropped, but the document's last version shows that it still exists."""
     vault = Vault(f"file://{tmp_path}/vault")
     history = small_history(tmp_path, vault)
     key = primary_key_bytes(7)
@@ -191,13 +191,13 @@ def test_restored_document_exists_from_table_rename(tmp_path: Path, is_image_bet
         history.image(vault)
     named = restore_ends(history, scratch, "orders", (int(Kind.DROP_TABLE), 1))
     history.ship(vault)
-    told = document_versions(spans(vault), TableName("shop", "orders"), key)
-    assert [(version.log_index, version.change, str(version.table)) for version in told] == [
+    reported = document_versions(spans(vault), TableName("shop", "orders"), key)
+    assert [(version.log_index, version.change, str(version.table)) for version in reported] == [
         (begin, EXISTED, "shop.orders"),
         (named, DROPPED, "shop.orders"),
         (named, CREATED, "shop.orders"),
     ]
-    assert told[-1].row == b'{"id":7,"v":0}'
+    assert reported[-1].row == b'{"id":7,"v":0}'
     history.close()
 
 
@@ -210,12 +210,12 @@ def test_restore_in_progress_is_hidden(tmp_path: Path) -> None:
     history.ship(vault)
     contents = list_contents(vault)
     for index, expected in ((under_way, ["shop.orders"]), (named, ["shop.orders", "shop.copy"])):
-        surveyed = scan_to_target(
+        scan = scan_to_target(
             vault_source(vault, plan_restore(contents.images, contents.segments, StopPoint(index=index)))
         )
-        assert [str(surveyed.table_name(table)) for table in select_tables(surveyed, ())] == expected
+        assert [str(scan.table_name(table)) for table in select_tables(scan, ())] == expected
         with pytest.raises(NotFoundAtTarget, match="no database restoring_copy"):
-            select_tables(surveyed, [TableName("restoring_copy")])
+            select_tables(scan, [TableName("restoring_copy")])
     for first, second, expected in ((3, under_way, []), (3, named, [1]), (under_way, named, [1])):
         found = compare(vault_history(vault), StopPoint(index=first), StopPoint(index=second))
         assert [table.inserted for table in found.tables] == expected
@@ -328,7 +328,7 @@ def test_local_log_handles_reused_database_name(tmp_path: Path) -> None:
 
 
 class Renaming(History):
-    """Databases get other names, also such as others had before. staying: those that are not dropped."""
+    """Renames databases, also to names that others had before. `staying` are never dropped."""
 
     staying: tuple[str, ...] = ()
 
@@ -336,7 +336,7 @@ class Renaming(History):
         dropped = [uuid for uuid in self.model.databases if uuid not in self.staying]
         if not dropped:
             return []
-        uuid = self.dice.choice(dropped)
+        uuid = self.rng.choice(dropped)
         gone = [table_id for table_id, table in self.model.tables.items() if table.database == uuid]
         for table_id in gone:
             del self.model.tables[table_id]
@@ -344,20 +344,20 @@ class Renaming(History):
         return [*((int(Kind.DROP_TABLE), table_id) for table_id in gone), (int(Kind.DROP_DATABASE), uuid)]
 
     def step(self) -> None:
-        name, databases = f"db{self.dice.randrange(4)}", self.model.databases
-        if self.dice.random() < 0.15 and databases and name not in databases.values():
-            uuid = self.dice.choice(list(databases))
+        name, databases = f"db{self.rng.randrange(4)}", self.model.databases
+        if self.rng.random() < 0.15 and databases and name not in databases.values():
+            uuid = self.rng.choice(list(databases))
             databases[uuid] = name
             self.write((int(Kind.RENAME_DATABASE), uuid, name))
-        elif self.dice.random() < 0.1:
-            self.write(*self.dice.choice((self.create_database, self.drop_database))())
+        elif self.rng.random() < 0.1:
+            self.write(*self.rng.choice((self.create_database, self.drop_database))())
         else:
             super().step()
 
 
 @pytest.mark.parametrize("seed", range(8))
 def test_truncated_log_knows_tables_created_since(tmp_path: Path, seed: int) -> None:
-    """It knows the databases of today, and has to find out which of them there were before."""
+    """Only the current databases are known; which of them predate the log must be inferred."""
     history = Renaming(tmp_path / "server", random.Random(seed))
     history.steps(60)
     old, first = set(history.model.tables), history.last_index
@@ -368,11 +368,11 @@ def test_truncated_log_knows_tables_created_since(tmp_path: Path, seed: int) -> 
     store.append([Entry(index, term, data=data) for index, term, _, data in history.log[first:]], None, None)
     store.close()
     databases = list(history.model.databases.items())
-    for moment in range(first + 10, history.last_index + 1, 20):
+    for target in range(first + 10, history.last_index + 1, 20):
         known = local_history(place(tmp_path / "log", history.last_index, databases, 1_000_000))
         catalog, then = (
-            scan_to_target(known.source(known.plan(StopPoint(index=moment)))).state.catalog,
-            history.states[moment],
+            scan_to_target(known.source(known.plan(StopPoint(index=target)))).state.catalog,
+            history.states[target],
         )
         assert {key: (table.name, table.database) for key, table in catalog.tables.items()} == {
             key: (table.name, table.database) for key, table in then.tables.items() if key not in old
@@ -380,7 +380,7 @@ def test_truncated_log_knows_tables_created_since(tmp_path: Path, seed: int) -> 
 
 
 def late_log(folder: Path) -> dict[str, Any]:
-    """The log of a server that has released its beginning: table 1 is older, table 2 was made since."""
+    """Returns a truncated log: table 1 predates it, and table 2 was created within it."""
     store = LogStore(folder, 10, installed=Snapshot(10, 1, ConfState(voters=(1,))))
     effects = [
         [(PUT_ROW, 1, primary_key_bytes(1), b'{"id":1}')],
@@ -394,14 +394,14 @@ def late_log(folder: Path) -> dict[str, Any]:
 
 @pytest.mark.parametrize("names", [[], ["shop"], ["shop", "shop.notes"]])
 def test_truncated_log_rejects_full_and_database_restores(tmp_path: Path, names: list[str]) -> None:
-    """A log that begins late would give the one table that it knows, and call that the whole server."""
-    asked = {"to": "latest", "image": None, "keys": None, "dry_run": True, "now_ms": 20_000}
-    job = {**asked, "log": late_log(tmp_path / "log")}
+    """Otherwise the only table that the log knows would be restored as if it were the whole server."""
+    request = {"to": "latest", "image": None, "keys": None, "dry_run": True, "now_ms": 20_000}
+    job = {**request, "log": late_log(tmp_path / "log")}
     with pytest.raises(NoBaseImage, match="begins with entry 11"):
         read_tables({**job, "names": names})
-    told = RecordingPipe()
-    read_tables({**job, "names": ["shop.notes"]}, told)
-    assert [table["name"][1] for table in told.sent("tables")[-1]["tables"]] == ["notes"]
+    reported = RecordingPipe()
+    read_tables({**job, "names": ["shop.notes"]}, reported)
+    assert [table["name"][1] for table in reported.sent("tables")[-1]["tables"]] == ["notes"]
 
 
 def test_truncated_log_counts_incomparable_tables(tmp_path: Path) -> None:
@@ -420,10 +420,10 @@ def test_documents_match_model(tmp_path: Path, seed: int) -> None:
     keys = [primary_key_bytes(number) for number in range(0, 40, 3)]
     for index in range(oldest, history.last_index + 1, 19):
         source = vault_source(vault, plan_restore(contents.images, contents.segments, StopPoint(index=index)))
-        surveyed = scan_to_target(source)
-        for table in select_tables(surveyed, []):
+        scan = scan_to_target(source)
+        for table in select_tables(scan, []):
             rows = history.states[index].tables[table.table_id].rows
-            found = documents_at(source, surveyed, table, keys)
+            found = documents_at(source, scan, table, keys)
             assert found == {key: rows.get(key) for key in keys}
     history.close()
 
@@ -432,7 +432,7 @@ def test_documents_match_model(tmp_path: Path, seed: int) -> None:
     st.lists(st.lists(st.integers(0, 300), min_size=1, max_size=6), max_size=12),
     st.lists(st.integers(0, 300), max_size=4),
 )
-def test_find_works_for_any_block_layout(blocks: list[list[int]], wanted: list[int]) -> None:
+def test_find_works_for_any_block_layout(blocks: list[list[int]], selected: list[int]) -> None:
     vault = Vault("memory://found")
     numbers = sorted({number for block in blocks for number in block})
     parts, at = [], 0
@@ -448,8 +448,8 @@ def test_find_works_for_any_block_layout(blocks: list[list[int]], wanted: list[i
         sha256, size = vault.put(name, msgspec.msgpack.encode((keys, rows)))
         stored.append(ImageBlock(name, len(rows), 0, size, sha256))
     table = TableImage(1, "t1", "shop", "orders", len(numbers), 0, "", tuple(stored))
-    found = VaultRows(vault, None).find(table, {primary_key_bytes(number) for number in wanted})
-    assert found == {primary_key_bytes(n): b'{"id":%d}' % n for n in wanted if n in numbers}
+    found = VaultRows(vault, None).find(table, {primary_key_bytes(number) for number in selected})
+    assert found == {primary_key_bytes(n): b'{"id":%d}' % n for n in selected if n in numbers}
 
 
 @pytest.fixture
@@ -458,7 +458,7 @@ def small(tmp_path: Path) -> ScriptedHistory:
 
 
 def extent(found: list[HistorySpan]) -> list[tuple[int, int, bool]]:
-    """From where to where the spans go, and whether they are joined; each gives all of its entries, once."""
+    """Returns the range and contiguity of each span, and checks that it yields each of its entries once."""
     for span in found:
         indexes = range(span.plan.image.log_index + 1, span.plan.last_index + 1)
         assert [entry[0] for entry in span.read(span.plan)] == list(indexes)
@@ -497,7 +497,7 @@ def test_spans_start_at_last_image_before_since(small: ScriptedHistory) -> None:
     vault, late = vault_history(small.vault), local_history(small.place(8))
     for index, begin in ((1, 2), (3, 2), (4, 4), (5, 4), (6, 6), (9, 6)):
         for since in (StopPoint(index=index), StopPoint(time_ms=index * 1000)):
-            assert extent(combined_spans(vault, late, since)) == [(begin, 9, False)], "a late log lacks the tables"
+            assert extent(combined_spans(vault, late, since)) == [(begin, 9, False)], "a truncated log lacks the tables"
 
 
 def test_diverged_vault_is_not_combined_with_local_log(small: ScriptedHistory) -> None:
@@ -510,12 +510,12 @@ def test_diverged_vault_is_not_combined_with_local_log(small: ScriptedHistory) -
 
 
 def story(found: list[HistorySpan], number: int, table: str = "orders") -> list[tuple[int, str, bool]]:
-    told = document_versions(found, TableName("shop", table), primary_key_bytes(number))
-    return [(version.log_index, version.change, version.gap) for version in told]
+    reported = document_versions(found, TableName("shop", table), primary_key_bytes(number))
+    return [(version.log_index, version.change, version.gap) for version in reported]
 
 
 def test_gap_is_flagged_on_first_later_version(small: ScriptedHistory) -> None:
-    """Entry 4 is lost, and there is an image of it."""
+    """Entry 4 is lost, but there is a base backup at that index."""
     small.write(*(put_row(1, number) for number in range(1, 6)), put_row(2, 1))
     small.write(delete_row(1, 4), delete_row(1, 5))
     small.write(put_row(1, 2, 1), delete_row(1, 3), put_row(1, 5), put_row(1, 6), drop_table(2))
@@ -537,7 +537,7 @@ def test_gap_is_flagged_on_first_later_version(small: ScriptedHistory) -> None:
 
 
 def test_truncated_log_after_gap_keeps_known_tables_and_rows(small: ScriptedHistory) -> None:
-    """Entry 3 is lost. Whether a row was there that is not known from before, only the log's marks tell."""
+    """Entry 3 is lost. Only the origin marks show whether a row existed before."""
     small.image(small.write(put_row(1, 1), put_row(1, 2), put_row(1, 3), put_row(2, 1)))
     small.write(put_row(1, 5), put_row(1, 6))
     effects = [put_row(1, 4), put_row(1, 5, 1), delete_row(1, 6), put_row(1, 1), put_row(1, 2, 1)]
@@ -602,8 +602,8 @@ def test_version_is_final_result_of_entry_under_name_at_that_time(small: Scripte
     small.by(WritingQuery("anna", "", "last"), put_row(1, 1, 3), (int(Kind.DROP_DATABASE), "d"))
     small.ship()
     for name in ("orders", "old"):
-        told = document_versions(spans(small.vault), TableName("shop", name), primary_key_bytes(1))
-        assert [(one.log_index, one.time_ms, one.change, one.table.table, one.row, one.query) for one in told] == [
+        reported = document_versions(spans(small.vault), TableName("shop", name), primary_key_bytes(1))
+        assert [(one.log_index, one.time_ms, one.change, one.table.table, one.row, one.query) for one in reported] == [
             (2, 2000, CREATED, "orders", row_of(1), ""),
             (5, 5000, CHANGED, "old", row_of(1, 2), ""),
             (9, 9000, DROPPED, "old", None, ""),
@@ -616,8 +616,8 @@ def test_lookup_ignores_same_keys_in_other_tables(small: ScriptedHistory) -> Non
     small.write(put_packed(1, 5))
     small.write()
     small.ship()
-    surveyed, keys = scan_to_target(source := small.source()), [primary_key_bytes(number) for number in range(1, 6)]
-    found = documents_at(source, surveyed, surveyed.state.catalog.tables[1], keys)
+    scan, keys = scan_to_target(source := small.source()), [primary_key_bytes(number) for number in range(1, 6)]
+    found = documents_at(source, scan, scan.state.catalog.tables[1], keys)
     assert found == dict(zip(keys, (row_of(1), None, row_of(3), None, row_of(5)), strict=True))
 
 

@@ -19,9 +19,9 @@ HOUR_MS = 3_600_000
 
 
 class Log:
-    """What a server's log says, read as it comes. looks: after so many entries another reader goes on."""
+    """Feeds entries to a detector, which is saved and reloaded after every `reload_every` entries."""
 
-    def __init__(self, looks: int = 1000) -> None:
+    def __init__(self, reload_every: int = 1000) -> None:
         self.known = LargeWrites()
         self.catalog = Catalog()
         for effect in (
@@ -32,7 +32,7 @@ class Log:
             self.catalog.apply(effect)
         self._marks = OriginMarks()
         self._reader, self._origins = LargeWriteDetector(self.known), OriginReader(self.known.origins)
-        self._looks = looks
+        self._reload_every = reload_every
         self.log_index = 0
 
     def write(self, query: WritingQuery, time_ms: int, puts: int = 0, deletes: int = 0, new: int = 0, table: int = 1):
@@ -43,7 +43,7 @@ class Log:
         effects[0] = with_mark(effects[0], self._marks.mark(query, new))
         query.began(self.log_index, 0)
         self.read(self.log_index, time_ms, effects)
-        if self.log_index % self._looks == 0:
+        if self.log_index % self._reload_every == 0:
             kept = msgspec.msgpack.encode(self.known)
             self.known = msgspec.msgpack.decode(kept, type=LargeWrites)
             self._reader, self._origins = LargeWriteDetector(self.known), OriginReader(self.known.origins)
@@ -62,17 +62,17 @@ class Log:
         self.known.origins = self._origins.known
 
 
-@pytest.mark.parametrize("looks", [1, 2, 7, 1000])
-def test_large_update_is_found_among_single_writes(looks):
-    log = Log(looks)
+@pytest.mark.parametrize("reload_every", [1, 2, 7, 1000])
+def test_large_update_is_found_among_single_writes(reload_every):
+    log = Log(reload_every)
     mistake = WritingQuery("anna", "10.0.0.7", "r.table(…).filter(…).update(…)")
     for minute in range(60):
         for _ in range(5):
             log.write(WritingQuery("app", "10.0.0.1", "r.table(…).get(…).update(…)"), minute * 60_000, puts=1)
         if 20 <= minute < 25:
             log.write(mistake, minute * 60_000, puts=460)
-    [told] = log.reported()
-    assert told == {
+    [reported] = log.reported()
+    assert reported == {
         "query": "106",
         "time": "1970-01-01T00:20:00.000Z",
         "user": "anna",
@@ -87,14 +87,14 @@ def test_large_update_is_found_among_single_writes(looks):
     assert log.reported(from_ms=21 * 60_000) == log.reported(to_ms=20 * 60_000) == []
 
 
-@pytest.mark.parametrize("looks", [1, 1000])
-def test_row_by_row_query_is_summed(looks):
-    log = Log(looks)
+@pytest.mark.parametrize("reload_every", [1, 1000])
+def test_row_by_row_query_is_summed(reload_every):
+    log = Log(reload_every)
     slow = WritingQuery("anna", "", "r.table(…).for_each(…)")
     for at in range(30):
         log.write(slow, at, deletes=1, table=1 + at % 2)
-    [told] = log.reported()
-    assert (told["deleted"], told["tables"]) == (30, ["shop.orders", "shop.items"])
+    [reported] = log.reported()
+    assert (reported["deleted"], reported["tables"]) == (30, ["shop.orders", "shop.items"])
 
 
 def test_query_may_start_with_catalog_change():
@@ -102,23 +102,23 @@ def test_query_may_start_with_catalog_change():
     undo = WritingQuery("anna", "", "undo 5")
     log.begin(undo, (int(Kind.PUT_SYSTEM), "undos", "u", {}))
     log.write(undo, 0, puts=50)
-    assert [told["changed"] for told in log.reported()] == [50]
+    assert [reported["changed"] for reported in log.reported()] == [50]
 
 
 def test_inserts_do_not_count():
     log = Log()
     log.write(WritingQuery("anna", "", "import"), 0, puts=5000, new=5000)
     log.write(WritingQuery("anna", "", "import again"), 0, puts=5000, new=5000 - MIN_ROWS)
-    assert [(told["inserted"], told["changed"]) for told in log.reported()] == [(5000 - MIN_ROWS, MIN_ROWS)]
+    assert [(reported["inserted"], reported["changed"]) for reported in log.reported()] == [(5000 - MIN_ROWS, MIN_ROWS)]
 
 
 def test_hourly_job_is_reported_once_per_day():
-    log = Log(looks=5)
+    log = Log(reload_every=5)
     for hour in range(48):
         log.write(WritingQuery("cron", "", "clean"), hour * HOUR_MS, deletes=1000 + hour % 24)
         if hour == 30:
             log.write(WritingQuery("anna", "", "mistake"), hour * HOUR_MS, puts=100)
-    assert [(told["user"], told["deleted"], told["times"]) for told in log.reported()] == [
+    assert [(reported["user"], reported["deleted"], reported["times"]) for reported in log.reported()] == [
         ("cron", 1023, 24),
         ("cron", 1023, 24),
         ("anna", 0, 1),
@@ -129,12 +129,12 @@ def test_only_largest_of_a_day_are_kept():
     log = Log()
     for number in range(3 * MAX_PER_DAY):
         log.write(WritingQuery("app", "", f"form {number}"), number, puts=MIN_ROWS + (number * 7) % (3 * MAX_PER_DAY))
-    rows = [told["changed"] for told in log.reported()]
+    rows = [reported["changed"] for reported in log.reported()]
     assert rows == sorted(range(MIN_ROWS + 2 * MAX_PER_DAY, MIN_ROWS + 3 * MAX_PER_DAY), reverse=True)
 
 
 def test_finished_queries_are_evicted(monkeypatch):
-    """A log may tell of millions."""
+    """A log may hold millions of them."""
     monkeypatch.setattr(large_writes, "IDLE_ENTRIES", 10)
     log, lasting = Log(), WritingQuery("anna", "10.0.0.1", "row by row")
     for number in range(500):
@@ -176,11 +176,11 @@ def test_time_range_selects_by_query_start(monkeypatch):
     assert [one["changed"] for one in log.reported()] == [30, 29]
 
 
-@pytest.mark.parametrize("looks", [1, 1000])
-def test_queries_of_one_origin_are_merged_into_largest(looks):
-    log = Log(looks)
+@pytest.mark.parametrize("reload_every", [1, 1000])
+def test_queries_of_one_origin_are_merged_into_largest(reload_every):
+    log = Log(reload_every)
     first, later = WritingQuery("cron", "a", "clean"), WritingQuery("cron", "b", "clean")
-    for query, rows, told in (
+    for query, rows, reported in (
         (first, MIN_ROWS, ("1", MIN_ROWS, 0, 1)),
         (first, 10, ("1", MIN_ROWS + 10, 0, 1)),
         (later, MIN_ROWS, ("1", MIN_ROWS + 10, 0, 2)),
@@ -188,7 +188,7 @@ def test_queries_of_one_origin_are_merged_into_largest(looks):
         (later, 1, ("3", MIN_ROWS + 11, 0, 2)),
     ):
         log.write(query, 0, puts=rows)
-        assert brief(log) == [told]
+        assert brief(log) == [reported]
     log.write(WritingQuery("anna", "a", "clean"), 0, puts=MIN_ROWS)
     assert [(one["user"], one["times"]) for one in log.reported()] == [("cron", 2), ("anna", 1)]
 

@@ -33,15 +33,12 @@ from rewinddb.wal.segment import parse_name
 from tests.backup.history_requests import log_info, plan_of
 from tests.backup.random_history import SETTINGS, History
 from tests.backup.recovery.test_row_chunks import rows_in
+from tests.backup.scripted_history import ignore_progress
 from tests.storage.scans import index_entries
 
 
-def nothing(*told: Any) -> None:
-    """Nobody wants to know how far it is."""
-
-
-class KeptHistory(History):
-    """A random history with checkpoints; its log has released the beginning, part of which is kept for them."""
+class CheckpointedHistory(History):
+    """A random history with checkpoints. The start of its log is released, and partly retained for them."""
 
     clock_steps: tuple[dict[str, int], ...] = ()
 
@@ -52,7 +49,7 @@ class KeptHistory(History):
         (self.folder / "log").mkdir(parents=True)
         for _ in range(entries):
             self.step()
-            if self.last_index > 100 and self.dice.random() < 0.03:
+            if self.last_index > 100 and self.rng.random() < 0.03:
                 self.keep()
         self.store_log(path / "log")
 
@@ -63,7 +60,7 @@ class KeptHistory(History):
             self.kept.append(checkpoint)
 
     def store_log(self, folder: Path) -> None:
-        """Its files from the oldest checkpoint on, half of them as they are once the server has released them."""
+        """Stores the log from the oldest checkpoint on, half of it as retained segments."""
         store = LogStore(folder, segment_bytes=1 << 12)
         store.bootstrap(ConfState(voters=(1,)))
         for index, term, _, payload in self.log:
@@ -91,15 +88,15 @@ class KeptHistory(History):
 
 @pytest.mark.parametrize("seed", range(60, 64))
 def test_every_target_matches_model(tmp_path: Path, seed: int) -> None:
-    history = KeptHistory(tmp_path, seed)
+    history = CheckpointedHistory(tmp_path, seed)
     oldest = history.kept[0].log_index
-    for index in history.dice.sample(range(oldest, history.last_index + 1), 12):
+    for index in history.rng.sample(range(oldest, history.last_index + 1), 12):
         model = history.states[index]
-        words = history.dice.choice([f"index:{index}", f"1970-01-01T00:{index // 60:02}:{index % 60:02}.500Z"])
+        words = history.rng.choice([f"index:{index}", f"1970-01-01T00:{index // 60:02}:{index % 60:02}.500Z"])
         source = plan_of(history.job(words)).source
         assert source.plan.image.log_index == max(one.log_index for one in history.kept if one.log_index <= index)
         folder = tmp_path / f"at{index}"
-        rebuilt = rebuild(source, folder, nothing, index_functions=index_function)
+        rebuilt = rebuild(source, folder, ignore_progress, index_functions=index_function)
         machine = Machine(RocksEngine(folder, SETTINGS), index_function)
         while machine.build_step():
             pass
@@ -116,8 +113,8 @@ def test_every_target_matches_model(tmp_path: Path, seed: int) -> None:
 
 
 def test_checkpoint_on_another_file_system_is_copied(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Files cannot be linked from there. What the engine has beside the rows of a checkpoint stays where it is."""
-    history = KeptHistory(tmp_path, 61)
+    """Hard links are impossible there. Files other than the checkpoint's rows are not copied."""
+    history = CheckpointedHistory(tmp_path, 61)
     for checkpoint in history.kept:
         for name in ("LOCK", "LOG", "LOG.old.1"):
             (history.folder / checkpoint.name / name).write_text("of the checkpoint")
@@ -128,7 +125,7 @@ def test_checkpoint_on_another_file_system_is_copied(tmp_path: Path, monkeypatch
 
     with monkeypatch.context() as patched:
         patched.setattr(os, "link", refuse)
-        rebuild(source, tmp_path / "back", nothing, index_functions=index_function)
+        rebuild(source, tmp_path / "back", ignore_progress, index_functions=index_function)
     assert not [path for path in (tmp_path / "back").iterdir() if path.read_bytes() == b"of the checkpoint"]
     machine = Machine(RocksEngine(tmp_path / "back", SETTINGS), index_function)
     assert {table_id: dict(machine.store.scan(table_id)) for table_id in machine.catalog.tables} == {
@@ -140,20 +137,20 @@ def test_checkpoint_on_another_file_system_is_copied(tmp_path: Path, monkeypatch
 
 @pytest.mark.parametrize("seed", range(70, 73))
 def test_selected_tables_match_model_and_checkpoints_are_unchanged(tmp_path: Path, seed: int) -> None:
-    history = KeptHistory(tmp_path, seed)
-    for index in history.dice.sample(range(history.kept[0].log_index, history.last_index + 1), 8):
+    history = CheckpointedHistory(tmp_path, seed)
+    for index in history.rng.sample(range(history.kept[0].log_index, history.last_index + 1), 8):
         model = history.states[index]
         if not model.tables:
             continue
         source = plan_of(history.job(f"index:{index}")).source
-        surveyed = scan_to_target(source)
-        tables = history.dice.sample(select_tables(surveyed, []), 1 + history.dice.randrange(len(model.tables)))
-        rebuild(source, tmp_path / f"at{index}", nothing, TableSubset(surveyed, tables))
+        scan = scan_to_target(source)
+        tables = history.rng.sample(select_tables(scan, []), 1 + history.rng.randrange(len(model.tables)))
+        rebuild(source, tmp_path / f"at{index}", ignore_progress, TableSubset(scan, tables))
         with CheckpointReader(tmp_path / f"at{index}") as image:
             for table in tables:
                 found = {k: row for part in image.blocks(table.table_id) for k, row in zip(*part[1:], strict=True)}
                 assert found == model.tables[table.table_id].rows
-        total, chunks = table_chunks(source, surveyed, tables, tmp_path / f"chunks{index}", nothing)
+        total, chunks = table_chunks(source, scan, tables, tmp_path / f"chunks{index}", ignore_progress)
         ids = {table.table_id for table in tables}
         expected = {at: table.rows for at, table in model.tables.items() if at in ids and table.rows}
         assert rows_in(list(chunks)) == expected
@@ -167,8 +164,8 @@ def test_selected_tables_match_model_and_checkpoints_are_unchanged(tmp_path: Pat
     history.close()
 
 
-class Leaping(KeptHistory):
-    """Its clock was an hour ahead for a while, and the log tells so."""
+class Leaping(CheckpointedHistory):
+    """The clock was an hour ahead for a while, and the log records the step."""
 
     clock_steps = (
         {"first_index": 1, "doubted_index": 149, "last_index": 149, "by_ms": 3_600_000},
@@ -183,11 +180,11 @@ class Leaping(KeptHistory):
 def test_time_target_is_corrected_for_clock_steps(tmp_path: Path, seed: int) -> None:
     history = Leaping(tmp_path, seed)
     assert any(150 <= one.log_index < 220 for one in history.kept)
-    for index in history.dice.sample(range(max(history.kept[0].log_index, 110), 300), 15):
-        words = f"1970-01-01T00:{index // 60:02}:{index % 60:02}.500Z"  # as it was by the right clock
+    for index in history.rng.sample(range(max(history.kept[0].log_index, 110), 300), 15):
+        words = f"1970-01-01T00:{index // 60:02}:{index % 60:02}.500Z"  # by the correct clock
         source = plan_of(history.job(words)).source
         folder = tmp_path / f"at{index}"
-        reached = rebuild(source, folder, nothing).log_index
+        reached = rebuild(source, folder, ignore_progress).log_index
         assert not any(payload for _, _, _, payload in history.log[min(index, reached) : max(index, reached)]), index
     history.close()
 
@@ -222,7 +219,7 @@ def test_descriptor_is_closed_if_checkpoint_is_deleted_before_lock(
 
 
 def test_versions_start_at_oldest_checkpoint(tmp_path: Path) -> None:
-    history = KeptHistory(tmp_path, 80)
+    history = CheckpointedHistory(tmp_path, 80)
     [span] = combined_spans(None, local_history(log_info(history.job("latest")["log"])))[-1:]
     assert span.plan.image.log_index == history.kept[0].log_index
     names = {name for at in range(history.kept[0].log_index, 301) for name in history.states[at].by_name()}
@@ -233,8 +230,8 @@ def test_versions_start_at_oldest_checkpoint(tmp_path: Path) -> None:
     history.close()
 
 
-class Backed(KeptHistory):
-    """A vault has an image that is older than all checkpoints, and the whole log."""
+class Backed(CheckpointedHistory):
+    """The vault has the whole log, and a base backup that predates all checkpoints."""
 
     def __init__(self, path: Path, seed: int) -> None:
         self.vault = Vault(f"file://{path}/vault")
@@ -260,8 +257,8 @@ def test_vault_is_read_only_before_oldest_checkpoint(tmp_path: Path) -> None:
     history.close()
 
 
-class Abandoned(KeptHistory):
-    """A vault has the log up to the oldest checkpoint, and nothing behind it."""
+class Abandoned(CheckpointedHistory):
+    """The vault's log ends at the oldest checkpoint."""
 
     def __init__(self, path: Path, seed: int) -> None:
         self.vault = Vault(f"file://{path}/vault")
@@ -285,7 +282,7 @@ def test_local_log_adjacent_to_vault_leaves_no_gap(tmp_path: Path) -> None:
 
 
 def test_target_before_oldest_checkpoint_is_rejected(tmp_path: Path) -> None:
-    history = KeptHistory(tmp_path, 81)
+    history = CheckpointedHistory(tmp_path, 81)
     with pytest.raises(NoBaseImage, match=r"1970-01-01T00:0\d:\d\d"):
         plan_of(history.job(f"index:{history.kept[0].log_index - 1}"))
     history.close()

@@ -24,7 +24,7 @@ from tests.backup.scripted_history import ScriptedHistory, drop_table, make_tabl
 
 @pytest.fixture
 def past(tmp_path: Path) -> ScriptedHistory:
-    """Entries 4 and 8 are of new leaders and 5 changes the members, so that they have no time."""
+    """Entries 4 and 8 (new leaders) and 5 (a membership change) have no timestamp."""
     past = ScriptedHistory(tmp_path).fill(3)
     past.raft_term = 2
     past.write()
@@ -42,8 +42,8 @@ def test_log_info_is_scanned_from_files(past: ScriptedHistory) -> None:
 
 
 def test_scanned_log_ends_at_its_files_or_earlier(past: ScriptedHistory) -> None:
-    for told, last in ((6, 6), (99, 8)):
-        place = log_info({**past.own_log(4), "last_index": told})
+    for reported, last in ((6, 6), (99, 8)):
+        place = log_info({**past.own_log(4), "last_index": reported})
         assert (place.first_index, place.last_index) == (4, last)
 
 
@@ -104,7 +104,7 @@ def test_checkpoints_are_images_and_split_the_log(past: ScriptedHistory) -> None
         assert contents.segments == tuple(LocalSegment(*part) for part in segments)
         assert contents.marks == (IdleMark(8, 7500),) and contents.has_all_clock_steps
     behind = replace(past.place(7), checkpoints=(six,), now_ms=5000)
-    assert local_history(behind).contents.segments == (LocalSegment(7, 8, 6000, 6000),), "the clock was put back"
+    assert local_history(behind).contents.segments == (LocalSegment(7, 8, 6000, 6000),), "the clock was set back"
     damaged = local_history(replace(past.place(4), checkpoints=(three, six)), without=[three.name])
     assert [one.image for one in damaged.contents.images] == [OWN_LOG, six.name]
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import random
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -26,13 +25,17 @@ from rewinddb.model.effect import PUT_ROW, Effect, Kind
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from tests.backup.random_history import History
-from tests.backup.scripted_history import ScriptedHistory, drop_table, make_table, open_in, put_row, rename_table
+from tests.backup.scripted_history import (
+    ScriptedHistory,
+    drop_table,
+    ignore_progress,
+    make_table,
+    open_in,
+    put_row,
+    rename_table,
+)
 
 LATEST = parse_recovery_target("latest", 0)
-
-
-def nothing(*told: Any) -> None:
-    """Nobody wants to know how far it is."""
 
 
 def rows_in(folder: Path) -> dict[int, dict[bytes, bytes]]:
@@ -53,16 +56,16 @@ def test_backed_up_and_new_tables_match_model(tmp_path: Path, vault: Vault, seed
     history = History(tmp_path / "server", random.Random(seed))
     history.write(*history.create_database())
     history.write(*history.create_table())
-    taken: dict[str, tuple[int, set[int]]] = {}  # selection: of which entry its newest backup is, and its tables
+    taken: dict[str, tuple[int, set[int]]] = {}  # selection -> the log index and tables of its newest backup
     compared = 0
     for _ in range(3):
         history.steps(40)
         named = {
-            (f"{database}.{table}", database)[history.dice.randrange(2)] for database, table in history.model.by_name()
+            (f"{database}.{table}", database)[history.rng.randrange(2)] for database, table in history.model.by_name()
         }
         if not named:
             continue
-        chosen = history.dice.choice(sorted(named))
+        chosen = history.rng.choice(sorted(named))
         history.image(vault, chosen)
         held = {at for at, table in history.model.tables.items() if chosen in names_of(history, at)}
         taken[chosen] = history.last_index, held
@@ -71,7 +74,7 @@ def test_backed_up_and_new_tables_match_model(tmp_path: Path, vault: Vault, seed
         parts = plan_full_restore(vault, LATEST, None, None, ())
         assert isinstance(parts, PartialRestorePlan)
         folder = tmp_path / f"at{history.last_index}"
-        rebuilt, not_back = rebuild_from_partial_backups(parts, folder, nothing)
+        rebuilt, not_back = rebuild_from_partial_backups(parts, folder, ignore_progress)
         present = history.model.tables
         expected = {
             at
@@ -117,36 +120,38 @@ def shop(tmp_path: Path) -> History:
 
 
 def test_missing_data_is_reported(tmp_path: Path, vault: Vault, shop: History) -> None:
-    """A table that was dropped is not missed, and one that no backup names is counted."""
+    """A dropped table is not missing, and one that no backup names is only counted."""
     shop.image(vault, "shop.orders")
     shop.write((int(Kind.DROP_TABLE), 3))
     shop.write(put(1, 1), put(2, 1))
     shop.ship(vault)
     parts = plan_partial_restore(vault, LATEST)
     assert parts is not None
-    _, not_back = rebuild_from_partial_backups(parts, tmp_path / "back", nothing)
+    _, not_back = rebuild_from_partial_backups(parts, tmp_path / "back", ignore_progress)
     assert not_back == MissingData(("shop.notes",), 0, False)
     assert "shop.notes" in " ".join(not_back.in_words())
     [image] = list_contents(vault).images
     name = f"images/{image.image}/manifest"
     vault.delete(name)
-    vault.put(name, encode(replace(image, left_out=())))  # as versions wrote it that did not note the others
+    vault.put(
+        name, encode(replace(image, left_out=()))
+    )  # as written by versions that did not record the omitted tables
     parts = plan_partial_restore(vault, LATEST)
     assert parts is not None
-    _, not_back = rebuild_from_partial_backups(parts, tmp_path / "again", nothing)
+    _, not_back = rebuild_from_partial_backups(parts, tmp_path / "again", ignore_progress)
     assert not_back == MissingData((), 1, False)
     assert "1 more" in " ".join(not_back.in_words())
     shop.write((int(Kind.PUT_SYSTEM), "users", "ann", {"id": "ann"}))
     shop.ship(vault)
     parts = plan_partial_restore(vault, LATEST)
     assert parts is not None
-    _, not_back = rebuild_from_partial_backups(parts, tmp_path / "users", nothing)
+    _, not_back = rebuild_from_partial_backups(parts, tmp_path / "users", ignore_progress)
     assert not_back.has_users and "users" not in " ".join(not_back.in_words())
     shop.close()
 
 
 def test_plans_are_described_together(vault: Vault, shop: History) -> None:
-    """The newest comes first, and of two of the same tables only the newer one is read."""
+    """The newest comes first. Of two backups of the same tables, only the newer is read."""
     first = shop.image(vault, "shop.notes")
     shop.write(put(1, 1))
     shop.image(vault, "shop.orders")
@@ -195,16 +200,16 @@ def test_damaged_backup_leaves_nothing_and_suggests_older_one(tmp_path: Path, va
     block = tmp_path / "vault" / table.blocks[0].name
     block.write_bytes(block.read_bytes()[:-1])
     with pytest.raises(DamagedImage, match="damaged") as caught:
-        rebuild_from_partial_backups(parts, tmp_path / "back", nothing)
+        rebuild_from_partial_backups(parts, tmp_path / "back", ignore_progress)
     assert caught.value.image == newer and older in caught.value.hint
     assert not list(tmp_path.glob("back*"))
     again = plan_partial_restore(vault, LATEST, without={newer})
     assert again is not None
-    assert rebuild_from_partial_backups(again, tmp_path / "back", nothing)[0].rows == 4
+    assert rebuild_from_partial_backups(again, tmp_path / "back", ignore_progress)[0].rows == 4
 
 
 def test_each_table_comes_from_newest_backup(tmp_path: Path) -> None:
-    """The older one may be damaged there. What is missed has the newest name that a backup tells."""
+    """The older backup may be damaged there. Missing tables are listed under their newest known name."""
     past = ScriptedHistory(tmp_path)
     older = past.image(past.write(put_row(1, 1), put_row(2, 1), make_table(3, "logs")), "shop.notes", "shop.orders")
     past.damage(older.tables[0].blocks[0].name)
@@ -216,7 +221,7 @@ def test_each_table_comes_from_newest_backup(tmp_path: Path) -> None:
     past.ship()
     parts = plan_partial_restore(past.vault, LATEST, without=["image-5"])
     assert parts is not None
-    rebuilt, not_back = rebuild_from_partial_backups(parts, tmp_path / "back", nothing)
+    rebuilt, not_back = rebuild_from_partial_backups(parts, tmp_path / "back", ignore_progress)
     assert rows_in(tmp_path / "back") == {table_id: past.state(6)[1][table_id] for table_id in (1, 2, 5)}
     assert rebuilt.counts == {1: 3, 2: 2, 5: 0}
     assert (rebuilt.log_index, rebuilt.raft_term, rebuilt.time_ms, rebuilt.entries) == (6, 2, 6000, 4)

@@ -61,14 +61,14 @@ def test_selected_tables_match_model(tmp_path: Path, seed: int) -> None:
         if not model:
             continue
         source = vault_source(vault, plan_restore(contents.images, contents.segments, StopPoint(index=index)))
-        surveyed = scan_to_target(source)
-        wanted = history.dice.sample(sorted(model), history.dice.randrange(1, min(3, len(model)) + 1))
-        tables = select_tables(surveyed, [TableName(*name) for name in wanted])
+        scan = scan_to_target(source)
+        selected = history.rng.sample(sorted(model), history.rng.randrange(1, min(3, len(model)) + 1))
+        tables = select_tables(scan, [TableName(*name) for name in selected])
         folder = tmp_path / f"at{index}"
-        rebuilt = rebuild(source, folder, lambda *_: None, TableSubset(surveyed, tables))
-        assert {tuple(surveyed.table_name(table)) for table in tables} == set(wanted)
+        rebuilt = rebuild(source, folder, lambda *_: None, TableSubset(scan, tables))
+        assert {tuple(scan.table_name(table)) for table in tables} == set(selected)
         for table in tables:
-            modelled = model[surveyed.table_name(table).database, table.name]
+            modelled = model[scan.table_name(table).database, table.name]
             assert rows_of(folder, table.table_id) == modelled.rows
             assert rebuilt.counts[table.table_id] == len(modelled.rows)
             assert set(table.indexes) == set(modelled.indexes)
@@ -86,13 +86,13 @@ def test_database_selection_and_missing_names(tmp_path: Path) -> None:
     history.write((int(Kind.DROP_TABLE), 1))
     history.ship(vault)
     source = vault_source(vault, plan_from_vault(vault, parse_recovery_target("before-drop:shop.orders", 0)).plan)
-    surveyed = scan_to_target(source)
-    assert [table.name for table in select_tables(surveyed, [TableName("shop")])] == ["orders", "notes"]
-    assert [table.name for table in select_tables(surveyed, [])] == ["orders", "notes"]
+    scan = scan_to_target(source)
+    assert [table.name for table in select_tables(scan, [TableName("shop")])] == ["orders", "notes"]
+    assert [table.name for table in select_tables(scan, [])] == ["orders", "notes"]
     with pytest.raises(NotFoundAtTarget, match=r"no table shop.late .* shop.notes, shop.orders"):
-        select_tables(surveyed, [TableName("shop", "late")])
+        select_tables(scan, [TableName("shop", "late")])
     with pytest.raises(NotFoundAtTarget, match=r"no database stock .* databases: shop"):
-        select_tables(surveyed, [TableName("stock")])
+        select_tables(scan, [TableName("stock")])
     with pytest.raises(NotFoundAtTarget, match=r"no table shop\.orders"):
         select_tables(
             scan_to_target(vault_source(vault, plan_from_vault(vault, parse_recovery_target("latest", 0)).plan)),
@@ -110,15 +110,15 @@ def test_only_segments_that_touch_table_are_read(tmp_path: Path) -> None:
         history.write((PUT_ROW, 1, primary_key_bytes(at), b'{"id":%d}' % at))
     history.ship(vault)
     source = vault_source(vault, plan_from_vault(vault, parse_recovery_target("latest", 0)).plan)
-    surveyed = scan_to_target(source)
+    scan = scan_to_target(source)
     assert len(source.plan.replays) > 50
-    assert len(narrow_plan(source, surveyed, [2]).replays) < 30
-    assert narrow_plan(source, surveyed, []).replays == ()
+    assert len(narrow_plan(source, scan, [2]).replays) < 30
+    assert narrow_plan(source, scan, []).replays == ()
     rebuild(
         source,
         tmp_path / "notes",
-        no_progress,
-        TableSubset(surveyed, select_tables(surveyed, [TableName("shop", "notes")])),
+        ignore_progress,
+        TableSubset(scan, select_tables(scan, [TableName("shop", "notes")])),
     )
     assert rows_of(tmp_path / "notes", 2) == {primary_key_bytes(1): b'{"id":1}'}
     history.close()
@@ -132,21 +132,21 @@ def test_partial_image_restores_its_tables(tmp_path: Path) -> None:
     history.write((PUT_ROW, 1, primary_key_bytes(2), b'{"id":2}'), (PUT_ROW, 2, primary_key_bytes(2), b'{"id":2}'))
     history.ship(vault)
 
-    def restored(moment: str, *wanted: str) -> dict[str, dict[bytes, bytes]]:
-        source = vault_source(vault, plan_from_vault(vault, parse_recovery_target(moment, 0), None, wanted).plan)
-        surveyed = scan_to_target(source)
-        tables = select_tables(surveyed, [parse_name(text) for text in wanted])
-        folder = tmp_path / f"{moment.replace(':', '-')}-{len(wanted)}"
-        rebuild(source, folder, no_progress, TableSubset(surveyed, tables))
+    def restored(moment: str, *names: str) -> dict[str, dict[bytes, bytes]]:
+        source = vault_source(vault, plan_from_vault(vault, parse_recovery_target(moment, 0), None, names).plan)
+        scan = scan_to_target(source)
+        tables = select_tables(scan, [parse_name(text) for text in names])
+        folder = tmp_path / f"{moment.replace(':', '-')}-{len(names)}"
+        rebuild(source, folder, ignore_progress, TableSubset(scan, tables))
         return {table.name: rows_of(folder, table.table_id) for table in tables}
 
     one, two = ({primary_key_bytes(n): b'{"id":%d}' % n} for n in (1, 2))
     assert restored(f"image:{name}") == {"orders": one}
     assert restored(f"image:{name}", "shop.orders") == {"orders": one}
     assert restored("latest", "shop.orders") == {"orders": one | two}
-    for moment, wanted in (("latest", ()), ("latest", ("shop",)), (f"image:{name}", ("shop.notes",))):
+    for moment, names in (("latest", ()), ("latest", ("shop",)), (f"image:{name}", ("shop.notes",))):
         with pytest.raises(NoBaseImage, match=r"only of shop\.orders"):
-            restored(moment, *wanted)
+            restored(moment, *names)
     history.close()
 
 
@@ -162,9 +162,9 @@ def test_invalid_rows_are_rejected(tmp_path: Path, row: bytes) -> None:
     history.write((PUT_ROW, 1, primary_key_bytes(1), row))
     history.ship(vault)
     source = vault_source(vault, plan_from_vault(vault, parse_recovery_target("latest", 0)).plan)
-    surveyed = scan_to_target(source)
+    scan = scan_to_target(source)
     with pytest.raises(UnfitArchive, match=r"shop\.orders"):
-        rebuild(source, tmp_path / "out", no_progress, TableSubset(surveyed, select_tables(surveyed, [])))
+        rebuild(source, tmp_path / "out", ignore_progress, TableSubset(scan, select_tables(scan, [])))
     assert not list(tmp_path.glob("out*"))
     history.close()
 
@@ -174,25 +174,21 @@ def test_damaged_block_leaves_nothing(tmp_path: Path) -> None:
     history = random_history(tmp_path, vault, 20, entries=200)
     contents = list_contents(vault)
     source = vault_source(vault, plan_restore(contents.images, contents.segments, StopPoint(newest=True)))
-    surveyed = scan_to_target(source)
-    chosen = select_tables(surveyed, [])
+    scan = scan_to_target(source)
+    chosen = select_tables(scan, [])
     ids = {table.table_id for table in chosen}
     blocks = [table.blocks[0] for table in source.plan.image.tables if table.blocks and table.table_id in ids]
     path = tmp_path / "vault" / blocks[0].name
     whole = path.read_bytes()
     path.write_bytes(whole[:-1] + bytes((whole[-1] ^ 1,)))
     with pytest.raises(UnfitArchive, match="damaged"):
-        rebuild(source, tmp_path / "out", no_progress, TableSubset(surveyed, chosen))
+        rebuild(source, tmp_path / "out", ignore_progress, TableSubset(scan, chosen))
     assert not list(tmp_path.glob("out*"))
     history.close()
 
 
-def no_progress(what: str, done: int, total: int) -> None:
-    """Nobody looks."""
-
-
 def test_replay_batches_are_bounded_by_rows(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Or all rows that it changed would be in memory."""
+    """Otherwise all changed rows would be held in memory."""
     monkeypatch.setattr("rewinddb.backup.recovery.rebuild.MERGED_ROWS", 4)
     machine = Machine(MemoryEngine())
     table = (int(Kind.CREATE_TABLE), 1, "t1", "d", "orders", "id", {})
@@ -220,9 +216,9 @@ def test_catalog_changes_in_otherwise_skipped_log_are_applied(tmp_path: Path) ->
         history.write(effect)
     history.ship(vault)
     source = vault_source(vault, plan_from_vault(vault, parse_recovery_target("latest", 0)).plan)
-    surveyed = scan_to_target(source)
-    chosen = TableSubset(surveyed, select_tables(surveyed, [TableName("shop", "renamed")]))
-    rebuilt = rebuild(source, tmp_path / "back", no_progress, chosen)
+    scan = scan_to_target(source)
+    chosen = TableSubset(scan, select_tables(scan, [TableName("shop", "renamed")]))
+    rebuilt = rebuild(source, tmp_path / "back", ignore_progress, chosen)
     assert rows_of(tmp_path / "back", 3) == {primary_key_bytes(1): b'{"b":5,"id":1}'}
     assert (rebuilt.catalog.tables[3].name, set(rebuilt.catalog.tables[3].indexes)) == ("renamed", {"b"})
     assert rebuilt.entries < history.last_index - BUCKET_ENTRIES
@@ -234,14 +230,14 @@ def test_replay_batches_are_bounded_by_bytes(monkeypatch: pytest.MonkeyPatch) ->
     machine = Machine(MemoryEngine())
     table = (int(Kind.CREATE_TABLE), 1, "t1", "d", "orders", "id", {})
     machine.apply([(1, encode([(int(Kind.CREATE_DATABASE), "d", "shop"), table], 0))])
-    told: list[tuple[str, int, int]] = []
-    replay = LogReplay(machine, None, 9, lambda *step: told.append(step))
+    reported: list[tuple[str, int, int]] = []
+    replay = LogReplay(machine, None, 9, lambda *step: reported.append(step))
     effects = [put_row(1, 1, "9" * 1000), delete_row(1, 2)]
     replay.apply((index, 1, index, encode(effects, 0)) for index in range(2, 10))
-    assert told == [("log", 3, 8), ("log", 6, 8), ("log", 8, 8)]
+    assert reported == [("log", 3, 8), ("log", 6, 8), ("log", 8, 8)]
 
 
-def moment_of(rebuilt: RebuildResult) -> tuple[int, int, int, int]:
+def target_of(rebuilt: RebuildResult) -> tuple[int, int, int, int]:
     return rebuilt.log_index, rebuilt.raft_term, rebuilt.time_ms, rebuilt.entries
 
 
@@ -253,9 +249,9 @@ def test_result_position_is_last_entry_or_image(tmp_path: Path) -> None:
     past.write()
     past.fill(4).write()
     past.ship()
-    for moment in ((2, 3, 2000, 0), (3, 4, 2000, 1), (5, 4, 4000, 3)):
+    for target in ((2, 3, 2000, 0), (3, 4, 2000, 1), (5, 4, 4000, 3)):
         assert (
-            moment_of(rebuild(past.source(f"index:{moment[0]}"), tmp_path / str(moment[0]), ignore_progress)) == moment
+            target_of(rebuild(past.source(f"index:{target[0]}"), tmp_path / str(target[0]), ignore_progress)) == target
         )
     assert open_in(tmp_path) == []
 
@@ -268,11 +264,11 @@ def test_unselected_tables_are_not_written(tmp_path: Path) -> None:
     past.write(put_packed(2, 4))
     past.write(delete_row(2, 1))
     past.ship()
-    surveyed, told = scan_to_target(source := past.source()), []
-    chosen = TableSubset(surveyed, select_tables(surveyed, [TableName("shop", "notes")]))
-    assert rebuild(source, tmp_path / "back", lambda *step: told.append(step), chosen).counts == {2: 2}
+    scan, reported = scan_to_target(source := past.source()), []
+    chosen = TableSubset(scan, select_tables(scan, [TableName("shop", "notes")]))
+    assert rebuild(source, tmp_path / "back", lambda *step: reported.append(step), chosen).counts == {2: 2}
     assert (rows_of(tmp_path / "back", 1), rows_of(tmp_path / "back", 2)) == ({}, past.state(5)[1][2])
-    assert told[-1] == ("checked", 2, 2)
+    assert reported[-1] == ("checked", 2, 2)
 
 
 def test_leftovers_of_interrupted_rebuild_are_removed(tmp_path: Path) -> None:
@@ -285,7 +281,7 @@ def test_leftovers_of_interrupted_rebuild_are_removed(tmp_path: Path) -> None:
 
 
 def test_failed_flush_fails_rebuild(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """An engine that is closed only warns of that, since a server has its log."""
+    """On close, the engine only logs a failed flush, because a server can replay its log."""
     past, flush = ScriptedHistory(tmp_path).fill(2), RocksEngine.flush
     past.image(1)
     past.ship()
@@ -302,13 +298,13 @@ def test_failed_flush_fails_rebuild(tmp_path: Path, monkeypatch: pytest.MonkeyPa
 
 
 def test_only_untrusted_rows_are_validated(tmp_path: Path) -> None:
-    """Others are, and there have to be as many as are counted."""
+    """Untrusted rows must also match the manifest's count."""
     past = ScriptedHistory(tmp_path).fill(2)
     known = local_history(past.place(checkpoints=[2]))
-    surveyed = scan_to_target(source := known.source(known.plan(StopPoint(newest=True))))
-    chosen, told = TableSubset(surveyed, select_tables(surveyed, [])), []
-    assert rebuild(source, tmp_path / "back", lambda what, *_: told.append(what), chosen).counts == {1: 1, 2: 0}
-    assert "checked" not in told
+    scan = scan_to_target(source := known.source(known.plan(StopPoint(newest=True))))
+    chosen, reported = TableSubset(scan, select_tables(scan, [])), []
+    assert rebuild(source, tmp_path / "back", lambda what, *_: reported.append(what), chosen).counts == {1: 1, 2: 0}
+    assert "checked" not in reported
     for count in (0, 2):
         with pytest.MonkeyPatch.context() as patched:
             patched.setattr(CheckpointReader, "count", lambda image, table_id, count=count: count)

@@ -58,7 +58,7 @@ def assert_equals(machine: Machine, model: Model) -> None:
 
 @pytest.mark.parametrize("seed", range(6))
 def test_sampled_targets_match_model(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
-    if seed % 3 == 0:  # as a long log has it: changes of many rows are applied in several turns
+    if seed % 3 == 0:  # apply the rows in several batches, as for a long log
         monkeypatch.setattr("rewinddb.backup.recovery.rebuild.MERGED_ROWS", 4)
     vault = Vault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]) if seed % 2 else None)
     history = random_history(tmp_path, vault, seed)
@@ -77,7 +77,7 @@ def test_sampled_targets_match_model(tmp_path: Path, monkeypatch: pytest.MonkeyP
 
 
 def test_ids_of_dropped_tables_are_not_reused(tmp_path: Path) -> None:
-    """The image has no table any more, but knows which numbers there were: feeds and indexes go by them."""
+    """The base backup has no tables, but records the IDs that were used: feeds and indexes refer to them."""
     vault = Vault(f"file://{tmp_path}/vault")
     history = History(tmp_path, random.Random(1))
     history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
@@ -91,10 +91,10 @@ def test_ids_of_dropped_tables_are_not_reused(tmp_path: Path) -> None:
 
 
 def test_ring_invariant_holds_at_every_target(tmp_path: Path) -> None:
-    """Each row points to the next; an entry swaps three links or moves money, so any cut between entries is whole."""
-    nodes, dice = 12, random.Random(5)
+    """Each row points to the next. An entry swaps three links or moves money, so every prefix is consistent."""
+    nodes, rng = 12, random.Random(5)
     vault = Vault(f"file://{tmp_path}/vault")
-    history = History(tmp_path, dice)
+    history = History(tmp_path, rng)
     history.write((int(Kind.CREATE_DATABASE), "d", "ring"))
     history.write((int(Kind.CREATE_TABLE), 1, "t1", "d", "nodes", "id", {}))
     following = {at: (at + 1) % nodes for at in range(nodes)}
@@ -111,11 +111,11 @@ def test_ring_invariant_holds_at_every_target(tmp_path: Path) -> None:
         if turn in (20, 90):
             history.ship(vault)
             history.image(vault)
-        one, two = dice.sample(range(nodes), 2)
-        amount = dice.randrange(50)
+        one, two = rng.sample(range(nodes), 2)
+        amount = rng.randrange(50)
         money[one] -= amount
         money[two] += amount
-        first = dice.randrange(nodes)
+        first = rng.randrange(nodes)
         second = following[first]
         third = following[second]
         following[first], following[second], following[third] = third, following[third], second
@@ -163,8 +163,8 @@ def test_older_image_is_used_after_damage(tmp_path: Path) -> None:
             with suggesting_workarounds(planned):
                 return rebuild(planned.source, tmp_path / folder, lambda *_: None)
 
-        moment = parse_recovery_target("latest", 0)
-        plan = partial(plan_from_vault, vault, moment, None, (), None)
+        target = parse_recovery_target("latest", 0)
+        plan = partial(plan_from_vault, vault, target, None, (), None)
         planned, rebuilt = retry_with_older_image(plan, work, said.append)
         return planned.plan.image.image, rebuilt.log_index
 
@@ -194,8 +194,8 @@ def test_plan_lists_damage_and_summarizes_long_log(tmp_path: Path) -> None:
     second = history.image(vault)
     (tmp_path / "vault" / "images" / second / "manifest").write_bytes(b"nothing of the kind")
     planned = plan_from_vault(vault, parse_recovery_target("latest", 0))
-    moment, image, log, *damaged = planned.describe()
-    assert moment == "recovery target: latest" and first in image
+    target, image, log, *damaged = planned.describe()
+    assert target == "recovery target: latest" and first in image
     assert log.startswith(f"replay {len(planned.plan.replays)} log segments: entries ")
     assert log.endswith(f" to {history.last_index}")
     [line] = damaged

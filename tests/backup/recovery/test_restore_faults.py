@@ -24,10 +24,7 @@ from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from tests.backup.faults import READS, Fault, Killed, at_operation, make_faulty
 from tests.backup.random_history import SETTINGS, History, random_history, rows_in
-
-
-def nothing(*_: object) -> None:
-    """Nobody wants to know how far it is."""
+from tests.backup.scripted_history import ignore_progress
 
 
 def rows_at(folder: Path) -> dict[tuple[str, str], dict[bytes, bytes]]:
@@ -39,9 +36,9 @@ def rows_at(folder: Path) -> dict[tuple[str, str], dict[bytes, bytes]]:
 
 
 def failures(url: str, kind: str, restore: Callable[[Vault], None], folder: Path) -> int:
-    """Restores with a fault at the first read, at the second, and so on; how many restores failed of it.
+    """Injects a fault at each read in turn, and returns how many restores failed.
 
-    What fails leaves nothing; `restore` checks what comes through in spite of it, as when another image will do.
+    A failed restore must leave nothing behind. `restore` checks those that succeed despite the fault.
     """
     names = ("read",) if kind == "flip" else READS
     failed = 0
@@ -75,7 +72,7 @@ def test_fault_at_any_read_leaves_nothing_of_full_restore(tmp_path: Path, kind: 
         rebuild(
             vault_source(faulty, plan_restore(contents.images, contents.segments, StopPoint(index=history.last_index))),
             folder,
-            nothing,
+            ignore_progress,
         )
         assert rows_at(folder) == {name: table.rows for name, table in history.model.by_name().items()}
 
@@ -87,26 +84,26 @@ def test_fault_at_any_read_leaves_nothing_of_full_restore(tmp_path: Path, kind: 
 def test_fault_at_any_read_leaves_nothing_of_table_restore(tmp_path: Path, kind: str) -> None:
     vault, folder = Vault(f"file://{tmp_path}/vault"), tmp_path / "back"
     history = random_history(tmp_path / "server", vault, 4, entries=120)
-    wanted = max(history.model.by_name(), key=lambda name: len(history.model.by_name()[name].rows))
+    selected = max(history.model.by_name(), key=lambda name: len(history.model.by_name()[name].rows))
 
     def restore(faulty: Vault) -> None:
         contents = list_contents(faulty)
         source = vault_source(
             faulty, plan_restore(contents.images, contents.segments, StopPoint(index=history.last_index))
         )
-        surveyed = scan_to_target(source)
-        [table] = select_tables(surveyed, [TableName(*wanted)])
-        rebuild(source, folder, nothing, TableSubset(surveyed, [table]))
+        scan = scan_to_target(source)
+        [table] = select_tables(scan, [TableName(*selected)])
+        rebuild(source, folder, ignore_progress, TableSubset(scan, [table]))
         with CheckpointReader(folder) as image:
             found = {key: row for block in image.blocks(table.table_id) for key, row in zip(*block[1:], strict=True)}
-        assert found == history.model.by_name()[wanted].rows
+        assert found == history.model.by_name()[selected].rows
 
     assert failures(vault.url, kind, restore, folder) > 2
     history.close()
 
 
 class Stepping(History):
-    """Its clock goes an hour ahead for a while, and once 20 s back."""
+    """The clock jumps an hour ahead for a while, and once 20 s back."""
 
     def time_ms(self, index: int) -> int:
         ahead = 3_600_000 if 40 <= index < 60 else 0
@@ -115,7 +112,7 @@ class Stepping(History):
 
 @pytest.mark.slow
 def test_target_time_is_never_exceeded(tmp_path: Path) -> None:
-    """What comes back is a whole state of the past, with nothing in it that was written later than asked for."""
+    """The result is a consistent state without any write that is later than the target."""
     vault = Vault(f"file://{tmp_path}/vault")
     history = Stepping(tmp_path / "server", random.Random(8))
     history.write(*history.create_database())
@@ -133,7 +130,7 @@ def test_target_time_is_never_exceeded(tmp_path: Path) -> None:
     for time_ms in sorted(time_ms for time_ms in times if time_ms <= last_ms):
         plan = plan_restore(contents.images, contents.segments, StopPoint(time_ms=time_ms))
         folder = tmp_path / f"at{time_ms}"
-        index = rebuild(vault_source(vault, plan), folder, nothing).log_index
+        index = rebuild(vault_source(vault, plan), folder, ignore_progress).log_index
         reached.add(index)
         assert history.time_ms(index) <= time_ms
         assert index == history.last_index or history.time_ms(index + 1) > time_ms
@@ -143,7 +140,7 @@ def test_target_time_is_never_exceeded(tmp_path: Path) -> None:
 
 
 def test_damaged_image_suggests_older_one(tmp_path: Path) -> None:
-    """The image before and the log lead to the same moment, and whoever restores is told so."""
+    """The previous base backup and the log reach the same target, and the error says so."""
     vault = Vault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path / "server", vault, 3, entries=120)
     planned = plan_from_vault(vault, parse_recovery_target("latest", 0))
@@ -151,8 +148,8 @@ def test_damaged_image_suggests_older_one(tmp_path: Path) -> None:
     block = next(block for table in damaged.tables for block in table.blocks)
     (tmp_path / "vault" / block.name).write_bytes(b"nothing")
     with pytest.raises(UnfitArchive, match=f"damaged.*--image {older.image}"), suggesting_workarounds(planned):
-        rebuild(vault_source(vault, planned.plan), tmp_path / "back", nothing)
+        rebuild(vault_source(vault, planned.plan), tmp_path / "back", ignore_progress)
     again = plan_from_vault(vault, parse_recovery_target("latest", 0), older.image)
-    rebuild(vault_source(vault, again.plan), tmp_path / "back", nothing)
+    rebuild(vault_source(vault, again.plan), tmp_path / "back", ignore_progress)
     assert rows_at(tmp_path / "back") == {name: table.rows for name, table in history.model.by_name().items()}
     history.close()

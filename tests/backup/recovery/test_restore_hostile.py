@@ -43,7 +43,7 @@ from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.packed_rows import pack_rows
 from tests.backup.history_requests import read_tables
-from tests.backup.scripted_history import RecordingPipe
+from tests.backup.scripted_history import RecordingPipe, ignore_progress
 
 KEY = primary_key_bytes(1)
 ROW = b'{"id":1}'
@@ -51,12 +51,8 @@ DATABASE = (int(Kind.CREATE_DATABASE), "d", "shop")
 TABLE = (int(Kind.CREATE_TABLE), 1, "t", "d", "orders", "id", {})
 
 
-def no_progress(what: str, done: int, total: int) -> None:
-    """Nobody looks."""
-
-
 class Forge:
-    """A vault whose contents somebody made up."""
+    """Builds a vault with forged contents."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -80,8 +76,8 @@ class Forge:
         self.vault.put(name.name, encode_segment(ArchivedSegment(cluster, entries)))
 
     def refused(self, *ways: Callable[[], None]) -> None:
-        """All ways to bring rows back refuse it, and leave nothing."""
-        for way in ways or (self.whole, self.part, self.pieces):
+        """Checks that every kind of restore rejects the vault and leaves nothing behind."""
+        for way in ways or (self.whole, self.part, self.chunks):
             with pytest.raises(RewindError):
                 way()
             assert {entry.name for entry in self.folder.iterdir()} <= {"vault"}
@@ -89,17 +85,17 @@ class Forge:
     def whole(self) -> None:
         contents = list_contents(self.vault)
         plan = plan_restore(contents.images, contents.segments, StopPoint(newest=True))
-        rebuild(vault_source(self.vault, plan), self.folder / "rows", no_progress)
+        rebuild(vault_source(self.vault, plan), self.folder / "rows", ignore_progress)
 
     def part(self) -> None:
-        source, surveyed, tables = self.chosen()
-        rebuild(source, self.folder / "rows", no_progress, TableSubset(surveyed, tables))
+        source, scan, tables = self.chosen()
+        rebuild(source, self.folder / "rows", ignore_progress, TableSubset(scan, tables))
 
-    def pieces(self) -> None:
-        source, surveyed, tables = self.chosen()
+    def chunks(self) -> None:
+        source, scan, tables = self.chosen()
         scratch = self.folder / "scratch"
         try:
-            for _ in table_chunks(source, surveyed, tables, scratch, no_progress)[1]:
+            for _ in table_chunks(source, scan, tables, scratch, ignore_progress)[1]:
                 pass
         finally:
             rmtree(scratch, ignore_errors=True)
@@ -107,11 +103,11 @@ class Forge:
     def chosen(self) -> tuple[RestoreSource, TargetScan, list[Table]]:
         contents = list_contents(self.vault)
         source = vault_source(self.vault, plan_restore(contents.images, contents.segments, StopPoint(newest=True)))
-        surveyed = scan_to_target(source)
-        tables = select_tables(surveyed, [])
+        scan = scan_to_target(source)
+        tables = select_tables(scan, [])
         if not tables:
             raise UnfitArchive("There is no table in it.")
-        return source, surveyed, tables
+        return source, scan, tables
 
 
 @pytest.fixture
@@ -128,12 +124,12 @@ def test_valid_forged_vault_is_accepted(forge: Forge) -> None:
     forge.log(encode_batch([(PUT_ROW, 1, primary_key_bytes(2), b'{"id":2}')], 6000))
     forge.part()
     assert (forge.folder / "rows").exists()
-    forge.pieces()
+    forge.chunks()
 
 
 def test_valid_forged_blocks_are_passed_on(forge: Forge) -> None:
     forge.image(forge.table(forge.block("images/i/t/0", packed([KEY], [ROW]))))
-    forge.pieces()
+    forge.chunks()
 
 
 @pytest.mark.parametrize(
@@ -217,7 +213,7 @@ def test_out_of_range_table_ids(forge: Forge, table_id: int) -> None:
     manifest["tables"][0]["table_id"] = table_id
     forge.vault.put("images/i/manifest", msgspec.json.encode(manifest))
     forge.refused(forge.whole, forge.part)
-    forge.pieces()  # a running server gives tables numbers of its own
+    forge.chunks()  # a running server assigns its own table IDs
 
 
 @pytest.mark.parametrize(
@@ -273,7 +269,7 @@ def test_invalid_log_entries(forge: Forge, payload: bytes) -> None:
 def test_packed_rows_in_log_are_validated(forge: Forge) -> None:
     forge.image(forge.table(forge.block("images/i/t/0", packed([KEY], [ROW]))))
     forge.log(encode_batch([(PUT_ROWS, 1, pack_rows([KEY], [b'{"id":2}']))], 1))
-    forge.refused(forge.part, forge.pieces)
+    forge.refused(forge.part, forge.chunks)
 
 
 def test_segments_that_contradict_their_names(forge: Forge) -> None:
@@ -295,32 +291,34 @@ def test_segments_that_contradict_their_names(forge: Forge) -> None:
 
 
 def test_search_in_unordered_blocks_terminates(tmp_path: Path) -> None:
-    forge, dice = Forge(tmp_path), random.Random(2)
+    forge, rng = Forge(tmp_path), random.Random(2)
     blocks = []
     for at in range(64):
-        keys = [primary_key_bytes(dice.randrange(1000)) for _ in range(dice.randrange(3))]
+        keys = [primary_key_bytes(rng.randrange(1000)) for _ in range(rng.randrange(3))]
         blocks.append(forge.block(f"images/i/t/{at}", packed(keys, [b"{}"] * len(keys)), len(keys)))
     for number in range(50):
         VaultRows(forge.vault, None).find(forge.table(*blocks), [primary_key_bytes(number)])
 
 
 def test_rows_are_trusted_only_with_matching_manifest_hash(forge: Forge) -> None:
-    """What a vault holds is this cluster's own by the hash in the cluster's log, not by its name."""
+    """A base backup is recognized by the hash in the cluster's log, not by its name."""
     forge.image(forge.table(forge.block("images/i/t/0", packed([KEY], [b"no JSON"]))))
     sha256 = digest(forge.vault.get_stored("images/i/manifest"))
     job = {"vault": {"name": "v", "url": forge.vault.url}, "to": "latest", "image": None, "names": [], "now_ms": 0}
     job["scratch"] = str(forge.folder / "scratch")
     for own_images in ({}, {"other": sha256}, {"i": digest(b"another")}):
-        line = RecordingPipe()
+        pipe = RecordingPipe()
         with pytest.raises(UnfitArchive, match="invalid row"):
-            read_tables({**job, "own_images": own_images}, line)
-        assert not len(line.sent("chunk"))
-    line = RecordingPipe()
-    read_tables({**job, "own_images": {"i": sha256}}, line)
-    assert len(line.sent("chunk")) == 1
+            read_tables({**job, "own_images": own_images}, pipe)
+        assert not len(pipe.sent("chunk"))
+    pipe = RecordingPipe()
+    read_tables({**job, "own_images": {"i": sha256}}, pipe)
+    assert len(pipe.sent("chunk")) == 1
     [manifest] = list_contents(forge.vault).images
     assert is_stored_as(forge.vault, manifest, sha256)
-    assert not is_stored_as(forge.vault, replace(manifest, log_index=6), sha256), "it was another when it was read"
+    assert not is_stored_as(forge.vault, replace(manifest, log_index=6), sha256), (
+        "the manifest that was read had another hash"
+    )
 
 
 def test_damaged_blocks_of_own_images_are_rejected(forge: Forge) -> None:
@@ -331,7 +329,7 @@ def test_damaged_blocks_of_own_images_are_rejected(forge: Forge) -> None:
     whole = file.read_bytes()
     for at in range(len(whole)):
         file.write_bytes(whole[:at] + bytes((whole[at] ^ 1,)) + whole[at + 1 :])
-        line = RecordingPipe()
+        pipe = RecordingPipe()
         with pytest.raises(UnfitArchive, match="damaged"):
-            read_tables({**job, "own_images": own, "scratch": str(forge.folder / "scratch")}, line)
-        assert not len(line.sent("chunk"))
+            read_tables({**job, "own_images": own, "scratch": str(forge.folder / "scratch")}, pipe)
+        assert not len(pipe.sent("chunk"))

@@ -37,7 +37,7 @@ from tests.backup.scripted_history import RecordingPipe, ScriptedHistory, put_ro
 
 @pytest.fixture
 def job(tmp_path: Path) -> dict[str, Any]:
-    """A vault with an image of nothing, and a log that makes a table and writes a document three times."""
+    """A vault with an empty base backup, and a log that creates a table and writes a document three times."""
     history, vault = History(tmp_path, random.Random(1)), Vault(f"file://{tmp_path}/vault")
     history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
     history.image(vault)
@@ -70,7 +70,7 @@ def test_diff_counts_writes_between_targets(job: dict[str, Any]) -> None:
 
 
 def test_time_beyond_log_is_rejected(job: dict[str, Any]) -> None:
-    """Else a restore would lack what was written since, and call itself done."""
+    """Otherwise a restore would succeed without the writes since."""
     for to in ("1970-01-01T00:30:00Z", "1970-01-01T00:00:05.001Z"):
         with pytest.raises(LogEndsEarly, match="up to entry 5; changes"):
             read_tables({**job, "to": to})
@@ -80,7 +80,7 @@ def test_index_beyond_log_is_not_a_gap(tmp_path: Path) -> None:
     history, vault = History(tmp_path, random.Random(1)), Vault(f"file://{tmp_path}/vault")
     history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
     history.image(vault)
-    for number in (1, 2):  # the last slice has one entry
+    for number in (1, 2):  # the last segment has one entry
         history.write((int(Kind.CREATE_TABLE), number, f"t{number}", "d", f"t{number}", "id", {}))
         history.ship(vault)
     history.close()
@@ -103,9 +103,9 @@ def test_missing_table_or_database_is_reported(job: dict[str, Any]) -> None:
 
 def test_long_scan_sends_heartbeats(job: dict[str, Any], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(restore_jobs, "HEARTBEAT_S", 0.0)
-    line = RecordingPipe()
-    read_tables({**job, "to": "latest"}, line)
-    assert line.sent("heartbeat")
+    pipe = RecordingPipe()
+    read_tables({**job, "to": "latest"}, pipe)
+    assert pipe.sent("heartbeat")
 
 
 def test_damaged_segment_suggests_earlier_target(job: dict[str, Any], tmp_path: Path) -> None:
@@ -129,28 +129,28 @@ def test_newest_intact_image_is_used(tmp_path: Path) -> None:
 
     def rows(planned: RestorePlan) -> int:
         with suggesting_workarounds(planned):
-            return rebuild(planned.source, tmp_path / "back", lambda *told: None).rows
+            return rebuild(planned.source, tmp_path / "back", lambda *messages: None).rows
 
     def damage(name: str) -> None:
         [path] = (path for path in (tmp_path / "vault" / "images" / name).rglob("0*") if path.is_file())
         path.write_bytes(path.read_bytes()[:-1])
 
-    told: list[str] = []
-    moment = parse_recovery_target("latest", 0)
+    messages: list[str] = []
+    target = parse_recovery_target("latest", 0)
     for damaged in (names[2], names[1]):
         damage(damaged)
     planned, count = retry_with_older_image(
-        lambda without: plan_from_vault(vault, moment, without=without), rows, told.append
+        lambda without: plan_from_vault(vault, target, without=without), rows, messages.append
     )
     assert (planned.plan.image.image, count) == (names[0], 3)
-    assert len(told) == 2 and names[2] in told[0] and names[1] in told[1]
+    assert len(messages) == 2 and names[2] in messages[0] and names[1] in messages[1]
     damage(names[0])
     with pytest.raises(UnfitArchive, match=f"{names[0]}.* damaged"):
-        retry_with_older_image(lambda without: plan_from_vault(vault, moment, without=without), rows, told.append)
+        retry_with_older_image(lambda without: plan_from_vault(vault, target, without=without), rows, messages.append)
 
 
 def test_truncated_local_log_reports_its_limits(tmp_path: Path) -> None:
-    """A log that begins after the tables were made."""
+    """The log starts after the tables were created."""
     server = Server(tmp_path)
     late = server.write((PUT_ROW, 1, primary_key_bytes(1), b'{"id":1}'))
     server.write((int(Kind.CREATE_TABLE), 7, "t7", "d", "new", "id", {}))
@@ -196,7 +196,7 @@ def small(tmp_path: Path) -> ScriptedHistory:
 
 
 def job_of(small: ScriptedHistory, **fields: Any) -> dict[str, Any]:
-    """What any of the three jobs needs."""
+    """Returns the fields for any of the three jobs."""
     job = {"vault": small.access, "names": [], "now_ms": 0, "from": "index:2", "to": "latest", "dry_run": True}
     return {**job, "table": "shop.orders", "key": 1, **fields}
 
@@ -206,32 +206,32 @@ def test_events_are_tables_then_count_then_chunks(small: ScriptedHistory) -> Non
     small.write((int(Kind.CREATE_INDEX), 2, 9, "b", FIELD_B), (int(Kind.SET_WRITE_HOOK), 2, hook))
     small.image(small.write((int(Kind.ALTER_TABLE), 2, options), put_row(2, 1), put_row(2, 2)))
     small.fill(4).ship()
-    line = RecordingPipe(small.folder / "scratch")
-    job = job_of(small, scratch=str(line.scratch))
-    assert read_tables(job, line) == {"log_index": 4, "time_ms": 4000, "not_in_step": [], "documents": []}
-    [(event, surveyed)], planned = line.events, plan_of(job)
-    assert (event, surveyed["plan"], surveyed["lines"]) == ("tables", planned.as_plain(), planned.describe())
+    pipe = RecordingPipe(small.folder / "scratch")
+    job = job_of(small, scratch=str(pipe.scratch))
+    assert read_tables(job, pipe) == {"log_index": 4, "time_ms": 4000, "not_in_step": [], "documents": []}
+    [(event, scan)], planned = pipe.events, plan_of(job)
+    assert (event, scan["plan"], scan["lines"]) == ("tables", planned.as_plain(), planned.describe())
     same = {"database_uuid": "d", "primary_key": "id"}
     no_extras = {"options": {}, "write_hook": None, "indexes": {}}
     extras = {"options": options, "write_hook": hook, "indexes": {"b": FIELD_B}}
-    assert surveyed["tables"] == [
+    assert scan["tables"] == [
         {"table_id": 1, "uuid": "t1", "name": ["shop", "orders"], **same, **no_extras},
         {"table_id": 2, "uuid": "t2", "name": ["shop", "notes"], **same, **extras},
     ]
-    line.events.clear()
-    read_tables({**job, "dry_run": False}, line)
-    assert [event for event, _ in line.events] == ["tables", "counted", "chunk", "chunk"]
-    assert (line.sent("counted"), line.rows) == ([{"rows": 3}], small.state(4)[1])
-    assert ("log", 1, 1) in line.steps
+    pipe.events.clear()
+    read_tables({**job, "dry_run": False}, pipe)
+    assert [event for event, _ in pipe.events] == ["tables", "counted", "chunk", "chunk"]
+    assert (pipe.sent("counted"), pipe.rows) == ([{"rows": 3}], small.state(4)[1])
+    assert ("log", 1, 1) in pipe.steps
 
 
 def test_heartbeat_interval(small: ScriptedHistory, monkeypatch: pytest.MonkeyPatch) -> None:
     small.image(1)
     small.fill(9).ship()
-    seconds, line = iter(range(100, 999, 2)), RecordingPipe()
+    seconds, pipe = iter(range(100, 999, 2)), RecordingPipe()
     monkeypatch.setattr(restore_jobs, "time", SimpleNamespace(monotonic=lambda: next(seconds)))
-    read_tables(job_of(small), line)
-    assert len(line.sent("heartbeat")) == 2, "at entries 4 and 7"
+    read_tables(job_of(small), pipe)
+    assert len(pipe.sent("heartbeat")) == 2, "at entries 4 and 7"
 
 
 def test_document_under_wrong_key_is_rejected(small: ScriptedHistory) -> None:

@@ -27,12 +27,12 @@ def past(tmp_path: Path) -> ScriptedHistory:
     return ScriptedHistory(tmp_path).fill(MAX_SHOWN + 4)
 
 
-def plan(past: ScriptedHistory, to: str = "latest", base: str | None = None, *wanted: str) -> RestorePlan:
-    return plan_from_vault(past.vault, parse_recovery_target(to, 0), base, wanted)
+def plan(past: ScriptedHistory, to: str = "latest", base: str | None = None, *selected: str) -> RestorePlan:
+    return plan_from_vault(past.vault, parse_recovery_target(to, 0), base, selected)
 
 
 def hinted(planned: RestorePlan, error: RewindError) -> tuple[str | None, str]:
-    """The image that is said to be damaged, and the hint."""
+    """Returns the base backup that the error blames, and its hint."""
     with pytest.raises(RewindError) as caught, suggesting_workarounds(planned):
         raise error
     assert caught.value.message == error.message
@@ -41,20 +41,20 @@ def hinted(planned: RestorePlan, error: RewindError) -> tuple[str | None, str]:
 
 @pytest.mark.parametrize("kind", [UnfitArchive, VaultUnavailable])
 def test_suggested_image_is_newest_older_one_that_reaches_target(past: ScriptedHistory, kind: type) -> None:
-    def other(image: str, *wanted: str) -> tuple[str | None, str]:
-        found, hint = hinted(plan(past, "latest", None, *wanted), kind(f"images/{image}/t1/0 is damaged."))
+    def other(image: str, *names: str) -> tuple[str | None, str]:
+        found, hint = hinted(plan(past, "latest", None, *names), kind(f"images/{image}/t1/0 is damaged."))
         return found, hint.rpartition("--image ")[2]
 
     past.image(1)
     past.image(5, "shop.orders")
     past.image(6)
     past.ship((7, 12))
-    assert other("image-6") == (None, ""), "the log does not lead from the first to it"
+    assert other("image-6") == (None, ""), "the log does not connect the two"
     past.ship((3, 6))
     for index in (2, 3):
         past.image(index)
     assert other("image-6") == ("image-6", "image-3).")
-    assert other("image-3") == (None, ""), "it is not a part of the plan"
+    assert other("image-3") == (None, ""), "it is not part of the plan"
     past.image(7, "shop.orders")
     past.image(8, "shop.notes")
     past.image(9, "shop.orders")

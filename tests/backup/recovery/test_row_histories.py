@@ -60,7 +60,7 @@ def changes_something(history: RowHistory) -> bool:
 
 
 class Server(History):
-    """A server with two tables whose log tells who wrote, and the versions of each row as they should be found."""
+    """Two tables, a log with origins, and the expected versions of each row."""
 
     def __init__(self, folder: Path, seed: int = 1) -> None:
         super().__init__(folder, random.Random(seed))
@@ -85,26 +85,26 @@ class Server(History):
 
     def some_rows(self) -> list[Effect]:
         effects: list[Effect] = []
-        for _ in range(self.dice.randrange(1, 5)):
-            table_id, number = self.dice.randrange(1, 3), self.dice.randrange(12)
-            if self.dice.random() < 0.2:
+        for _ in range(self.rng.randrange(1, 5)):
+            table_id, number = self.rng.randrange(1, 3), self.rng.randrange(12)
+            if self.rng.random() < 0.2:
                 effects.append((DELETE_ROW, table_id, primary_key_bytes(number)))
             else:
-                row = b'{"id":%d,"n":%d}' % (number, self.dice.randrange(4))
+                row = b'{"id":%d,"n":%d}' % (number, self.rng.randrange(4))
                 effects.append((PUT_ROW, table_id, primary_key_bytes(number), row))
         return effects
 
-    def expected(self, *meant: WritingQuery) -> dict[tuple[int, bytes], RowHistory]:
+    def expected(self, *targeted: WritingQuery) -> dict[tuple[int, bytes], RowHistory]:
         found = {}
         for name, versions in self.versions.items():
-            own = [at for at, (_, query) in enumerate(versions) if query in meant]
+            own = [at for at, (_, query) in enumerate(versions) if query in targeted]
             if own:
                 before = versions[own[0] - 1][0] if own[0] else None
-                found[name] = history_from(before, [(row, query in meant) for row, query in versions[own[0] :]])
+                found[name] = history_from(before, [(row, query in targeted) for row, query in versions[own[0] :]])
         return {name: changes for name, changes in found.items() if changes_something(changes)}
 
     def own_log(self, folder: Path, first: int = 1) -> dict[str, Any]:
-        """The field `log` of a job: this log from an entry on, on disk."""
+        """Stores the log from entry `first` on, and returns its description for `log_info`."""
         term = self.log[first - 2][1] if first > 1 else 1
         store = LogStore(folder, first - 1, installed=Snapshot(first - 1, term, ConfState(voters=(1,))))
         store.append([Entry(index, term, data=data) for index, term, _, data in self.log[first - 1 :]], None, None)
@@ -120,7 +120,7 @@ class Server(History):
 
 
 class Reader:
-    """The server's end of the line to a child: it takes what is handed over."""
+    """The server's end of the pipe. Takes every chunk at once."""
 
     def __init__(self, scratch: Path) -> None:
         self.scratch = scratch
@@ -137,7 +137,7 @@ class Reader:
             found = {
                 (fields["table_id"], key): unplaced(decode_history(row)) for key, row in zip(keys, rows, strict=True)
             }
-            assert not self.rows.keys() & found.keys(), "each row is handed over once"
+            assert not self.rows.keys() & found.keys(), "each row is sent once"
             assert list({**self.rows, **found}) == sorted({**self.rows, **found})
             self.rows.update(found)
             self.chunks.append(len(keys))
@@ -190,7 +190,7 @@ def test_histories_match_model(tmp_path, monkeypatch, seed, memory_bytes):
         if step == 40:
             server.image(vault)
             late = server.last_index + 1
-        writers = server.dice.sample([*queries[step // 15 :][:4], None], 2)
+        writers = server.rng.sample([*queries[step // 15 :][:4], None], 2)
         server.entry(*((query, server.some_rows()) for query in writers))
     server.ship(vault)
     whole = server.own_log(tmp_path / "log")
@@ -213,7 +213,7 @@ def test_histories_match_model(tmp_path, monkeypatch, seed, memory_bytes):
 
 @pytest.fixture
 def server(tmp_path):
-    """Table 1 has the rows 0 to 9; then anna makes them wrong in two entries, and bob writes between."""
+    """Table 1 has rows 0 to 9. Anna overwrites them in two entries, and Bob writes in between."""
     server = Server(tmp_path)
     server.entry((None, [put(number, 0) for number in range(10)]))
     server.wrong = WritingQuery(*ANNA, "wrong")
@@ -230,12 +230,12 @@ def put(number: int, value: int) -> Effect:
 
 def test_summary_names_origin_and_tables(server, tmp_path):
     log = server.own_log(tmp_path / "log")
-    told = read(tmp_path, log, name_of(server.wrong)).events["targets"]
+    reported = read(tmp_path, log, name_of(server.wrong)).events["targets"]
     times = {"time": "1970-01-01T00:00:05.000Z", "until": "1970-01-01T00:00:07.000Z"}
     who = {"user": "anna", "address": "10.0.0.1", "text": "wrong"}
-    assert told["queries"] == [{"query": "5", **times, **who, "queries": 1, "rows": 10}]
-    assert (told["changes"], told["more_queries"]) == (10, 0)
-    assert told["tables"] == {
+    assert reported["queries"] == [{"query": "5", **times, **who, "queries": 1, "rows": 10}]
+    assert (reported["changes"], reported["more_queries"]) == (10, 0)
+    assert reported["tables"] == {
         "1": {"uuid": "t1", "database_uuid": "d", "name": ["shop", "table1"], "primary_key": "id"}
     }
 
@@ -247,8 +247,8 @@ def test_range_covers_queries_of_one_origin(server, tmp_path):
     name = f"{single[1].entry}.1..{single[3].entry}"
     found = read(tmp_path, server.own_log(tmp_path / "log"), name)
     assert found.rows == server.expected(*single[1:4])
-    [told] = found.events["targets"]["queries"]
-    assert (told["query"], told["queries"], told["rows"]) == (name, 3, 3)
+    [reported] = found.events["targets"]["queries"]
+    assert (reported["query"], reported["queries"], reported["rows"]) == (name, 3, 3)
 
 
 def test_resume_skips_processed_rows(server, tmp_path):
@@ -287,7 +287,7 @@ def test_rows_after_catalog_change_in_same_entry(server, tmp_path):
 
 
 def test_origin_defined_before_image_is_known(server, tmp_path):
-    """Marks refer to what an earlier entry says of a client; an image has none of that."""
+    """Marks refer to an origin that an earlier entry defined, which a base backup does not hold."""
     vault, carl = Vault(f"file://{tmp_path}/vault"), ("carl", "10.0.0.3")
     server.image(vault)
     server.entry((WritingQuery(*carl, "early"), [put(1, 6)]))
@@ -312,8 +312,8 @@ def test_unlisted_queries_are_counted_and_targeted(server, tmp_path, monkeypatch
         server.entry((query, [put(number, 9)]))
     since = {"user": "bob", "from_ms": server.time_ms(queries[0].entry), "to_ms": 1 << 40}
     found = read(tmp_path, server.own_log(tmp_path / "log"), **since)
-    told = found.events["targets"]
-    assert (len(told["queries"]), told["more_queries"], told["changes"]) == (3, 5, 8)
+    reported = found.events["targets"]
+    assert (len(reported["queries"]), reported["more_queries"], reported["changes"]) == (3, 5, 8)
     assert found.rows == server.expected(*queries)
 
 
@@ -344,7 +344,7 @@ def test_table_drop_cannot_be_undone(server, tmp_path):
 
 
 def test_earlier_rows_come_from_checkpoint(server, tmp_path):
-    """Without a vault, and with a log that has released the entries that made the table."""
+    """There is no vault, and the entries that created the table have been released."""
     checkpoint = Checkpoint(server.last_index, 1, server.time_ms(server.last_index))
     (tmp_path / "kept").mkdir()
     server.machine.checkpoint(tmp_path / "kept" / checkpoint.name)
@@ -380,7 +380,7 @@ def test_gap_after_query_is_an_error(server, tmp_path):
 
 
 def test_table_created_within_log_needs_no_image(server, tmp_path):
-    """The vault's first image is newer than the query, and has the rows as the query left them."""
+    """The first base backup is newer than the query, so it has the rows as the query left them."""
     vault, query = Vault(f"file://{tmp_path}/vault"), WritingQuery(*ANNA, "insert")
     begin = server.write((int(Kind.CREATE_TABLE), 7, "t7", "d", "table7", "id", {}))
     server.entry((query, [(PUT_ROW, 7, primary_key_bytes(number), b'{"id":%d}' % number) for number in range(3)]))
@@ -392,7 +392,7 @@ def test_table_created_within_log_needs_no_image(server, tmp_path):
 
 
 def test_chunks_are_bounded(server, tmp_path, monkeypatch):
-    """It takes them back in one go, and nobody else writes meanwhile."""
+    """The server reverts a chunk without yielding to other writers."""
     log = server.own_log(tmp_path / "log")
     for limit, value, expected in (("CHUNK_ROWS", 4, [4, 4, 2]), ("CHUNK_BYTES", 180, [2] * 5)):
         with monkeypatch.context() as patched:
@@ -407,28 +407,28 @@ def small(tmp_path):
 
 
 def read_small(small: ScriptedHistory, first: int, *queries: Any, **fields: Any) -> Reader:
-    """With the vault, and the server's log from an entry on."""
+    """Reads from the vault, and from the local log from an entry on."""
     return read(small.folder / "not yet", small.own_log(first), *queries, vault=small.access, **fields)
 
 
 def test_every_order_of_targeted_and_other_writes(small):
-    """Each row has one such order; half of them are in the image."""
+    """Each row has another order. Half of the rows are in the base backup."""
     orders = list(product(product((None, 0, 1), (True, False)), repeat=3))
     rows = list(enumerate(product((None, 0), orders)))
     small.image(small.write(*(put_row(1, number) for number, (stood, _) in rows if stood is not None)))
     query = WritingQuery(*ANNA, "wrong")
     for step in range(3):
-        for is_meant in (True, False):
-            values = [(number, order[step][0]) for number, (_, order) in rows if order[step][1] == is_meant]
+        for is_targeted in (True, False):
+            values = [(number, order[step][0]) for number, (_, order) in rows if order[step][1] == is_targeted]
             effects = [
                 delete_row(1, number) if value is None else put_row(1, number, value) for number, value in values
             ]
-            small.by(query if is_meant else WritingQuery(*BOB, "other"), *effects)
+            small.by(query if is_targeted else WritingQuery(*BOB, "other"), *effects)
     small.ship()
     expected = {}
     for number, (stood, order) in rows:
         row = {None: None, 0: row_of(number, 0), 1: row_of(number, 1)}
-        changes = history_from(row[stood], [(row[value], is_meant) for value, is_meant in order])
+        changes = history_from(row[stood], [(row[value], is_targeted) for value, is_targeted in order])
         if changes_something(changes):
             expected[1, primary_key_bytes(number)] = changes
     assert read_small(small, 3, query.entry).rows == expected
@@ -451,7 +451,7 @@ def test_time_filter_needs_complete_log(small):
 
 
 def test_query_right_after_image_uses_its_rows(small):
-    """A late log of the server leads to the image, and knows no rows."""
+    """A truncated local log reaches the base backup, but has none of the rows."""
     small.fill(3).image(3)
     index = small.by(WritingQuery(*ANNA, "update"), put_row(1, 1, 9))
     small.ship((4, 4))
@@ -462,10 +462,10 @@ def test_image_is_read_only_for_rows_missing_from_log(small):
     image = small.image(small.write(put_row(1, 1), put_row(1, 2)))
     small.damage(image.tables[0].blocks[0].name)
     small.write(put_row(1, 1, 1))
-    told, untold = (small.by(WritingQuery(*ANNA, "update"), put_row(1, number, 2)) for number in (1, 2))
-    assert read_small(small, 3, told).rows == {(1, primary_key_bytes(1)): one_write(row_of(1, 1), row_of(1, 2))}
+    reported, unmarked = (small.by(WritingQuery(*ANNA, "update"), put_row(1, number, 2)) for number in (1, 2))
+    assert read_small(small, 3, reported).rows == {(1, primary_key_bytes(1)): one_write(row_of(1, 1), row_of(1, 2))}
     with pytest.raises(DamagedImage) as caught:
-        read_small(small, 3, untold)
+        read_small(small, 3, unmarked)
     assert caught.value.image == image.image
 
 
@@ -492,11 +492,11 @@ def test_only_touched_rows_are_sorted(small, monkeypatch):
     small.fill(7)
     job = {"user": None, "address": None, "from_ms": 0, "to_ms": 0, "done": None, "scratch": str(small.folder / "s")}
     job |= {"queries": [str(index)], "vault": small.access, "log": small.own_log(3)}
-    line = RecordingPipe()
-    assert read_row_histories(job, line) is None
-    assert len(list((small.folder / "s").glob("*.sorted"))) in (5, 6), "by chance another row may be taken for one"
-    assert line.steps == [("rows", 2, 5), ("rows", 4, 5)]
-    assert read_row_histories({**job, "queries": [], "user": "bob", "from_ms": 1000}, line) is None
+    pipe = RecordingPipe()
+    assert read_row_histories(job, pipe) is None
+    assert len(list((small.folder / "s").glob("*.sorted"))) in (5, 6), "a false positive is possible"
+    assert pipe.steps == [("rows", 2, 5), ("rows", 4, 5)]
+    assert read_row_histories({**job, "queries": [], "user": "bob", "from_ms": 1000}, pipe) is None
 
 
 def test_log_is_read_from_image_one_origin_window_before_query(small, monkeypatch):

@@ -31,7 +31,7 @@ from tests.backup.scripted_history import (
 
 @pytest.fixture
 def past(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ScriptedHistory:
-    """Each two entries are a bucket."""
+    """Every two entries form a bucket."""
     monkeypatch.setattr("rewinddb.backup.recovery.target_scan.BUCKET_ENTRIES", 2)
     past = ScriptedHistory(tmp_path)
     past.image(1)

@@ -30,7 +30,7 @@ ANNA, BOB, ANNA_AT_HOME = ("anna", "10.0.0.1"), ("bob", "10.0.0.1"), ("anna", "1
 
 @pytest.fixture
 def past(tmp_path: Path) -> ScriptedHistory:
-    """Query 2 goes on in entry 5, and 7 is another one of its origin. Nobody is known for entry 6."""
+    """Query 2 continues in entry 5, and query 7 has the same origin. Entry 6 has no origin."""
     past, long = ScriptedHistory(tmp_path), WritingQuery(*ANNA, "update")
     past.image(1)
     past.by(long, put_row(1, 1), delete_row(2, 1))
@@ -43,7 +43,7 @@ def past(tmp_path: Path) -> ScriptedHistory:
     return past
 
 
-def meant(
+def targets_of(
     past: ScriptedHistory, *names: str, wrong: Any = (), progress: Any = ignore_progress, **who: Any
 ) -> UndoTargets:
     found = UndoTargets(UndoFilter(tuple(map(QueryId.parse, names)), **who), wrong)
@@ -56,7 +56,7 @@ def brief(found: UndoTargets) -> list[tuple[Any, ...]]:
 
 
 def test_user_address_and_times_must_all_match(past: ScriptedHistory) -> None:
-    for who, entries, told in (
+    for who, entries, reported in (
         ({}, [2, 2, 3, 4, 5, 7], [("2", 2, 4), ("3", 1, 1), ("4", 1, 1)]),
         ({"user": "anna"}, [2, 2, 4, 5, 7], [("2", 2, 4), ("4", 1, 1)]),
         ({"address": "10.0.0.1"}, [2, 2, 3, 5, 7], [("2", 2, 4), ("3", 1, 1)]),
@@ -65,9 +65,9 @@ def test_user_address_and_times_must_all_match(past: ScriptedHistory) -> None:
         ({"from_ms": 3000, "to_ms": 5000}, [3, 4, 5], [("3", 1, 1), ("4", 1, 1), ("2", 1, 1)]),
         ({"from_ms": 3001, "to_ms": 4999}, [4], [("4", 1, 1)]),
     ):
-        found = meant(past, **{"to_ms": 9000, **who})
+        found = targets_of(past, **{"to_ms": 9000, **who})
         places = [write_position(index, entries[:at].count(index)) for at, index in enumerate(entries)]
-        assert (list(found.positions), brief(found)) == (places, told), who
+        assert (list(found.positions), brief(found)) == (places, reported), who
 
 
 def test_summary_fields(past: ScriptedHistory) -> None:
@@ -79,7 +79,7 @@ def test_summary_fields(past: ScriptedHistory) -> None:
     def table(uuid: str, name: str) -> dict[str, Any]:
         return {"uuid": uuid, "database_uuid": "d", "name": ["shop", name], "primary_key": "id"}
 
-    assert as_json(meant(past, "3", "2..7").summary(0)) == {
+    assert as_json(targets_of(past, "3", "2..7").summary(0)) == {
         "queries": [query("2..7", 7, "anna", 2, 4), query("3", 3, "bob", 1, 1)],
         "more_queries": 0,
         "unattributed": [],
@@ -91,31 +91,33 @@ def test_summary_fields(past: ScriptedHistory) -> None:
 
 
 def test_times_are_corrected_by_clock_steps(past: ScriptedHistory) -> None:
-    [told] = as_json(meant(past, from_ms=60_000, to_ms=70_000, wrong=[SkewedRange(3, 3, -60_000)]).summary(0))[
+    [reported] = as_json(targets_of(past, from_ms=60_000, to_ms=70_000, wrong=[SkewedRange(3, 3, -60_000)]).summary(0))[
         "queries"
     ]
-    assert (told["query"], told["time"], told["until"]) == ("3", second(63), second(63))
+    assert (reported["query"], reported["time"], reported["until"]) == ("3", second(63), second(63))
 
 
 def test_unlisted_queries_are_counted(past: ScriptedHistory, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(undo_targets, "MAX_SUMMARIES", 1)
-    told = as_json(meant(past, to_ms=9000).summary(0))
-    assert (len(told["queries"]), told["more_queries"]) == (1, 2)
+    reported = as_json(targets_of(past, to_ms=9000).summary(0))
+    assert (len(reported["queries"]), reported["more_queries"]) == (1, 2)
     monkeypatch.setattr(undo_targets, "MAX_LISTED", 2)
-    told = as_json(meant(past, "2", "3", "4", "7").summary(0))
-    assert ([one["query"] for one in told["queries"]], told["more_queries"]) == (["2", "3"], 2)
+    reported = as_json(targets_of(past, "2", "3", "4", "7").summary(0))
+    assert ([one["query"] for one in reported["queries"]], reported["more_queries"]) == (["2", "3"], 2)
 
 
-def test_scan_starts_a_chapter_before_oldest_query(past: ScriptedHistory, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Entry 2 describes anna, and the others refer to that."""
+def test_scan_starts_one_origin_window_before_oldest_query(
+    past: ScriptedHistory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Entry 2 defines Anna's origin, and the others refer to it."""
     monkeypatch.setattr(undo_targets, "WINDOW_ENTRIES", 5)
-    assert meant(past, "7", owner="anna").positions
+    assert targets_of(past, "7", owner="anna").positions
     monkeypatch.setattr(undo_targets, "WINDOW_ENTRIES", 1)
-    assert brief(meant(past, "7", "2")) == [("2", 1, 3), ("7", 1, 1)]
+    assert brief(targets_of(past, "7", "2")) == [("2", 1, 3), ("7", 1, 1)]
     monkeypatch.setattr(undo_targets, "PROGRESS_EVERY", 2)
-    line = RecordingPipe()
-    assert meant(past, "3", progress=line.step, owner="bob").positions
-    assert line.steps == [("log", 0, 5), ("log", 2, 5), ("log", 4, 5)]
+    pipe = RecordingPipe()
+    assert targets_of(past, "3", progress=pipe.step, owner="bob").positions
+    assert pipe.steps == [("log", 0, 5), ("log", 2, 5), ("log", 4, 5)]
 
 
 def test_positions_count_all_rows_of_entry(past: ScriptedHistory) -> None:
@@ -123,8 +125,8 @@ def test_positions_count_all_rows_of_entry(past: ScriptedHistory) -> None:
     note = (int(Kind.PUT_SYSTEM), "notes", "a", {})
     past.write(put_row(1, 1), put_row(1, 2), (*put_row(1, 3), bob), note, (*put_row(1, 4), anna), note, put_row(1, 5))
     past.ship((8, 8))
-    assert list(meant(past, "8.4").positions) == [write_position(8, 3), write_position(8, 4)]
-    assert list(meant(past, "8.2..8").positions) == [write_position(8, 2)]
+    assert list(targets_of(past, "8.4").positions) == [write_position(8, 3), write_position(8, 4)]
+    assert list(targets_of(past, "8.2..8").positions) == [write_position(8, 2)]
     assert write_position(8, 1_000_000) < write_position(9, 0)
 
 
@@ -138,7 +140,7 @@ def test_each_id_must_have_written_rows(past: ScriptedHistory) -> None:
         (["8", "8.1"], r"^Query 8\.1 did not write rows"),
     ):
         with pytest.raises(NotInLog, match=why):
-            meant(past, *names)
+            targets_of(past, *names)
 
 
 def test_touched_filter_has_few_false_positives() -> None:

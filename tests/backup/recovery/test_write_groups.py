@@ -55,7 +55,7 @@ def test_id_covers_exactly_the_writes_of_its_group(tmp_path, monkeypatch, seed):
     spans, times = history_spans(vault_history(past.vault)), sorted(write[0] for write in writes.values())
     for table, key in ((None, None), (1, None), (1, 2)):
         low, high = rng.choice([0, *rng.sample(times[:30], 1)]), rng.choice([times[-1], *rng.sample(times[30:], 1)])
-        wanted = WritesFilter(
+        selected = WritesFilter(
             low,
             high,
             [TableName("shop", "orders")] if table else (),
@@ -63,7 +63,7 @@ def test_id_covers_exactly_the_writes_of_its_group(tmp_path, monkeypatch, seed):
             is_each=rng.random() < 0.2,
             limit=rng.choice([3, 1000, 1000]),
         )
-        listing = WriteSearch(wanted)
+        listing = WriteSearch(selected)
         listing.read(spans, RecordingPipe())
         found, targeted = as_json(listing.report()), []
         for line in found["writes"]:

@@ -41,16 +41,16 @@ FUNCTION = {"function": [69, [[2, [1]], [170, [[10, [1]], "b"]]]]}
 
 
 class Line:
-    """The server's end of the line to a child."""
+    """The server's end of the pipe."""
 
     def step(self, what: str, done: int, total: int) -> None:
         assert 0 <= done <= total
 
 
 def ask(folder: Path, server: Server, **fields: Any) -> dict[str, Any]:
-    asked = {"from_ms": 0, "to_ms": 1 << 50, "tables": [], "user": None, "address": None, "key": None}
+    request = {"from_ms": 0, "to_ms": 1 << 50, "tables": [], "user": None, "address": None, "key": None}
     log = server.own_log(folder / f"log{server.last_index}-{random.random()}")
-    job = {**asked, "each": False, "largest": False, "limit": 1000, "log": log, **fields}
+    job = {**request, "each": False, "largest": False, "limit": 1000, "log": log, **fields}
     return find_writes(job, Line())  # type: ignore[arg-type]
 
 
@@ -68,10 +68,10 @@ def brief(found: dict[str, Any]) -> list[Any]:
 @pytest.mark.parametrize("seed", range(3))
 def test_each_query_is_listed_with_its_rows(tmp_path: Path, seed: int) -> None:
     server = Server(tmp_path, seed)
-    dice, rows, texts = random.Random(seed), Counter(), {}
+    rng, rows, texts = random.Random(seed), Counter(), {}
     queries = [WritingQuery(*who, f"query {number}") for number in range(8) for who in (ANNA, BOB)]
     for _ in range(150):
-        parts = [(query, server.some_rows()) for query in dice.sample(queries, dice.randrange(1, 4))]
+        parts = [(query, server.some_rows()) for query in rng.sample(queries, rng.randrange(1, 4))]
         server.entry(*parts)
         for query, effects in parts:
             name = f"{query.entry}.{query.position}" if query.position else str(query.entry)
@@ -86,10 +86,10 @@ def test_each_query_is_listed_with_its_rows(tmp_path: Path, seed: int) -> None:
             assert one["changed"] == sum(written_rows)
             assert one["deleted"] == sum(rows[one["query"], table_id, DELETE_ROW] for table_id in (1, 2))
     of_one = ask(tmp_path, server, each=True, tables=["shop.table1"])
-    told = {
+    reported = {
         one["query"].removesuffix(":t1"): one["changed"] + one["deleted"] for one in of_one["writes"] if one["user"]
     }
-    assert told == {name: count for name in texts if (count := rows[name, 1, PUT_ROW] + rows[name, 1, DELETE_ROW])}
+    assert reported == {name: count for name in texts if (count := rows[name, 1, PUT_ROW] + rows[name, 1, DELETE_ROW])}
 
 
 def test_single_writes_of_one_origin_are_grouped_until_pause(tmp_path: Path) -> None:
@@ -145,15 +145,15 @@ def test_origin_defined_before_time_range_is_known(
         if has_vault and number % 25 == 0:
             server.ship(vault)
             server.image(vault)
-    if has_vault:  # the server has released what is older
+    if has_vault:  # the server has released the older entries
         more = {"vault": {"name": "main", "url": vault.url}, "log": server.own_log(tmp_path / "late", 120)}
         assert ask(tmp_path, server, **more)["since"] == "1970-01-01T00:00:03.000Z", "the vault's first image"
     for first in (5, 48, 81, 120, 150):
         answer = ask(tmp_path, server, each=True, from_ms=server.time_ms(first), **more)
-        assert answer["since"] is None, "all of that time is known"
+        assert answer["since"] is None, "the whole range is covered"
         found = answer["writes"]
-        told = {int(one["query"]): (one["user"], one["text"], one["changed"]) for one in found}
-        assert told == {entry: (user, f"update by {user}", 1) for entry, user in users.items() if entry >= first}
+        reported = {int(one["query"]): (one["user"], one["text"], one["changed"]) for one in found}
+        assert reported == {entry: (user, f"update by {user}", 1) for entry, user in users.items() if entry >= first}
 
 
 def test_groups_beyond_limit_are_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -179,7 +179,7 @@ def test_catalog_changes_are_listed(tmp_path: Path) -> None:
     made = change("index", (int(Kind.CREATE_INDEX), 1, 9, "by_n", FUNCTION))
     gone = change("index drop", (int(Kind.DROP_INDEX), 1, 9))
     user = change("user", (int(Kind.PUT_SYSTEM), "users", "eve", {"password": "hunter2"}))
-    table = change("drop", (int(Kind.DROP_TABLE), 2), (int(Kind.PUT_SYSTEM), "dropped_rights", "t2", {}))
+    table = change("drop", (int(Kind.DROP_TABLE), 2), (int(Kind.PUT_SYSTEM), "dropped_grants", "t2", {}))
     server.write((int(Kind.PUT_SYSTEM), "backups", "b", {"name": "nightly"}))  # the server's own work
     change("dry run of an undo", (int(Kind.PUT_SYSTEM), "undos", "u", {"name": "undo 7"}))
     branch = str(server.write(catalog_mark(WritingQuery(*BOB, "branch"), ("created", "branches", "try"))))
@@ -197,7 +197,7 @@ def test_catalog_changes_are_listed(tmp_path: Path) -> None:
     }
     assert next(one for one in found["writes"] if one["query"] == gone)["changes"][0]["definition"] == FUNCTION
     assert "hunter2" not in str(found)
-    assert ask(tmp_path, server, readable=["t1", "t2"])["writes"] == []  # those are for `admin`
+    assert ask(tmp_path, server, readable=["t1", "t2"])["writes"] == []  # only `admin` sees those
 
 
 def test_restore_is_one_query(tmp_path: Path) -> None:
@@ -235,7 +235,7 @@ def test_log_without_origins_lists_rows_and_drops(tmp_path: Path) -> None:
 
 
 def test_truncated_log_handles_renamed_databases(tmp_path: Path) -> None:
-    """Only their names of today are known then, and two of them had the same one after each other."""
+    """Only the current names are known, and two databases had the same name in turn."""
     server = Server(tmp_path)
     server.write((int(Kind.CREATE_DATABASE), "b", "first"), (int(Kind.CREATE_DATABASE), "c", "second"))
     late = server.last_index + 1
@@ -269,19 +269,19 @@ def test_catalog_changes_are_filtered_by_table(tmp_path: Path) -> None:
 
 
 def test_truncated_log_handles_new_databases(tmp_path: Path) -> None:
-    """They are among those of today, which are taken for those of the beginning."""
+    """The log is assumed to start with the current databases, which include these."""
     server = Server(tmp_path)
     late = server.write(put(1, 1))
     made = server.write(catalog_mark(WritingQuery(*ANNA, "make")), (int(Kind.CREATE_DATABASE), "n", "new"))
     server.write(catalog_mark(WritingQuery(*ANNA, "make")), (int(Kind.CREATE_TABLE), 7, "t7", "n", "items", "id", {}))
     log = {**server.own_log(tmp_path / "late", late), "databases": [("d", "shop"), ("n", "new")]}
     found = ask(tmp_path, server, log=log, each=True)["writes"]
-    told = {one["query"]: change["name"] for one in found for change in one["changes"]}
-    assert told == {str(made): "new", str(made + 1): "new.items"}
+    reported = {one["query"]: change["name"] for one in found for change in one["changes"]}
+    assert reported == {str(made): "new", str(made + 1): "new.items"}
 
 
 def test_truncated_log_takes_table_names_from_checkpoint(tmp_path: Path) -> None:
-    """Without one it does not know which writes were to a table; that is not to say that there were none."""
+    """Without one, the writes to a table cannot be identified, which must not be reported as no writes."""
     server = Server(tmp_path)
     first = server.entry((WritingQuery(*ANNA, "update"), [put(1, 1)]))
     kept = Checkpoint(server.last_index, 1, server.time_ms(server.last_index))
@@ -298,7 +298,7 @@ def test_truncated_log_takes_table_names_from_checkpoint(tmp_path: Path) -> None
 
 
 def test_times_are_corrected_by_clock_steps(tmp_path: Path) -> None:
-    """The clock was an hour behind until the second query, and the log has told so since."""
+    """The clock was an hour behind until the second query, and the step was logged later."""
     server, hour_ms = Server(tmp_path), 3_600_000
     rows = [server.entry((WritingQuery(*ANNA, "update"), [put(1, number)])) for number in range(4)]
     step = {"first_index": 1, "doubted_index": 1, "last_index": rows[1], "by_ms": hour_ms}
@@ -312,7 +312,7 @@ def test_times_are_corrected_by_clock_steps(tmp_path: Path) -> None:
 
 @pytest.fixture
 def small(tmp_path: Path) -> ScriptedHistory:
-    """The vault has an image of its first entry, and the server the log behind that."""
+    """The vault has a base backup at entry 1, and the server has the log after it."""
     small = ScriptedHistory(tmp_path)
     small.image(1)
     return small
@@ -335,7 +335,7 @@ def test_counts_respect_filters(small: ScriptedHistory) -> None:
     small.by(WritingQuery("anna", "10.0.0.9", "insert"), put_row(2, 2), new=1)
     small.write(put_packed(2, 4, 7, 8))
     packed, away = ("5", "", 1, 3, 0, 0), ("4", "anna", 1, 1, 0, 0)
-    for fields, told in (
+    for fields, reported in (
         ({}, [packed, away, ("2", "anna", 1, 3, 2, 2)]),
         ({"largest": True}, [("2", "anna", 1, 3, 2, 2), packed, away]),
         ({"tables": ["shop"], "address": "10.0.0.9"}, [away]),
@@ -348,7 +348,7 @@ def test_counts_respect_filters(small: ScriptedHistory) -> None:
         ({"key": [3], "tables": ["shop.orders"]}, [(f"2:t1:k{key_digest(primary_key_bytes(3))}", "anna", 1, 1, 0, 0)]),
         ({"from_ms": 3000, "to_ms": 3999}, [("2:e3-3", "anna", 1, 1, 1, 0)]),
     ):
-        assert brief(asked(small, **fields)) == told, fields
+        assert brief(asked(small, **fields)) == reported, fields
     assert asked(small)["writes"][-1]["tables"] == ["shop.notes", "shop.orders"]
     assert [(len(found["writes"]), found["more"]) for found in (asked(small, limit=n) for n in (2, 3, 4))] == [
         (2, 1),
@@ -409,8 +409,8 @@ def test_changes_per_group_are_limited(small: ScriptedHistory, monkeypatch: pyte
     for changes in ([(int(Kind.ALTER_TABLE), 1, {})] * 2, [make_table(at, f"t{at}") for at in range(5, 9)]):
         query.began(small.write(catalog_mark(query), *changes), 0)
     small.write(catalog_mark(query), drop_table(2))
-    [told] = asked(small)["writes"]
-    assert [change["name"] for change in told["changes"]] == ["shop.orders", "shop.t5", "shop.t6"]
+    [reported] = asked(small)["writes"]
+    assert [change["name"] for change in reported["changes"]] == ["shop.orders", "shop.t5", "shop.t6"]
 
 
 def test_packed_rows_belong_to_restore_or_replication(small: ScriptedHistory) -> None:
@@ -454,23 +454,23 @@ def test_truncated_log_rejects_only_unknown_tables(small: ScriptedHistory) -> No
 def test_rows_older_than_one_origin_window_are_not_decoded(
     small: ScriptedHistory, monkeypatch: pytest.MonkeyPatch, limit: str
 ) -> None:
-    """Changes of the catalog among them are, and entries of new leaders do not end the search."""
+    """Catalog changes among them are decoded, and a new leader's entry does not end the search."""
     small.write(rename_table(1, "renamed"))
     small.write()
-    unreadable = small.write((PUT_ROW, 1, b"key", b"{}", 7))  # a mark that is none
+    unreadable = small.write((PUT_ROW, 1, b"key", b"{}", 7))  # an invalid mark
     for _ in range(4):
         last = small.by(WritingQuery(*ANNA, "update"), put_row(1, 1))
     sizes = {"WINDOW_ENTRIES": 3, "WINDOW_BYTES": sum(len(entry[3]) for entry in small.log[unreadable:-1])}
     monkeypatch.setattr(write_search, limit, sizes[limit])
-    [told] = asked(small, from_ms=last * 1000)["writes"]
-    assert (told["query"], told["user"], told["tables"]) == (str(last), "anna", ["shop.renamed"])
+    [reported] = asked(small, from_ms=last * 1000)["writes"]
+    assert (reported["query"], reported["user"], reported["tables"]) == (str(last), "anna", ["shop.renamed"])
 
 
 def test_progress_stops_at_end_of_time_range(small: ScriptedHistory, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(write_search, "PROGRESS_EVERY", 2)
-    line = RecordingPipe()
-    assert names(asked(small.fill(9), line=line, to_ms=6500)) == list("65432")
-    assert line.steps == [("log", 1, 8), ("log", 3, 8), ("log", 5, 8)]
+    pipe = RecordingPipe()
+    assert names(asked(small.fill(9), line=pipe, to_ms=6500)) == list("65432")
+    assert pipe.steps == [("log", 1, 8), ("log", 3, 8), ("log", 5, 8)]
 
 
 def test_log_is_read_from_image_one_origin_window_earlier(

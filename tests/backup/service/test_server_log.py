@@ -7,12 +7,12 @@ import pytest
 from rewinddb.backup.service.archiver import SCAN_BYTES, ServerLog
 from rewinddb.consensus.messages import ENTRY_OVERHEAD_BYTES, Entry, EntryKind
 from rewinddb.model.effect import encode
-from tests.backup.service.checkpoints.kit import KeptServer
+from tests.backup.service.checkpoints.kit import CheckpointServer
 
 
 @pytest.fixture
 def server(tmp_path):
-    made = KeptServer(tmp_path / "data")
+    made = CheckpointServer(tmp_path / "data")
     made.create_table()
     yield made
     made.end()

@@ -15,11 +15,11 @@ from rewinddb.model.selection import TableName
 from tests.backup.service.fake_server import SYSTEM
 
 T, U = r.table("t"), r.table("u")
-ALWAYS = "1970-01-01T00:00:00Z"  # the clock of this small world stands still
+ALWAYS = "1970-01-01T00:00:00Z"  # the fake server's clock stands still
 
 
-def writes(world, user="admin", **asked):
-    return world.ask(SYSTEM.table("writes").get([ALWAYS, "latest", asked]), user=user)["writes"]
+def writes(world, user="admin", **request):
+    return world.ask(SYSTEM.table("writes").get([ALWAYS, "latest", request]), user=user)["writes"]
 
 
 @pytest.fixture
@@ -51,7 +51,7 @@ def test_writes_and_catalog_changes_are_listed(written):
 
 
 def test_document_versions_name_their_writer(written):
-    """Also behind an image: who wrote was described before it."""
+    """Also after a base backup, where the origin was defined before it."""
     world = written
     world.add_vault()
     assert world.do("backups")["state"] == "successful"

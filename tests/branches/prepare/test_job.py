@@ -21,7 +21,7 @@ FAILING = USERS.get(1).update({"email": r.row["phone"]})
 
 
 class Pipe:
-    """The pipe to a server that does not listen."""
+    """Ignores progress reports."""
 
     def step(self, what, done, total):
         assert done <= total
@@ -29,7 +29,7 @@ class Pipe:
 
 @pytest.fixture
 def rows(tmp_path):
-    """Rows whose files have older versions of themselves, and two indexes with values of them."""
+    """A store whose files hold older versions of the rows, with two indexes on their values."""
     folder = tmp_path / "rows"
     with BranchPreparer(folder, Pipe().step).opened() as machine:
         machine.apply([(1, b"")])

@@ -28,8 +28,8 @@ DAY_MS = 86_400_000
 A_DAY = CheckpointLimits(20, DAY_MS)
 
 
-class KeptServer:
-    """`tick` with `seconds` between them; each entry is a row of 1 KB."""
+class CheckpointServer:
+    """A server's log, rows and checkpoint manager, with a fake clock. Each entry writes a row of 1 KB."""
 
     def __init__(self, path: Path, limits: CheckpointLimits = A_DAY) -> None:
         path.mkdir(exist_ok=True)
@@ -37,14 +37,14 @@ class KeptServer:
         self.rows = path / "rows"
         self.raft_term = 1
         self.now_ms = 1_700_000_000_000
-        self.began_ms = 0  # when the data began
-        self.ahead_ms = 0  # how much of that the log's clock does not believe yet
+        self.began_ms = 0  # when the data was created
+        self.ahead_ms = 0  # how far the wall clock is ahead of the log's clock
         self.free_bytes, self.disk_bytes = 50 * GIB, 100 * GIB
         self.in_thread = maybeDeferred
         self.start(limits)
 
     def start(self, limits: CheckpointLimits = A_DAY) -> None:
-        """As after a restart."""
+        """Starts the server from its files."""
         data = SimpleNamespace(path=self.path, rows=self.rows)
         self.machine = Machine(RocksEngine(data.rows, SMALL))
         # A compaction in the background would change what the checkpoints hold between two measurements.
@@ -76,7 +76,7 @@ class KeptServer:
         self.machine.close()
 
     def again(self) -> None:
-        """Stops, and starts again."""
+        """Restarts the server."""
         self.end()
         self.start()
 
@@ -112,7 +112,7 @@ class KeptServer:
             self.checkpoints.tick()
 
     def release_log(self) -> None:
-        """The server needs no log any more but that of the open file."""
+        """Releases all of the log except the open segment."""
         self.machine.flush()
         self.store.release_before(self.store.segments[-1].first_index)
         self.settle()
@@ -126,7 +126,7 @@ class KeptServer:
         self.store.mark_synced()
 
     def install_snapshot(self, log_index: int, between: Callable[[], object] = lambda: None) -> None:
-        """Rows of another server take the place of these. between: called when the log does not go on there yet."""
+        """Replaces the rows by another server's. `between` is called before the log is reset."""
         self.rows = self.path / f"rows-{log_index}"
         self.raft_term += 1
         engine = RocksEngine(self.rows, SMALL)

@@ -13,12 +13,12 @@ from rewinddb.backup.recovery.checkpoints import Checkpoint
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
 from rewinddb.backup.service.checkpoints.policy import CheckpointUsage
 from rewinddb.wal.segment import segment_name
-from tests.backup.service.checkpoints.kit import KeptServer
+from tests.backup.service.checkpoints.kit import CheckpointServer
 
 
 @pytest.fixture
 def server(tmp_path):
-    made = KeptServer(tmp_path / "data")
+    made = CheckpointServer(tmp_path / "data")
     made.create_table()
     yield made
     made.end()
@@ -34,7 +34,7 @@ def names_in(folder):
 
 
 def test_retained_files_are_synced(server, monkeypatch):
-    """Each folder has the names, and each small file the text, that it had when it was last synced."""
+    """Each directory and small file is unchanged since its last sync."""
     synced, sync = {}, os_calls.sync_file
 
     def watched(handle):
@@ -71,7 +71,7 @@ def test_segment_that_cannot_be_retained_is_deleted(server):
 
 @pytest.mark.parametrize("text", ["", "[5]", "[[1, null]]"])
 def test_retained_log_is_unused_without_terms(server, text):
-    """Whose entries they are is not known then: the past begins with the log that the server itself has."""
+    """Its entries cannot be attributed to a history then, so the window starts with the live log."""
     write_much(server)
     server.release_log()
     server.pass_time(3700)
@@ -101,7 +101,7 @@ def test_concurrently_deleted_file_is_not_counted(server, monkeypatch):
     assert server.folder.measure([checkpoint]).size < 100_000
 
 
-# -- with files that only stand for rows and log
+# -- with placeholder files for rows and log
 
 
 @pytest.fixture
@@ -112,7 +112,7 @@ def data(tmp_path):
 
 
 def take_checkpoint(folder, data, log_index, *names):
-    """Of rows that are in these files now."""
+    """Takes a checkpoint of these files."""
     for path in data.rows.glob("*.sst"):
         if path.name not in names:
             path.unlink()
@@ -127,7 +127,7 @@ def take_checkpoint(folder, data, log_index, *names):
 
 
 def release(folder, data, number, first_index):
-    """Whether a file of the log is taken over. It has as many bytes as its first entry says."""
+    """Returns whether a released segment is retained. Its size equals its first index."""
     path = data.path / segment_name(number, first_index)
     path.write_bytes(b"x" * first_index)
     is_taken = folder.take(SimpleNamespace(number=number, first_index=first_index, end=first_index, path=path))
@@ -136,7 +136,7 @@ def release(folder, data, number, first_index):
 
 
 def test_usage_counts_unshared_files_once(data):
-    """After a start, too."""
+    """Also after a restart."""
     folder = CheckpointDirectory(data)
     folder.retains_log = True
     for number, first_index in enumerate((1, 10, 100), 1):

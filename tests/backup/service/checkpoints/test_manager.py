@@ -11,26 +11,26 @@ from rewinddb.backup.service.checkpoints import policy
 from rewinddb.backup.service.checkpoints.manager import MEASURE_INTERVAL_S, RETRY_S, CheckpointLimits
 from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.storage.checkpoint_reader import CheckpointReader
-from tests.backup.service.checkpoints.kit import DAY_MS, GIB, KeptServer
+from tests.backup.service.checkpoints.kit import DAY_MS, GIB, CheckpointServer
 
 
 @pytest.fixture
 def server(tmp_path):
-    made = KeptServer(tmp_path / "data")
+    made = CheckpointServer(tmp_path / "data")
     made.create_table()
     yield made
     made.end()
 
 
 def next_file(server):
-    """The log goes on in another file, with an entry of another leader; gives that one."""
+    """Starts a new segment with an entry of a new term, and returns its index."""
     server.store.roll()
     server.settle()
     return server.put(1)
 
 
 def an_hour(server):
-    """Until a checkpoint is taken, and no longer."""
+    """Advances time until a checkpoint is taken."""
     server.pass_time(3600, every_s=3600)
 
 
@@ -56,7 +56,7 @@ def test_steady_writes_give_hourly_checkpoints(server):
 
 
 def test_checkpoint_has_time_of_last_entry(server):
-    """Else the moments between that and the checkpoint would seem to be before it."""
+    """Otherwise targets between that entry and the checkpoint would seem to precede it."""
     server.put(1)
     written_ms = server.now_ms
     server.pass_time(3700)
@@ -156,7 +156,7 @@ def test_clock_jump_deletes_nothing(server):
     before = server.kept
     server.now_ms += 90 * DAY_MS
     server.ahead_ms = 90 * DAY_MS
-    server.started_ms += 90 * DAY_MS  # a monotonic clock does not leap
+    server.started_ms += 90 * DAY_MS  # a monotonic clock does not jump
     server.pass_time(120)
     assert server.kept == before
 
@@ -170,7 +170,7 @@ def test_full_disk_deletes_all_checkpoints(server):
     assert held > 300_000
     server.free_bytes = 0
     server.pass_time(10)
-    assert server.kept == [0]  # the log begins there all the same, and is not theirs
+    assert server.kept == [0]  # the live log starts there anyway, and does not count
     assert server.folder.checkpoints() == []
     server.put(1)
     server.pass_time(7200)
@@ -181,7 +181,7 @@ def test_full_disk_deletes_all_checkpoints(server):
 
 
 def test_no_checkpoints_without_hard_links(server, monkeypatch, caplog):
-    """The engine would copy all rows, and the server would wait for that."""
+    """The engine would copy all rows and block the server."""
 
     def link(*_):
         raise OSError(errno.EXDEV, "Invalid cross-device link")
@@ -197,7 +197,7 @@ def test_no_checkpoints_without_hard_links(server, monkeypatch, caplog):
 
 
 def test_locked_checkpoint_is_not_deleted(server):
-    """With the log behind it."""
+    """Nor is the log after it."""
     server.put(1)
     server.pass_time(3700)
     [checkpoint] = server.folder.checkpoints()
@@ -265,7 +265,7 @@ def test_no_checkpoint_between_snapshot_and_log_reset(server, caplog):
 
 @pytest.mark.parametrize(("part", "other"), [("-00000001-", "-00000005-"), ("0002-", "0009-")])
 def test_checkpoint_of_another_history_is_deleted(server, part, other):
-    """Its entry has another term, or is behind the newest one."""
+    """Its entry has another term, or is beyond the end of the log."""
     server.put(1)
     server.pass_time(3700)
     name = server.checkpoints.available[-1].name
@@ -307,7 +307,7 @@ def test_incomplete_directories_are_removed_at_startup(server):
 
 
 def test_zero_percent_disables_checkpoints(tmp_path):
-    server = KeptServer(tmp_path / "data", CheckpointLimits(0, DAY_MS))
+    server = CheckpointServer(tmp_path / "data", CheckpointLimits(0, DAY_MS))
     server.create_table()
     server.pass_time(7200)
     assert server.folder.checkpoints() == []
@@ -319,7 +319,7 @@ def test_zero_percent_disables_checkpoints(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("limits", "began", "wanted"),
+    ("limits", "began", "desired"),
     [
         (CheckpointLimits(20, 9 * DAY_MS), 30, 1),
         (CheckpointLimits(20, DAY_MS // 4), 30, 0.25),
@@ -327,12 +327,12 @@ def test_zero_percent_disables_checkpoints(tmp_path):
         (CheckpointLimits(0, DAY_MS), 30, None),
     ],
 )
-def test_desired_window_is_at_most_a_day(server, limits, began, wanted):
-    """All in days ago."""
+def test_desired_window_is_at_most_a_day(server, limits, began, desired):
+    """All times are in days ago."""
     server.began_ms = server.now_ms - int(began * DAY_MS)
     server.end()
     server.start(limits)
-    assert server.checkpoints.desired_since_ms == (None if wanted is None else server.now_ms - int(wanted * DAY_MS))
+    assert server.checkpoints.desired_since_ms == (None if desired is None else server.now_ms - int(desired * DAY_MS))
 
 
 def test_link_rows(server):
@@ -345,7 +345,7 @@ def test_link_rows(server):
 
 
 def test_link_rows_does_not_fall_back_to_copying(server, monkeypatch):
-    """The engine would copy all of them, and the server would wait for that."""
+    """A copy would block the server."""
 
     def link(source, target):
         raise OSError(errno.EXDEV, os.strerror(errno.EXDEV))
@@ -358,14 +358,14 @@ def test_link_rows_does_not_fall_back_to_copying(server, monkeypatch):
 
 
 def retained_terms(server):
-    """The term of each entry that a child process is told it can read."""
+    """Returns the term of each entry that a worker can read."""
     retained = server.checkpoints.retained()
     entries = range(retained.first_index, server.store.last_index() + 1)
     return {index: max(run for run in retained.terms if run[0] <= index)[1] for index in entries}
 
 
 def test_worker_gets_terms_of_all_retained_entries(server):
-    """Also of files that the log has released, whether or not the server was started again since they were begun."""
+    """This includes released segments, with or without a restart since they were opened."""
     terms = {1: 1}
     for step in (server.again, server.release_log, server.again, lambda: an_hour(server), server.release_log):
         index = next_file(server)
@@ -381,7 +381,7 @@ def test_worker_gets_terms_of_all_retained_entries(server):
 
 
 def test_window_starts_at_oldest_retained_checkpoint(server):
-    """The log and the terms before it go, and those behind it stay."""
+    """The log and terms before it are deleted, and those after it stay."""
     server.began_ms = server.now_ms - 5
     server.again()
     assert server.checkpoints.since_ms == server.began_ms
@@ -413,7 +413,7 @@ def test_replay_time_is_estimated_within_segment(server, monkeypatch):
 
 @pytest.mark.parametrize(("disk_gib", "left_gib"), [(20, 1), (1000, 4)])
 def test_free_space_reserve(server, disk_gib, left_gib):
-    """Neither rows nor log are kept without that, and what was kept goes within a second."""
+    """Below the reserve nothing is retained, and what was retained is deleted within a second."""
     server.disk_bytes, server.free_bytes = disk_gib * GIB, left_gib * GIB + (1 << 20)
     next_file(server)
     an_hour(server)
@@ -457,7 +457,7 @@ def test_only_enough_checkpoints_are_deleted(server, limit):
 
 @pytest.mark.parametrize("is_full", [False, True])
 def test_usage_is_measured_periodically(server, is_full):
-    """It looks at each file. On a full disk, too, once there is nothing to let go."""
+    """Measuring stats every file. The interval also applies on a full disk, once nothing is left to delete."""
     if is_full:
         server.free_bytes = 0
         server.install_snapshot(500)
@@ -469,11 +469,11 @@ def test_usage_is_measured_periodically(server, is_full):
 
 
 @pytest.mark.parametrize(
-    ("error", "rest_s", "told"),
+    ("error", "rest_s", "logged"),
     [(Overloaded("it is behind"), policy.MIN_INTERVAL_S, []), (RewindError("it broke"), RETRY_S, ["it broke"])],
 )
-def test_failed_checkpoint_is_retried_after_delay(server, monkeypatch, caplog, error, rest_s, told):
-    """An engine that is behind is no failure."""
+def test_failed_checkpoint_is_retried_after_delay(server, monkeypatch, caplog, error, rest_s, logged):
+    """An engine that lags behind is not a failure."""
 
     def checkpoint(folder):
         raise error
@@ -483,7 +483,7 @@ def test_failed_checkpoint_is_retried_after_delay(server, monkeypatch, caplog, e
         patches.setattr(server.machine, "checkpoint", checkpoint)
         server.pass_time(policy.MIN_INTERVAL_S, every_s=1)
     errors = [str(record.args[0]) for record in caplog.records if record.levelname == "ERROR"]
-    assert errors == told
+    assert errors == logged
     server.pass_time(rest_s - 2, every_s=2)
     assert server.kept == [0]
     server.pass_time(3, every_s=1)
@@ -500,7 +500,7 @@ def test_failure_during_shutdown_is_not_logged(server, caplog):
 
 
 def test_snapshot_restarts_window_immediately(server):
-    """No entry tells of its time. The file of the log that has both histories is not kept."""
+    """No entry has its time. The segment that spans both histories is not retained."""
     an_hour(server)
     server.pass_time(1, every_s=1)
     assert server.kept == [0, 1]

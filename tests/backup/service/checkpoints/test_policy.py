@@ -48,7 +48,7 @@ def test_checkpoint_between_close_neighbors_is_deleted_first():
 
 
 def test_window_shrinks_before_replay_gets_too_long():
-    """It is the work between the two neighbours of one that counts, not that on either side of it."""
+    """What counts is the replay between a checkpoint's two neighbours, not that on either side."""
     for share, gone in ((0.45, 1), (0.55, 0)):
         there = [kept(round(at * share * MAX_REPLAY_S / REPLAY_ENTRY_S), 3 - at, size=0) for at in range(3)]
         left = select_retained(there, NOW_MS, 24 * HOUR_MS, 2, lambda some: CheckpointUsage(len(some), 0))
@@ -96,9 +96,9 @@ def test_retained_set_fits_and_covers_window(steps, max_bytes, keep_ms):
     left = select_retained(there, time_ms, keep_ms, max_bytes, measure)
     assert [one for one in there if one in left] == left
     assert measure(left).size <= max_bytes
-    wanted = [one for one in there if one.checkpoint.time_ms <= time_ms - keep_ms][-1:]
+    selected = [one for one in there if one.checkpoint.time_ms <= time_ms - keep_ms][-1:]
     if 0 < max_bytes >= sum(rows.values()):
-        assert left == there[there.index(wanted[0]) if wanted else 0 :]
+        assert left == there[there.index(selected[0]) if selected else 0 :]
     gaps = [one.position.replay_s_until(later.position) for one, later in pairwise(left)]
     was = [one.position.replay_s_until(later.position) for one, later in pairwise(there)]
     assert all(gap <= max(MAX_REPLAY_S, *was) for gap in gaps)

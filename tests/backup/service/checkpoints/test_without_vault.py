@@ -17,7 +17,7 @@ def world(tmp_path, monkeypatch):
 
 
 def pass_hours(world, hours):
-    """Time passes while the server looks after its checkpoints."""
+    """Advances time, ticking the checkpoint manager."""
     for _ in range(hours):
         world.now_ms += HOUR_MS
         world.clock.advance(3600)
@@ -25,7 +25,7 @@ def pass_hours(world, hours):
 
 
 def release_log(world):
-    """The server's own log begins behind the newest entry, as after many writes."""
+    """Releases the whole local log, as after many writes."""
     store = world.log.store
     store.roll()
     world.ask(r.table("t").insert({"id": "later"}))
@@ -36,7 +36,7 @@ def release_log(world):
 
 @pytest.fixture
 def then(world):
-    """Ten rows whose prices a wrong update took, in a server whose own log begins later. The time before it."""
+    """Zeroes the prices of ten rows, releases the log, and returns the time before the update."""
     world.ask(r.table_create("t"))
     world.ask(r.table("t").insert([{"id": at, "price": at} for at in range(10)]))
     world.ask(r.table("t").index_create("price"))
@@ -99,7 +99,7 @@ def test_short_window_is_an_issue_for_a_day(world):
     pass_hours(world, 30)
     assert world.service.issues() == []
     world.ask(r.table("t").insert({"id": 1}))
-    world.checkpoints.replaced()  # by the rows of another server, which has another past
+    world.checkpoints.replaced()  # by a snapshot from a server with another history
     [issue] = world.service.issues()
     assert (issue.kind, issue.description[:26]) == ("past_short", "Nothing can be undone:")
     pass_hours(world, 5)

@@ -9,12 +9,12 @@ from rewinddb.model.formatting import format_time
 from tests.backup.service.fake_server import SYSTEM, FakeServer
 
 
-class Moments:
-    """A table that changes, and what it held at each moment."""
+class RecordedStates:
+    """A changing table, and its rows at each recorded point."""
 
     def __init__(self, world):
         self.world = world
-        self.known = []  # (index of the log, time, rows)
+        self.known = []  # (log index, time, rows)
 
     def change(self, query):
         self.world.ask(query)
@@ -23,32 +23,32 @@ class Moments:
         self.world.pass_time(2)
 
     def check(self):
-        """All of them come back from the vault, by entry and by time."""
+        """Checks that each point can be restored from the vault, by index and by time."""
         for at, (index, time_ms, rows) in enumerate(self.known):
             for word, to in (("index", f"index:{index}"), ("time", format_time(time_ms + 500))):
                 name = f"{word}{at}"
-                asked = {"vault": "main", "to": to, "table": "test.t", "as": {"test.t": f"test.{name}"}}
-                row = self.world.do("restores", **asked)
+                request = {"vault": "main", "to": to, "table": "test.t", "as": {"test.t": f"test.{name}"}}
+                row = self.world.do("restores", **request)
                 assert not isinstance(row, str), row
                 assert self.world.rows(name) == rows, (to, row["plan"])
 
 
 @pytest.fixture
 def moments(world):
-    """Three of them are in the image and the log of a vault."""
-    moments = Moments(world)
+    """Three points that the vault's base backup and log cover."""
+    targets = RecordedStates(world)
     world.ask(r.table_create("t"))
     world.add_vault()
-    moments.change(r.table("t").insert([{"id": at} for at in range(5)]))
+    targets.change(r.table("t").insert([{"id": at} for at in range(5)]))
     assert world.do("backups")["state"] == "successful"
-    moments.known.clear()
-    moments.change(r.table("t").insert({"id": "early"}))
+    targets.known.clear()
+    targets.change(r.table("t").insert({"id": "early"}))
     world.shipped()
-    moments.change(r.table("t").get(1).update({"n": 1}))
+    targets.change(r.table("t").get(1).update({"n": 1}))
     world.shipped()
-    moments.change(r.table("t").get(1).update({"n": 2}))
+    targets.change(r.table("t").get(1).update({"n": 2}))
     world.shipped()
-    return moments
+    return targets
 
 
 def segments(world):
@@ -83,7 +83,7 @@ def test_damaged_segment_is_read_locally(moments):
 
 
 def test_diverged_histories_are_not_mixed(tmp_path, monkeypatch):
-    """A copy of the server has written into the vault: what both have in common is not the newest moment."""
+    """A clone has written to the vault, so the common prefix is not the latest state."""
     original = FakeServer(tmp_path, monkeypatch)
     original.ask(r.table_create("t"))
     original.add_vault()
@@ -101,7 +101,7 @@ def test_diverged_histories_are_not_mixed(tmp_path, monkeypatch):
     shutil.rmtree(tmp_path / "data")
     (tmp_path / "copy").rename(tmp_path / "data")
     original = FakeServer(tmp_path, monkeypatch)
-    original.launcher.hanging.add("ship")  # which would put the vault right
+    original.launcher.hanging.add("ship")  # resuming would repair the vault
     for at in range(30):
         original.ask(r.table("t").insert({"id": at}))
     assert original.log.applied_index > diverged_at

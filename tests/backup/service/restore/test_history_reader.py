@@ -26,7 +26,7 @@ class ArchiveStatus:
 
 
 class Server:
-    """Children that answer as told, per vault, and what is known of the vaults and the log."""
+    """Fakes the launcher, archiver, log and checkpoints. Workers return the answer that is set for their vault."""
 
     folder = "/log"
     cluster_id = "c"
@@ -71,7 +71,7 @@ class Server:
         return self.now_s
 
     def sleep(self, seconds):
-        """Time passes, and the log is shipped."""
+        """Advances time, and archives one more entry."""
         self.now_s += seconds
         self.statuses["far"].shipped_index += 1
         return succeed(None)
@@ -90,7 +90,7 @@ def server():
 
 
 def ask_both(server):
-    """What comes of the two questions: their results, or the failures' texts."""
+    """Runs both kinds of request, and returns their results or error messages."""
     found = []
     for question in (server.versions, server.diff):
         question().addCallbacks(found.append, lambda failure: found.append(str(failure.value)))
@@ -136,7 +136,7 @@ def test_released_log_is_retried_once(server):
 
 
 class Answers:
-    """One that is made when it is asked for."""
+    """Computes each answer on demand."""
 
     def __init__(self, answer):
         self.answer = answer
@@ -177,7 +177,7 @@ def test_inactive_vault_is_not_awaited(server, state):
 
 @pytest.mark.parametrize(("ahead_ms", "waited_s"), [(0, 0), (1, 0.001), (1500, 1.5)])
 def test_near_future_target_is_awaited(server, ahead_ms, waited_s):
-    """`r.now()` is rounded to a millisecond that may not have come, and clocks of clients may be ahead."""
+    """`r.now()` may be rounded up, and a client's clock may be ahead."""
     server.answers["far"] = succeed({"rows": 6})
     at = f"1970-01-01T00:00:{(5 + ahead_ms) // 1000:02}.{(5 + ahead_ms) % 1000:03}Z"
     assert server.catalog_at(at).result == {"rows": 6}
@@ -209,10 +209,10 @@ def test_removed_vault_has_no_fallback(server):
         sources(server, ["latest"], "old")
 
 
-def sources(server, moments, vault=None):
-    """By name the fields of each, the best first."""
+def sources(server, targets, vault=None):
+    """Returns name -> source, best first."""
     found = []
-    ensureDeferred(server.reader.sources(moments, vault)).addBoth(found.append)
+    ensureDeferred(server.reader.sources(targets, vault)).addBoth(found.append)
     return dict(found[0]) if isinstance(found[0], list) else found[0].raiseException()
 
 

@@ -58,7 +58,7 @@ class Job:
 
 
 class Server:
-    """Children, fibers and compactions, as they are asked for."""
+    """Fakes the launcher, its worker, the fibers and the compactions."""
 
     def __init__(self, folder: Path) -> None:
         self.clock = Clock()
@@ -127,7 +127,7 @@ class Server:
         self.calls.append(order)
 
     def wait_for(self, begin, timeout_s=None):
-        """The fiber stops here, and the test goes on."""
+        """Returns control to the test instead of blocking."""
         begin(lambda *_: None)
         raise WaitTimeout
 
@@ -144,15 +144,15 @@ class Server:
         self.are_paused = False
         self.calls.append("resume")
 
-    def begin(self, **asked: Any) -> list[Any]:
+    def begin(self, **request: Any) -> list[Any]:
         ended: list[Any] = []
-        self.running = Job(**asked)
+        self.running = Job(**request)
         running = ensureDeferred(self.runner.restore(self.running))
         running.addCallbacks(ended.append, lambda failure: ended.append(failure.value))
         return ended
 
     def end(self) -> None:
-        """What still runs fails."""
+        """Fails whatever is still running."""
         for one in (self.writing, self.done):
             if not one.called:
                 one.errback(WorkerFailed("the test is over"))
@@ -193,7 +193,7 @@ def test_compactions_resume_when_worker_fails(server: Server) -> None:
     ended = server.begin()
     server.send_tables()
     server.done.errback(WorkerFailed("a block is damaged"))
-    assert not ended, "the fiber takes back what it wrote"
+    assert not ended, "the fiber is still rolling back"
     with pytest.raises(WorkerFailed) as caught:
         server.written._take()
     server.writing.errback(caught.value)
@@ -234,7 +234,7 @@ def test_dry_run_does_not_pause_compactions(server: Server) -> None:
 
 
 def add_vaults(server: Server) -> None:
-    """v1, which has most of the log, and v2."""
+    """Adds v1, which has more of the log, and v2."""
     for name, shipped in (("v1", 9), ("v2", 5)):
         server.add_vault(name, name)
         server.statuses[name] = SimpleNamespace(shipped_index=shipped, display_state="ok")
@@ -267,12 +267,12 @@ def test_stalled_vault_falls_back_to_next(server: Server) -> None:
 def test_worker_blocked_by_server_is_not_stalled(server: Server) -> None:
     server.begin()
     server.send_tables()
-    server.clock.pump([1.0] * 200)  # rows are written all the time
+    server.clock.pump([1.0] * 200)  # the server is busy writing
     assert not hasattr(server, "killed")
 
 
 def test_stall_timer_restarts_after_acknowledgment(server: Server) -> None:
-    """The first rows take long to write; for the next ones the child has its time."""
+    """The first chunk takes long to write; the worker then gets the full timeout for the next."""
     server.begin()
     server.send_tables()
     pipe = SimpleNamespace(send=server.on_event)
@@ -290,7 +290,7 @@ def test_stall_timer_restarts_after_acknowledgment(server: Server) -> None:
 
 
 def test_named_image_is_read_from_vaults_only(server: Server) -> None:
-    """The server's own checkpoints would give the moment, and prove nothing of the image."""
+    """The local checkpoints could reach the target, but would prove nothing about that base backup."""
     add_vaults(server)
     server.oldest = SimpleNamespace(log_index=0, time_ms=0)
     ended = server.begin(vault=None, image="i1")
@@ -366,8 +366,8 @@ def test_document_restore_is_unwatched_and_reports_missing_keys(server: Server) 
     server.send_tables()
     server.done.callback(replace(RESULT, time_ms=0, documents=DOCUMENTS))
     server.writing.callback(["ann may read it"])
-    told = {"rows": 1, "bytes": 8, "not_there": [2], "opened": ["ann may read it"], "moment": None}
-    assert to_datum(ended[0]).items() >= told.items() and "pause" not in server.calls
+    reported = {"rows": 1, "bytes": 8, "not_there": [2], "opened": ["ann may read it"], "moment": None}
+    assert to_datum(ended[0]).items() >= reported.items() and "pause" not in server.calls
 
 
 @pytest.mark.parametrize(
@@ -380,8 +380,8 @@ def test_document_restore_is_unwatched_and_reports_missing_keys(server: Server) 
 )
 def test_backup_log_event(state, dry_run, message) -> None:
     same = {"name": "n", "rows": 5, "bytes": 50, "log_index": 9, "seconds": 2, "error": "why"}
-    told = describe_restore(replace(RESTORE, **same, state=state, dry_run=dry_run))
-    assert told == (message.partition(":")[0], message, {**same, "restore": "r"})
+    reported = describe_restore(replace(RESTORE, **same, state=state, dry_run=dry_run))
+    assert reported == (message.partition(":")[0], message, {**same, "restore": "r"})
 
 
 def test_leftovers_are_dropped_once_after_regaining_leadership(

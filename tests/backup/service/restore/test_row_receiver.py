@@ -21,15 +21,15 @@ from rewinddb.server.jobs.queue import Job
 
 
 class Script:
-    """Fibers whose every wait lets the next thing happen."""
+    """Fake fibers: each wait runs the next scripted event."""
 
     def __init__(self, *events: Callable[[], None]) -> None:
         self.events = list(events)
 
     def wait_for(self, begin, timeout_s=None):
-        told = []
-        begin(told.append)
-        while not told:
+        reported = []
+        begin(reported.append)
+        while not reported:
             self.events.pop(0)()
 
 
@@ -40,7 +40,7 @@ def chunk(number: int) -> ReceivedChunk:
 
 
 def put(folder: Path, number: int) -> ChunkReady:
-    """As backup/recovery/chunk_transfer does; something longer was there before."""
+    """Writes a chunk as `send_chunks` does, over a longer one."""
     _, packed, keys, rows, row_bytes = chunk(number)
     plain = encode_rows(keys, rows)
     chunk_file(folder, number).write_bytes(packed + plain + b"of a chunk before")
@@ -82,13 +82,13 @@ def test_truncated_file_is_rejected(tmp_path: Path) -> None:
 
 
 def test_waiting_fiber_is_woken_by_chunk(tmp_path: Path) -> None:
-    """The child waits for that before it hands over more."""
+    """The worker sends no more until it is acknowledged."""
     queue = ChunkQueue(tmp_path, Script(lambda: queue.arrived(put(tmp_path, 0))), lambda count: None)
     assert queue.next_chunk() == chunk(0) and not queue.is_awaited
 
 
 class Reading:
-    """A job's reader, and its child."""
+    """A receiver with a fake worker."""
 
     def __init__(self, folder: Path) -> None:
         self.clock, self.done, self.last_output_s = Clock(), Deferred(), 0.0
@@ -108,7 +108,7 @@ class Reading:
 
 
 def outcomes(work) -> list[object]:
-    """Gets the result, or the text of the error."""
+    """Returns a list that receives the result or the error message."""
     found: list[object] = []
     ensureDeferred(work).addCallbacks(found.append, lambda failure: found.append(str(failure.value)))
     return found

@@ -20,7 +20,7 @@ from tests.backup.service.fake_server import SYSTEM
 
 
 def fill(world, *vaults):
-    """Ten rows in an image in each vault, and one more in the log behind it."""
+    """Puts ten rows into a base backup in each vault, and one more into the log after it."""
     world.ask(r.table_create("t"))
     world.ask(r.table("t").insert([{"id": at} for at in range(10)]))
     for name in vaults:
@@ -36,19 +36,19 @@ def pause(world, name="main"):
     world.until(lambda: world.vault(name)["state"] == "paused")
 
 
-def restored(world, **asked):
-    """The ids that a restore brings back, or why it does not."""
-    row = world.do("restores", **{"to": "latest", "table": "test.t", "as": {"test.t": "test.then"}, **asked})
+def restored(world, **request):
+    """Returns the restored IDs, or the error."""
+    row = world.do("restores", **{"to": "latest", "table": "test.t", "as": {"test.t": "test.then"}, **request})
     if isinstance(row, str):
         return row
-    assert not list((world.folder.path / "backup").iterdir()), "rows on their way"
+    assert not list((world.folder.path / "backup").iterdir()), "no chunk files are left"
     found = [row["id"] for row in world.rows("then")]
     world.ask(r.table_drop("then"))
     return found
 
 
 def release_log(world):
-    """The server's own log begins behind the newest entry, as after many writes."""
+    """Releases the whole local log, as after many writes."""
     store = world.log.store
     store.roll()
     world.ask(r.table("t").insert({"id": 11}))
@@ -132,7 +132,7 @@ def test_second_vault_replaces_damaged_one(world, pattern):
 
 @pytest.mark.parametrize("pattern", ["images/*/*/*", "images/*/manifest"])
 def test_all_images_damaged_is_reported(world, pattern):
-    """And no other one is recommended."""
+    """The error recommends no other backup."""
     fill(world, "main")
     assert world.do("backups")["state"] == "successful"
     release_log(world)
@@ -169,7 +169,7 @@ def test_history_and_diff_skip_damaged_image(world, is_newest):
 
 
 def test_truncated_log_does_not_mask_damaged_vault(world):
-    """It knows no older tables, which is no reason to say that there were none."""
+    """That it knows no older tables must not be reported as there being none."""
     fill(world, "main")
     release_log(world)
     world.shipped()
@@ -179,25 +179,25 @@ def test_truncated_log_does_not_mask_damaged_vault(world):
 
 
 def test_gap_before_truncated_log_is_not_a_deletion(world):
-    """Between the vault and the server's own log entries are missing, and that log does not tell of older tables."""
+    """Entries are missing between the vault and the local log, which does not know older tables."""
     fill(world, "main")
     pause(world)
     world.ask(r.table("t").get(5).update({"n": 1}))
     release_log(world)
     world.ask(r.table("t").get(5).update({"n": 2}))
 
-    def told(key):
+    def versions_of(key):
         versions = world.ask(SYSTEM.table("history").get(["test", "t", key]))["versions"]
         return [(version["change"], version["row"], version["gap"]) for version in versions]
 
-    assert told(4) == [("stood", {"id": 4}, False)]
-    assert told(5) == [("stood", {"id": 5}, False), ("changed", {"id": 5, "n": 2}, True)]
+    assert versions_of(4) == [("stood", {"id": 4}, False)]
+    assert versions_of(5) == [("stood", {"id": 5}, False), ("changed", {"id": 5, "n": 2}, True)]
     world.ask(r.table("t").get(5).delete())
-    assert told(5)[2:] == [("deleted", None, False)]
+    assert versions_of(5)[2:] == [("deleted", None, False)]
 
 
 def test_history_uses_local_log_between_images(world):
-    """While the vault was paused, entries were lost; of those behind them the vault has none either."""
+    """Entries were lost while the vault was paused, and it has none of the later ones."""
     fill(world, "main")
     pause(world)
     release_log(world)
@@ -215,7 +215,7 @@ def test_history_uses_local_log_between_images(world):
 
 
 def test_history_follows_renames_and_drops_across_gap(world):
-    """A new name is no deletion, and a dropped table is none either."""
+    """Neither a rename nor a dropped table is reported as a deletion."""
     fill(world, "main")
     for name in ("renamed", "dropped"):
         world.ask(r.table_create(name))
@@ -232,20 +232,23 @@ def test_history_follows_renames_and_drops_across_gap(world):
     assert world.do("backups")["state"] == "successful"
     world.ask(r.table("other").get(1).update({"n": 1}))
 
-    def told(table, key):
+    def versions_of(table, key):
         versions = world.ask(SYSTEM.table("history").get(["test", table, key]))["versions"]
         return [(version["change"], version["table"], version["row"], version["gap"]) for version in versions]
 
-    assert told("renamed", 1) == [
+    assert versions_of("renamed", 1) == [
         ("created", "test.renamed", {"id": 1}, False),
         ("changed", "test.other", {"id": 1, "n": 1}, False),
     ]
-    assert told("dropped", 1) == [
+    assert versions_of("dropped", 1) == [
         ("created", "test.dropped", {"id": 1}, False),
         ("table dropped", "test.dropped", None, True),
     ]
-    assert told("t", 5) == [("stood", "test.t", {"id": 5}, False), ("changed", "test.t", {"id": 5, "n": 1}, True)]
-    assert told("t", 6) == [("stood", "test.t", {"id": 6}, False), ("stood", "test.t", {"id": 6, "n": 1}, True)]
+    assert versions_of("t", 5) == [
+        ("stood", "test.t", {"id": 5}, False),
+        ("changed", "test.t", {"id": 5, "n": 1}, True),
+    ]
+    assert versions_of("t", 6) == [("stood", "test.t", {"id": 6}, False), ("stood", "test.t", {"id": 6, "n": 1}, True)]
 
 
 @pytest.mark.parametrize("has_new_image", [False, True])
@@ -272,7 +275,7 @@ def test_drop_before_gap_is_not_assumed_to_be_last(world, has_new_image):
 
 
 def test_time_before_local_log_is_unknown(world):
-    """Without a vault, a time before the log's first entry is one of which nothing is known."""
+    """Without a vault, nothing is known about times before the first entry."""
     world.data._now_ms = lambda: world.now_ms
     world.ask(r.table_create("t"))
     early = format_time(world.now_ms)
@@ -288,7 +291,7 @@ def test_time_before_local_log_is_unknown(world):
 
 
 def test_diff_counts_older_renamed_and_dropped_tables(world):
-    """The server's own log does not have their names, and no vault could be asked."""
+    """The local log does not have their names, and there is no vault."""
     for name in ("t", "renamed", "dropped", "same"):
         world.ask(r.table_create(name))
     release_log(world)
@@ -339,7 +342,7 @@ def test_undo_by_user_needs_complete_history(world):
 
 
 def test_history_prefers_oldest_vault(world):
-    """A later one has more of the newest log, and knows nothing of what was there before it."""
+    """A newer vault has more of the recent log, but nothing from before it was added."""
     fill(world, "main")
     world.ask(r.table_create("old"))
     world.ask(r.table("old").insert({"id": 1}))
@@ -364,7 +367,7 @@ def test_history_prefers_oldest_vault(world):
 
 
 def test_vault_of_another_cluster_is_not_used(world):
-    """Another volume was mounted in the vault's place. By its URL it can be read all the same."""
+    """Another volume was mounted at the vault's location. It can still be read by URL."""
     fill(world, "main")
     pause(world)
     label = world.path / "main" / "vault.json"
@@ -377,7 +380,7 @@ def test_vault_of_another_cluster_is_not_used(world):
 
 
 def test_history_queries_read_damaged_segment_locally(world):
-    """That one has no older entries, so that both are needed."""
+    """The local log lacks the older entries, so both sources are needed."""
     world.data._now_ms = lambda: world.now_ms
     fill(world, "main")
     since = format_time(world.now_ms)
@@ -386,7 +389,7 @@ def test_history_queries_read_damaged_segment_locally(world):
     name = str(world.log.applied_index + 1)
     world.ask(r.table("t").get(5).update({"n": 1}))
     world.shipped()
-    newest = max(list_segments(Vault(world.url("main"))), key=lambda piece: piece.last_index)
+    newest = max(list_segments(Vault(world.url("main"))), key=lambda segment: segment.last_index)
     damage(world, "main", newest.name)
     versions = world.ask(SYSTEM.table("history").get(["test", "t", 5]))["versions"]
     assert [version["row"] for version in versions] == [{"id": 5}, {"id": 5, "n": 1}]
@@ -396,7 +399,7 @@ def test_history_queries_read_damaged_segment_locally(world):
 
 
 def test_document_known_only_from_local_log_is_not_new(world):
-    """Its table got the name in entries that are missing."""
+    """Its table was renamed in the missing entries."""
     fill(world, "main")
     world.ask(r.table_create("before"))
     world.ask(r.table("before").insert([{"id": 1}, {"id": 2}]))
@@ -436,7 +439,7 @@ def test_drop_after_gap_uses_name_from_vault(world):
 
 @pytest.mark.parametrize("has_both", [False, True])
 def test_entries_written_by_clone_are_ignored(world, has_both):
-    """A server that was started from a copy of the data folder has put its own entries into the vault."""
+    """A server that was started from a copy of the data directory has archived its own entries."""
     fill(world, "main")
     vault, index = Vault(world.url("main")), world.log.applied_index
     if has_both:
@@ -444,11 +447,11 @@ def test_entries_written_by_clone_are_ignored(world, has_both):
         world.shipped()
     pause(world)
     [table] = [table for table in world.data.catalog.tables.values() if table.name == "t"]
-    for at in range(max(piece.last_index for piece in list_segments(vault)) + 1 - has_both, index + 4):
+    for at in range(max(chunk.last_index for chunk in list_segments(vault)) + 1 - has_both, index + 4):
         effect = (PUT_ROW, table.table_id, primary_key_bytes(5), b'{"id":5,"clone":true}')
         entry = (at, 1, int(EntryKind.NORMAL), encode([effect], world.now_ms))
-        piece = SliceName(at, at, world.now_ms, world.now_ms)
-        vault.put(piece.name, encode_segment(ArchivedSegment(vault.label()["cluster_id"], (entry,))))
+        chunk = SliceName(at, at, world.now_ms, world.now_ms)
+        vault.put(chunk.name, encode_segment(ArchivedSegment(vault.label()["cluster_id"], (entry,))))
     for number in range(6):
         world.ask(r.table("t").get(6).update({"n": number}))
     assert [one["row"] for one in world.ask(SYSTEM.table("history").get(["test", "t", 5]))["versions"]] == [{"id": 5}]
@@ -460,7 +463,7 @@ def test_entries_written_by_clone_are_ignored(world, has_both):
 
 
 def test_writes_are_found_after_image_with_early_time(world, monkeypatch):
-    """The clock was an hour behind when it and the next one were taken, and was then set right."""
+    """The clock was an hour behind for this base backup and the next, and was then corrected."""
     monkeypatch.setattr(write_search, "WINDOW_ENTRIES", 1)
     world.data._now_ms = lambda: world.now_ms
     fill(world, "main")

@@ -47,7 +47,7 @@ OLD_DB = "99999999-2222-4333-8444-555555555555"
 
 
 class DirectData:
-    """The Data port over a machine, without a log; `fail_at` counts down to a commit that does not happen."""
+    """The Data port over a machine, without a log. Commit number `fail_at` fails."""
 
     def __init__(self, folder: Path) -> None:
         self.machine = Machine(RocksEngine(folder, SETTINGS), index_function)
@@ -72,7 +72,7 @@ class DirectData:
         self.machine.apply([(index, payload)])
 
     def commit_later(self, effects, query, made=None):
-        """Done at once; what went wrong is told to who waits for it, as a log tells it."""
+        """Commits at once, but reports errors to the waiter, as the log does."""
         error = None
         try:
             self.commit(effects, "hard", query, made)
@@ -142,32 +142,32 @@ def data(tmp_path: Path):
     data.machine.close()
 
 
-PIECE_ROWS = 600
+ROWS_PER_CHUNK = 600
 
 
-def some_pieces() -> list[ReceivedChunk]:
-    """Tables 7 and 9 of another time."""
-    pieces = []
+def some_chunks() -> list[ReceivedChunk]:
+    """Returns the chunks of tables 7 and 9."""
+    chunks = []
     for table_id, number in ((7, 3000), (9, 10)):
         keys, rows = zip(*some_rows(number).items(), strict=True)
-        for at in range(0, number, PIECE_ROWS):
-            part = list(keys[at : at + PIECE_ROWS]), list(rows[at : at + PIECE_ROWS])
-            pieces.append(ReceivedChunk(table_id, pack_rows(*part), *part, sum(map(len, part[1]))))
-    return pieces
+        for at in range(0, number, ROWS_PER_CHUNK):
+            part = list(keys[at : at + ROWS_PER_CHUNK]), list(rows[at : at + ROWS_PER_CHUNK])
+            chunks.append(ReceivedChunk(table_id, pack_rows(*part), *part, sum(map(len, part[1]))))
+    return chunks
 
 
 class Restoring(TableRestore):
-    """With the pieces of those tables that are targets."""
+    """A restore that receives the chunks of its targets."""
 
     def __init__(self, data, targets, replace=False, job=None, on_rows=lambda *_: None, fail_at=None) -> None:
-        wanted = [target.source.table_id for target in targets]
-        pieces = iter([piece for piece in some_pieces() if piece.table_id in wanted])
+        selected = [target.source.table_id for target in targets]
+        chunks = iter([chunk for chunk in some_chunks() if chunk.table_id in selected])
         taken = count(1)
 
         def take() -> ReceivedChunk | None:
             if next(taken) == fail_at:
                 raise UnfitArchive("a block is damaged")
-            return next(pieces, None)
+            return next(chunks, None)
 
         super().__init__(data, data, targets=targets, take=take, job=job or Job(replace), on_rows=on_rows, query=QUERY)
 
@@ -187,18 +187,18 @@ def target(table_id: int, name: str, to: str | None = None, **changes) -> TableT
 
 
 def restore(data: DirectData, *targets: TableToRestore, **options):
-    told = []
-    restoring = Restoring(data, targets, on_rows=lambda *done: told.append(done), **options)
-    return restoring.run(), told
+    reported = []
+    restoring = Restoring(data, targets, on_rows=lambda *done: reported.append(done), **options)
+    return restoring.run(), reported
 
 
 def test_tables_are_restored(data: DirectData) -> None:
     job = Job()
-    (rows, size), told = restore(data, target(7, "shop.orders"), target(9, "gone.notes"), job=job)
+    (rows, size), reported = restore(data, target(7, "shop.orders"), target(9, "gone.notes"), job=job)
     assert job.phases == ["rows of shop.orders", "rows of gone.notes", "indexes"]
-    assert rows == 3010 and told[-1] == (rows, size)
-    assert size == sum(piece.row_bytes for piece in some_pieces())
-    assert data.waited == data.turns == 6  # each entry's end, and after each others have a turn
+    assert rows == 3010 and reported[-1] == (rows, size)
+    assert size == sum(chunk.row_bytes for chunk in some_chunks())
+    assert data.waited == data.turns == 6  # one wait and one yield per entry
     assert PUT_ROWS in data.kinds and PUT_ROW not in data.kinds
     assert data.rows(TableName("shop", "orders")) == some_rows(3000)
     assert data.rows(TableName("gone", "notes")) == some_rows(10)
@@ -276,32 +276,32 @@ def test_overloaded_log_is_retried(data: DirectData) -> None:
 
 @pytest.mark.parametrize("waits_for", ["the log", "an index"])
 def test_waits_can_be_cancelled(data: DirectData, waits_for: str) -> None:
-    job, looked = Job(), []
+    job, polls = Job(), []
 
-    def look() -> None:
-        looked.append(waits_for)
-        assert len(looked) < 10, "it goes on"
-        if len(looked) == 3:
+    def poll() -> None:
+        polls.append(waits_for)
+        assert len(polls) < 10, "the restore continues"
+        if len(polls) == 3:
             job.cancelled = "It was cancelled by admin."
 
     def full(effects, query, made):
-        look()
+        poll()
         raise Overloaded("too much waits for the disk")
 
     if waits_for == "the log":
         data.commit_later = full
     else:
-        data.index_ready = lambda index_id: look()
+        data.index_ready = lambda index_id: poll()
     with pytest.raises(RewindError, match="cancelled by admin"):
         restore(data, target(7, "shop.orders"), job=job)
-    assert len(looked) == 3 and data.pauses == 2 and sorted(data.catalog.databases) == ["shop"]
+    assert len(polls) == 3 and data.pauses == 2 and sorted(data.catalog.databases) == ["shop"]
 
 
 @pytest.mark.parametrize(("bytes_allowed", "most"), [(1, 1), (31_000, 3), (1 << 30, 4)])
 def test_writes_in_flight_are_bounded(
     data: DirectData, monkeypatch: pytest.MonkeyPatch, bytes_allowed: int, most: int
 ) -> None:
-    """Four entries, and not many bytes of rows; one entry may have more."""
+    """At most four entries, within a byte limit that a single entry may exceed."""
     monkeypatch.setattr("rewinddb.backup.service.restore.writing.MAX_BYTES_IN_FLIGHT", bytes_allowed)
     seen = []
     under_way = 0
@@ -344,14 +344,14 @@ def test_crash_leftovers_can_be_dropped(data: DirectData) -> None:
 
 @pytest.mark.parametrize("table_id", [7, 9])
 def test_cancelled_restore_leaves_nothing(data: DirectData, table_id: int) -> None:
-    """Also after its last rows, with no index to wait for."""
-    job, wanted = Job(), target(table_id, "shop.orders", indexes={})
+    """Also after the last chunk, with no index to wait for."""
+    job, selected = Job(), target(table_id, "shop.orders", indexes={})
 
     def on_rows(rows: int, size: int) -> None:
         assert not job.cancelled
         job.cancelled = "It was cancelled by admin."
 
-    restoring = Restoring(data, [wanted], job=job, on_rows=on_rows)
+    restoring = Restoring(data, [selected], job=job, on_rows=on_rows)
     with pytest.raises(RewindError, match="cancelled by admin"):
         restoring.run()
     assert sorted(data.catalog.databases) == ["shop"] and not data.catalog.tables
@@ -408,14 +408,14 @@ def test_renamed_copy_gets_new_uuid(data: DirectData) -> None:
 def test_uuid_is_kept_only_if_valid_free_and_same_name(
     data: DirectData, to: str, source: dict, keeps_table: bool, keeps_database: bool
 ) -> None:
-    """What was granted goes by UUIDs."""
+    """Grants refer to UUIDs."""
     data.commit(
         [(int(Kind.CREATE_DATABASE), UUID, "renamed"), (int(Kind.CREATE_TABLE), 1, UUID, UUID, "t", "id", {})], "hard"
     )
-    wanted = target(9, "gone.notes", to, **source)
-    restore(data, wanted)
-    table = data.catalog.databases[wanted.name.database].tables[wanted.name.table]
-    kept = table.uuid == wanted.source.uuid, table.database == wanted.source.database_uuid
+    selected = target(9, "gone.notes", to, **source)
+    restore(data, selected)
+    table = data.catalog.databases[selected.name.database].tables[selected.name.table]
+    kept = table.uuid == selected.source.uuid, table.database == selected.source.database_uuid
     assert kept == (keeps_table, keeps_database) and len(table.uuid) == len(table.database) == 36
 
 
@@ -424,7 +424,7 @@ def test_databases_get_distinct_uuids(data: DirectData) -> None:
     assert data.catalog.databases["gone"].uuid == OLD_DB != data.catalog.databases["lost"].uuid
 
 
-def rights(data: DirectData, user: str) -> UserGrants:
+def grants_of(data: DirectData, user: str) -> UserGrants:
     return UserGrants(data.catalog.documents("users")[user]["permissions"])
 
 
@@ -433,10 +433,12 @@ def put_user(data: DirectData, name: str, **permissions) -> None:
 
 
 def may(data: DirectData, user: str, name: str) -> list[str]:
-    """What a user may do with a table."""
+    """Returns a user's permissions on a table."""
     database, table = name.split(".")
     found = data.catalog.databases[database].tables[table]
-    return [right for right in ("read", "write", "config") if rights(data, user).has(right, found.database, found.uuid)]
+    return [
+        right for right in ("read", "write", "config") if grants_of(data, user).has(right, found.database, found.uuid)
+    ]
 
 
 EVERYTHING = {"read": True, "write": True, "config": True}
@@ -451,7 +453,7 @@ def test_scratch_database_is_admin_only(data: DirectData) -> None:
         granted = {"global": EVERYTHING, "databases": {database.uuid: EVERYTHING}}
         granted["tables"] = {table.uuid: EVERYTHING for table in database.tables.values()}
         for table in database.tables.values():
-            for held in (rights(data, "eve"), UserGrants(granted)):
+            for held in (grants_of(data, "eve"), UserGrants(granted)):
                 seen.extend(held.has(right, database.uuid, table.uuid) for right in EVERYTHING)
                 seen.extend(held.has(right, database.uuid) for right in EVERYTHING)
 
@@ -516,14 +518,14 @@ def test_grants_of_dropped_table_are_restored(data: DirectData) -> None:
         grant(data, user, "shop.orders", read=True, config=True)
     drop(data, "shop.orders")
     assert [data.catalog.documents("users")[user]["permissions"]["tables"] for user in ("eve", "bob")] == [{}, {}]
-    put_user(data, "bob", databases={"d1": {"read": False}})  # after the drop: this ends what was granted before
+    put_user(data, "bob", databases={"d1": {"read": False}})  # after the drop: overrides the earlier grant
     data.change_catalog(lambda catalog, unused: ([(int(Kind.DELETE_SYSTEM), "users", "kim")], None))
     put_user(data, "kim")  # another user of that name
     restoring = Restoring(data, [target(7, "shop.orders")])
     restoring.run()
     assert [may(data, user, "shop.orders") for user in ("eve", "bob", "kim")] == [["read", "config"], ["config"], []]
     assert restoring.opened == []
-    assert UUID[:-1] + "7" not in data.catalog.documents(DROPPED_GRANTS), "it is not gone any more"
+    assert UUID[:-1] + "7" not in data.catalog.documents(DROPPED_GRANTS), "the table exists again"
 
 
 def test_revoked_grant_is_not_restored(data: DirectData) -> None:
@@ -549,12 +551,12 @@ def test_denial_applies_when_replacing_namesake(data: DirectData) -> None:
     create(data, "shop.orders")
     for user in ("pat", "kim"):
         grant(data, user, "shop.orders", read=True, write=True)
-    told = "User `kim` may read shop.orders, but not the older table of that name, where its rows come from."
-    assert put_documents(data, target(7, "shop.orders"), [], QUERY) == [told.replace("kim", "pat"), told]
+    reported = "User `kim` may read shop.orders, but not the older table of that name, where its rows come from."
+    assert put_documents(data, target(7, "shop.orders"), [], QUERY) == [reported.replace("kim", "pat"), reported]
     restoring = Restoring(data, [target(7, "shop.orders")], replace=True)
     restoring.run()
     assert [may(data, user, "shop.orders") for user in ("pat", "kim")] == [["write"], ["read", "write"]]
-    assert restoring.opened == [told]
+    assert restoring.opened == [reported]
 
 
 def test_later_denial_applies_to_past_rows(data: DirectData) -> None:
@@ -576,9 +578,9 @@ def test_newly_exposed_copy_is_reported(data: DirectData) -> None:
     put_user(data, "eve", databases={"d2": {"read": True}})
     restoring = Restoring(data, [target(7, "private.orders", "open.orders"), target(9, "private.notes")])
     restoring.run()
-    told = "User `eve` may read open.orders, but not private.orders, where its rows come from."
-    assert restoring.opened == [told]
-    assert put_documents(data, target(7, "private.orders", "open.orders"), [], QUERY) == [told]
+    reported = "User `eve` may read open.orders, but not private.orders, where its rows come from."
+    assert restoring.opened == [reported]
+    assert put_documents(data, target(7, "private.orders", "open.orders"), [], QUERY) == [reported]
 
 
 def test_foreign_original_gives_no_warning(data: DirectData) -> None:

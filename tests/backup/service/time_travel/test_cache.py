@@ -26,7 +26,7 @@ def catalog_at(log_index):
 
 
 class Fibers:
-    """Gives what a Deferred has; one that has nothing yet stands for a query that is interrupted."""
+    """Returns the result of a Deferred. An unfired one stands for an interrupted query."""
 
     def wait(self, deferred, timeout_s=None):
         found = []
@@ -52,7 +52,7 @@ class Query:
 
 
 class Past:
-    """Children that bring back one table with one row, when `held` is not set."""
+    """A history reader that rebuilds one table with one row, unless `held` is set."""
 
     def __init__(self):
         self.requests = []
@@ -165,8 +165,8 @@ def test_interrupted_query_does_not_cancel_job(bench):
     bench.past.held = []
     with pytest.raises(TimeoutError):
         bench.data("index:5")
-    [survey] = bench.past.held
-    survey.callback(catalog_at(5))
+    [scan] = bench.past.held
+    scan.callback(catalog_at(5))
     assert bench.data("index:5").applied_index == 5
     assert len(bench.past.requests) == 1
 
@@ -217,7 +217,7 @@ def test_one_user_cannot_starve_others(bench):
     bench.now_s = BUSY_S + 1
     for number in range(OF_ONE_USER):
         bench.now_s += 0.1
-        bench.data(f"index:{200 + number}", "greedy")  # in the place of its own
+        bench.data(f"index:{200 + number}", "greedy")  # it replaces the user's own
     assert [data.get(7, b"a") for data in others] == [b"1"] * 3
 
 
@@ -274,7 +274,7 @@ def test_closed_points_free_their_slots(bench):
 
 
 def test_shared_result_reaches_all_waiters():
-    """Each of them, also after one of them has given up; and who comes later, at once."""
+    """Also after one of them has given up. A later waiter gets it at once."""
 
     class Waiting:
         def __init__(self):
@@ -287,7 +287,7 @@ def test_shared_result_reaches_all_waiters():
             return deferred.result
 
     for outcome in ("rows", RewindError("gone")):
-        work, fibers, told = Deferred(), Waiting(), []
+        work, fibers, results = Deferred(), Waiting(), []
         once = SharedResult(work)
         for _ in range(3):
             with pytest.raises(TimeoutError):
@@ -295,15 +295,15 @@ def test_shared_result_reaches_all_waiters():
         first, *others = fibers.deferreds
         first.callback("it was interrupted")
         for deferred in others:
-            deferred.addBoth(lambda found, told=told: told.append(getattr(found, "value", found)))
+            deferred.addBoth(lambda found, results=results: results.append(getattr(found, "value", found)))
         work.callback(outcome) if outcome == "rows" else work.errback(outcome)
-        assert told == [outcome] * 2
+        assert results == [outcome] * 2
         if outcome == "rows":
             assert once.wait(fibers) == "rows"
 
 
 def test_user_evicts_own_least_recently_read_point(bench):
-    """Not one of somebody who has fewer, however long that is at rest."""
+    """Never that of a user who has fewer, however long it has been idle."""
     for user, number in [("ann", 100), *(("greedy", number) for number in range(OF_ONE_USER)), ("greedy", 0)]:
         bench.data(f"index:{number}", user)
         bench.now_s += 1

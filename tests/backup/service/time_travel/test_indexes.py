@@ -31,8 +31,8 @@ def rows(tmp_path):
 def test_each_index_is_built_once_with_progress(rows, monkeypatch):
     monkeypatch.setattr("rewinddb.backup.service.time_travel.indexes.BUILD_S", 0.0)
     shown = []
-    assert build_indexes(rows, lambda *told: shown.append(told), []) == 0 and shown == []
-    assert build_indexes(rows, lambda *told: shown.append(told)) == 2 and shown[0] == ("indexes", 0, 2)
+    assert build_indexes(rows, lambda *step: shown.append(step), []) == 0 and shown == []
+    assert build_indexes(rows, lambda *step: shown.append(step)) == 2 and shown[0] == ("indexes", 0, 2)
     assert build_indexes(rows, print) == 0
 
 
@@ -44,5 +44,5 @@ def test_failed_flush_raises_and_closes_engine(rows, monkeypatch):
         patches.setattr(Machine, "flush", flush)
         with pytest.raises(NoSpace) as failure:
             build_indexes(rows, print)
-    RocksEngine(rows).close()  # while the failure still refers to all that was open
+    RocksEngine(rows).close()  # while the traceback still references the open objects
     assert str(failure.value) == "The disk is full."

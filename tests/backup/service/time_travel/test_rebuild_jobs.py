@@ -31,14 +31,14 @@ class Fibers:
 def test_tables_match_model(tmp_path, seed):
     history = random_history(tmp_path, Vault(f"file://{tmp_path}/vault"), seed, entries=200)
     vault = access_for_url(f"file://{tmp_path}/vault").as_plain()
-    for index in history.dice.sample(range(150, 200), 3):
+    for index in history.rng.sample(range(150, 200), 3):
         job = {"to": f"index:{index}", "now_ms": 0, "vault": vault}
-        told = read_catalog(job)
+        reported = read_catalog(job)
         catalog = Catalog()
-        for effect in told["effects"]:
+        for effect in reported["effects"]:
             catalog.apply(tuple(effect))
         then = history.states[index]
-        assert told["log_index"] == index
+        assert reported["log_index"] == index
         assert {table.name for table in catalog.tables.values()} == {table.name for table in then.tables.values()}
         for table_id, table in then.tables.items():
             folder = tmp_path / f"{index}-{table_id}"
@@ -89,8 +89,8 @@ def test_full_rebuild_matches_model(tmp_path):
     folder, then = tmp_path / "then", history.states[index]
     (tmp_path / "then.building").mkdir()
     (tmp_path / "then.building" / "left").write_text("by one that was interrupted")
-    told = rebuild_all({"to": f"index:{index}", "now_ms": 0, "vault": vault, "folder": str(folder)})
-    assert (told["log_index"], told["time_ms"]) == (index, history.time_ms(index))
+    reported = rebuild_all({"to": f"index:{index}", "now_ms": 0, "vault": vault, "folder": str(folder)})
+    assert (reported["log_index"], reported["time_ms"]) == (index, history.time_ms(index))
     machine = Machine(RocksEngine(folder, SETTINGS), index_function)
     assert machine.applied_index == index and not machine.build_step()
     assert any(table.rows for table in then.tables.values())
@@ -116,15 +116,15 @@ def test_rebuild_is_refused_without_free_space(tmp_path, monkeypatch):
 
 
 def test_size_estimate_covers_only_the_table(tmp_path):
-    """Not the others in the image, and twice as much has to be free."""
+    """Other tables in the base backup do not count. Twice the estimate must be free."""
     block = lambda size: SimpleNamespace(uuid=f"u{size}", row_bytes=size)  # noqa: E731
     plan = SimpleNamespace(image=SimpleNamespace(tables=[block(5), block(7_000_000), block(90_000_000)]), replays=())
     source = SimpleNamespace(plan=plan)
-    survey = SimpleNamespace(touched={}, reached=SimpleNamespace(log_index=9))
+    scan = SimpleNamespace(touched={}, reached=SimpleNamespace(log_index=9))
     with pytest.MonkeyPatch.context() as patched:
         patched.setattr(rebuild_jobs, "narrow_plan", lambda *_: plan)
         assert (
-            rebuild_jobs.estimate_table_bytes(source, survey, SimpleNamespace(uuid="u7000000", table_id=1)) == 7_000_000
+            rebuild_jobs.estimate_table_bytes(source, scan, SimpleNamespace(uuid="u7000000", table_id=1)) == 7_000_000
         )
     free = shutil.disk_usage(tmp_path).free
     rebuild_jobs.check_free_space(tmp_path, "shop.orders", free // 4)

@@ -201,14 +201,14 @@ def test_into_an_existing_table_keeps_its_grants_and_respects_its_hook(world):
 
 
 @pytest.mark.parametrize(
-    "change", [r.table("look").grant("anna", {"write": False}), r.table("look").insert({"id": LAST})], ids=str
+    "change", [r.table("copy").grant("anna", {"write": False}), r.table("copy").insert({"id": LAST})], ids=str
 )
 def test_filling_a_table_stops_at_a_revoked_permission_or_a_row_of_another_query(world, change):
-    world.ask(r.table_create("look"))
-    begin(world, world.wrong, into="test.look", asker="anna")
+    world.ask(r.table_create("copy"))
+    begin(world, world.wrong, into="test.copy", asker="anna")
     world.ask(change)
     world.until(lambda: states(world) == ["failed"])
-    assert world.ask(r.table("look").get(LAST)) in (None, {"id": LAST})
+    assert world.ask(r.table("copy").get(LAST)) in (None, {"id": LAST})
 
 
 def test_filters_reveal_nothing_of_the_queries_of_others(world):

@@ -19,7 +19,7 @@ ROWS = 60
 
 @pytest.fixture
 def shop(world, monkeypatch):
-    """Items with prices, which anna sets to 0; then bob sells three of them, and puts one price right."""
+    """Anna sets all prices to 0. Bob then sells three items, and corrects one price."""
     monkeypatch.setattr(writing, "MAX_ROWS", 10)
     world.data._now_ms = lambda: world.now_ms
     world.ask(r.table_create("items"))
@@ -36,7 +36,7 @@ def shop(world, monkeypatch):
 
 
 def written(world, query, user="admin"):
-    """Runs a query, and gives the name of its first write."""
+    """Runs a query and returns its ID."""
     name = str(world.log.applied_index + 1)
     said = world.ask(query, user)
     assert not said["errors"] and world.log.applied_index >= int(name)
@@ -44,7 +44,7 @@ def written(world, query, user="admin"):
 
 
 def right(world):
-    """The rows as they are to be: without anna's query, with all that bob did."""
+    """Returns the expected rows: without Anna's query, with all of Bob's."""
     rows = [dict(row) for row in world.before]
     for number in (1, 2, 3):
         rows[number]["stock"] -= 1
@@ -61,7 +61,7 @@ def undo(world, *queries, asker="admin", **fields):
 
 def test_only_the_query_is_reverted(shop):
     done = undo(shop, shop.wrong)
-    assert not list((shop.folder.path / "backup").glob("*")), "rows on their way"
+    assert not list((shop.folder.path / "backup").glob("*")), "no chunk files are left"
     assert shop.rows("items") == right(shop)
     assert {name: done[name] for name in ("changed", "inserted", "deleted", "unchanged", "rows")} == {
         "changed": ROWS - 1, "inserted": 0, "deleted": 0, "unchanged": 1, "rows": ROWS,
@@ -70,8 +70,8 @@ def test_only_the_query_is_reverted(shop):
     assert done["conflicts"] == [{"table": "test.items", "key": 5, "field": "price", "before": 6, "after": 0, "now": 7}]
     [query] = done["taken_back"]
     assert (query["query"], query["user"], query["rows"]) == (shop.wrong, "anna", ROWS)
-    [told] = shop.ask(SYSTEM.table("backup_log").filter({"event": "undo successful"}).coerce_to("array"))
-    assert (told["undo"], told["query"], told["changed"]) == (done["id"], done["undo"], ROWS - 1)
+    [reported] = shop.ask(SYSTEM.table("backup_log").filter({"event": "undo successful"}).coerce_to("array"))
+    assert (reported["undo"], reported["query"], reported["changed"]) == (done["id"], done["undo"], ROWS - 1)
 
 
 def test_undo_can_be_undone(shop):
@@ -93,8 +93,8 @@ def test_dry_run_matches_undo_and_changes_nothing(shop):
     done = undo(shop, shop.wrong)
     same = ("changed", "unchanged", "in_conflict", "conflicts", "taken_back", "rows")
     assert {name: planned[name] for name in same} == {name: done[name] for name in same}
-    told = shop.ask(SYSTEM.table("backup_log").order_by("id")["event"].coerce_to("array"))
-    assert told == ["undo planned", "undo successful"]
+    reported = shop.ask(SYSTEM.table("backup_log").order_by("id")["event"].coerce_to("array"))
+    assert reported == ["undo planned", "undo successful"]
 
 
 def test_dry_run_shows_restored_values(shop):
@@ -110,18 +110,18 @@ def test_dry_run_shows_restored_values(shop):
 
 def test_into_leaves_original_unchanged(shop):
     rows = shop.rows("items")
-    undo(shop, shop.wrong, into="test.look")
+    undo(shop, shop.wrong, into="test.copy")
     assert shop.rows("items") == rows
-    assert shop.rows("look") == right(shop)
-    assert "Table test.look already exists" in undo(shop, shop.wrong, into="test.look")
-    assert "Database `shop` does not exist" in undo(shop, shop.wrong, into="shop.look")
+    assert shop.rows("copy") == right(shop)
+    assert "Table test.copy already exists" in undo(shop, shop.wrong, into="test.copy")
+    assert "Database `shop` does not exist" in undo(shop, shop.wrong, into="shop.copy")
     shop.ask(r.table_create("more"))
     other = written(shop, r.table("more").insert({"id": 1}))
-    assert "the queries wrote to test.items, test.more" in undo(shop, shop.wrong, other, into="test.looks")
+    assert "the queries wrote to test.items, test.more" in undo(shop, shop.wrong, other, into="test.copies")
 
 
 def test_into_accepts_existing_empty_table(shop):
-    """Who may read and write it needs no right to make tables."""
+    """A user who may read and write it does not need `config`."""
     shop.ask(r.table_create("empty"))
     shop.ask(r.table_create("named", primary_key="name"))
     assert "Table test.named already exists" in undo(shop, shop.wrong, into="test.named")
@@ -136,13 +136,13 @@ def test_into_accepts_existing_empty_table(shop):
 
 def test_into_table_keeps_denials(shop):
     shop.ask(r.table("items").grant("bob", {"read": False}))
-    assert "does not have the required `config` permission on test.look" in undo(
-        shop, shop.wrong, into="test.look", asker="anna"
+    assert "does not have the required `config` permission on test.copy" in undo(
+        shop, shop.wrong, into="test.copy", asker="anna"
     )
-    assert undo(shop, shop.wrong, into="test.look")["opened"] == []
-    assert shop.ask(r.table("look").count(), "anna") == ROWS
+    assert undo(shop, shop.wrong, into="test.copy")["opened"] == []
+    assert shop.ask(r.table("copy").count(), "anna") == ROWS
     with pytest.raises(ReqlPermissionError):
-        shop.ask(r.table("look").count(), "bob")
+        shop.ask(r.table("copy").count(), "bob")
 
 
 def test_overwrite_resolves_conflicts(shop):
@@ -176,11 +176,11 @@ def test_undo_by_user_and_time(shop):
     assert undo(shop, user="anna", since=r.epoch_time(shop.now_ms / 1000))["taken_back"] == []
 
 
-# --- whatever ends in between
+# --- interruptions
 
 
 def begin(world, *queries, rows=20, asker="admin", **fields):
-    """An undo that runs, of which some rows are written. The disk needs a while for each of its entries."""
+    """Starts an undo on a slow disk, and waits until it has written some rows."""
     commit = world.data.commit
 
     def slow(effects, durability, query, new=0):
@@ -238,7 +238,7 @@ def test_repeated_undo_finishes_cancelled_one(shop):
 
 
 def test_undo_stops_writing_once_deletion_is_proposed(shop):
-    """Its row goes with each entry, and would come back."""
+    """Each entry also writes the undo's document, which would reappear."""
     begin(shop, shop.wrong)
     job_queue, index = shop.service.job_queues["undos"], shop.log.applied_index
     left = shop.ask(ITEMS.filter({"price": 0}).count())
@@ -274,7 +274,7 @@ def test_failure_reports_reverted_rows(shop):
 
 
 def test_overloaded_log_is_retried(shop):
-    """Somebody writes meanwhile, which is seen when it is tried again."""
+    """The retry sees a concurrent write."""
     commit, refused = shop.data.commit, []
 
     def overloaded(effects, durability, query, new=0):
@@ -293,7 +293,7 @@ def test_overloaded_log_is_retried(shop):
 
 
 def test_progress_and_yielding(shop, monkeypatch):
-    """After each few rows, however many are in an entry."""
+    """Both happen every few rows, regardless of the size of an entry."""
     for module in (undo_targets, row_histories):
         monkeypatch.setattr(module, "PROGRESS_EVERY", 1)
     monkeypatch.setattr(writing, "TIME_CHECK_ROWS", 3)
@@ -319,7 +319,7 @@ def test_progress_and_yielding(shop, monkeypatch):
 
 
 def test_concurrent_writes_are_not_lost(shop):
-    """Every row is counted up by somebody all the time."""
+    """Another client increments every row throughout."""
     begin(shop, shop.wrong, rows=1)
     ups = 0
     while shop.service.job_queues["undos"].running is not None:
@@ -330,18 +330,18 @@ def test_concurrent_writes_are_not_lost(shop):
     assert shop.rows("items") == [{**row, "stock": row["stock"] + ups} for row in expected]
 
 
-# --- tables that are not what they were
+# --- changed tables
 
 
 @pytest.mark.parametrize("has_crashed", [False, True])
 def test_undo_fails_if_into_table_is_dropped(shop, has_crashed):
     rows = shop.rows("items")
-    begin(shop, shop.wrong, into="test.look")
-    shop.apply((Kind.DROP_TABLE, shop.machine.catalog.databases["test"].tables["look"].table_id))
+    begin(shop, shop.wrong, into="test.copy")
+    shop.apply((Kind.DROP_TABLE, shop.machine.catalog.databases["test"].tables["copy"].table_id))
     world = shop.again() if has_crashed else shop
     world.until(lambda: states(world) == ["failed"])
     [row] = world.ask(SYSTEM.table("undos").coerce_to("array"))
-    assert row["error"].startswith("Table test.look was dropped while rows were written to it.")
+    assert row["error"].startswith("Table test.copy was dropped while rows were written to it.")
     assert world.rows("items") == rows and world.ask(r.table_list()) == ["items"]
 
 
@@ -354,7 +354,7 @@ def test_renamed_table_is_followed_and_dropped_one_reported(shop):
     assert (done["left_out"], done["changed"]) == ({"test.items": ROWS}, 0)
 
 
-# --- who may
+# --- permissions
 
 
 def test_users_undo_and_see_only_their_own(shop):
@@ -398,7 +398,7 @@ def test_undo_stops_when_permission_is_revoked(shop, denied):
 
 
 def test_pending_undos_per_user_are_limited(shop):
-    """They run one after the other, and others want their turn."""
+    """Undos run one at a time, so one user could starve the others."""
     shop.launcher.hanging.add("read_row_histories")
     table = SYSTEM.table("undos")
     for number in range(MAX_PENDING):

@@ -16,7 +16,7 @@ QUERIES = [{**QUERY, "queries": 1, "rows": 0}]
 
 
 def start_undo(world):
-    """The child of an undo, which has found a query of bob's that changed nothing."""
+    """Starts an undo and returns its worker, which has found a query that changed nothing."""
     world.launcher.hanging.add("read_row_histories")
     world.ask(UNDOS.insert({"id": "u", "user": "bob", "since": "-1h"}))
     [worker] = world.until(lambda: world.launcher.of("read_row_histories"))
@@ -38,8 +38,8 @@ def test_undo_ends_with_worker_outcome(world, outcome, error):
     assert (row["state"], row["error"]) == ("failed" if error else "successful", error)
     assert (row["taken_back"], row["more_queries"]) == (QUERIES, 2)
     assert not Path(worker.job["scratch"]).exists()
-    [told] = world.ask(SYSTEM.table("backup_log").coerce_to("array"))
-    assert (told["undo"], told["query"], told["error"]) == ("u", None, error)
+    [reported] = world.ask(SYSTEM.table("backup_log").coerce_to("array"))
+    assert (reported["undo"], reported["query"], reported["error"]) == ("u", None, error)
 
 
 def test_history_is_needed_from_earliest_query(world, monkeypatch):
