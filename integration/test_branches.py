@@ -521,7 +521,7 @@ def test_full_disk_stops_branches_before_server(serve, small_disk):
         try:
             r.table("t").insert({}).run(inside)
         except errors.ReqlOpFailedError as error:
-            return "What the server leaves to its branches on the disk is full" in error.message
+            return "The disk space available to branches is full" in error.message
 
     until(refused)
     assert r.table("t").insert({}).run(conn)["inserted"] == 1

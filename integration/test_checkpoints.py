@@ -64,7 +64,7 @@ def kept(server):
 def wait_for(condition, what):
     until = time.monotonic() + DEADLINE_S
     while not (found := condition()):
-        assert time.monotonic() < until, f"in vain: {what}"
+        assert time.monotonic() < until, f"timed out waiting for: {what}"
         time.sleep(0.05)
     return found
 
@@ -96,7 +96,7 @@ def test_targets_are_readable_after_kill_and_log_release(start, settings):
             conn = server.connect()
             assert not (server.data_dir / "checkpoints" / "new").exists()
     segments = sorted(path.name for path in (server.data_dir / "log").glob("*.wal"))
-    assert not segments[0].startswith("00000001-"), "the log has released what is older"
+    assert not segments[0].startswith("00000001-"), "the older log is released"
     for at, count, then in targets:
         assert r.table("items").get_all(at, index="round").count().run(conn, at=then) == count
     found = json.loads(rewinddb(server, "history", "test.items", 0, "--json"))["versions"]

@@ -32,7 +32,7 @@ def command(*arguments, expect=0, cwd=None):
 def wait_for(condition, what, deadline_s=DEADLINE_S):
     until = time.monotonic() + deadline_s
     while not (found := condition()):
-        assert time.monotonic() < until, f"in vain: {what}"
+        assert time.monotonic() < until, f"timed out waiting until {what}"
         time.sleep(0.05)
     return found
 
@@ -44,7 +44,7 @@ def vaults(conn):
 def add_vault(conn, folder, **more):
     row = {"id": "main", "name": "main", "url": folder.as_uri(), **more}
     assert r.db("rethinkdb").table("vaults").insert(row).run(conn)["inserted"] == 1
-    wait_for(lambda: vaults(conn)[0]["state"] == "ok", "the vault is taken")
+    wait_for(lambda: vaults(conn)[0]["state"] == "ok", "the vault is claimed")
 
 
 def shipped_all(conn):
@@ -53,7 +53,7 @@ def shipped_all(conn):
     views.insert({"id": "now"}).run(conn)
     index = views.get("now")["log_index"].run(conn)
     views.get("now").delete().run(conn)
-    wait_for(lambda: (vaults(conn)[0]["shipped_index"] or 0) >= index, "the log is shipped")
+    wait_for(lambda: (vaults(conn)[0]["shipped_index"] or 0) >= index, "the log is archived")
 
 
 def job(conn, table, **fields):
@@ -294,10 +294,10 @@ def test_cancelled_or_crashed_restore_leaves_nothing(start, from_vaults, tmp_pat
         server.kill()
     server = start(*from_vaults)
     conn = server.connect()
-    wait_for(lambda: not begins_to_write(), "what the crash left is dropped")
+    wait_for(lambda: not begins_to_write(), "the scratch database is dropped")
     assert r.table_list().run(conn) == ["big"]
     row = wait_for(lambda: (row := restores.get("two").run(conn))["state"] == "failed" and row, "the restore fails")
-    assert "stopped before it was done" in row["error"]
+    assert "was interrupted" in row["error"]
     job(conn, "restores", **{**request, "id": "three"})
     assert r.table("copy").count().run(conn) == 12_000
     assert not list((server.data_dir / "backup").glob("restore-*"))
@@ -390,7 +390,7 @@ def test_restored_table_has_full_history(start, server, conn, shop, tmp_path):
         command("restore", "--to", words, "--vault", vault, "--data-dir", folder)
         with ServerProcess(folder) as other:
             c = other.connect()
-            wait_for(lambda c=c: r.db_list().run(c) == ["rethinkdb", "shop", "test"], "what was half done is dropped")
+            wait_for(lambda c=c: r.db_list().run(c) == ["rethinkdb", "shop", "test"], "the scratch database is dropped")
             assert r.db("shop").table_list().run(c) == names
             if "copy" in names:
                 assert {row["name"]: row for row in r.db("shop").table("copy").run(c)} == whole

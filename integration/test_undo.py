@@ -23,7 +23,7 @@ ORDERS = r.db("shop").table("orders")
 ROWS = 5000
 WRONG = 2300
 TEXT = "x" * 10_000  # per item, so that the rows span several entries
-STORY_S = 20.0
+MAX_UNDO_S = 20.0
 
 
 class Shop:
@@ -135,7 +135,7 @@ def test_writes_and_undo_restore_prices(start):
         until(lambda: sum(shop.sold.values()) > sold + 10)
         began_s = time.monotonic()
         row = command(shop.port, "undo", find(shop.port))
-        assert time.monotonic() - began_s < STORY_S
+        assert time.monotonic() - began_s < MAX_UNDO_S
     assert (row["changed"], row["in_conflict"]) == (WRONG, {})
     shop.check()
     with shop.connect() as conn:
@@ -204,24 +204,24 @@ def cluster(tmp_path):
 
 def test_undo_survives_leader_failure(cluster):
     leader = cluster.leader()
-    request = cluster.followers()[0]
-    shop = Shop(request.driver_port)
+    follower = cluster.followers()[0]
+    shop = Shop(follower.driver_port)
     with shop.selling(), ThreadPoolExecutor(1) as pool:
         until(lambda: sum(shop.sold.values()) > 10)
         shop.make_a_mistake()
         name = find(shop.port)
-        killed = pool.submit(kill_in_the_middle, leader, request)
+        killed = pool.submit(kill_in_the_middle, leader, follower)
         began_s = time.monotonic()
         row = command(shop.port, "undo", name)
-        assert time.monotonic() - began_s < STORY_S
+        assert time.monotonic() - began_s < MAX_UNDO_S
         assert 0 < killed.result() < WRONG
     assert (row["changed"], row["unchanged"], row["in_conflict"]) == (WRONG, 0, {})
     shop.check()
 
 
-def kill_in_the_middle(leader, request):
+def kill_in_the_middle(leader, follower):
     """Kills the leader once the undo has written some rows, and returns their number."""
-    with request.connect() as conn:
+    with follower.connect() as conn:
         rows = rows_done(conn)
     leader.kill()
     return rows

@@ -81,29 +81,29 @@ class MissingData:
 
 
 def plan_full_restore(
-    vault: Vault, moment: RecoveryTarget, image: str | None, history: str | None, without: Collection[str]
+    vault: Vault, target: RecoveryTarget, image: str | None, history: str | None, without: Collection[str]
 ) -> RestorePlan | PartialRestorePlan:
     """Plans a restore of everything that a vault has of a target. Raises the errors of `plan_restore`."""
     try:
-        return plan_from_vault(vault, moment, image, history=history, without=without)
+        return plan_from_vault(vault, target, image, history=history, without=without)
     except NoBaseImage:
-        parts = None if image else plan_partial_restore(vault, moment, history, without)
+        parts = None if image else plan_partial_restore(vault, target, history, without)
         if parts is None:
             raise
         return parts
 
 
 def plan_partial_restore(
-    vault: Vault, moment: RecoveryTarget, history: str | None = None, without: Collection[str] = ()
+    vault: Vault, target: RecoveryTarget, history: str | None = None, without: Collection[str] = ()
 ) -> PartialRestorePlan | None:
     """Plans one restore per selection. Returns None if no backup precedes the target. Raises as `plan_restore`."""
-    contents = history_at(list_contents(vault), moment, None, history).without(without)
+    contents = history_at(list_contents(vault), target, None, history).without(without)
     known = vault_history(vault, contents)
     found: dict[str, RestorePlan] = {}
     for selection in dict.fromkeys(image.selection for image in contents.images):
         with suppress(NoBaseImage):  # taken after the target
-            plan = plan_recovery(contents, moment, known.read, selection)
-            found.setdefault(plan.image.image, RestorePlan(moment, known, plan))
+            plan = plan_recovery(contents, target, known.read, selection)
+            found.setdefault(plan.image.image, RestorePlan(target, known, plan))
     newest_first = sorted(found.values(), key=lambda planned: -planned.plan.image.log_index)
     return PartialRestorePlan(tuple(newest_first)) if newest_first else None
 

@@ -47,7 +47,7 @@ class DamagedImage(UnfitArchive):
 class RestorePlan:
     """A restore plan with its target and source. `is_own` means that this cluster is known to have made the backup."""
 
-    moment: RecoveryTarget
+    target: RecoveryTarget
     known: AvailableHistory
     plan: ReplayPlan
     is_own: bool = False
@@ -78,7 +78,7 @@ class RestorePlan:
             count = len(self.plan.replays)
             together = f"replay {count} log segments: entries {first.first_index} to {last.last_index}"
             steps = [steps[0], together, *steps[1 + count :]]
-        lines = [f"recovery target: {self.moment.text}", *steps]
+        lines = [f"recovery target: {self.target.text}", *steps]
         lines += [f"skipped as damaged: {name} ({why})" for name, why in self.contents.damaged]
         return lines
 
@@ -87,7 +87,7 @@ class RestorePlan:
         image = self.plan.image
         segments = [replay.segment for replay in self.plan.replays]
         return {
-            "moment": self.moment.text,
+            "moment": self.target.text,
             "image": image.image,
             "image_log_index": image.log_index,
             "image_time": format_time(image.time_ms),
@@ -103,9 +103,9 @@ class RestorePlan:
 
 def plan_from_vault(
     vault: Vault,
-    moment: RecoveryTarget,
+    target: RecoveryTarget,
     base: str | None = None,
-    wanted: Collection[str] = (),
+    names: Collection[str] = (),
     history: str | None = None,
     without: Collection[str] = (),
     own_log: LocalLogInfo | None = None,
@@ -114,26 +114,26 @@ def plan_from_vault(
 
     Args:
         base: name of the base backup to start from.
-        wanted: "db" and "db.table" names; empty for everything.
+        names: "db" and "db.table" names; empty for everything.
         history: the history to use if the log has forked.
         without: base backups that are known to be damaged.
         own_log: the local log of the server that writes to the vault.
     """
-    contents = history_at(list_contents(vault), moment, base, history)
+    contents = history_at(list_contents(vault), target, base, history)
     if base is not None:
         contents = replace(contents, images=(find_image(contents, base),))
     elif without:
         contents = contents.without(without)
     known = vault_history(vault, contents)
     if own_log is not None:
-        known = extend_with_local_log(known, own_log, moment)
-    return plan_from_history(known, moment, wanted)
+        known = extend_with_local_log(known, own_log, target)
+    return plan_from_history(known, target, names)
 
 
-def plan_from_history(history: AvailableHistory, moment: RecoveryTarget, wanted: Collection[str] = ()) -> RestorePlan:
+def plan_from_history(history: AvailableHistory, target: RecoveryTarget, names: Collection[str] = ()) -> RestorePlan:
     """Plans a restore from a known history. Raises the errors of `plan_restore`."""
     with reporting_damaged_manifests(history):
-        return RestorePlan(moment, history, plan_recovery(history.contents, moment, history.read, wanted))
+        return RestorePlan(target, history, plan_recovery(history.contents, target, history.read, names))
 
 
 @contextmanager

@@ -41,10 +41,10 @@ class AvailableHistory:
     open_rows: Callable[[ImageManifest], ImageRows]
     is_own: bool = False
 
-    def plan(self, stop: StopPoint, wanted: Collection[str] = ()) -> ReplayPlan:
+    def plan(self, stop: StopPoint, names: Collection[str] = ()) -> ReplayPlan:
         """Returns the shortest plan that reaches `stop`. Raises the errors of `plan_restore`."""
         contents = self.contents
-        return self.with_manifest(plan_restore(contents.images, contents.segments, stop, contents.marks, wanted))
+        return self.with_manifest(plan_restore(contents.images, contents.segments, stop, contents.marks, names))
 
     def with_manifest(self, plan: ReplayPlan) -> ReplayPlan:
         """Returns the plan with its base backup's catalog and tables filled in."""

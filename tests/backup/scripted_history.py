@@ -188,7 +188,7 @@ class ScriptedHistory:
         self.vault.put_stored(name, stored[:-1] + bytes((stored[-1] ^ 1,)))
 
     def source(self, target: str = "latest", *names: str) -> RestoreSource:
-        return plan_from_vault(self.vault, parse_recovery_target(target, 0), wanted=names).source
+        return plan_from_vault(self.vault, parse_recovery_target(target, 0), names=names).source
 
     @property
     def access(self) -> dict[str, Any]:

@@ -52,7 +52,7 @@ def source(world):
 def exported(world, tmp_path, *wanted, codec="gz", to="latest"):
     """Exports, and returns the summary and the text of each archive member by name."""
     vault = Vault(world.url("main"))
-    planned = plan_from_vault(vault, parse_recovery_target(to, world.now_ms), wanted=wanted)
+    planned = plan_from_vault(vault, parse_recovery_target(to, world.now_ms), names=wanted)
     temp = tmp_path / "temp"
     temp.mkdir(exist_ok=True)
     options = DumpExportOptions(
