@@ -8,7 +8,7 @@ from rewinddb.model.errors import Corrupt
 
 def test_record_round_trip(tmp_path):
     request = BranchRequest(name="a", at="index:7", keep_ms=5, allow=("http",), credential={"salt": "x"})
-    record = BranchRecord(request=request, port=28100, log_index=7, target_ms=1, made_ms=2, ends_ms=7)
+    record = BranchRecord(request=request, port=28100, log_index=7, moment_ms=1, made_ms=2, ends_ms=7)
     write_record(tmp_path, record)
     assert read_record(tmp_path) == record
     assert (tmp_path / RECORD_FILE).stat().st_mode & 0o077 == 0  # it has the keys of a password

@@ -179,7 +179,7 @@ def test_catalog_changes_are_listed(tmp_path: Path) -> None:
     made = change("index", (int(Kind.CREATE_INDEX), 1, 9, "by_n", FUNCTION))
     gone = change("index drop", (int(Kind.DROP_INDEX), 1, 9))
     user = change("user", (int(Kind.PUT_SYSTEM), "users", "eve", {"password": "hunter2"}))
-    table = change("drop", (int(Kind.DROP_TABLE), 2), (int(Kind.PUT_SYSTEM), "dropped_grants", "t2", {}))
+    table = change("drop", (int(Kind.DROP_TABLE), 2), (int(Kind.PUT_SYSTEM), "dropped_rights", "t2", {}))
     server.write((int(Kind.PUT_SYSTEM), "backups", "b", {"name": "nightly"}))  # the server's own work
     change("dry run of an undo", (int(Kind.PUT_SYSTEM), "undos", "u", {"name": "undo 7"}))
     branch = str(server.write(catalog_mark(WritingQuery(*BOB, "branch"), ("created", "branches", "try"))))

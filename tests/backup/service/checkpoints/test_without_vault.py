@@ -101,7 +101,7 @@ def test_short_window_is_an_issue_for_a_day(world):
     world.ask(r.table("t").insert({"id": 1}))
     world.checkpoints.replaced()  # by a snapshot from a server with another history
     [issue] = world.service.issues()
-    assert (issue.kind, issue.description[:26]) == ("past_short", "Nothing can be undone:")
+    assert (issue.kind, issue.description[:21]) == ("past_short", "Nothing can be undone")
     pass_hours(world, 5)
     [issue] = world.service.issues()
     assert "the last 5 hours" in issue.description
