@@ -90,8 +90,8 @@ def main() -> None:
     """Starts the servers, waits for Ctrl-C, stops them."""
     servers: list[LocalServer] = []
     stop = threading.Event()
-    for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, lambda *_: stop.set())
+    for signal_number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(signal_number, lambda *_: stop.set())
     try:
         first_port = load(_config(1)).driver.port
         for number in range(1, SERVER_COUNT + 1):

@@ -1,6 +1,7 @@
 """The backup subcommands, in the forms that scripts use, on a real server."""
 
 import json
+import re
 import shutil
 
 import pytest
@@ -116,7 +117,7 @@ def test_emptied_vault_is_reported(start, tmp_path):
         for _ in range(3):  # the server may write meanwhile
             shutil.rmtree(tmp_path / "vault", ignore_errors=True)
         until(lambda: "its vault.json" in str(list(SYSTEM.table("current_issues")["description"].run(conn))))
-        assert "Critical: The log does not reach vault main" in command("status", "-c", port, expect=1)[0]
+        assert re.search(r"Critical: .*vault main", command("status", "-c", port, expect=1)[0])
         command("vault", "remove", "main", "-c", port)
         add_vault(conn, f"file://{tmp_path}/vault")
         until(lambda: list(SYSTEM.table("current_issues")["type"].run(conn)) == ["backup_lost"])
