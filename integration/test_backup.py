@@ -47,10 +47,10 @@ def test_introductory_example(filled):
     r.db("mydb").table_drop("mytable").run(conn)
     assert r.db("mydb").restore().run(conn)["state"] == "successful"
     assert sorted(MYTABLE["name"].run(conn)) == ["Jane", "John"]
-    [told] = SYSTEM.table("backup_log").filter({"event": "backup successful"}).run(conn)
-    assert (told["name"], told["databases"], told["rows"]) == (backup["name"], ["mydb"], 2)
-    assert told["bytes"] > 0 and told["log_index"] == backup["log_index"] and told["seconds"] > 0
-    assert told["where"][0]["vault"] == "main"
+    [logged] = SYSTEM.table("backup_log").filter({"event": "backup successful"}).run(conn)
+    assert (logged["name"], logged["databases"], logged["rows"]) == (backup["name"], ["mydb"], 2)
+    assert logged["bytes"] > 0 and logged["log_index"] == backup["log_index"] and logged["seconds"] > 0
+    assert logged["where"][0]["vault"] == "main"
     assert "backup successful" in server.output
     [listed] = r.db("mydb").backups().run(conn)
     assert listed["id"] == backup["id"]
@@ -202,7 +202,7 @@ def test_named_images_are_found_in_any_vault(filled, tmp_path):
     [only] = done(conn, vaults=["main"])["images"]
     [both, _] = done(conn)["images"]
     result = done(conn, "backup_tasks", task="hold", images=[only["image"], both["image"]])["result"]
-    assert {name: told["images"] for name, told in result.items()} == {
+    assert {name: report["images"] for name, report in result.items()} == {
         "main": [only["image"], both["image"]],
         "second": [both["image"]],
     }
@@ -219,7 +219,7 @@ def test_failing_vault_fails_the_backup_with_its_own_error(filled, tmp_path):
     SYSTEM.table("vaults").insert({"name": "bad", "url": f"file://{tmp_path}/file/vault"}).run(conn)
     row, error = job(conn)
     assert row is None
-    assert error.startswith("backup failed: in vault bad:") and "It is whole in vault main." in error
+    assert error.startswith("backup failed: in vault bad:") and "It is complete in vault main." in error
     [image] = SYSTEM.table("backups").max("requested")["images"].run(conn)
     assert image["vault"] == "main"
     assert events(conn)[-1] == "backup failed"
@@ -261,7 +261,7 @@ def test_hanging_vault_times_out_and_blocks_no_other(start, tmp_path):
     row = until(lambda: SYSTEM.table("backups").filter({"state": "failed"}).nth(0).default(None).run(conn))
     assert "seems to hang" in row["error"]
     whole, hanging = ("good", "hanging") if row["error"].startswith("in vault hanging") else ("hanging", "good")
-    assert f"in vault {hanging}" in row["error"] and f"It is whole in vault {whole}" in row["error"]
+    assert f"in vault {hanging}" in row["error"] and f"It is complete in vault {whole}" in row["error"]
     assert r.table("t").insert({"more": 1}).run(conn)["inserted"] == 1
     until(lambda: not children_of(server, "/backup/checkpoint-"))
     done(conn)
@@ -337,8 +337,8 @@ def test_reported_backups_survive_random_kills(start, tmp_path, rng):
         lambda: last["images"][0]["image"] in {image["image"] for image in vault(conn)["inventory"]["images"]}
     )
     assert not list((tmp_path / "data" / "backup").glob("*"))
-    told = [event for event in events(conn) if event.startswith("backup ")]
-    assert len(told) == SYSTEM.table("backups").count().run(conn)
+    logged = [event for event in events(conn) if event.startswith("backup ")]
+    assert len(logged) == SYSTEM.table("backups").count().run(conn)
 
 
 def test_table_dropped_during_its_backup(filled):

@@ -69,7 +69,7 @@ def test_new_leader_continues_archiving(cluster, tmp_path):
                 SYSTEM.table("backups").filter({"id": f"slow{n}", "state": "failed"}).nth(0).default(None).run(conn)
             )
         )
-        assert "stopped before it was done" in row["error"]
+        assert "The job was interrupted" in row["error"]
         r.table("t").insert(rows(100)).run(conn)
         patiently(lambda conn=conn: vault(conn)["state"] == "ok")
         shipped(conn)
@@ -186,7 +186,7 @@ def test_restore_reaches_all_members_and_a_new_leader_drops_leftovers(cluster, t
     conn = cluster.leader().connect()
     patiently(lambda: not half_done(conn))
     row = patiently(lambda: SYSTEM.table("restores").filter({"id": "two", "state": "failed"}).nth(0).run(conn))
-    assert "stopped before it was done" in row["error"]
+    assert "The job was interrupted" in row["error"]
     assert sorted(r.table_list().run(conn)) == ["copy", "t"]
     patiently(lambda: vault(conn)["state"] == "ok")
     assert done(conn, "restores", to="latest", tables=["test.t"], **{"as": {"test.t": "test.other"}})["rows"] == 15_000
@@ -243,7 +243,7 @@ def test_leadership_transfer_fails_the_running_backup(cluster, tmp_path):
     SYSTEM.table("members").get(successor.id).update({"is_leader": True}).run(conn)
     conn = successor.connect()
     row = ended(conn)
-    assert row["state"] == "failed" and "lost the lead" in row["error"]
+    assert row["state"] == "failed" and "no longer the leader" in row["error"]
     until(lambda: not list(tmp_path.glob("s*/backup/checkpoint-*")))
     assert image_count(tmp_path / "vault") == 0
     patiently(lambda: vault(conn)["state"] == "ok")

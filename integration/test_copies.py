@@ -43,7 +43,7 @@ def test_copy_does_not_write_to_the_vault_of_the_original(original, start, tmp_p
     copy = start(data_dir=tmp_path / "copy")
     copied = copy.connect()
     ROWS.insert([{"id": f"copy {number}"} for number in range(20)]).run(copied)
-    until(lambda: "data folder" in (vault(copied)["error"] or ""))
+    until(lambda: "data directory" in (vault(copied)["error"] or ""))
     assert vault(copied)["state"] != "ok"
     ROWS.insert({"id": "after"}).run(conn)
     until(lambda: vault(copied)["state"] == "refused")
@@ -51,7 +51,7 @@ def test_copy_does_not_write_to_the_vault_of_the_original(original, start, tmp_p
     assert "--as-new-cluster" in error
     [issue] = SYSTEM.table("current_issues").filter({"type": "backup_vault_unavailable"}).run(copied)
     assert issue["critical"] and "--as-new-cluster" in issue["description"]
-    assert "the log is" in copy.output
+    assert "cannot archive to vault" in copy.output
     shipped(conn)
     assert vault(conn)["state"] == "ok" and not list(SYSTEM.table("current_issues").run(conn))
     assert restored(start, tmp_path / "vault", tmp_path / "new") == ["after", "before"]

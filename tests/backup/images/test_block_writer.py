@@ -58,9 +58,9 @@ def large(tmp_path):
     for table_id in (full, other, empty):
         name = f"t{table_id}"
         history.write((int(Kind.CREATE_TABLE), table_id, name, database, name, "id", {}))
-    dice = random.Random(5)
-    rows = [(PUT_ROW, full, b"same beginning %06d" % dice.randrange(1_000_000), b'{"n":%d}' % n) for n in range(4000)]
-    rows += [(PUT_ROW, other, dice.randbytes(dice.randrange(1, 40)), dice.randbytes(50)) for _ in range(500)]
+    rng = random.Random(5)
+    rows = [(PUT_ROW, full, b"same beginning %06d" % rng.randrange(1_000_000), b'{"n":%d}' % n) for n in range(4000)]
+    rows += [(PUT_ROW, other, rng.randbytes(rng.randrange(1, 40)), rng.randbytes(50)) for _ in range(500)]
     for begin in range(0, len(rows), 500):
         history.write(*rows[begin : begin + 500])
     history.machine.checkpoint(tmp_path / "checkpoint")
@@ -110,7 +110,7 @@ def test_failure_in_a_worker_is_raised(large, tmp_path, monkeypatch):
     monkeypatch.setattr(capturing, "BLOCK_BYTES", 2000)
     monkeypatch.setattr(capturing, "RANGE_BYTES", 10_000)
     monkeypatch.setattr(capturing, "spare_worker_count", lambda: 1)
-    monkeypatch.setattr(capturing.RangeReader, "read", lambda self, piece, tell: RangeResult([], piece.low))
+    monkeypatch.setattr(capturing.RangeReader, "read", lambda self, piece, on_progress: RangeResult([], piece.low))
     (tmp_path / "file").write_text("")
     with CheckpointReader(large) as image, pytest.raises(VaultUnavailable):
         capture(image, Vault(f"file://{tmp_path}/file/vault"), CaptureRequest("one", CLUSTER, 1, 1000, "test"), nothing)
@@ -122,7 +122,7 @@ def test_dead_worker_fails_the_backup(large, tmp_path, monkeypatch):
     monkeypatch.setattr(capturing, "spare_worker_count", lambda: 1)
     vault = Vault(f"file://{tmp_path}/vault")
 
-    def read(self, piece, tell):
+    def read(self, piece, on_progress):
         for process in active_children():
             process.kill()
         return RangeResult([], piece.low)

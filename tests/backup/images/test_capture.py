@@ -65,14 +65,14 @@ class Server:
 @pytest.fixture
 def server(tmp_path: Path) -> Server:
     server = Server(tmp_path)
-    dice = random.Random(7)
+    rng = random.Random(7)
     server.write((int(Kind.CREATE_DATABASE), "d1", "shop"))
     for table_id in (1, 2):
         server.write((int(Kind.CREATE_TABLE), table_id, f"t{table_id}", "d1", f"table{table_id}", "id", {}))
     for at in range(60):
-        key = b"N%04d" % dice.randrange(30)
-        table_id = dice.choice((1, 2))
-        if dice.random() < 0.3:
+        key = b"N%04d" % rng.randrange(30)
+        table_id = rng.choice((1, 2))
+        if rng.random() < 0.3:
             server.write((DELETE_ROW, table_id, key))
         else:
             server.write((PUT_ROW, table_id, key, b'{"at":%d}' % at))
@@ -137,12 +137,12 @@ def test_unreachable_target_fails_before_any_write(server: Server, tmp_path: Pat
 def test_damage_anywhere_is_detected(server: Server, tmp_path: Path) -> None:
     vault = Vault(f"file://{tmp_path}/vault")
     server.image(vault, "full")
-    dice = random.Random(3)
+    rng = random.Random(3)
     files = [path for path in (tmp_path / "vault").rglob("*") if path.is_file() and path.name != "vault.json"]
     for path in files:
         whole = path.read_bytes()
-        for place in dice.sample(range(len(whole)), min(40, len(whole))):
-            path.write_bytes(whole[:place] + bytes((whole[place] ^ 1 << dice.randrange(8),)) + whole[place + 1 :])
+        for place in rng.sample(range(len(whole)), min(40, len(whole))):
+            path.write_bytes(whole[:place] + bytes((whole[place] ^ 1 << rng.randrange(8),)) + whole[place + 1 :])
             with pytest.raises((UnfitArchive, NoBaseImage)):
                 restored_hash(vault, StopPoint(newest=True), tmp_path / "damaged")
             assert not (tmp_path / "damaged").exists()
@@ -199,7 +199,7 @@ def test_gap_error_names_its_first_and_last_entry() -> None:
     assert plan_restore([image], segments, StopPoint(index=15)).last_index == 15
     with pytest.raises(LogEndsEarly, match="up to entry 15; entry 16 is not there"):
         plan_restore([image], segments[:1], StopPoint(index=16))
-    with pytest.raises(NoBaseImage, match="with log index 10, which is after"):
+    with pytest.raises(NoBaseImage, match="at log index 10, which is after"):
         plan_restore([image], segments, StopPoint(index=9))
 
 

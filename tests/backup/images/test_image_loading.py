@@ -79,9 +79,9 @@ def test_wrong_row_count_is_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyP
 
 def test_runs_keep_the_order_and_all_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(image_loading, "RUN_BYTES", 100)
-    dice = random.Random(1)
+    rng = random.Random(1)
     for _ in range(50):
-        blocks = [ImageBlock(f"b{at}", 1, dice.randrange(80), 0, "") for at in range(dice.randrange(12))]
+        blocks = [ImageBlock(f"b{at}", 1, rng.randrange(80), 0, "") for at in range(rng.randrange(12))]
         runs = list(split_into_runs(blocks))
         assert [block for run in runs for block in run] == blocks
         assert all(sum(block.row_bytes for block in run) >= 100 for run in runs[:-1])

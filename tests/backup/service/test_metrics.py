@@ -21,7 +21,7 @@ def metrics(summary=None, tasks=()):
         server.add_backup(str(at), state=state)
     for task in tasks:
         server.put(TASKS, replace(new_task("", [], 0, "admin"), finished=Timestamp.at(0), **task))
-    service = SimpleNamespace(summary=lambda: summary, records=server.documents)
+    service = SimpleNamespace(summary=lambda: summary, documents=server.documents)
     return {
         " ".join([sample.name.removeprefix("rewinddb_"), *sample.labels.values()]): sample.value
         for metric in BackupCollector(service).collect()

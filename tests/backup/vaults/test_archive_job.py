@@ -339,7 +339,7 @@ def test_history_mismatch_names_the_last_writer(server, tmp_path):
     error = other.run(None)
     assert isinstance(error, HistoryMismatch) and f"{server.folder} was the last one to write there" in str(
         error
-    ).replace("with the data folder ", "").replace(",", "")
+    ).replace("with the data directory ", "").replace(",", "")
     other.store.close()
 
 

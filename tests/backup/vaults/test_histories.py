@@ -230,21 +230,21 @@ class Written:
         return {one.segments for one in self.histories()}
 
 
-def cut(dice, first, last):
-    ends = sorted({*dice.choices(range(first, last + 1), k=3), last})
+def cut(rng, first, last):
+    ends = sorted({*rng.choices(range(first, last + 1), k=3), last})
     return list(zip([first, *(end + 1 for end in ends)], ends, strict=False))
 
 
 @pytest.mark.parametrize("terms", [(1, 1), (1, 2), (3, 2), (2, 3, 4), (1, 1, 1)])
 def test_histories_are_what_each_server_wrote_after_the_fork(terms):
-    dice = random.Random(3)
+    rng = random.Random(3)
     for _ in range(30):
-        written, fork = Written(), dice.randrange(1, 9)
-        common, shared = written.add(0, 1, *cut(dice, 1, fork)), image_at(fork)
+        written, fork = Written(), rng.randrange(1, 9)
+        common, shared = written.add(0, 1, *cut(rng, 1, fork)), image_at(fork)
         expected, images = set(), [shared]
         for at, raft_term in enumerate(terms):
-            ahead_ms, last = 100_000 * (at + 1), fork + dice.randrange(1, 12)
-            own = written.add(ahead_ms, raft_term, *cut(dice, fork + 1, last))
+            ahead_ms, last = 100_000 * (at + 1), fork + rng.randrange(1, 12)
+            own = written.add(ahead_ms, raft_term, *cut(rng, fork + 1, last))
             images.append(image_at(last, image=f"of-{at}", raft_term=raft_term, time_ms=last * 1000 + ahead_ms))
             told = (fork, fork * 1000 + 101_000, last, last * 1000 + ahead_ms, (*common, *own), (shared, images[-1]))
             expected.add(LogHistory("", *told))

@@ -31,17 +31,17 @@ def image(index: int, *selection: str) -> ImageManifest:
     return ImageManifest(f"i{index}", "c", index, 1, at_ms, at_ms, at_ms, "1", selection, (), ())
 
 
-def random_vault(dice: random.Random) -> tuple[list[ImageManifest], list[SliceName]]:
+def random_vault(rng: random.Random) -> tuple[list[ImageManifest], list[SliceName]]:
     """Some base backups and a log with gaps. Some segments were merged, and their parts still exist."""
     segments, first = [], 1
     while first <= LAST:
-        last = min(first + dice.randrange(8), LAST)
-        if dice.random() < 0.85:
+        last = min(first + rng.randrange(8), LAST)
+        if rng.random() < 0.85:
             segments.append(SliceName(first, last, first * 1000, last * 1000))
-        if dice.random() < 0.2 and first > 9:
+        if rng.random() < 0.2 and first > 9:
             segments.append(SliceName(first - 8, last, (first - 8) * 1000, last * 1000))
         first = last + 1
-    images = [image(index) for index in sorted(dice.sample(range(1, LAST + 1), dice.randrange(5)))]
+    images = [image(index) for index in sorted(rng.sample(range(1, LAST + 1), rng.randrange(5)))]
     return images, segments
 
 
@@ -99,32 +99,32 @@ def outcome(images: list[ImageManifest], segments: list[SliceName], stop: StopPo
 def expected(images: list[ImageManifest], segments: list[SliceName], stop: StopPoint, marks: list[IdleMark]) -> object:
     """A model of `outcome` that works entry by entry."""
     there = {index for piece in segments for index in range(piece.first_index, piece.last_index + 1)}
-    wanted = stop.index if stop.time_ms is None else stop.time_ms / 1000
-    bases = [one.log_index for one in images if wanted is None or one.log_index <= wanted]
+    target = stop.index if stop.time_ms is None else stop.time_ms / 1000
+    bases = [one.log_index for one in images if target is None or one.log_index <= target]
     if not bases:
         return NoBaseImage, sorted(one.log_index for one in images)[:1]
     end = max(bases)
     while end + 1 in there:
         end += 1
     lacks_until = min((index - 1 for index in there if index > end), default=None)
-    if wanted is None:
+    if target is None:
         lacks_until = lacks_until or max((mark.index for mark in marks if mark.index > end), default=None)
-    elif wanted <= end or (stop.time_ms and any(mark.index == end and stop.time_ms <= mark.time_ms for mark in marks)):
-        return max(bases), min(end, int(wanted))
+    elif target <= end or (stop.time_ms and any(mark.index == end and stop.time_ms <= mark.time_ms for mark in marks)):
+        return max(bases), min(end, int(target))
     if lacks_until is not None:
         return LogGap, [end + 1, lacks_until]
-    return (max(bases), end) if wanted is None else (LogEndsEarly, [end] + [wanted] * (stop.time_ms is None))
+    return (max(bases), end) if target is None else (LogEndsEarly, [end] + [target] * (stop.time_ms is None))
 
 
 @pytest.mark.parametrize("seed", range(25))
 def test_every_target_has_a_plan_or_an_error_that_names_the_gap(seed: int) -> None:
-    dice = random.Random(seed)
-    images, segments = random_vault(dice)
-    segments = [replace(piece, stored_bytes=7) for piece in segments[: dice.randrange(len(segments) + 9)]]
-    ends = [piece.last_index for piece in dice.sample(segments, len(segments) // 2)] + [dice.randrange(LAST + 5)]
+    rng = random.Random(seed)
+    images, segments = random_vault(rng)
+    segments = [replace(piece, stored_bytes=7) for piece in segments[: rng.randrange(len(segments) + 9)]]
+    ends = [piece.last_index for piece in rng.sample(segments, len(segments) // 2)] + [rng.randrange(LAST + 5)]
     marks = [IdleMark(end, end * 1000 + after_ms) for end in ends for after_ms in (0, 500)]
-    dice.shuffle(images)
-    dice.shuffle(segments)
+    rng.shuffle(images)
+    rng.shuffle(segments)
     stops = [StopPoint(newest=True), *(StopPoint(index=index) for index in range(LAST + 2))]
     stops += [StopPoint(time_ms=at * 1000 + after_ms) for at in range(1, LAST + 2) for after_ms in (0, 500, 501)]
     for stop in stops:
@@ -132,7 +132,7 @@ def test_every_target_has_a_plan_or_an_error_that_names_the_gap(seed: int) -> No
 
 
 @pytest.mark.parametrize(
-    ("selection", "wanted", "is_covered"),
+    ("selection", "requested", "is_covered"),
     [
         ((), (), True),
         ((), ("shop",), True),
@@ -145,14 +145,14 @@ def test_every_target_has_a_plan_or_an_error_that_names_the_gap(seed: int) -> No
     ],
 )
 def test_partial_backup_serves_selections_that_it_covers(
-    selection: tuple[str, ...], wanted: tuple[str, ...], is_covered: bool
+    selection: tuple[str, ...], requested: tuple[str, ...], is_covered: bool
 ) -> None:
-    assert covers(selection, wanted) == is_covered
+    assert covers(selection, requested) == is_covered
     images, segments = [image(1), image(2, *selection)], [SliceName(2, 3, 2000, 3000)]
-    assert plan_restore(images, segments, StopPoint(newest=True), requested=wanted).image == images[is_covered]
+    assert plan_restore(images, segments, StopPoint(newest=True), requested=requested).image == images[is_covered]
     if not is_covered:
         with pytest.raises(NoBaseImage, match=f"^The vault holds no image .* only of {selection[0]}"):
-            plan_restore(images[1:], segments, StopPoint(newest=True), requested=wanted)
+            plan_restore(images[1:], segments, StopPoint(newest=True), requested=requested)
 
 
 def test_range_starts_at_a_full_backup_and_never_ends_before_it() -> None:

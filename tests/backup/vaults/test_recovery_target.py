@@ -414,8 +414,8 @@ def test_named_image_is_used_with_its_own_selection() -> None:
     contents, _ = shelf_of([whole, part], {3: []})
     contents = replace(contents, describe=lambda one: replace(one, next_id=7), marks=(IdleMark(3, 9000),))
 
-    def planned(moment: str, *wanted: str) -> tuple[str, int]:
-        plan = plan_recovery(contents, parse_recovery_target(moment, 9000), reader({3: []}), wanted)
+    def planned(moment: str, *requested: str) -> tuple[str, int]:
+        plan = plan_recovery(contents, parse_recovery_target(moment, 9000), reader({3: []}), requested)
         assert plan.image.next_id == 7
         return plan.image.image, plan.last_index
 

@@ -46,16 +46,16 @@ def by_the_words(images, held, policy):
 
 
 def test_plan_matches_the_documented_policy():
-    dice, segments = random.Random(1), [segment_name(first, first + 1) for first in range(1, 12, 2)]
+    rng, segments = random.Random(1), [segment_name(first, first + 1) for first in range(1, 12, 2)]
     for _ in range(400):
         images = [
-            image_at(dice.randrange(12), *dice.choice(SELECTIONS), image=f"i{at}") for at in range(dice.randrange(9))
+            image_at(rng.randrange(12), *rng.choice(SELECTIONS), image=f"i{at}") for at in range(rng.randrange(9))
         ]
         images = [replace(image, time_ms=NOW_MS - (12 - image.log_index) * DAY_MS) for image in images]
-        dice.shuffle(images)
-        held = {image.image for image in images if dice.random() < 0.2}
+        rng.shuffle(images)
+        held = {image.image for image in images if rng.random() < 0.2}
         policy = RetentionPolicy(
-            *(dice.choice((None, dice.randrange(1, most))) for most in (4, 9, 12)), dice.randrange(1, 3)
+            *(rng.choice((None, rng.randrange(1, most))) for most in (4, 9, 12)), rng.randrange(1, 3)
         )
         kept, relied_on = by_the_words(images, held, policy)
         based = [
@@ -73,12 +73,12 @@ def test_plan_matches_the_documented_policy():
 
 def test_missing_entries_are_those_in_no_segment_after_the_oldest_full_backup():
     """Beyond the last segment, only entries that a mark proves and no backup holds. Never expired ones."""
-    dice = random.Random(2)
+    rng = random.Random(2)
     for _ in range(500):
-        images = [image_at(dice.randrange(20), *dice.choice(SELECTIONS)) for _ in range(dice.randrange(4))]
-        firsts = [dice.randrange(1, 20) for _ in range(dice.randrange(6))]
-        segments = [segment_name(first, first + dice.randrange(5)) for first in firsts]
-        marks, expired = [IdleMark(dice.randrange(26), 0) for _ in range(dice.randrange(3))], dice.choice((0, 0, 6))
+        images = [image_at(rng.randrange(20), *rng.choice(SELECTIONS)) for _ in range(rng.randrange(4))]
+        firsts = [rng.randrange(1, 20) for _ in range(rng.randrange(6))]
+        segments = [segment_name(first, first + rng.randrange(5)) for first in firsts]
+        marks, expired = [IdleMark(rng.randrange(26), 0) for _ in range(rng.randrange(3))], rng.choice((0, 0, 6))
         whole = sorted(image.log_index for image in images if image.is_full)
         there = {index for one in segments for index in range(one.first_index, one.last_index + 1)}
         end, marked = max(there, default=0), max((mark.index for mark in marks), default=0)
@@ -98,7 +98,7 @@ def test_policy_numbers_start_at_one():
     assert parse_policy(dict.fromkeys(plain)) == RetentionPolicy()
     for name, value, why in (
         ("minimum_images", 2.0, "`minimum_images` of a retention policy must be an integer, at least 1"),
-        ("keep_days", 0.5, "`keep_days` of a retention is a number, at least 1"),
+        ("keep_days", 0.5, "`keep_days` of a retention policy must be a number, at least 1"),
         ("keep", 1, "has no field `keep`"),
     ):
         with pytest.raises(BadSetting, match=why):

@@ -589,13 +589,13 @@ def test_segments_of_two_servers_are_not_merged(url):
 
 
 def test_only_small_consecutive_segments_are_merged():
-    dice = random.Random(5)
+    rng = random.Random(5)
     for _ in range(50):
         pieces, first = [], 1
-        for _ in range(dice.randrange(200)):
-            last = first + dice.randrange(9)
-            pieces.append(SliceName(first, last, first, last, dice.choice((100, 5000, 7 << 20, 30 << 20))))
-            first = last + 1 + (dice.random() < 0.02)
+        for _ in range(rng.randrange(200)):
+            last = first + rng.randrange(9)
+            pieces.append(SliceName(first, last, first, last, rng.choice((100, 5000, 7 << 20, 30 << 20))))
+            first = last + 1 + (rng.random() < 0.02)
         chosen = segments_to_merge(pieces)
         for before, after in pairwise(chosen):
             assert after.first_index == before.last_index + 1
@@ -740,10 +740,10 @@ def spans(segments):
 
 
 def test_gaps_and_covered_segments_match_their_entries():
-    dice = random.Random(2)
+    rng = random.Random(2)
     for _ in range(300):
-        firsts = [dice.randrange(1, 20) for _ in range(dice.randrange(1, 7))]
-        segments = list(dict.fromkeys(segment_name(first, first + dice.randrange(5)) for first in firsts))
+        firsts = [rng.randrange(1, 20) for _ in range(rng.randrange(1, 7))]
+        segments = list(dict.fromkeys(segment_name(first, first + rng.randrange(5)) for first in firsts))
         entries = {one: set(range(one.first_index, one.last_index + 1)) for one in segments}
         have = set().union(*entries.values())
         holes = list(gaps_between(segments))

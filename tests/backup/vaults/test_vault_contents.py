@@ -45,12 +45,12 @@ def test_copied_directory_is_not_a_separate_image(vault, tmp_path):
     [image] = list_contents(vault).images
     images = tmp_path / "vault" / "images"
     shutil.copytree(images / image.image, images / "copy")
-    vault.put("images/sealed-anew/manifest", vault.get(f"images/{image.image}/manifest"))
+    vault.put("images/resealed/manifest", vault.get(f"images/{image.image}/manifest"))
     contents = list_contents(vault)
     assert contents.images == (image,)
     damaged = dict(contents.damaged)
     assert "was stored under another name" in damaged.pop("images/copy/manifest")
-    assert f"belongs to the image {image.image}" in damaged.pop("images/sealed-anew/manifest")
+    assert f"belongs to the image {image.image}" in damaged.pop("images/resealed/manifest")
     assert not damaged
 
 

@@ -241,13 +241,13 @@ def test_undecryptable_image_does_not_count_for_retention(filled):
 
 
 def test_changed_or_removed_file_changes_the_fingerprint(tmp_path, key):
-    wanted = parse_access(access(tmp_path))
-    first = file_fingerprints(wanted)
-    assert file_fingerprints(wanted) == first and None not in first
+    settings = parse_access(access(tmp_path))
+    first = file_fingerprints(settings)
+    assert file_fingerprints(settings) == first and None not in first
     (tmp_path / "key").unlink()
-    assert file_fingerprints(wanted) == [None]
+    assert file_fingerprints(settings) == [None]
     (tmp_path / "key").write_bytes(key_line(key) * 2)
-    assert file_fingerprints(wanted) not in (first, [None])
+    assert file_fingerprints(settings) not in (first, [None])
 
 
 def test_unusable_access_is_blamed_on_that_vault_only(tmp_path):
