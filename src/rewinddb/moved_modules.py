@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from functools import cache
+from functools import cache, partial
 from importlib import import_module
 from importlib.abc import Loader
 from importlib.machinery import ModuleSpec
@@ -36,7 +36,7 @@ class _AliasLoader(Loader):
             # An empty search path sends imports of submodules to the alias table. With the package's own path,
             # Python would load its files a second time under the former name.
             package = ModuleType(spec.name)
-            vars(package).update(__path__=[], __getattr__=lambda name: getattr(module, name))
+            vars(package).update(__path__=[], __getattr__=partial(getattr, module))
             module = package
         self._own_spec = module.__spec__ or spec
         return module
