@@ -426,6 +426,7 @@ def arguments(directory):
 @target
 def http_headers(directory):
     from rewinddb.proxy.auth import UserDirectory, make_credential
+    from rewinddb.proxy.http_session import _credentials
     from rewinddb.proxy.request_origin import header
     from rewinddb.proxy.web_login import HttpError, RequestCredentials, WebLogin
 
@@ -453,7 +454,7 @@ def http_headers(directory):
         b"host:[::1]:8080\norigin:http://[::1]:8080\nauthorization:Basic " + base64.b64encode(b"admin:secret"),
         b'host:db\norigin:https://a.example.org\nforwarded:for="[::1]";host=a;proto=https\nx-forwarded-for:1.2.3.4',
     ]
-    return Target([admit], seeds, (HttpError,))
+    return Target([admit, _credentials], [*seeds, dumps({"user": "admin", "password": "secret"})], (HttpError,))
 
 
 @target
@@ -491,3 +492,83 @@ def join_messages(directory):
     seeds = [request.payload, welcome[join.LENGTH.size :], join.encode_refusal("no")[join.LENGTH.size :]]
     parsers = [lambda data: join.ReceivedJoinRequest(data, b"").is_authenticated(key), request.decode_response]
     return Target(parsers, seeds, (join.JoinRefused,))
+
+
+@target
+def peer_handshakes(directory):
+    from rewinddb.consensus.handshake import KeyExchange
+    from rewinddb.consensus.link_protocol import LinkHandshake, LinkIdentity, encode_refusal
+    from rewinddb.server.cluster.sealed_exchange import ExchangeClient, ExchangeServer
+
+    def link(member):
+        identity = LinkIdentity(cluster_id="c", member_id=member, server_id=f"s{member}", secret=b"secret", process="p")
+        return LinkHandshake(identity, bytes([member]) * 32, dialed_member=2 if member == 1 else 0)
+
+    def replies(handshake, data):
+        sent = []
+        for part in halves(data):
+            list(handshake.receive(part, sent.append))
+        return b"".join(sent)
+
+    def keys(side):
+        return KeyExchange(b"secret", bytes([side]) * 32)
+
+    def serve_discovery(data):
+        server = ExchangeServer(keys(2))
+        return b"".join(map(server.receive, halves(data)))
+
+    dialer, listener, client = link(1), link(2), ExchangeClient(keys(1))
+    hello = dialer.begin()
+    reply = replies(listener, hello)
+    proof = replies(dialer, reply)
+    server_hello = serve_discovery(client.hello)
+    seeds = [
+        hello + proof,
+        reply + replies(listener, proof),
+        encode_refusal("no"),
+        server_hello,
+        client.hello + client.encrypt_request(server_hello, b"request"),
+    ]
+    parsers = [
+        lambda data: replies(link(2), data),
+        lambda data: replies(link(1), data),
+        lambda data: ExchangeClient(keys(1)).encrypt_request(data, b"request"),
+        serve_discovery,
+    ]
+    return Target(parsers, seeds, (RewindError,))
+
+
+@target
+def upstream(directory):
+    from rewinddb.migration.upstream.discovery import ProxyAddress, advertise_proxy
+    from rewinddb.migration.upstream.local_queries import LocalQueryFilter
+    from rewinddb.migration.upstream.login_observer import LoginObserver
+    from rewinddb.proxy.delegated_login import _is_success, _salt_of
+
+    first = {"protocol_version": 0, "authentication": "n,,n=admin,r=abc"}
+    logins = [struct.pack("<I", 0x34C2BDC3) + dumps(first) + b"\0{}\0", struct.pack("<III", 0x400C2D20, 0, 0x7E6970C7)]
+
+    def observe(from_client, from_server):
+        observer = LoginObserver()
+        for feed, data in ((observer.feed_client, from_client), (observer.feed_server, from_server)):
+            for part in halves(data):
+                assert 0 <= feed(part) <= len(part)
+
+    table = [15, [[14, ["rethinkdb"]], "server_status"]]
+    challenge = dumps({"success": True, "authentication": "r=abc,s=c2FsdA==,i=4096"}) + b"\0"
+    seeds = [
+        *logins,
+        challenge,
+        challenge * 3,
+        b"SUCCESS\0",
+        dumps([1, [152, [[41, [table], {"index": "id"}]]], {"at": "-1h"}]),
+        dumps([1, [50, [[16, [[15, ["server_status"]], 1]], "id", table]], {"db": [14, ["rethinkdb"]]}]),
+    ]
+    parsers = [
+        lambda data: observe(data, b""),
+        lambda data: [observe(login, data) for login in logins],
+        lambda data: _is_success(data) and _salt_of(data),
+        lambda data: advertise_proxy(data, lambda: ProxyAddress("host", ["127.0.0.1"], 28015, 29015)),
+        LocalQueryFilter(bool),
+    ]
+    return Target(parsers, seeds, (RewindError,))
