@@ -135,7 +135,7 @@ def test_client_is_closed_with_upstream_connection(tmp_path):
         behind.kill()
         with pytest.raises(errors.ReqlDriverError):
             feed.next(wait=20)
-        with pytest.raises(errors.ReqlDriverError, match="No server behind this port can be reached"):
+        with pytest.raises(errors.ReqlDriverError, match="No upstream server can be reached"):
             front.connect()
         assert front.stop() == 0
 

@@ -25,8 +25,7 @@ from rewinddb.migration.replication.documents import (
 from rewinddb.migration.replication.local_copy import Scan
 from rewinddb.migration.replication.logins import delegated_users
 from rewinddb.migration.replication.ownership import frozen_tables, is_owner
-from rewinddb.migration.replication.progress import ReplicationProgress
-from rewinddb.migration.replication.replicated_table import ReplicatedTable
+from rewinddb.migration.replication.replicated_table import ReplicatedTable, ReplicationProgress
 from rewinddb.migration.replication.replicator import ReplicaData, Replicator
 from rewinddb.migration.replication.schema import read_only_reasons
 from rewinddb.migration.replication.sources_table import sources_table

@@ -30,8 +30,8 @@ from rewinddb.reql.query_parser import CONTINUE, NOREPLY_WAIT, START, STOP
 
 log = logging.getLogger("rewinddb.proxy")
 
-FEED_ENDED: Final = "The changefeed has ended, since another server answers here from now on. Open it again."
-STREAM_LOST: Final = "The server that this stream is read from was lost."
+FEED_ENDED: Final = "The changefeed has ended because another server now serves this address. Open it again."
+STREAM_LOST: Final = "The connection to the server that has this cursor was lost."
 
 
 class RelayedConnection(Connection):
@@ -138,11 +138,11 @@ class RelayedConnection(Connection):
         try:
             await self._switch.servers.connect(lambda: self._upstream)
         except UpstreamUnreachable as error:
-            reason = f"No server behind this port can be reached: {error.message}"
+            reason = f"No upstream server can be reached: {error.message}"
             log.warning("connection from %s:%d refused: %s", *self.address, reason)
             self._refuse(reason)
         except Exception:
-            log.exception("connection from %s:%d could not be passed on", *self.address)
+            log.exception("connection from %s:%d could not be relayed", *self.address)
             self._wire.abort()
 
     def server_connected(self, transport: Any) -> None:

@@ -16,8 +16,7 @@ from rewinddb.migration.cutover.worker.connections import SourcePool
 from rewinddb.migration.cutover.worker.fence import fence, flush, remove_fence
 from rewinddb.migration.cutover.worker.identity import admin_salt
 from rewinddb.migration.cutover.worker.messages import RequestResult, RunRequest, SourceAdmin
-from rewinddb.migration.cutover.worker.source_inventory import read_inventory
-from rewinddb.migration.cutover.worker.survey import survey
+from rewinddb.migration.cutover.worker.survey import read_inventory, survey
 from rewinddb.model.errors import RewindError
 
 log = logging.getLogger("rewinddb.backup")

@@ -10,7 +10,7 @@ import queue
 import threading
 import time
 from collections import defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing
 from itertools import count
 from typing import Any, Final
@@ -19,17 +19,66 @@ from rewinddb.dump.driver_client import RAW_FORMATS, enable_keepalive, r, read_r
 from rewinddb.migration.digest_queries import digest_query, rows_between, rows_with_keys
 from rewinddb.migration.replication.worker.feeds import SourceFeed, describe_error
 from rewinddb.migration.replication.worker.foreign_load import CountingTarget, ForeignLoad, total_queries
-from rewinddb.migration.replication.worker.merge import FetchRows, FindRangeEnd, ReadRange
+from rewinddb.migration.replication.worker.merge import FetchRows, FindRangeEnd, ReadItem, ReadRange
 from rewinddb.migration.replication.worker.messages import RangeEnd, Read, ReadComplete, ReadFailed, ThrottleChanged
-from rewinddb.migration.replication.worker.outbox import DocumentTooLarge, EventOutbox
+from rewinddb.migration.replication.worker.outbox import (
+    BLOCK_BYTES,
+    CHUNK_ROWS,
+    DocumentTooLarge,
+    EventOutbox,
+    RawFeedEvent,
+    decode_event,
+    stored_row,
+)
 from rewinddb.migration.replication.worker.pacing import ReadPacer
 from rewinddb.migration.replication.worker.range_estimator import RangeEstimator
-from rewinddb.migration.replication.worker.read_response import ReadResponse
 from rewinddb.model import datum as d
 from rewinddb.model.keys import key_from_bytes, primary_key_bytes
+from rewinddb.model.row_digests import parse_key_digest
 from rewinddb.os_calls import monotonic_seconds
 
 RETHINKDB_CPU_SHARDS: Final = 8  # per table; each may contribute `max_batch_rows` to a batch
+
+
+class ReadResponse:
+    """Turns the response to one ReadRange or FetchRows into events. Whole ranges are sent in packed blocks.
+
+    The last event for a key always carries its newest version. Older versions that are still buffered are dropped.
+    """
+
+    def __init__(self, outbox: EventOutbox, read: Read, primary_key: str) -> None:
+        self._outbox = outbox
+        self._read = read
+        self._primary_key = primary_key
+        self._has_blocks = isinstance(read.request, ReadRange) and read.request.is_whole
+        self._has_digests = isinstance(read.request, ReadRange) and not read.request.is_whole
+        self._items: list[ReadItem] = []
+        self._block: dict[bytes, bytes] = {}
+        self._block_bytes = 0
+
+    def add(self, batch: Iterable[bytes]) -> bool:
+        """Takes a batch of feed events. Returns True if it was the last, and all is sent. Raises RewindError."""
+        events = [decode_event(text) for text in batch]
+        is_complete = any(event.state == "ready" for event in events)
+        for key, row in [self._decode(event) for event in events if not event.state]:
+            if self._has_blocks and row is not None:
+                self._block[key] = row
+                self._block_bytes += len(row)
+            else:
+                self._block.pop(key, None)
+                self._items.append((key, row))
+        if is_complete or len(self._items) >= CHUNK_ROWS or self._block_bytes >= BLOCK_BYTES:
+            self._outbox.send_items(self._read, self._items)
+            self._outbox.send_rows(self._read, self._block)
+            self._items, self._block, self._block_bytes = [], {}, 0
+        return is_complete
+
+    def _decode(self, event: RawFeedEvent) -> ReadItem:
+        new = event.new
+        text = event.old if new is None else new
+        assert text is not None
+        key, value = parse_key_digest(d.parse_json(text)) if self._has_digests else stored_row(text, self._primary_key)
+        return key, None if new is None else value
 
 
 class RangeReader:

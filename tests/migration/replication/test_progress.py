@@ -6,8 +6,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 
 from rewinddb.migration.replication.documents import SourceDocument
 from rewinddb.migration.replication.metrics import ReplicationCollector
-from rewinddb.migration.replication.progress import ReplicationProgress
-from rewinddb.migration.replication.replicated_table import ReplicatedTable
+from rewinddb.migration.replication.replicated_table import ReplicatedTable, ReplicationProgress
 from rewinddb.migration.replication.status import (
     FAILING,
     IN_SYNC,

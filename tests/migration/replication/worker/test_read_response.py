@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from rewinddb.migration.replication.worker import read_response
+from rewinddb.migration.replication.worker import range_reader
 from rewinddb.migration.replication.worker.messages import Read, ReadItems, RowBlock
 from rewinddb.migration.replication.worker.outbox import BLOCK_BYTES, CHUNK_ROWS, EventOutbox, unpack_read_items
 from rewinddb.model.errors import RewindError
@@ -21,7 +21,7 @@ class Server:
     def __init__(self, request):
         self.rows, self.events = {}, []
         self._outbox = EventOutbox(self._receive)
-        self.add = read_response.ReadResponse(self._outbox, Read("t", 1, False, request), "id").add
+        self.add = range_reader.ReadResponse(self._outbox, Read("t", 1, False, request), "id").add
 
     def _receive(self, event):
         self.events.append(type(event))
@@ -88,7 +88,7 @@ def test_row_deleted_while_buffered_is_sent_as_deleted(read):
 
 
 def test_rows_are_sent_once_and_buffered_until_block_is_full(monkeypatch):
-    monkeypatch.setattr(read_response, "BLOCK_BYTES", 3 * len('{"id":1}'))
+    monkeypatch.setattr(range_reader, "BLOCK_BYTES", 3 * len('{"id":1}'))
     server, found = Server(key_range()), []
 
     for batch in ([event({"id": 1}), event(None, {"id": 0})], *([event({"id": at})] for at in (2, 3, 4)), [READY]):
