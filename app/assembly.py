@@ -278,6 +278,7 @@ class Assembly:
         self.evaluator = self.cluster_service.connect(
             node=self.node,
             evaluator=ReqlEvaluator(world) if scans is None else scans.evaluator,
+            world=world,
             replica=self.replica,
             fibers=self.fibers,
             server_info=lambda: self.system_tables.site,

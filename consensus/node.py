@@ -27,8 +27,18 @@ from twisted.internet.threads import deferToThread
 from rewinddb.consensus.core import RaftConfig, RaftCore, RaftStatus, Ready, Role, SoftState
 from rewinddb.consensus.flush_policy import FlushPolicy
 from rewinddb.consensus.flusher import Flusher
+from rewinddb.consensus.follower_reads import FollowerReads
 from rewinddb.consensus.logstore import LogStore
-from rewinddb.consensus.messages import ConfChange, ConfState, Entry, EntryKind, Message, Snapshot, decode_conf_change
+from rewinddb.consensus.messages import (
+    ConfChange,
+    ConfState,
+    Entry,
+    EntryKind,
+    Kind,
+    Message,
+    Snapshot,
+    decode_conf_change,
+)
 from rewinddb.consensus.ports import Done, NoPeers, Reactor, Snapshots, StateMachine, Transport
 from rewinddb.consensus.waiters import DelayHook, EntryWaiters, ReadWaiters, as_indeterminate
 from rewinddb.model.errors import LeadershipLost, NotLeader, Overloaded, RewindError, Unfinished
@@ -47,6 +57,7 @@ STALL_RETRY_S: Final = 0.005
 LEADERSHIP_LOST: Final = "Leadership was lost before this was known to be committed."
 _NORMAL: Final = EntryKind.NORMAL
 _LEADER: Final = Role.LEADER
+_READ_KINDS: Final = (Kind.READ_INDEX, Kind.READ_INDEX_REPLY)
 
 
 class NodeListeners(NamedTuple):
@@ -105,10 +116,12 @@ class Node:
         max_bytes = min(config.max_committed_bytes, APPLY_BYTES)
         self.core = RaftCore(replace(config, applied=machine.applied_index, max_committed_bytes=max_bytes), store)
         self.applied_index = machine.applied_index
+        self.revealed_index = 0  # reads on followers may have seen this entry, so reads here must see it too
         self.failed: RewindError | None = None
         self.on_applied, self.on_leadership, self.on_conf_change, self.on_fatal = listeners or NodeListeners()
         self._waiters = EntryWaiters(held)
         self._reads = ReadWaiters(self.core.read_index, config.election_ticks)
+        self.follower_reads = FollowerReads(self, self._transport.send, self._soon)
         self._before_iteration: Callable[[], object] | None = None  # see before_turn
         self._is_iteration_scheduled = False
         self._is_running = self._is_open = False  # _is_open: proposals are accepted
@@ -165,6 +178,7 @@ class Node:
             and core.role is _LEADER
             and self.applied_index >= core.term_start
             and self.applied_index >= log_index
+            and self.applied_index >= self.revealed_index
             and core.clock() < core.lease_until
         )
 
@@ -241,6 +255,8 @@ class Node:
         self._schedule_iteration()
 
     def on_message(self, message: Message) -> None:
+        if message.kind in _READ_KINDS and self.follower_reads.on_message(message):
+            return
         self._guard(self.core.step, message)
         if message.sender == self.core.leader_id:
             self._last_leader_contact_s = self._reactor.seconds()
@@ -314,6 +330,7 @@ class Node:
             self._ticker.cancel()
         self._waiters.fail(error)
         self._reads.fail(NotLeader(error.message, error.hint))
+        self.follower_reads.stop()
 
     def _not_running_error(self) -> RewindError:
         return self.failed or NotLeader("This member is not running.")
@@ -334,6 +351,7 @@ class Node:
     def _tick_all(self) -> None:
         self._reads.tick()
         self.core.tick()
+        self.follower_reads.tick()
 
     def _guard(self, call: Callable[..., object], *args: Any) -> None:
         """Runs a step of the core, and handles the `Ready` that follows."""
@@ -380,6 +398,8 @@ class Node:
         if ready.soft_state is not None and self.on_leadership is not None:
             self.on_leadership(ready.soft_state)
         if ready.messages:
+            if self.follower_reads.confirming_term == self.core.raft_term:
+                self.revealed_index = self.core.log.committed  # a follower may apply it before this member does
             self._transport.send(ready.messages)
         if ready.hard_state is not None and ready.is_only_commit:
             self._store.defer_commit(ready.hard_state)
@@ -463,6 +483,8 @@ class Node:
         self.flusher.policy.add(ready.committed_bytes)
         self._waiters.applied(entries)
         self._reads.applied(last)
+        if self.follower_reads.unapplied:
+            self.follower_reads.release_applied()
         if not self.core.others:
             self._store.release_cache(last)
 
@@ -497,6 +519,7 @@ class Node:
         self._pending.append((ready, self._store.append(ready.entries, ready.hard_state, self._synced)))
         self._waiters.fail_up_to_index(snapshot.index)
         self._reads.applied(snapshot.index)
+        self.follower_reads.release_applied()
 
     # -- flushing and log release
 

@@ -146,7 +146,7 @@ class ReadWaiters:
         for context, read in list(self._requested.items()):
             if self._tick - read.started_tick >= MAX_ELECTION_TIMEOUTS * self.retry_ticks:
                 del self._requested[context]
-                _report_all(read.callbacks, NotLeader("No leader confirmed the read in time."))
+                report_all(read.callbacks, NotLeader("No leader confirmed the read in time."))
             elif self._tick - read.requested_tick >= self.retry_ticks:
                 del self._requested[context]
                 self._request(read)
@@ -158,7 +158,7 @@ class ReadWaiters:
             if read is None:
                 continue
             if state.index <= applied_index:
-                _report_all(read.callbacks, None)
+                report_all(read.callbacks, None)
             else:
                 self._to_apply.append((state.index, read.callbacks))
 
@@ -169,7 +169,7 @@ class ReadWaiters:
         ready = [callbacks for index, callbacks in self._to_apply if index <= applied_index]
         self._to_apply = [(index, callbacks) for index, callbacks in self._to_apply if index > applied_index]
         for callbacks in ready:
-            _report_all(callbacks, None)
+            report_all(callbacks, None)
 
     def fail(self, error: Exception) -> None:
         """Fails all pending reads."""
@@ -180,7 +180,7 @@ class ReadWaiters:
         ]
         self.new, self._requested, self._to_apply = [], {}, []
         for callbacks in lost:
-            _report_all(callbacks, error)
+            report_all(callbacks, error)
 
     def _request(self, read: _ReadBatch) -> None:
         self._count += 1
@@ -192,10 +192,11 @@ class ReadWaiters:
         except NotLeader:
             if read.started_tick == self._tick:  # first attempt: fail now, so that the caller can find the leader
                 del self._requested[context]
-                _report_all(read.callbacks, NotLeader("No leader is currently known."))
+                report_all(read.callbacks, NotLeader("No leader is currently known."))
 
 
-def _report_all(callbacks: list[Done], error: Exception | None) -> None:
+def report_all(callbacks: list[Done], error: Exception | None) -> None:
+    """Calls each waiter with the outcome, even if others raise."""
     for done in callbacks:
         _report(done, error)
 

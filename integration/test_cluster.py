@@ -239,7 +239,7 @@ def test_feeds_and_streams_fail_and_reopen_after_leader_loss(cluster_of):
         feed = r.table("t").changes().run(conn)
         r.table("t").insert({"id": "first"}).run(other)
         assert next(feed)["new_val"] == {"id": "first"}
-        rows = r.table("t").run(other, max_batch_rows=10)
+        rows = r.table("t").merge({"at": r.now()}).run(other, max_batch_rows=10)  # `now` needs the leader
         assert next(rows)["id"] is not None
         leader.kill()
         with pytest.raises(errors.ReqlOpFailedError):

@@ -5,6 +5,7 @@ When in doubt, a query is assumed to write, to need the leader and to need curre
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
@@ -14,11 +15,13 @@ from rewinddb.reql.ids import Term
 from rewinddb.reql.permissions import SYSTEM_DB
 from rewinddb.reql.query_parser import parse_query
 from rewinddb.reql.terms import has_trait
-from rewinddb.reql.traits import ADMINISTERS, NEEDS_LEADER, READS_NO_ROWS, WRITES_ROWS
+from rewinddb.reql.traits import ADMINISTERS, NEEDS_LEADER, NEEDS_MAIN_PROCESS, READS_NO_ROWS, WRITES_ROWS
 
 CHANGES_MARKER: Final = b"[%d," % Term.CHANGES  # occurs in the text of every query that opens a changefeed
 _MAY_WRITE: Final = WRITES_ROWS | ADMINISTERS | NEEDS_LEADER
+BEYOND_READS: Final = _MAY_WRITE | NEEDS_MAIN_PROCESS  # traits of terms that do more than read rows
 _SYSTEM_DB_TERM: Final = [int(Term.DB), [SYSTEM_DB]]
+_ROOT_TERM: Final = re.compile(rb"\[1,\[(\d+),")
 
 OUTDATED: Final = "outdated"
 TERMS_PER_YIELD: Final = 2000
@@ -27,6 +30,27 @@ TERMS_PER_YIELD: Final = 2000
 def may_write(body: bytes) -> bool:
     """Whether a query has a term that writes, changes something, or makes a request."""
     return any(has_trait(term[0], _MAY_WRITE) for term in iter_terms(parse_query(body)[1]))
+
+
+def root_has_trait(body: bytes, traits: int) -> bool:
+    """Whether a query's outermost term has one of the traits. Checked without parsing; False if in doubt."""
+    found = _ROOT_TERM.match(body)
+    return found is not None and has_trait(int(found[1]), traits)
+
+
+def is_table_read(raw: Any, optargs: dict[str, Any]) -> bool:
+    """Whether a query reads the current rows of user tables, and needs nothing else from its server.
+
+    `r.now()` counts as a need: on another server, it could precede the time that an earlier write stored.
+    """
+    if "at" in optargs or "view" in optargs:
+        return False
+    has_table = False
+    for term in iter_terms([0, [raw], optargs]):
+        if has_trait(term[0], BEYOND_READS) or term[0] in (Term.CHANGES, Term.NOW) or term[:2] == _SYSTEM_DB_TERM:
+            return False
+        has_table |= term[0] == Term.TABLE
+    return has_table
 
 
 def rewrite_for_any_member(body: bytes) -> bytes | None:

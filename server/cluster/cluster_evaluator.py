@@ -1,7 +1,7 @@
 """Wraps the query evaluator and rejects queries that this member may not run.
 
-Names and rows are resolved locally only on the leader or for outdated reads, because a follower may not know a table
-yet. A query that has already written is never retried.
+Names and rows are resolved at once only on the leader or for outdated reads, because a follower may not know a table
+yet. `on_follower` gets the other queries. A query that has already written is never retried.
 """
 
 from __future__ import annotations
@@ -18,8 +18,11 @@ from rewinddb.server.data.replica import Replica
 class ClusterEvaluator:
     """Implements the Evaluator port. Raises NotLeader only if the query has had no effect."""
 
-    def __init__(self, evaluator: Evaluator, leads: Node, replica: Replica, fibers: Any) -> None:
+    def __init__(
+        self, evaluator: Evaluator, on_follower: Evaluator, leads: Node, replica: Replica, fibers: Any
+    ) -> None:
         self._start = evaluator.start
+        self._start_on_follower = on_follower.start
         self.try_inline = evaluator.try_inline  # returns nothing if rows may not be read here
         self._leads = leads
         self._writers = replica.writers
@@ -27,7 +30,7 @@ class ClusterEvaluator:
 
     def start(self, body: bytes, context: QueryContext) -> Response | DeferredResponse:
         if not self._leads.can_serve and not accepts_outdated(body, self._fibers.maybe_yield):
-            raise NotLeader("this server is not the leader, or has not caught up yet", "Try again shortly.")
+            return self._start_on_follower(body, context)
         fiber = self._fibers.current
         self._writers.discard(fiber)  # internal tasks leave the fiber in the set
         try:

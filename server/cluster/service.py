@@ -31,6 +31,7 @@ from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.os_calls import boot_ns
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import Forwarder
+from rewinddb.reql.env import World
 from rewinddb.reql.responses import Evaluator
 from rewinddb.server import VERSION
 from rewinddb.server.cluster.cluster import Cluster
@@ -41,6 +42,7 @@ from rewinddb.server.cluster.discovery_client import DiscoveryClient
 from rewinddb.server.cluster.discovery_handler import DiscoveryHandler
 from rewinddb.server.cluster.discovery_protocol import normalize_peers
 from rewinddb.server.cluster.discovery_state import read_discovery_state
+from rewinddb.server.cluster.follower_evaluator import FollowerEvaluator
 from rewinddb.server.cluster.initial_log import founding_member_effects, write_initial_entries
 from rewinddb.server.cluster.invitations import invitations_table
 from rewinddb.server.cluster.join import advertised_address, server_name
@@ -192,6 +194,7 @@ class ClusterService:
         *,
         node: Node,
         evaluator: Evaluator,
+        world: World,
         replica: Replica,
         fibers: FiberPool,
         server_info: Callable[[], ServerInfo],
@@ -203,7 +206,9 @@ class ClusterService:
         `query_count` returns the number of client queries received so far.
         """
         self._node = node
-        local_evaluator = ClusterEvaluator(evaluator, node, replica, fibers)
+        node.follower_reads.newest_soft = lambda: replica.newest_soft
+        on_follower = FollowerEvaluator(world, self._machine.store, node.follower_reads, fibers)
+        local_evaluator = ClusterEvaluator(evaluator, on_follower, node, replica, fibers)
         identity = self._directory.identity
         channel = LinkChannel(self.links)
         self._forwarder = forwarder = Forwarder(

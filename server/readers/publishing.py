@@ -92,8 +92,10 @@ class StatePublisher:
         self._slots[TIME] = offset
 
     def publish_lease(self) -> None:
-        """Publishes the time until which readers may answer on their own."""
+        """Publishes the time until which readers may answer on their own, and what reads on followers may see."""
         node = self._server.node
+        if node.revealed_index > self._slots[SOFT]:
+            self._slots[SOFT] = node.revealed_index  # readers wait for it as for a soft write
         self._slots[LEASE] = max(0, min(node.core.lease_until, MAX_SLOT_VALUE)) if node.can_serve else 0
 
     def _mark_shared(self, log_index: int) -> None:

@@ -5,20 +5,15 @@ When in doubt, the server runs the query. It is forwarded whole, before any of i
 
 from __future__ import annotations
 
-import re
 from typing import Any, Final
 
-from rewinddb.proxy.query_analysis import iter_terms
+from rewinddb.proxy.query_analysis import BEYOND_READS, iter_terms, root_has_trait
 from rewinddb.reql.ids import Term
 from rewinddb.reql.permissions import SYSTEM_DB
 from rewinddb.reql.terms import has_trait
-from rewinddb.reql.traits import ADMINISTERS, NEEDS_LEADER, NEEDS_MAIN_PROCESS, WRITES_ROWS
-
-_SERVER_TRAITS: Final = WRITES_ROWS | ADMINISTERS | NEEDS_LEADER | NEEDS_MAIN_PROCESS
 
 SERVER_OPTIONS: Final = frozenset({"at", "view", "resume_after"})
 _SYSTEM: Final = [int(Term.DB), [SYSTEM_DB]]
-_OUTERMOST: Final = re.compile(rb"\[1,\[(\d+),")
 
 
 def needs_server(raw: Any, optargs: dict[str, Any]) -> bool:
@@ -26,7 +21,7 @@ def needs_server(raw: Any, optargs: dict[str, Any]) -> bool:
     if not SERVER_OPTIONS.isdisjoint(optargs) or optargs.get("read_mode") == "majority":
         return True
     for term in iter_terms([0, [raw], optargs]):
-        if has_trait(term[0], _SERVER_TRAITS) or term[:2] == _SYSTEM:
+        if has_trait(term[0], BEYOND_READS) or term[:2] == _SYSTEM:
             return True
         if len(term) > 2 and term[2].__class__ is dict and "resume_after" in term[2]:
             return True
@@ -35,5 +30,4 @@ def needs_server(raw: Any, optargs: dict[str, Any]) -> bool:
 
 def root_needs_server(body: bytes) -> bool:
     """Whether the outermost term requires the server. Checked without parsing, to avoid parsing twice."""
-    found = _OUTERMOST.match(body)
-    return found is not None and has_trait(int(found[1]), _SERVER_TRAITS)
+    return root_has_trait(body, BEYOND_READS)

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any
 
 from rewinddb.model.effect import Effect, Kind
-from rewinddb.model.errors import ReqlOpFailedError, ReqlOpIndeterminateError
+from rewinddb.model.errors import ReqlOpFailedError, ReqlOpIndeterminateError, RewindError
 from rewinddb.reql.responses import ATOM, DeferredResponse, Response
 from tests.sim.linearizability import Act, Operation, Value
 from tests.sim.server import SimServer
 
 if TYPE_CHECKING:
-    from rewinddb.consensus.node import Node
     from tests.sim.simulation import Simulation
 
 TABLE = 1
@@ -22,6 +22,8 @@ SET_UP: list[Effect] = [
     (Kind.CREATE_TABLE, TABLE, "table-uuid", "db-uuid", "registers", "id", {}),
 ]
 TIMEOUT_S = 0.8
+SOFT_KEY = b"soft"  # not a register: soft writes may be lost
+SOFT_WRITE_CHANCE = 0.05
 
 
 class Request:
@@ -58,19 +60,11 @@ class Request:
 
     def _read(self) -> Value:
         server = self.server
-        if self.mode == "follower":
-            server.fibers.wait_for(server.node.read_index)
-        elif self.mode == "single" and server.plan.follower_reads and not _has_all(server.node):
-            # If followers serve reads too, they may return entries that this leader has not applied yet.
-            server.replica.prepare_get("majority", TABLE, self.key)
+        if server.plan.follower_reads and not server.node.can_serve:
+            server.fibers.wait_for(partial(server.node.follower_reads.confirm, needs_quorum=self.mode == "majority"))
         else:
             server.replica.prepare_get(self.mode, TABLE, self.key)
         return _value(server.machine.store.get(TABLE, self.key))
-
-
-def _has_all(node: Node) -> bool:
-    """Whether the node has applied everything that any member may have returned."""
-    return node.can_read(node.core.log.committed)
 
 
 def _value(row: bytes | None) -> Value:
@@ -93,6 +87,9 @@ class Client:
         if not simulation.is_busy:
             return
         rng = world.rng
+        leader = simulation.leader()
+        if leader is not None and simulation.plan.follower_reads and world.chance(SOFT_WRITE_CHANCE):
+            leader.clock.arrive("clients", self._write_soft, leader)
         key = rng.randrange(simulation.plan.keys)
         act = rng.choice([Act.READ, Act.READ, Act.WRITE, Act.CAS])
         operation = Operation(act, 0.0, client=self.name)
@@ -101,6 +98,24 @@ class Client:
         if act is Act.CAS:
             operation.expected = rng.choice(simulation.recent_values(key))
         self.send(operation, key, self._work_later)
+
+    def _write_soft(self, leader: SimServer) -> None:
+        """Makes a soft write, and reads it on every follower as soon as it is acknowledged."""
+        value = self._simulation.new_value()
+        try:
+            leader.replica.promise([(Kind.PUT_ROW, TABLE, SOFT_KEY, b"%d" % value)], "soft")
+        except RewindError:
+            return
+        for server in leader.others():
+            check = partial(self._check_soft_write, server, leader.node.core.raft_term, value)
+            server.clock.arrive("clients", server.node.follower_reads.confirm, check)
+
+    def _check_soft_write(self, server: SimServer, raft_term: int, value: int, error: Exception | None) -> None:
+        """A read must see the write or a later one, unless it was lost with its leader."""
+        if error is None and server.node.core.raft_term == raft_term:
+            found = _value(server.machine.store.get(TABLE, SOFT_KEY)) or 0
+            if found < value:
+                self._world.fail(f"server {server.id} reads {found} after the soft write of {value}")
 
     def _work_later(self) -> None:
         self._world.after(self._world.rng.expovariate(25.0), self.work)
@@ -131,8 +146,7 @@ class Client:
         if server is None:
             world.after(0.2, then)
             return
-        modes = ["majority", "single", "follower"] if simulation.plan.follower_reads else ["majority", "single"]
-        mode = mode or world.rng.choice(modes)
+        mode = mode or world.rng.choice(["majority", "single"])
         operation.called = world.now
         call = _Call(simulation, self, operation, key, then)
         request = Request(server, operation, b"r%d" % key, mode)

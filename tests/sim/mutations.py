@@ -9,7 +9,9 @@ from typing import Any
 from unittest.mock import patch
 
 from rewinddb.consensus import candidate, core, leader, quorum, reconfigure, replication, tracker
+from rewinddb.consensus.follower_reads import FollowerReads
 from rewinddb.consensus.messages import NO_MEMBER, Entry, HardState, Kind, Message
+from rewinddb.consensus.node import Node
 from rewinddb.consensus.raftlog import RaftLog
 from rewinddb.consensus.state import RaftState, Role
 from rewinddb.consensus.tracker import Tracker
@@ -264,6 +266,23 @@ MUTATIONS.append(
         ((RaftState, "has_committed_in_term", property(reads_too_early)),),
     )
 )
+
+_on_request = FollowerReads._on_request
+
+
+@mutation("the read index for followers leaves out soft writes", (FollowerReads, "_on_request"))
+def hides_soft_writes(reads: FollowerReads, request: Message) -> None:
+    reads.newest_soft = lambda: (0, 0)
+    _on_request(reads, request)
+
+
+_can_read = Node.can_read
+
+
+@mutation("a leader returns older rows than its followers have returned", (Node, "can_read"))
+def reads_behind_followers(node: Node, log_index: int = 0) -> bool:
+    node.revealed_index = 0
+    return _can_read(node, log_index)
 
 
 # -- the log

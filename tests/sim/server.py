@@ -273,6 +273,7 @@ class SimServer:
             lambda: self.time.now_ms(),
             on_proposed=self.machine.note_proposed,
         )
+        self.node.follower_reads.newest_soft = lambda: self.replica.newest_soft
 
     def _keep_time(self) -> None:
         """Creates the log clock. Each start counts as a new boot."""

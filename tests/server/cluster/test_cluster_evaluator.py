@@ -36,10 +36,17 @@ class FakeServer:
         pass
 
 
+class Forwarding:
+    """The evaluator of a follower that forwards every query."""
+
+    def start(self, body, context):
+        raise NotLeader("forwarded")
+
+
 @pytest.fixture
 def wrapped():
     server, evaluator = FakeServer(), CountingEvaluator()
-    return ClusterEvaluator(evaluator, server, server, server), server, evaluator
+    return ClusterEvaluator(evaluator, Forwarding(), server, server, server), server, evaluator
 
 
 CONTEXT = QueryContext("admin", ("", 0), 0, None)

@@ -1,0 +1,87 @@
+"""Runs reads of stored tables on a follower, after the leader has confirmed that its data is current.
+
+Invariant: names, permissions and rows are looked up only after the confirmation. NotLeader is raised before any side
+effect, so the whole query can be forwarded.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from copy import copy
+from functools import partial
+from typing import Any, Final, NoReturn
+
+from rewinddb.consensus.follower_reads import FollowerReads
+from rewinddb.model.errors import NotLeader
+from rewinddb.proxy.query_analysis import BEYOND_READS, is_table_read, root_has_trait
+from rewinddb.reql.compiler import Compiler
+from rewinddb.reql.env import World
+from rewinddb.reql.evaluator import MAX_INLINE_QUERY_BYTES, CompiledQuery, ReqlEvaluator
+from rewinddb.reql.nodes import constant_node
+from rewinddb.reql.responses import ATOM, DeferredResponse, QueryContext, Response
+from rewinddb.server.data.ports import FiberWaiter, LiveRows
+from rewinddb.server.data.read_only_data import ReadOnlyData
+
+_FOR_THE_LEADER: Final = CompiledQuery(constant_node(None, (), None), Compiler())
+"""Cached in place of the shapes that a follower does not run."""
+
+
+def _leader_required() -> NotLeader:
+    return NotLeader("only the leader can run this query", "Try again shortly.")
+
+
+class ConfirmedData(ReadOnlyData):
+    """Implements the evaluator's `Data` interface for queries whose read index is applied."""
+
+    def __init__(self, rows: LiveRows, reads: FollowerReads, fibers: FiberWaiter) -> None:
+        super().__init__(rows)
+        self.catalog = rows.catalog
+        self._rows = rows
+        self._reads = reads
+        self._fibers = fibers
+
+    def prepare_read(self, read_mode: str) -> None:
+        """Confirms a "majority" read again with a quorum. The mode is known only once the query runs."""
+        if read_mode == "majority":
+            self._fibers.wait_for(partial(self._reads.confirm, needs_quorum=True))
+
+    def index_ready(self, index_id: int) -> bool:
+        """Returns True, or forwards the query: an index that is not ready here may be ready on the leader."""
+        if not self._rows.index_ready(index_id):
+            raise _leader_required()
+        return True
+
+    def unsupported_error(self) -> NotLeader:
+        return _leader_required()
+
+
+class _NoSystemTables:
+    """Forwards a query that turns out to read a system table, because it computes the name of its database."""
+
+    def source(self, *arguments: Any) -> NoReturn:
+        raise _leader_required()
+
+
+class FollowerEvaluator(ReqlEvaluator):
+    """Raises NotLeader for the queries that the leader must run. `world` is that of the server's main evaluator."""
+
+    def __init__(self, world: World, rows: LiveRows, reads: FollowerReads, fibers: FiberWaiter) -> None:
+        confirmed: Any = copy(world)
+        confirmed.data = ConfirmedData(rows, reads, fibers)
+        confirmed.system = _NoSystemTables()
+        super().__init__(confirmed)
+        self._confirm = reads.confirm
+
+    def start(self, body: bytes, context: QueryContext) -> Response | DeferredResponse:
+        if len(body) >= MAX_INLINE_QUERY_BYTES or root_has_trait(body, BEYOND_READS):
+            raise _leader_required()
+        fibers = context.fibers
+        shape, parameters = self._cache.get(body) or self._parse_and_compile(body, fibers.maybe_yield)
+        if shape is _FOR_THE_LEADER:
+            raise _leader_required()
+        fibers.wait_for(self._confirm)
+        text = None if shape.point_get is None else shape.point_get(self._world, context.user, parameters)
+        return self._run(shape, parameters, context, None) if text is None else Response(ATOM, [text])
+
+    def _compile(self, raw: Any, raw_optargs: dict[str, Any], maybe_yield: Callable[[], object]) -> CompiledQuery:
+        return super()._compile(raw, raw_optargs, maybe_yield) if is_table_read(raw, raw_optargs) else _FOR_THE_LEADER
