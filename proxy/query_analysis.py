@@ -43,7 +43,7 @@ def is_table_read(raw: Any, optargs: dict[str, Any]) -> bool:
 
     `r.now()` counts as a need: on another server, it could precede the time that an earlier write stored.
     """
-    if "at" in optargs or "view" in optargs:
+    if "at" in optargs or "view" in optargs or "atomic" in optargs or optargs.get("read_mode") == "atomic":
         return False
     has_table = False
     for term in iter_terms([0, [raw], optargs]):

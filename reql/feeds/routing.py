@@ -15,7 +15,6 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from operator import itemgetter
-from os.path import commonprefix
 from typing import Any, Final, NamedTuple
 
 from rewinddb.model.index_function import IndexFunction
@@ -112,7 +111,9 @@ class RangeSet:
 
 def _shared_prefix(keys: Range) -> bytes:
     low, high = keys
-    return low if high == after_prefix(low) else commonprefix([low, high])  # noqa: RUF071  (keys, not paths)
+    if high == after_prefix(low):
+        return low
+    return low[: next((at for at, byte in enumerate(low) if byte != high[at]), len(low))]
 
 
 def _high_first(keys: Range) -> Range:

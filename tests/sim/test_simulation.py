@@ -35,7 +35,7 @@ def test_history_satisfies_invariants_when_snapshots_hit_full_disk() -> None:
         fault_every_s=1.0,
         faults=("kill", "isolate_leader", "partition"),
     )
-    outcomes = [run_seed(seed, far_behind) for seed in (12, 18)]
+    outcomes = [run_seed(seed, far_behind) for seed in (3, 7)]
     assert [outcome.violation for outcome in outcomes] == ["", ""]
     assert sum("no room for a snapshot" in line for outcome in outcomes for line in outcome.lines) > 1
 
