@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any, Final
 from twisted.internet.defer import Deferred
 from twisted.internet.task import LoopingCall
 
+from rewinddb.app.feature_gate import FeatureGate
 from rewinddb.app.inherited import NOTHING_INHERITED, Inherited
 from rewinddb.app.storage_files import open_storage, rocks_settings
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
@@ -61,6 +62,7 @@ from rewinddb.server.cluster.servers import cluster_servers
 from rewinddb.server.cluster.service import ClusterService, open_log, raft_config
 from rewinddb.server.cluster.shared_status import SharedStatus
 from rewinddb.server.context import ServerContext
+from rewinddb.server.data.attempt import AtomicLimits
 from rewinddb.server.data.disk_space import DiskSpaceMonitor
 from rewinddb.server.data.index_building import IndexBuildScheduler
 from rewinddb.server.data.log_retention import CatchUpRetention, LogRetention
@@ -216,6 +218,7 @@ class Assembly:
         lagging = CatchUpRetention(self.log_retention, settings.log.catch_up_bytes, lambda: self.node.slowest_match)
         self.log_retention.needs += [self.cluster_service.snapshots.keep_from, lagging.first_index]
         self.node: Node = self._create_node()
+        identity, limits = self.directory.identity, settings.limits
         self.replica: Replica = Replica(
             self.node,
             machine.store,
@@ -227,6 +230,10 @@ class Assembly:
             on_catalog_changed=self.feeds.written,
             on_soft_write=None if self.publisher is None else self.publisher.soft_written,
             followed=machine.watched,
+            require_feature=FeatureGate(
+                settings.features, machine.catalog, identity.cluster_id, identity.member_id
+            ).require,
+            atomic_limits=AtomicLimits(limits.atomic_rows, limits.atomic_bytes, limits.atomic_time_ms),
         )
         self.index_builds = IndexBuildScheduler(machine, self.reactor, self._on_fatal)
 
@@ -479,6 +486,7 @@ class Assembly:
             self.branches.tick,
             self.feeds.poll,
             self.views.drop_idle,
+            self.replica.transactions.tick,
             *([] if self.readers is None else [self.readers.tick]),
         ).calls(self.reactor)
 

@@ -136,6 +136,15 @@ class Limits:
     connections: int = integer(10_000, 1, 1_000_000)
     queries_in_flight: int = integer(1024, 1, 1_000_000)
     handshake_timeout_ms: int = integer(10_000, 100, 600_000)
+    atomic_rows: int = integer(10_000, 1, 100_000)
+    atomic_bytes: int = integer(16 * MIB, 1024, 64 * MIB)
+    atomic_time_ms: int = integer(10_000, 100, 600_000)
+
+
+@dataclass(frozen=True, slots=True)
+class Features:
+    allow_with_older_members: bool = False
+    allow_during_cutover: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -233,6 +242,7 @@ class Settings:
     checkpoints: Checkpoints = Checkpoints()
     writes: Writes = Writes()
     limits: Limits = Limits()
+    features: Features = Features()
     admin: Admin = Admin()
     reql: Reql = Reql()
     backup: Backup = Backup()

@@ -139,6 +139,19 @@ limits:
   queries_in_flight: 1024
   # How long a new connection may take to authenticate.
   handshake_timeout_ms: 10_000
+  # The most rows and bytes that an atomic query or an atomic undo may write (docs/atomic-queries.md#limits).
+  atomic_rows: 10_000
+  atomic_bytes: 16_777_216
+  # How long an attempt of an atomic query may run, and so how long it can delay other writes.
+  atomic_time_ms: 10_000
+
+# Features that RethinkDB and earlier releases lack, such as atomic queries, are refused while the data may still pass
+# to one of those (docs/atomic-queries.md#upgrades-and-cutovers). Set these on every member.
+features:
+  # true: allow them although a member runs an older version. If that member becomes the leader, it does not honor them.
+  allow_with_older_members: false
+  # true: allow them although a cutover can still be rolled back. RethinkDB does not honor them.
+  allow_during_cutover: false
 
 # The password that `admin` gets at startup if it has none. Empty: no password, as in RethinkDB. Prefer the file, whose
 # first line is the password. In containers, use the variables REWINDDB_PASSWORD or REWINDDB_PASSWORD_FILE instead.

@@ -3,13 +3,14 @@
 A row effect may have one extra item beyond those in `model/effect`: its origin mark, which older readers ignore. A mark
 also applies to the following effects, up to the next mark. Effects before the first mark have an unknown origin.
 
-    0                                  an unknown query
-    [client, text, new, entry, place]  a client's query; trailing zeros are omitted
+    0                                          an unknown query
+    [client, text, new, entry, place, atomic]  a client's query; trailing zeros are omitted
         client      a number, or [number, user, address] to define that number
         text        a number, or [number, text] to define that number
         new         how many of the query's rows in this entry did not exist before
         entry       the log index of the query's first write, if that was in an earlier entry
         place       the position of that first write within its entry
+        atomic      1 if these effects are all rows of an atomic query; older readers ignore it
 
 A number refers to its latest definition. All definitions are repeated in each chapter of the log (4096 entries or 8
 MB). A reader that starts one chapter early can therefore resolve every query, and a truncated log resolves nearly all.
@@ -136,6 +137,7 @@ class QueryEffects(NamedTuple):
     origin: Origin
     new: int
     effects: list[Effect]
+    is_atomic: bool = False
 
 
 class WritingQuery:
@@ -145,13 +147,14 @@ class WritingQuery:
     position, so those with the same client and text may share one object.
     """
 
-    __slots__ = ("client", "entry", "marks", "position", "text", "window")
+    __slots__ = ("client", "entry", "is_atomic", "marks", "position", "text", "window")
 
     def __init__(self, user: str, address: str, text: str) -> None:
         self.client = (user, address)
         self.text = text
         self.entry = 0
         self.position = 0
+        self.is_atomic = False
         self.window: object = None  # the chapter for which `marks` (for zero and one new row) is valid
         self.marks: tuple[Mark, Mark] = (UNKNOWN_MARK, UNKNOWN_MARK)
 
@@ -189,10 +192,12 @@ class OriginMarks:
         text: Any = texts.get(query.text)
         if client is None:
             client = (clients.setdefault(query.client, len(clients) + 1), *query.client)
-        elif text is not None:
+        elif text is not None and not query.is_atomic:
             query.window, query.marks = self._window, ((client, text), (client, text, 1))
         if text is None:
             text = (texts.setdefault(query.text, len(texts) + 1), query.text)
+        if query.is_atomic:
+            return (client, text, new, query.entry, query.position, 1)
         if query.entry:
             return (
                 (client, text, new, query.entry, query.position) if query.position else (client, text, new, query.entry)
@@ -279,7 +284,7 @@ class OriginReader:
         name = QueryId(log_index, position)
         if mark == UNKNOWN_MARK:
             return QueryEffects(name, UNKNOWN, 0, [])
-        items: list[Any] = [*mark, 0, 0, 0]
+        items: list[Any] = [*mark, 0, 0, 0, 0]
         client, text, new, entry, first_position = items[:_MARK_ITEMS]
         if client.__class__ is not int:
             number, *described = client
@@ -290,4 +295,5 @@ class OriginReader:
             text = text[0]
         if entry:
             name = QueryId(entry, first_position)
-        return QueryEffects(name, Origin(*self._clients.get(client, ("", "")), self._texts.get(text, "")), new, [])
+        origin = Origin(*self._clients.get(client, ("", "")), self._texts.get(text, ""))
+        return QueryEffects(name, origin, new, [], is_atomic=bool(items[_MARK_ITEMS]))

@@ -79,6 +79,7 @@ class Compiler:
 
     def __init__(self, maybe_yield: Callable[[], object] = never_yield) -> None:
         self.is_profiled = False
+        self.is_atomic = False
         self.scope = Scope()
         self.slot_count = 0  # of variables
         self.function_count = 0
@@ -158,6 +159,8 @@ class Compiler:
 
     def _check_placement(self, spec: TermSpec, path: Path) -> None:
         id = spec.id
+        if self.is_atomic and (has_trait(id, ADMINISTERS) or id in (Term.CHANGES, Term.HTTP)):
+            raise ReqlCompileError(f"`{spec.name}` cannot be part of an atomic query.", path)
         if has_trait(id, WRITES_ROWS | ADMINISTERS):
             if not self._writes_legal:
                 text = "Cannot nest writes or meta ops in stream operations.  Use FOR_EACH instead."

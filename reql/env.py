@@ -5,8 +5,8 @@ Terms use nothing else. `app/assembly` provides the implementations; tests use f
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Sequence
-from typing import Any, Final, Protocol, cast
+from collections.abc import Callable, Collection, Hashable, Sequence
+from typing import Any, Final, Protocol, TypeVar, cast
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog import Table as CatalogTable
@@ -18,6 +18,8 @@ from rewinddb.reql.permissions import ADMIN, PermissionsCache
 from rewinddb.reql.profile import Trace
 from rewinddb.reql.responses import DoneCallback, Fibers
 from rewinddb.reql.traffic import TableCounters
+
+T = TypeVar("T")
 
 CatalogChange = Callable[[Catalog, Callable[[], int]], tuple[list[Effect], Any]]
 """Plans a catalog change: (latest catalog, ID allocator) -> (effects, result)."""
@@ -54,6 +56,24 @@ class Data(RowReader, Protocol):
     @property
     def newest_soft(self) -> tuple[int, int]:
         """(log index, Raft term) of the newest soft write that was acknowledged; it may not be applied yet."""
+
+    @property
+    def reserved_tables(self) -> Collection[int]:
+        """The tables that an atomic query has reserved. Call `wait_until_writable` before writing to one."""
+
+    def wait_until_writable(self, table_id: int) -> None:
+        """Waits until the table's reservation has ended."""
+
+    def run_atomically(
+        self, execute: Callable[[Any], T], may_write: bool
+    ) -> tuple[T, Callable[[DoneCallback], object] | None]:
+        """Calls `execute(data)`, repeatedly after conflicts, and proposes all that it committed as one entry.
+
+        `data` reads one state and its own writes. Returns the last result, and what `promise` returned.
+        """
+
+    def require_feature(self, feature: str, /) -> None:
+        """Raises ReqlOpFailedError with the reason unless a feature of `model/features` may be used now."""
 
     def log_first_index(self) -> int:
         """Returns the index of the oldest retained log entry."""
@@ -211,6 +231,7 @@ class Env:
         "feeds",
         "fibers",
         "has_copies",
+        "is_atomic",
         "javascript",
         "may_be_slow_per_row",
         "may_defer_response",
@@ -247,6 +268,7 @@ class Env:
         self.profile: Trace | None = None  # of a query that is profiled
         self._now: float | None = None
         self.feeds: list[Any] = []  # the changefeeds that this query opened
+        self.is_atomic = False  # `data` is an attempt of an atomic query
         self.checks_text_size = False  # see model/json_size
         self.stored: Any = None  # `partial.PartialRows` of the current chunk, if its rows are fully decoded
         self.has_copies = False  # an array was repeated, so static size bounds do not hold

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import nullcontext
+from functools import partial
 from typing import Any, Final
 
 import orjson
@@ -16,6 +17,7 @@ from rewinddb.model.errors import ReqlCompileError, ReqlError, ReqlQueryLogicErr
 from rewinddb.model.json_size import CHECK_JSON_SIZE
 from rewinddb.model.origin import WritingQuery
 from rewinddb.reql import terms as _terms  # noqa: F401  (fills the registry
+from rewinddb.reql.atomic import split_atomic_option
 from rewinddb.reql.batches import ResponseBatch, batch_limits
 from rewinddb.reql.call_runners import call_runner
 from rewinddb.reql.chunk_size import FULL_CHUNKS, ChunkSize, may_be_slow_per_row
@@ -49,7 +51,7 @@ from rewinddb.reql.values import (
 )
 
 # Query-level options that are not term optargs (rdb_protocol/optargs.cc), plus ours: `view` reads from a pinned view,
-# `at` reads at a past time, and `query_label` labels the query's writes in the log.
+# `at` reads at a past time, and `query_label` labels the query's writes in the log. For `atomic`, see `atomic`.
 QUERY_OPTIONS: Final = frozenset(
     {
         "array_limit", "at", "binary_format", "changefeed_queue_size", "db", "durability",
@@ -134,13 +136,14 @@ class CompiledQuery:
         writes: Whether it changes anything.
         texts: Its description for the log.
         may_be_slow_per_row: A single row may be expensive.
-        ends_with_write: Its root is its only write, so no work follows the last commit.
+        ends_with_write: Its root is its only write, so no work follows the last commit, and no second attempt.
     """
 
     __slots__ = (
         "ends_with_write",
         "has_functions",
         "has_projection",
+        "is_atomic",
         "is_profiled",
         "large_tree",
         "may_be_slow_per_row",
@@ -162,7 +165,9 @@ class CompiledQuery:
             root.run = call_runner(spec, root.arguments, root.optargs, root.path, has_args)
         given = compiler.global_optargs
         self.options = {name: node for name, node in given.items() if name not in ("db", "query_label")}
-        self.point_get = None if self.options else compile_point_get(root)
+        self.is_atomic = compiler.is_atomic
+        has_options = bool(self.options) or self.is_atomic
+        self.point_get = None if has_options else compile_point_get(root)
         self.slot_count = compiler.slot_count
         self.large_tree = compiler.large_tree
         is_large = self.large_tree is not None  # then the tree is not walked again, since the walk cannot yield
@@ -171,11 +176,13 @@ class CompiledQuery:
         self.is_profiled = compiler.is_profiled
         self.has_projection = is_shareable(root)  # of a changefeed
         self.writes = compiler.write_count > 0
-        self.texts = ShapeTexts(root.raw, given["query_label"].constant if "query_label" in given else None)
-        self.ends_with_write = has_trait(root.term, WRITES_ROWS) and compiler.write_count == 1
+        self.texts = ShapeTexts(
+            root.raw, given["query_label"].constant if "query_label" in given else None, self.is_atomic
+        )
+        self.ends_with_write = has_trait(root.term, WRITES_ROWS) and compiler.write_count == 1 and not self.is_atomic
         is_simple = self.ends_with_write and not self.options and compiler.function_count < 2
         self.write = root.run_inline if is_simple else None
-        self.short_reads = None if self.options or self.is_profiled or is_large else tables_if_short(root)
+        self.short_reads = None if has_options or self.is_profiled or is_large else tables_if_short(root)
 
 
 class ReqlEvaluator:
@@ -307,6 +314,7 @@ class ReqlEvaluator:
 
     def _compile(self, raw: Any, raw_optargs: dict[str, Any], maybe_yield: Callable[[], object]) -> CompiledQuery:
         compiler = self._new_compiler(maybe_yield)
+        compiler.is_atomic, raw_optargs = split_atomic_option(raw_optargs)
         compiler.global_optargs = self._global_optargs(compiler, raw_optargs)
         compiler.is_profiled = is_profile_requested(raw_optargs)
         root = compiler.compile_query(raw)
@@ -318,9 +326,18 @@ class ReqlEvaluator:
         self._shapes[key] = shape
 
     def _run(
-        self, shape: CompiledQuery, parameters: list[Any], context: QueryContext, parts: ScanStrategy | None
+        self,
+        shape: CompiledQuery,
+        parameters: list[Any],
+        context: QueryContext,
+        parts: ScanStrategy | None,
+        attempt: Any = None,
     ) -> Response | DeferredResponse:
         env = Env(self._world, context.fibers, context.user, shape.slot_count)
+        if shape.is_atomic:
+            if attempt is None:
+                return self._run_atomically(shape, parameters, context)
+            env.data, env.is_atomic = attempt, True
         env.params = parameters
         if shape.writes:
             env.query = WritingQuery(*context.client, shape.texts.of(parameters))
@@ -339,6 +356,19 @@ class ReqlEvaluator:
             answer = self.answer(env, root.run(env), context.returns_empty_batches)
             return answer if env.promise is None else DeferredResponse(answer, env.promise)
         return self._run_profiled(env, root, context)
+
+    def _run_atomically(
+        self, shape: CompiledQuery, parameters: list[Any], context: QueryContext
+    ) -> Response | DeferredResponse:
+        """Its scans are not divided, because other processes cannot read its snapshot."""
+        execute = partial(self._run, shape, parameters, context, None)
+        answer, commit = self._world.data.run_atomically(execute, shape.writes)
+        assert isinstance(answer, Response)
+        if commit is not None:
+            if context.accepts_deferred:
+                return DeferredResponse(answer, commit)
+            context.fibers.wait_for(commit)
+        return answer
 
     def _run_profiled(self, env: Env, root: Node, context: QueryContext) -> Response:
         """Runs a query and records its profile up to the first batch."""
@@ -387,7 +417,7 @@ class ReqlEvaluator:
             env.data = self._world.data_at(env, as_string(env, options["view"]))
         if "at" in options:
             env.data = self._world.past_data(env, options["at"])
-        if env.permissions is not None and env.data is not self._world.data:
+        if env.permissions is not None and env.data is not self._world.data and not env.is_atomic:
             env.permissions = HistoricalPermissions(self._world, env.user, env.data.catalog)
 
     def answer(self, env: Env, value: Any, returns_empty_batches: bool = False) -> Response:
@@ -412,6 +442,8 @@ class ReqlEvaluator:
             return Response(ARRAY, array_texts(env, stream))
         if stream.grouped:
             return self.answer(env, to_list(env, stream))
+        if env.is_atomic:  # the rest of the stream could still fail or conflict
+            return Response(SEQUENCE, array_texts(env, stream))
         if env.feeds:
             return FeedCursor(env, stream, returns_empty_batches).first_batch()
         return StreamCursor(env, stream).first_batch()

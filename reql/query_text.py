@@ -19,7 +19,7 @@ from rewinddb.model.errors import ReqlCompileError
 from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import Parameter
 from rewinddb.reql.registry import has_trait
-from rewinddb.reql.traits import ADMINISTERS, ENDS_WITH_NAME, PICKS_FIELDS, RETURNS_PARTS
+from rewinddb.reql.traits import ADMINISTERS, ENDS_WITH_NAME, PICKS_FIELDS, RETURNS_PARTS, WRITES_ROWS
 
 MAX_DEPTH: Final = 20
 MAX_ARGUMENTS: Final = 20
@@ -59,18 +59,19 @@ class ShapeTexts:
     Args:
         raw: The shape's term.
         label: The run option `query_label`, used as a prefix.
+        is_atomic: Adds the prefix `atomic`.
     """
 
     __slots__ = ("_known", "_label", "_picked", "_raw")
 
-    def __init__(self, raw: Any, label: Any = None) -> None:
+    def __init__(self, raw: Any, label: Any = None, is_atomic: bool = False) -> None:
         """Raises ReqlCompileError for a label that is not allowed."""
         if label is not None and not (label.__class__ is str and _LABEL.fullmatch(label)):
             raise ReqlCompileError(
                 "`query_label` must be a constant of 1 to 60 letters, digits, spaces and `_-/#`.", ()
             )
         self._raw = raw
-        self._label = "" if label is None else f"{label}: "
+        self._label = ("" if label is None else f"{label}: ") + ("atomic " if is_atomic else "")
         self._known: dict[Any, str] = {}
         self._picked: list[int] | None = None  # the parameters whose field names are shown
 
@@ -127,6 +128,7 @@ class _Printer:
         self._show = show
         self._parameters = parameters
         self.picked: list[int] = []
+        self._write_count = 0
 
     def term(self, raw: Any, depth: int, picks: bool) -> str:
         """Formats a term. With `picks`, an object's top-level keys are field names and are shown."""
@@ -152,6 +154,7 @@ class _Printer:
 
     def _call(self, id: int, arguments: list[Any], depth: int) -> str:
         picks = has_trait(id, PICKS_FIELDS)
+        self._write_count += has_trait(id, WRITES_ROWS)
         texts = [
             self.term(argument, depth + 1, picks and at > 0) for at, argument in enumerate(arguments[:MAX_ARGUMENTS])
         ]
@@ -173,9 +176,10 @@ class _Printer:
         return f"r.{_NAMES[id]}({', '.join(texts)})"
 
     def _array(self, items: list[Any], depth: int) -> str:
-        if self._show is redact:
-            return "[...]"
-        return f"[{', '.join(self.term(item, depth + 1, False) for item in items[:MAX_ARGUMENTS])}]"
+        """A redacted array shows its items only if they contain writes."""
+        write_count = self._write_count
+        texts = [self.term(item, depth + 1, False) for item in items[:MAX_ARGUMENTS]]
+        return "[...]" if self._show is redact and self._write_count == write_count else f"[{', '.join(texts)}]"
 
     def _fields(self, fields: Mapping[str, Any], depth: int, is_data: bool) -> str:
         """Formats an object by its top-level keys. `is_data` means that it contains no terms."""

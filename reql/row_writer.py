@@ -23,6 +23,7 @@ from rewinddb.model.errors import (
 from rewinddb.model.exact_bytes import compact_copy
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.pseudo_time import make_time
+from rewinddb.reql.atomic import abort_if_atomic
 from rewinddb.reql.env import Env
 from rewinddb.reql.no_fibers import ATOMIC
 from rewinddb.reql.stored_tables import StoredTable
@@ -195,7 +196,7 @@ class RowWriter:
             self._env.permissions.require("write", self._source.table.database, self._source.uuid)
 
     def write(self, key: bytes, update: RowUpdate, attempted: Any = None, is_key_generated: bool = False) -> None:
-        """Writes one row. Errors are counted, not raised.
+        """Writes one row. Errors are counted, not raised, unless the query is atomic.
 
         Args:
             attempted: The new value to report on failure.
@@ -218,7 +219,7 @@ class RowWriter:
             else:
                 new_text = None
         except ReqlRuntimeError as error:
-            self._fail(old, new, error.message)
+            self._fail(old, new, error)
             return
         has_changed = is_changed(old, old_text, new, new_text)
         if has_changed:
@@ -236,6 +237,8 @@ class RowWriter:
     def _begin(self) -> None:
         """Starts a batch and disables fiber switches."""
         if self._fibers is None:
+            if self._table_id in self._env.data.reserved_tables:
+                self._env.data.wait_until_writable(self._table_id)
             self.require_permission()
             self._fibers, self._env.fibers = self._env.fibers, ATOMIC
 
@@ -271,16 +274,17 @@ class RowWriter:
         try:
             text = stored_text(row)
         except ReqlRuntimeError as error:
-            self._fail(None, row, error.message)
+            self._fail(None, row, error)
             return True
         stats.counts["inserted"] += 1
         self._put(key, text)
         return True
 
-    def _fail(self, old: Any, new: Any, message: str) -> None:
-        self._stats.add_error(message)
+    def _fail(self, old: Any, new: Any, error: ReqlError) -> None:
+        abort_if_atomic(self._env, error)
+        self._stats.add_error(error.message)
         if self._stats.return_changes == ALWAYS_CHANGES:
-            self._stats.add_change({"old_val": old, "new_val": old, "error": message})
+            self._stats.add_change({"old_val": old, "new_val": old, "error": error.message})
 
     def _put(self, key: bytes, text: bytes | None) -> None:
         if text is None:

@@ -88,6 +88,8 @@ def insert_runner(node: Node) -> Run:
             return None
         generated_key = None
         table_id = source.table.table_id
+        if table_id in env.data.reserved_tables:
+            return None
         try:
             require_table(env, "write", table)
             if source.primary_key not in row:
@@ -134,6 +136,8 @@ def change_runner(node: Node, rule_of: Callable[[Any], Callable[[Any], Any]]) ->
         ):
             return None
         table_id = source.table.table_id
+        if table_id in env.data.reserved_tables:
+            return None
         effect: Effect | None = None
         new: Any = None
         fibers, env.fibers = env.fibers, ATOMIC

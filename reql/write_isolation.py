@@ -14,7 +14,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from rewinddb.model.errors import ReqlNonExistenceError
 from rewinddb.model.json_size import min_json_size
+from rewinddb.reql.atomic import abort_if_atomic
 from rewinddb.reql.batches import DEFAULT_BATCH_BYTES
 from rewinddb.reql.env import Env
 from rewinddb.reql.registry import CONSTANT_NOW
@@ -35,12 +37,14 @@ class WriteIsolation:
     def __enter__(self) -> WriteIsolation:
         return self
 
-    def __exit__(self, *failure: object) -> None:
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         snapshot, self._snapshot = self._snapshot, None
         if snapshot is not None:
             self._env.data = self._live
             self._env.read_prepared = False  # it applied to the pinned state
             snapshot.close()
+        if isinstance(error, ReqlNonExistenceError):  # `default` would catch it, and keep a part of the write
+            abort_if_atomic(self._env, error)
 
     def pin(self) -> None:
         """Makes the query read the current state from now on."""

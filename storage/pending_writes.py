@@ -92,6 +92,16 @@ class PendingWrites:
             self._unpack(table_id)
         return max(self._rows.get((table_id, key), _NOT_STAGED)[0], self._dropped.get(table_id, 0))
 
+    def copy_staged(self) -> dict[RowId, tuple[int, bytes | None]]:
+        """A copy of the unapplied rows in the log, without `batched`: (log index, row or None if deleted)."""
+        for table_id in list(self._packed):
+            self._unpack(table_id)
+        return self._rows.copy()
+
+    def catalog_effects(self) -> list[Effect]:
+        """The unapplied effects that do not write rows."""
+        return [effect for _, effect in self._catalog_effects]
+
     def stage(self, log_index: int, effects: Sequence[Effect]) -> None:
         """Adds the effects of an entry that the leader has appended. Log indexes must increase."""
         names: list[RowId] = []

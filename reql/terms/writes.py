@@ -16,6 +16,7 @@ from rewinddb.model.errors import (
     ReqlRuntimeError,
 )
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.reql.atomic import abort_if_atomic
 from rewinddb.reql.compiler import Compiler
 from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
@@ -226,6 +227,7 @@ class _Insertion:
                 )
             key = primary_key_bytes(row[primary_key])
         except ReqlRuntimeError as error:
+            abort_if_atomic(self._env, error)
             self._stats.was_used = True
             self._stats.add_validation_error(error.message)
             if self._stats.return_changes:
@@ -275,6 +277,8 @@ def writer_for(env: Env, table: Table, durability: str | None, stats: WriteStats
     """Returns the writer for a table. System tables provide their own."""
     make = getattr(table.source, "writer", None)
     if make is not None:
+        if env.is_atomic:
+            fail("An atomic query cannot write to the database `rethinkdb`.", THE_TERM)
         return make(env, stats)
     return RowWriter(env, table, durability, stats, use_hook)
 
@@ -313,7 +317,7 @@ def _change_term(id: Term, name: str, args: str, make_rule: Any, traits: int = 0
             rule: Any = None
             determinism = 0
             if has_function:
-                if not given.get("non_atomic", False) and nodes[1].determinism & ~CONSTANT_NOW:
+                if nodes[1].determinism & ~CONSTANT_NOW and not (env.is_atomic or given.get("non_atomic", False)):
                     raise ReqlQueryLogicError(
                         "Could not prove argument deterministic.  Maybe you want to use the non_atomic flag?", path
                     )
@@ -413,7 +417,7 @@ def _change(env: Env, target: Any, rule: Any, determinism: int, optargs: dict[st
         primary_key = target.table.source.primary_key
         key = target.stored_key or primary_key_bytes(target.key)
         if determinism & ~CONSTANT_NOW:
-            _change_rows(writer, primary_key, [(key, target.datum())], rule, determinism, stats, is_last=True)
+            _change_rows(env, writer, primary_key, [(key, target.datum())], rule, determinism, stats, is_last=True)
         else:
             writer.write(key, rule)
             writer.flush(is_last=True)
@@ -431,11 +435,12 @@ def _change(env: Env, target: Any, rule: Any, determinism: int, optargs: dict[st
     with WriteIsolation(env) as before:
         for rows in before.chunks(selection.stream, is_isolated):
             keyed = [(primary_key_bytes(row[primary_key]), row) for row in rows]
-            _change_rows(writer, primary_key, keyed, rule, determinism, stats)
+            _change_rows(env, writer, primary_key, keyed, rule, determinism, stats)
     return stats.result()
 
 
 def _change_rows(
+    env: Env,
     writer: Any,
     primary_key: str,
     rows: list[tuple[bytes, Any]],
@@ -446,16 +451,19 @@ def _change_rows(
 ) -> None:
     """Applies the rule to the rows and commits (table_t::batched_replace).
 
-    A nondeterministic rule is evaluated in advance on the rows as read, and its results are inserted; it cannot delete.
+    A nondeterministic rule is evaluated in advance on the rows as read, and its results are inserted. It can delete or
+    skip a row only in an atomic query, where the row cannot have changed since.
     """
     if determinism & ~CONSTANT_NOW:
         decided = []
         for key, row in rows:
             try:
                 new = rule(row)
-                check_new_row(primary_key, key, row, new)
+                if new is not None or not env.is_atomic:
+                    check_new_row(primary_key, key, row, new)
                 decided.append((key, new))
             except ReqlRuntimeError as error:
+                abort_if_atomic(env, error)
                 stats.was_used = True
                 stats.add_error(error.message)
         for key, new in decided:

@@ -20,6 +20,7 @@ from rewinddb.consensus.messages import ChangeKind, ConfState, MemberChange
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.digits import parse_port
 from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.features import GATED_FEATURES
 from rewinddb.server.system_tables.server_info import SERVERS
 
 MEMBERS: Final = "members"
@@ -41,6 +42,7 @@ FEATURES: Final = (
     "packed rows",
     CUT_OVERS,
     CONFIRMS_RELEASE,
+    *GATED_FEATURES,
 )
 """The features that a member reports. Members of the first release use one only if all members have it."""
 

@@ -35,6 +35,7 @@ class ReadOnlyData(DirectReads, ABC):
     """Rejects everything that writes or needs the log with `unsupported_error`."""
 
     newest_soft: Final = (0, 0)
+    reserved_tables: Final[frozenset[int]] = frozenset()
 
     @abstractmethod
     def unsupported_error(self) -> Exception: ...
@@ -46,3 +47,4 @@ class ReadOnlyData(DirectReads, ABC):
         raise self.unsupported_error()
 
     read_log = replaced = commit = promise = change_catalog = reject
+    require_feature = run_atomically = wait_until_writable = reject

@@ -15,15 +15,19 @@ from itertools import count
 from typing import Any, Final
 
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind, encode
 from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlOpFailedError
 from rewinddb.model.origin import UNKNOWN_MARK, OriginMarks, WritingQuery, catalog_mark
+from rewinddb.os_calls import monotonic_seconds
 from rewinddb.reql.env import CatalogChange
 from rewinddb.reql.historical_permissions import with_permission_effects
 from rewinddb.reql.responses import DoneCallback
+from rewinddb.server.data.attempt import DEFAULT_LIMITS, AtomicLimits
 from rewinddb.server.data.catalog_lock import CatalogLock
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows, ReplicatedLog, RetainedEntries, SnapshotRows
 from rewinddb.server.data.read_only_data import DirectReads
+from rewinddb.server.data.transactions import Subscribe, Transactions
 
 MAX_SOFT_UNAPPLIED_BYTES: Final = 32 << 20  # with more unapplied bytes, a soft write waits like a hard one
 
@@ -37,9 +41,6 @@ NORMAL_ENTRY: Final = 0  # consensus.messages.EntryKind.NORMAL
 MAX_BATCH_ROWS: Final = 64  # limited because an entry is applied without yielding
 MAX_BATCH_BYTES: Final = 256 << 10
 EFFECT_BYTES: Final = 64  # the size of an effect, excluding its row
-
-Subscribe = Callable[[DoneCallback], object]
-"""Arranges for `done` to be called once the writes are applied, or with the error."""
 
 
 class WriteRestrictions:
@@ -161,6 +162,9 @@ class Replica:
         on_catalog_changed: Callable[[], None] | None = None,
         on_soft_write: Callable[[int], None] | None = None,
         followed: Collection[int] = frozenset(),
+        require_feature: Callable[[str], None] = lambda feature: None,
+        atomic_limits: AtomicLimits = DEFAULT_LIMITS,
+        seconds: MonotonicClock = monotonic_seconds,
     ) -> None:
         """Connects the log, the applied rows and the pending writes.
 
@@ -170,6 +174,7 @@ class Replica:
             on_catalog_changed: Called in the fiber that changed the catalog.
             on_soft_write: Called with a soft write's log index before it is acknowledged.
             followed: The tables with open changefeeds.
+            require_feature: See `Data.require_feature`.
         """
         self._log = log
         self.writers: set[Any] = set()  # fibers whose current query has written
@@ -195,6 +200,8 @@ class Replica:
         self.shortage = ""  # if set, the reason why no rows can be added
         self.may_delete = True  # whether deletes are allowed during a shortage
         self.is_leaving = False  # a leadership transfer is imminent, so no query may start writing
+        self.require_feature = require_feature
+        self.transactions = Transactions(self, rows, pending, fibers, atomic_limits, seconds)
         # Bind the methods to save a call per row read. Their objects are never replaced.
         self.catalog: Catalog = rows.catalog
         self.can_read = log.can_read
@@ -209,6 +216,10 @@ class Replica:
         self.replaced = rows.replaced
         self.get_pending = pending.get
         self.get_pending_many = pending.get_many
+        self.run_atomically = self.transactions.run
+        self.reserved_tables = self.transactions.reserved_tables
+        self.wait_until_writable = self.transactions.wait_until_writable
+        self._attempts = self.transactions.running
 
     @property
     def applied_index(self) -> int:
@@ -345,6 +356,12 @@ class Replica:
                 raise NotLeader(error.message, error.hint) from None
         self.prepare_read("single")
 
+    def prepare_attempt(self) -> None:
+        """Proposes the open batch, which a snapshot must not include since it may be rejected. Raises NotLeader."""
+        if not self._log.can_serve:
+            raise _not_leader_error()
+        self._close_batch()
+
     def change_catalog(self, change: CatalogChange, query: WritingQuery | None = None) -> Any:
         """Runs `change` under the catalog lock and commits its effects. Returns its result once they are applied."""
         self.catalog_lock.acquire()
@@ -410,6 +427,7 @@ class Replica:
         batch, self._batch = self._batch, None
         if batch is not None:
             self._refuse(batch, _not_leader_error())
+        self.transactions.leadership_lost()
 
     def _propose(
         self,
@@ -429,6 +447,8 @@ class Replica:
         if self.is_leaving and self._fibers.current not in self.writers:
             raise _not_leader_error()
         self._close_batch()
+        if self._attempts:
+            self.transactions.before_write(effects)
         if query is None:
             position = self._append(effects, are_rows, unpacked)
         else:
@@ -452,6 +472,8 @@ class Replica:
         self, effect: Effect, query: WritingQuery | None, new: int, may_write_more: bool
     ) -> Callable[[DoneCallback], object]:
         """Adds a hard single-row write to the batch, which is proposed next iteration or before any other entry."""
+        if self._attempts:
+            self.transactions.before_write((effect,))
         batch = self._batch
         is_first = batch is None
         if batch is None:

@@ -1,0 +1,280 @@
+"""One attempt of an atomic query, as the evaluator's `Data`: a snapshot of the log, plus the query's buffered writes.
+
+Invariant: an attempt leaves no trace outside itself, so it can be discarded and run again. Every read of the snapshot
+is recorded in `reads`.
+"""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final, NoReturn
+
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
+from rewinddb.model.errors import ReqlQueryLogicError, ReqlResourceLimitError
+from rewinddb.model.origin import WritingQuery
+from rewinddb.reql.atomic import AtomicAbort
+from rewinddb.server.data.log_snapshot import LogSnapshot
+from rewinddb.server.data.overlay import PRIMARY, EntriesOf, Layer, Pair, Span
+from rewinddb.server.data.read_set import ReadSet, RowId
+
+END: Final = b"\xff" * 8  # above all keys
+
+
+@dataclass(frozen=True, slots=True)
+class AtomicLimits:
+    """The limits of one atomic query. A row counts with its key and the larger of its old and new text."""
+
+    rows: int = 10_000
+    bytes: int = 16 << 20
+    time_ms: int = 10_000
+
+
+DEFAULT_LIMITS: Final = AtomicLimits()
+
+
+class Conflict(BaseException):
+    """The attempt cannot commit and must be repeated. Like `Interrupted`, it passes all handlers of query errors."""
+
+
+class AttemptData:
+    """The part of `Data` that an attempt and its held states have in common."""
+
+    __slots__ = ("catalog",)
+
+    catalog: Catalog
+    reserved_tables: Final[frozenset[int]] = frozenset()  # an attempt waits for reservations when it commits
+
+    @abstractmethod
+    def get(self, table_id: int, key: bytes) -> bytes | None: ...
+
+    @abstractmethod
+    def peek(self, table_id: int, key: bytes) -> bytes | None:
+        """Like `get`, for a row that is covered by a recorded range."""
+
+    @abstractmethod
+    def scan(self, table_id: int, span: Span) -> list[Pair]: ...
+
+    @abstractmethod
+    def table_of(self, index_id: int) -> int: ...
+
+    def get_many(self, table_id: int, keys: Sequence[bytes]) -> list[bytes | None]:
+        return [self.get(table_id, key) for key in keys]
+
+    def scan_rows(
+        self, table_id: int, low: bytes | None, high: bytes | None, limit: int, reverse: bool = False
+    ) -> tuple[list[bytes], bytes]:
+        found = self.scan(table_id, Span(PRIMARY, low or b"", END if high is None else high, limit, reverse))
+        return [row for _, row in found], _continuation(found, limit)
+
+    def scan_index_chunk(
+        self, index_id: int, low: bytes | None, high: bytes | None, limit: int, reverse: bool = False
+    ) -> tuple[list[bytes], list[bytes]]:
+        span = Span(index_id, low or b"", END if high is None else high, limit, reverse)
+        found = self.scan(self.table_of(index_id), span)
+        return [entry for entry, _ in found], [key for _, key in found]
+
+    def scan_index_rows(
+        self, index_id: int, table_id: int, low: bytes, high: bytes, limit: int, reverse: bool = False
+    ) -> tuple[list[bytes], int, bytes]:
+        found = self.scan(table_id, Span(index_id, low, high, limit, reverse))
+        rows = (self.peek(table_id, key) for _, key in found)
+        return [row for row in rows if row is not None], len(found), _continuation(found, limit)
+
+    def prepare_read(self, read_mode: str) -> None:
+        """Does nothing: the end of the log has all acknowledged writes, and leadership is confirmed at the end."""
+
+    def prepare_get(self, read_mode: str, table_id: int, key: bytes) -> bool:
+        return True
+
+    def confirm(self) -> None:
+        """Does nothing: the query as a whole is confirmed."""
+
+    def reject(self, *args: Any, **kwargs: Any) -> NoReturn:
+        raise ReqlQueryLogicError("This operation cannot be part of an atomic query.")
+
+    # The compiler refuses the terms that need these.
+    change_catalog = promise = read_log = replaced = require_feature = run_atomically = sync = view = reject
+
+
+class Attempt(AttemptData):
+    """An attempt. `durability` and `query` describe its writes, once it has any."""
+
+    __slots__ = (
+        "_bytes", "_documents", "_holds", "_limits", "_originals", "_writes", "added", "durability", "entries_of",
+        "maybe_yield", "query", "reads", "snapshot",
+    )  # fmt: skip
+
+    def __init__(
+        self,
+        catalog: Catalog,
+        snapshot: LogSnapshot,
+        reads: ReadSet,
+        limits: AtomicLimits,
+        entries_of: EntriesOf,
+        maybe_yield: Callable[[], object],
+    ) -> None:
+        self.catalog = catalog
+        self.snapshot = snapshot
+        self.reads = reads
+        self.entries_of = entries_of
+        self.maybe_yield = maybe_yield
+        self.durability = "soft"
+        self.query: WritingQuery | None = None
+        self.added: dict[int, int] = {}  # the change of each table's row count
+        self._limits = limits
+        self._writes: dict[int, Layer] = {}
+        self._originals: dict[RowId, bytes | None] = {}  # the snapshot's version of each written row
+        self._documents: list[Effect] = []
+        self._bytes = 0
+        self._holds: list[HeldAttempt] = []
+
+    def get(self, table_id: int, key: bytes) -> bytes | None:
+        layer = self._writes.get(table_id)
+        if layer is not None and key in layer.rows:
+            return layer.rows[key]
+        self.reads.add_key(table_id, key)
+        return self.snapshot.get(table_id, key)
+
+    get_pending = get
+    get_pending_many = AttemptData.get_many
+
+    def peek(self, table_id: int, key: bytes) -> bytes | None:
+        layer = self._writes.get(table_id)
+        return layer.rows[key] if layer is not None and key in layer.rows else self.snapshot.get(table_id, key)
+
+    def scan(self, table_id: int, span: Span) -> list[Pair]:
+        below = partial(self.snapshot.scan, table_id, entries_of=self.entries_of, maybe_yield=self.maybe_yield)
+        layer = self._writes.get(table_id)
+        found = below(span) if layer is None else layer.scan(span, below, self.entries_of, self.maybe_yield)
+        self.reads.add_range(table_id, span.covered_by(found))
+        return found
+
+    def count(self, table_id: int) -> int:
+        self.reads.add_count(table_id)
+        return self.snapshot.count(table_id, self.maybe_yield) + self.added.get(table_id, 0)
+
+    def table_of(self, index_id: int) -> int:
+        for table in self.catalog.tables.values():
+            if any(index.index_id == index_id for index in table.indexes.values()):
+                return table.table_id
+        raise Conflict  # the index was dropped meanwhile
+
+    def index_ready(self, index_id: int) -> bool:
+        return self.snapshot.pin().index_ready(index_id)
+
+    def index_progress(self, index_id: int) -> float:
+        return self.snapshot.pin().index_progress(index_id)
+
+    def hold(self) -> HeldAttempt:
+        """Returns data whose reads do not show the writes from now on."""
+        self._holds.append(held := HeldAttempt(self, self._holds.remove))
+        return held
+
+    def commit(self, effects: list[Effect], durability: str, query: WritingQuery, new: int = 0) -> None:
+        """Buffers the effects until the query ends. Raises AtomicAbort beyond the limits."""
+        self.query = query
+        if durability == "hard":
+            self.durability = durability
+        for effect in effects:
+            if effect[0] == PUT_ROW:
+                self._put(effect[1], effect[2], effect[3])
+            elif effect[0] == DELETE_ROW:
+                self._put(effect[1], effect[2], None)
+            else:
+                self._documents.append(effect)
+        if len(self._originals) > self._limits.rows:
+            raise limit_exceeded(f"write {self._limits.rows:,} rows", "atomic_rows")
+        if self._bytes > self._limits.bytes:
+            raise limit_exceeded(f"write {self._limits.bytes:,} bytes", "atomic_bytes")
+
+    def _put(self, table_id: int, key: bytes, row: bytes | None) -> None:
+        old = self.get(table_id, key)
+        layer = self._writes.get(table_id)
+        if layer is None:
+            layer = self._writes[table_id] = Layer({})
+        original = self._originals.setdefault((table_id, key), old)
+        self._bytes += _size(original, row) + (-_size(original, old) if key in layer.rows else len(key))
+        if old is None or row is None:
+            self.added[table_id] = self.added.get(table_id, 0) + (old is None) - (row is None)
+        for held in self._holds:
+            held.preserve(table_id, key, old)
+        layer.put(key, row)
+
+    def net_effects(self) -> tuple[list[Effect], int]:
+        """Returns one effect for each changed row, by table in the order of writing, and the number of new rows."""
+        effects: list[Effect] = []
+        new = 0
+        for table_id, layer in self._writes.items():
+            for key, row in layer.rows.items():
+                original = self._originals[table_id, key]
+                if row != original:
+                    effects.append((DELETE_ROW, table_id, key) if row is None else (PUT_ROW, table_id, key, row))
+                    new += original is None
+        return effects + self._documents, new
+
+
+class HeldAttempt(AttemptData):
+    """An attempt as of one instant: its current state, under the earlier versions of the rows written since.
+
+    Writes still see and change the current state.
+    """
+
+    __slots__ = ("_added", "_attempt", "_earlier", "_on_close")
+
+    def __init__(self, attempt: Attempt, on_close: Callable[[HeldAttempt], None]) -> None:
+        self.catalog = attempt.catalog
+        self._attempt = attempt
+        self._on_close = on_close
+        self._added = dict(attempt.added)
+        self._earlier: dict[int, Layer] = {}
+
+    def preserve(self, table_id: int, key: bytes, row: bytes | None) -> None:
+        """Receives the version of a row that is about to be overwritten."""
+        layer = self._earlier.get(table_id) or self._earlier.setdefault(table_id, Layer({}))
+        if key not in layer.rows:
+            layer.put(key, row)
+
+    def close(self) -> None:
+        self._on_close(self)
+
+    def get(self, table_id: int, key: bytes) -> bytes | None:
+        layer = self._earlier.get(table_id)
+        return layer.rows[key] if layer is not None and key in layer.rows else self._attempt.get(table_id, key)
+
+    peek = get
+
+    def scan(self, table_id: int, span: Span) -> list[Pair]:
+        attempt, layer = self._attempt, self._earlier.get(table_id)
+        below = partial(attempt.scan, table_id)
+        return below(span) if layer is None else layer.scan(span, below, attempt.entries_of, attempt.maybe_yield)
+
+    def count(self, table_id: int) -> int:
+        return self._attempt.count(table_id) - self._attempt.added.get(table_id, 0) + self._added.get(table_id, 0)
+
+    def table_of(self, index_id: int) -> int:
+        return self._attempt.table_of(index_id)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._attempt, name)
+
+
+def limit_exceeded(allowed: str, setting: str) -> AtomicAbort:
+    return AtomicAbort(
+        ReqlResourceLimitError(
+            f"An atomic query may {allowed} at most (setting `limits.{setting}`).  Nothing was written."
+        )
+    )
+
+
+def _size(original: bytes | None, row: bytes | None) -> int:
+    """Counts the old row as well, so that the undo of a query is within the limits if the query was."""
+    return max(len(original or b""), len(row or b""))
+
+
+def _continuation(found: list[Pair], limit: int) -> bytes:
+    """The last key of a full chunk; empty if the range is exhausted."""
+    return found[-1][0] if 0 < len(found) == limit else b""

@@ -1,0 +1,107 @@
+"""Layers of rows that are not in the store, and scans that merge them with the rows below.
+
+Invariant: a row of a layer hides the row with the same key below it, including its index entries, whether or not the
+store has applied it meanwhile.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from itertools import islice
+from typing import Final, NamedTuple
+
+from sortedcontainers import SortedDict  # type: ignore[import-untyped]
+
+PRIMARY: Final = 0  # in place of an index ID: the order of the primary key
+MAX_CHUNK: Final = 1024  # pairs that a scan reads at once to skip hidden rows
+
+Pair = tuple[bytes, bytes]
+"""(primary key, row) in the primary order, or (index entry, primary key) in a secondary index."""
+
+EntriesOf = Callable[[int, bytes, bytes], list[bytes]]
+"""Maps (index ID, primary key, row) to the row's entries in that index."""
+
+
+class Span(NamedTuple):
+    """A request for the first `limit` pairs of [low, high), or for the last ones."""
+
+    index_id: int
+    low: bytes
+    high: bytes
+    limit: int
+    reverse: bool
+
+    def covered_by(self, found: list[Pair]) -> Span:
+        """The part of the range about which the scan's result says everything."""
+        if not found or len(found) < self.limit:
+            return self
+        last = found[-1][0]
+        return self._replace(low=last) if self.reverse else self._replace(high=last + b"\0")
+
+
+class _Order:
+    """The pairs of a layer in one index. `stale` holds the keys that were written since the last scan."""
+
+    __slots__ = ("entries", "pairs", "stale")
+
+    def __init__(self, stale: set[bytes]) -> None:
+        self.stale = stale
+        self.entries: dict[bytes, list[bytes]] = {}  # by primary key
+        self.pairs: SortedDict = SortedDict()
+
+
+class Layer:
+    """Rows of one table by key, with None for deleted ones. They are indexed only when they are scanned."""
+
+    __slots__ = ("_orders", "rows")
+
+    def __init__(self, rows: dict[bytes, bytes | None]) -> None:
+        self.rows = rows
+        self._orders: dict[int, _Order] = {}
+
+    def put(self, key: bytes, row: bytes | None) -> None:
+        self.rows[key] = row
+        for order in self._orders.values():
+            order.stale.add(key)
+
+    def scan(
+        self, span: Span, below: Callable[[Span], list[Pair]], entries_of: EntriesOf, maybe_yield: Callable[[], object]
+    ) -> list[Pair]:
+        """Scans this layer on top of `below`. Fewer pairs than the limit mean that the range is exhausted."""
+        own = self._sorted(span.index_id, entries_of, maybe_yield)
+        key_at = 0 if span.index_id == PRIMARY else 1
+        merged: list[Pair] = []
+        rest = span
+        while True:
+            lower = below(rest)
+            seen = rest.covered_by(lower)
+            visible = [pair for pair in lower if pair[key_at] not in self.rows]
+            merged += sorted([*visible, *_pairs_in(own, seen)], reverse=span.reverse)
+            if len(merged) >= span.limit or seen is rest:
+                return merged[: span.limit]
+            low, high = (rest.low, seen.low) if span.reverse else (seen.high, rest.high)
+            rest = span._replace(low=low, high=high, limit=max(span.limit, min(4 * rest.limit, MAX_CHUNK)))
+            maybe_yield()
+
+    def _sorted(
+        self, index_id: int, entries_of: EntriesOf, maybe_yield: Callable[[], object]
+    ) -> SortedDict:
+        order = self._orders.get(index_id)
+        if order is None:
+            order = self._orders[index_id] = _Order(set(self.rows))
+        while order.stale:
+            key = order.stale.pop()
+            for entry in order.entries.pop(key, ()):
+                del order.pairs[entry]
+            row = self.rows[key]
+            if row is not None:
+                pairs = {key: row} if index_id == PRIMARY else dict.fromkeys(entries_of(index_id, key, row), key)
+                order.entries[key] = list(pairs)
+                order.pairs.update(pairs)
+            maybe_yield()
+        return order.pairs
+
+
+def _pairs_in(pairs: SortedDict, span: Span) -> Iterator[Pair]:
+    entries = pairs.irange(span.low, span.high, inclusive=(True, False), reverse=span.reverse)
+    return ((entry, pairs[entry]) for entry in islice(entries, span.limit))
