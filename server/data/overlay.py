@@ -6,14 +6,13 @@ store has applied it meanwhile.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from itertools import islice
+from bisect import bisect_left, insort
+from collections.abc import Callable
 from typing import Final, NamedTuple
-
-from sortedcontainers import SortedDict  # type: ignore[import-untyped]
 
 PRIMARY: Final = 0  # in place of an index ID: the order of the primary key
 MAX_CHUNK: Final = 1024  # pairs that a scan reads at once to skip hidden rows
+MAX_INSERTED: Final = 100  # more new pairs are added by sorting all
 
 Pair = tuple[bytes, bytes]
 """(primary key, row) in the primary order, or (index entry, primary key) in a secondary index."""
@@ -42,12 +41,12 @@ class Span(NamedTuple):
 class _Order:
     """The pairs of a layer in one index. `stale` holds the keys that were written since the last scan."""
 
-    __slots__ = ("entries", "pairs", "stale")
+    __slots__ = ("by_key", "pairs", "stale")
 
     def __init__(self, stale: set[bytes]) -> None:
         self.stale = stale
-        self.entries: dict[bytes, list[bytes]] = {}  # by primary key
-        self.pairs: SortedDict = SortedDict()
+        self.by_key: dict[bytes, list[Pair]] = {}
+        self.pairs: list[Pair] = []  # sorted
 
 
 class Layer:
@@ -83,25 +82,31 @@ class Layer:
             rest = span._replace(low=low, high=high, limit=max(span.limit, min(4 * rest.limit, MAX_CHUNK)))
             maybe_yield()
 
-    def _sorted(
-        self, index_id: int, entries_of: EntriesOf, maybe_yield: Callable[[], object]
-    ) -> SortedDict:
+    def _sorted(self, index_id: int, entries_of: EntriesOf, maybe_yield: Callable[[], object]) -> list[Pair]:
         order = self._orders.get(index_id)
         if order is None:
             order = self._orders[index_id] = _Order(set(self.rows))
+        pairs, added = order.pairs, []
         while order.stale:
             key = order.stale.pop()
-            for entry in order.entries.pop(key, ()):
-                del order.pairs[entry]
+            for pair in order.by_key.pop(key, ()):
+                del pairs[bisect_left(pairs, pair)]
             row = self.rows[key]
             if row is not None:
-                pairs = {key: row} if index_id == PRIMARY else dict.fromkeys(entries_of(index_id, key, row), key)
-                order.entries[key] = list(pairs)
-                order.pairs.update(pairs)
+                new = [(key, row)] if index_id == PRIMARY else [(at, key) for at in entries_of(index_id, key, row)]
+                order.by_key[key] = new
+                added += new
             maybe_yield()
-        return order.pairs
+        if len(added) > MAX_INSERTED:
+            pairs += added
+            pairs.sort()
+        else:
+            for pair in added:
+                insort(pairs, pair)
+        return pairs
 
 
-def _pairs_in(pairs: SortedDict, span: Span) -> Iterator[Pair]:
-    entries = pairs.irange(span.low, span.high, inclusive=(True, False), reverse=span.reverse)
-    return ((entry, pairs[entry]) for entry in islice(entries, span.limit))
+def _pairs_in(pairs: list[Pair], span: Span) -> list[Pair]:
+    """At most `limit` pairs from the end of the range at which the scan begins."""
+    begin, end = bisect_left(pairs, (span.low,)), bisect_left(pairs, (span.high,))
+    return pairs[max(begin, end - span.limit) : end] if span.reverse else pairs[begin : min(end, begin + span.limit)]
