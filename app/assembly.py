@@ -145,12 +145,12 @@ class Assembly:
         settings, directory, memory, loop = self.settings, self.directory, self.memory_plan, self._loop
         watched = WatchedTables()
         self.feeds = FeedHub(
-            watched.add,
-            watched.discard,
-            loop.call_soon,
-            loop.call_later,
-            monotonic_seconds,
-            lambda log_index: self.replica.is_shared(log_index),
+            watch=watched.add,
+            unwatch=watched.discard,
+            soon=loop.call_soon,
+            later=loop.call_later,
+            seconds=monotonic_seconds,
+            is_shared=lambda log_index: self.replica.is_shared(log_index),
         )
         self.publisher = StatePublisher(self, watched, self.feeds) if memory.readers else None
         self.memory: QueryMemory = memory.process if self.publisher is None else memory.shared(self.publisher.page)
@@ -209,10 +209,10 @@ class Assembly:
             self.directory,
             self.store,
             machine,
-            self.checkpoints,
-            self._on_fatal,
-            self._inherited.disk,
-            self._inherited.disk_name,
+            history=self.checkpoints,
+            on_fatal=self._on_fatal,
+            disk=self._inherited.disk,
+            disk_name=self._inherited.disk_name,
         )
         self.log_retention = LogRetention(self.store, settings.log.retain_bytes, self.space.log_limit)
         lagging = CatchUpRetention(self.log_retention, settings.log.catch_up_bytes, lambda: self.node.slowest_match)
@@ -375,9 +375,9 @@ class Assembly:
             self.settings,
             self.memory_plan,
             self.directory,
-            lambda: self.system_tables.site,
-            forwarder_factory(self.evaluator, self.fibers),
-            scans.peer,
+            site=lambda: self.system_tables.site,
+            make_forwarder=forwarder_factory(self.evaluator, self.fibers),
+            make_peer=scans.peer,
         )
         readers = ReaderSupervisor(
             self.memory_plan,

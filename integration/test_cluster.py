@@ -158,8 +158,14 @@ def test_lost_server_is_replaced(cluster_of):
         one.id for one in cluster.members if one is not lost
     ]
     # With its old data directory it is refused, and reports why.
-    with pytest.raises(StartupFailed, match=f"Member {lost.id} was removed from the cluster"):
+    try:
         lost.start(deadline_s=DEADLINE_S)
+    except StartupFailed as error:
+        output = str(error)
+    else:  # it was ready before it reached another member
+        assert lost.process.wait() == 1
+        output = lost.process.output
+    assert f"Member {lost.id} was removed from the cluster" in output
     cluster.members.remove(lost)
     fourth = cluster.add(name="fourth")
     assert fourth.id == 4, "member ids are never reused"
@@ -180,7 +186,7 @@ def test_removed_member_exits(cluster_of):
         r.table_create("t").run(conn)
         assert r.table("t").insert({"id": 1}).run(conn)["inserted"] == 1
     refused = command(first, "member", "remove", "1", codes=(1,))
-    assert "only voter" in refused
+    assert "only voter" in refused["error"]
 
 
 def test_rolling_restart_does_not_affect_other_clients(cluster_of):
