@@ -105,7 +105,8 @@ def overflow(source, copy):
     children = subprocess.run(
         ["ps", "-o", "pid=,args=", "--ppid", str(copy.pid)], capture_output=True, text=True
     ).stdout
-    readers = [int(line.split()[0]) for line in children.splitlines() if "backup.child" in line]
+    readers = [int(line.split()[0]) for line in children.splitlines() if "app.worker" in line]
+    assert readers, children
     for reader in readers:
         kill(reader, signal.SIGSTOP)
     with source.connect() as conn:

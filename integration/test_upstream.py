@@ -10,7 +10,7 @@ from rethinkdb import errors, r
 
 import rewinddb  # noqa: F401 - adds backup() to the driver
 from integration.backup_kit import until
-from integration.test_drivers import tell
+from integration.test_drivers import run_program
 from rewinddb.app.server_process import ServerProcess
 from rewinddb.proxy.handshake import MAGIC_V1_0
 from tests import pem
@@ -92,7 +92,7 @@ def test_no_query_runs_before_login(front):
 
 @pytest.mark.parametrize("loop", ["plain", "twisted"])
 def test_official_driver_works_through_proxy(front, loop):
-    tell(f"loop_{loop}.py", front)
+    run_program(f"loop_{loop}.py", front)
 
 
 def test_upstream_with_tls(tmp_path):
