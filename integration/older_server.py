@@ -30,7 +30,7 @@ def forget_terms() -> None:
     for spec in TERMS.values():
         if "ignore_write_hook" in spec.optargs:
             del spec.optargs["ignore_write_hook"]  # type: ignore[attr-defined]
-    Compiler._refuse = refuse  # type: ignore[method-assign]
+    Compiler._reject_unknown = refuse  # type: ignore[method-assign]
 
 
 def use_older_functions() -> None:
@@ -64,7 +64,7 @@ def keep_few_system_tables() -> None:
 
 
 if __name__ == "__main__":
-    from rewinddb.app import daemon, from_settings
+    from rewinddb.app import daemon
     from rewinddb.cli.main import main
     from rewinddb.server.readers import driver_service
 
@@ -72,7 +72,9 @@ if __name__ == "__main__":
 
     def install_reactor() -> Any:
         loop = install()
-        from_settings.RETHINKDB_VERSION = driver_service.RETHINKDB_VERSION = VERSION
+        from rewinddb.app import assembly
+
+        assembly.RETHINKDB_VERSION = driver_service.RETHINKDB_VERSION = VERSION
         forget_terms()
         use_older_functions()
         keep_few_system_tables()
