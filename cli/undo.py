@@ -48,6 +48,11 @@ _count = partial(plural, grouped=True)
 )
 @click.option("--delta", multiple=True, metavar="FIELD", help="Revert this counter by its difference.")
 @click.option(
+    "--atomic/--no-atomic",
+    default=None,
+    help="Revert all rows in one log entry, or in batches. [atomic if one of the queries was]",
+)
+@click.option(
     "--conflicts", "file", type=PathArgument(path_type=Path), help="Write all conflicts to this file, as JSON Lines."
 )
 @client_options
@@ -60,7 +65,7 @@ def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **f
         {
             "queries": list(queries),
             "user": flags["by"],
-            **{name: flags[name] for name in ("dry_run", "address", "since", "until", "into")},
+            **{name: flags[name] for name in ("dry_run", "address", "since", "until", "into", "atomic")},
             **{name: list(flags[name]) or None for name in ("tables", "overwrite", "delta")},
             "keys": list(map(parse_key, keys)) or None,
             "keep_conflicts": None if file is None else True,
@@ -106,6 +111,8 @@ def format_undo(row: Row) -> Iterator[str]:
     yield from ("", _format_counts(row))
     for table, rows in row["left_out"].items():
         yield f"{_count(rows, 'row')} skipped because {table} was dropped. `rewinddb undrop` restores it."
+    if kept := row.get("kept"):
+        yield _format_kept(kept, row["more_kept"])
     if row["in_conflict"]:
         yield from ("", "Conflicts (changed by later writes, and not reverted):", "")
         yield from format_table(CONFLICT_COLUMNS, _conflict_cells(row))
@@ -115,6 +122,12 @@ def format_undo(row: Row) -> Iterator[str]:
         yield from ("", f"{row['into']} has the reverted rows. Nothing else was changed.", *row["opened"])
     elif row["undo"] and any(row[counter] for counter in OUTCOMES):
         yield from ("", f"To reverse this: rewinddb undo {row['undo']}")
+
+
+def _format_kept(kept: list[str], more: int) -> str:
+    total = len(kept) + more
+    names = ", ".join(kept[:MAX_LISTED_QUERIES]) + (", ..." if total > MAX_LISTED_QUERIES else "")
+    return f"{_count(total, 'atomic query', 'atomic queries')} kept whole, because a part cannot be reverted: {names}."
 
 
 def _format_query(query: Row) -> Iterator[str]:

@@ -11,7 +11,8 @@ that was reverted does not stand in the way of undoing an older one.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from enum import Flag, auto
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
@@ -56,7 +57,8 @@ class WriteRun(msgspec.Struct, array_like=True):
     """Consecutive writes to a row, at the log positions `first` to `last`, that are all targeted or all not.
 
     before, after: the row around a targeted run. changed: the fields that the writes of another run changed.
-    reverts: what the run reverted, if it is the write of an undo.
+    reverts: what the run reverted, if it is the write of an undo. unit: the query ID, if it is the targeted write of an
+    atomic query.
     """
 
     first: int
@@ -66,6 +68,7 @@ class WriteRun(msgspec.Struct, array_like=True):
     after: Row = None
     changed: dict[Path, FieldChange] = {}
     reverts: tuple[Reverted, ...] = ()
+    unit: str = ""
 
 
 class RowHistory(msgspec.Struct, array_like=True):
@@ -92,6 +95,13 @@ class RowHistory(msgspec.Struct, array_like=True):
             self.runs.append(WriteRun(position, position, False, changed=changed))
         self.row = row
 
+    def keep(self, units: Collection[str]) -> None:
+        """Turns the writes of these atomic queries into writes that are not targeted."""
+        for at, run in enumerate(self.runs):
+            if run.unit in units:
+                self.runs[at] = kept = WriteRun(run.first, run.last, False, reverts=run.reverts)
+                add_changes(kept.changed, changes_between(_loaded(run.before), _loaded(run.after), ()))
+
     def append(self, row: Row, position: int) -> None:
         """Adds a write that is not targeted to the last run."""
         add_changes(self.runs[-1].changed, changes_between(_loaded(self.row), _loaded(row), ()))
@@ -110,19 +120,22 @@ class HistoryBuilder:
         self._firsts = {one.first for one in reverted}
         self._lasts = {one.last for one in reverted}
 
-    def add(self, row: Row, position: int, is_target: bool, reverts: Sequence[Reverted] = ()) -> None:
+    def add(self, row: Row, position: int, is_target: bool, reverts: Sequence[Reverted] = (), unit: str = "") -> None:
         """Adds the next write."""
         history = self.history
         run = history.runs[-1] if history.runs else None
         if (
             run is None
             or run.is_target != is_target
+            or run.unit != unit
             or reverts
             or run.reverts
             or position in self._firsts
             or run.last in self._lasts
         ):
-            run = WriteRun(position, position, is_target, history.row if is_target else None, reverts=tuple(reverts))
+            run = WriteRun(
+                position, position, is_target, history.row if is_target else None, reverts=tuple(reverts), unit=unit
+            )
             history.runs.append(run)
         if is_target:
             run.last = position
@@ -145,12 +158,24 @@ class FieldConflict(NamedTuple):
         return ".".join(self.path)
 
 
+class UnitState(Flag):
+    """What becomes of the fields that an atomic query wrote. It can be undone only if they all agree."""
+
+    REVERTED = auto()
+    SETTLED = auto()  # by an earlier undo
+    CONFLICT = auto()
+
+
 class UndoResult(NamedTuple):
-    """The row after the undo, the conflicts that remain, and what the undo has to record if it writes the row."""
+    """The row after the undo, the conflicts that remain, and what the undo has to record if it writes the row.
+
+    `units` has the state of each targeted atomic query in this row; see `undo_units`.
+    """
 
     row: Row
     conflicts: list[FieldConflict]
     reverted: list[Reverted]
+    units: Mapping[str, UnitState] = {}
 
 
 def undo_row(history: RowHistory, overwrite: Collection[str] = (), delta: Collection[str] = ()) -> UndoResult:
@@ -159,9 +184,11 @@ def undo_row(history: RowHistory, overwrite: Collection[str] = (), delta: Collec
     overwrite: fields that get their old value despite a conflict. delta: numeric fields that are reverted by their
     difference. "address.city" names a nested field.
     """
-    if len(history.runs) == 1:  # nothing was written since, as with most rows
+    if len(history.runs) == 1 and history.runs[0].is_target:  # nothing was written since, as with most rows
         [run] = history.runs
-        return UndoResult(run.before, [], [Reverted(run.first, run.last)])
+        return UndoResult(
+            run.before, [], [Reverted(run.first, run.last)], {run.unit: UnitState.REVERTED} if run.unit else {}
+        )
     return _RowUndo(history, overwrite, delta).run()
 
 
@@ -205,6 +232,7 @@ class _RowUndo:
         self._later_undos = _LaterWrites()  # those that count as later writes for this run
         self._conflicts: dict[Path, FieldConflict] = {}
         self._reverted: list[Reverted] = []
+        self._units: dict[str, UnitState] = {}
         self._reverted_undos: list[Reverted] = []  # those of `_reverted` that concern the write of an undo
         self._held: dict[Path, list[Reverted]] = {}  # fields that already held their old value
         self._in_effect: dict[Path, dict[int, int]] = {}  # caches `_reverted_at`, by path and first position
@@ -222,7 +250,12 @@ class _RowUndo:
                 for path, change in run.changed.items():
                     if not self._reverted_at(run, path):
                         self._later.add(path, change, run.last)
-        return UndoResult(None if row is MISSING else d.dumps(row), list(self._conflicts.values()), self._reverted)
+        text = None if row is MISSING else d.dumps(row)
+        return UndoResult(text, list(self._conflicts.values()), self._reverted, self._units)
+
+    def _note(self, state: UnitState) -> None:
+        if unit := self._run.unit:
+            self._units[unit] = self._units.get(unit, state) | state
 
     # -- earlier undos
 
@@ -276,7 +309,10 @@ class _RowUndo:
         if have_same_positions(before, after):
             pairs = enumerate(zip(before, after, strict=True))
             return [self._still_to_revert(old, new, (*path, str(at))) for at, (old, new) in pairs]
-        return after if self._is_settled(path) else before
+        if not self._is_settled(path):
+            return before
+        self._note(UnitState.SETTLED)
+        return after
 
     def _is_settled(self, path: Path) -> bool:
         """Whether an undo reverted the field and nothing changed it since, or the run is an undo of targeted writes."""
@@ -315,13 +351,15 @@ class _RowUndo:
                 merged = merge_array(before, after, now, change.items)
                 if merged is not None:
                     return self._revert(path, merged)
-        if holds_old_value(before, after, now):
+        # A balance that has its old value by coincidence still includes the transfer, so for a unit that is a conflict.
+        if holds_old_value(before, after, now) and not self._run.unit:
             self._held.setdefault(path, []).append(Reverted(self._run.first, self._run.last, path))
             if is_same(before, now):
                 self._conflicts.pop(path, None)
             return now
         if EVERYTHING in self._overwrite or any(".".join(one) in self._overwrite for one in _prefixes(path) if one):
             return self._revert(path, before)
+        self._note(UnitState.CONFLICT)
         self._conflicts[path] = self._conflicts.get(path, FieldConflict(path, before, after, now))._replace(
             before=before
         )
@@ -346,6 +384,7 @@ class _RowUndo:
         for held in [held for held in self._held if _overlap(held, path)]:
             self._reverted += self._held.pop(held)
         self._reverted.append(reverted)
+        self._note(UnitState.REVERTED)
         if self._run.reverts:
             self._reverted_undos.append(reverted)
             self._in_effect.clear()

@@ -97,7 +97,7 @@ def read_row_histories(request: ReadRowHistories, pipe: WorkerPipe[TargetsFound 
     _sort_writes(spans, targets, families, sorter, pipe.step)
     rows = (row for row in sorter.rows() if request.done is None or row[:2] > request.done)
     with rejecting_malformed_effects(), reporting_damaged_images():
-        send_chunks(pipe, request.scratch, _chunks(_histories(rows, families, spans[0])))
+        send_chunks(pipe, request.scratch, _chunks(_histories(rows, families, spans[0], targets.units)))
 
 
 def decode_history(row: bytes) -> RowHistory:
@@ -188,7 +188,10 @@ def _sort_writes(
 
 
 def _histories(
-    rows: Iterator[tuple[int, bytes, Iterator[RowWrite]]], families: Mapping[int, TableFamily], span: HistorySpan
+    rows: Iterator[tuple[int, bytes, Iterator[RowWrite]]],
+    families: Mapping[int, TableFamily],
+    span: HistorySpan,
+    units: Mapping[int, str],
 ) -> Iterator[tuple[int, bytes, RowHistory]]:
     """Yields the history of each row that the targeted writes changed."""
     for number, of_family in groupby(rows, itemgetter(0)):
@@ -199,7 +202,7 @@ def _histories(
             existing = {image.table_id: span.source.rows.find(image, keys) for image in images if keys}
             for key, head, rest in batch:
                 history = _history(
-                    chain(head, rest), {table: found.get(key) for table, found in existing.items()}, family
+                    chain(head, rest), {table: found.get(key) for table, found in existing.items()}, family, units
                 )
                 if history is not None and any(run.before != run.after for run in history.runs):
                     yield number, key, history
@@ -230,7 +233,9 @@ def _needs_image(row: _RowWrites) -> bool:
     return next((item[5] for item in row.head if item[2] > 0), True)
 
 
-def _history(items: Iterable[RowWrite], rows: dict[int, bytes | None], family: TableFamily) -> RowHistory | None:
+def _history(
+    items: Iterable[RowWrite], rows: dict[int, bytes | None], family: TableFamily, units: Mapping[int, str]
+) -> RowHistory | None:
     """Builds a row's history from its first targeted write, or returns None. `rows` is its base version by table."""
     reverts: dict[int, list[Reverted]] = {}
     builder, current = None, 0
@@ -254,7 +259,7 @@ def _history(items: Iterable[RowWrite], rows: dict[int, bytes | None], family: T
             builder.history.replace(rows.get(table_id), position - 1)
             current = table_id
         if builder is not None and table_id == current:
-            builder.add(row, position, is_target, reverts.get(position, ()))
+            builder.add(row, position, is_target, reverts.get(position, ()), units.get(position, ""))
         rows[table_id] = row
     if builder is None:
         return None

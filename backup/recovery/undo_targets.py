@@ -53,6 +53,7 @@ class UndoFilter:
         tables, keys: only writes to these tables or databases, and to these rows.
         table_uuids: the tables that have one of those names now, and those that they replaced.
         owner: the queries must belong to this user.
+        atomic_rows: the most writes of atomic queries that may be selected. 0 treats them as ordinary writes.
     """
 
     names: tuple[QueryId, ...] = ()
@@ -64,6 +65,7 @@ class UndoFilter:
     table_uuids: frozenset[str] = frozenset()
     keys: frozenset[bytes] = frozenset()
     owner: str | None = None
+    atomic_rows: int = 0
 
     @property
     def first_index(self) -> int:
@@ -115,6 +117,8 @@ class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
         more_queries: the number of queries that are not in `queries`.
         changes: the number of targeted writes.
         unattributed: the IDs of writes that have no recorded origin.
+        has_units: whether some of the writes belong to atomic queries.
+        is_widened: whether the limits of an ID were ignored, because they divide an atomic query.
     """
 
     log_index: int
@@ -123,6 +127,8 @@ class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
     tables: dict[int, WrittenTable]
     changes: int
     unattributed: list[str]
+    has_units: bool = False
+    is_widened: bool = False
 
 
 @dataclass(slots=True)
@@ -147,6 +153,8 @@ class UndoTargets:
 
     def __init__(self, undo_filter: UndoFilter, corrections: Sequence[SkewedRange]) -> None:
         self.positions = array("Q")
+        self.units: dict[int, str] = {}  # position -> query ID, for the writes of atomic queries
+        self._is_widened = False
         self.touched = TouchedKeys()
         self.tables: dict[int, WrittenTable] = {}
         self.lineage = TableLineage()
@@ -192,6 +200,8 @@ class UndoTargets:
             tables=self.tables,
             changes=len(self.positions),
             unattributed=[summary.query for summary in summaries if summary.origin == UNKNOWN][:MAX_LISTED],
+            has_units=bool(self.units),
+            is_widened=self._is_widened,
         )
 
     def _match_entry(self, entry: ScannedEntry, catalog: Catalog) -> None:
@@ -212,11 +222,29 @@ class UndoTargets:
             targeted: dict[int, Effect] = {}
             for name in names:
                 found = self._matching_rows(name, rows, entry.log_index, catalog)
+                if found and part.is_atomic and self._filter.atomic_rows:
+                    found = self._whole_unit(part.query, rows, len(found), catalog)
                 if new := [(at, effect) for at, effect in found if at not in targeted]:  # IDs may overlap
                     self._summarize(name, part, time_ms, len(new), entry.log_index)
                     targeted.update(new)
             self.positions.extend(sorted(targeted))
             self._touch(targeted.values(), catalog, part.query)
+
+    def _whole_unit(
+        self, query: QueryId, rows: list[tuple[int, Effect]], selected: int, catalog: Catalog
+    ) -> list[tuple[int, Effect]]:
+        """Selects all writes of an atomic query. Raises BadSetting if the filter's tables or keys exclude some."""
+        if selected < len(rows):
+            if len(self._matching_rows(None, rows, query.entry, catalog)) < len(rows):
+                raise BadSetting(
+                    f"Query {query} is atomic, and the given tables or keys select only a part of it.",
+                    "Leave them out to undo all of it, or use `--no-atomic` to undo that part.",
+                )
+            self._is_widened = True
+        self.units.update(dict.fromkeys((position for position, _ in rows), str(query)))
+        if len(self.units) > self._filter.atomic_rows:
+            raise too_large_for_one_entry(f"{self._filter.atomic_rows:,} rows", "atomic_rows")
+        return rows
 
     def _matching_ids(self, part: QueryEffects, time_ms: int) -> Sequence[Hashable]:
         """Returns the IDs that cover a query or, for a filter by user or address, its origin if that matches."""
@@ -300,6 +328,13 @@ def _names_of_table(catalog: Catalog, table: Table) -> tuple[TableName, TableNam
     """The names that select a table: its own, and that of its database."""
     database = catalog.databases_by_uuid[table.database].name
     return TableName(database, table.name), TableName(database)
+
+
+def too_large_for_one_entry(limit: str, setting: str) -> BadSetting:
+    return BadSetting(
+        f"An atomic undo, as atomic queries need it, may write {limit} at most (setting `limits.{setting}`).",
+        "Nothing was changed. Undo fewer queries at a time, newest first, or use `--no-atomic`.",
+    )
 
 
 def write_position(log_index: int, number: int) -> int:

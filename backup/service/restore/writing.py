@@ -24,6 +24,7 @@ from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
 from rewinddb.reql.env import Data
 from rewinddb.reql.historical_permissions import HistoricalTable
 from rewinddb.reql.responses import Fibers, WaitTimeout
+from rewinddb.server.data.transactions import Transactions
 from rewinddb.server.jobs.documents import replace
 from rewinddb.server.jobs.queue import Job
 from rewinddb.server.system_tables.db_config import drop_effects
@@ -46,6 +47,8 @@ class ReceivedChunk(NamedTuple):
 
 class PipelinedData(Data, Protocol):
     """`Data` with commits that can be awaited later."""
+
+    transactions: Transactions
 
     def commit_later(
         self, effects: list[Effect], query: WritingQuery, made: list[Effect] | None = None

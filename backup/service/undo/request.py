@@ -67,6 +67,8 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
     Attributes:
         into: the table that receives the rows instead of the original.
         overwrite, delta: see `undo_row`.
+        atomic: whether it is one log entry, in which atomic queries are units. None: if it selects such a query.
+        kept, more_kept: the first atomic queries that are not reverted, and the number of others.
         undo: its own query ID.
         taken_back, more_queries: the first queries that it reverts, and the number of others.
         left_out: dropped table -> skipped rows.
@@ -89,12 +91,15 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
     tables: list[str] = []
     keys: list[Any] = []
     keep_conflicts: bool = False
+    atomic: bool | None = None
     requested_from: str = ""
     attempt: int = 1
     phase: str | None = None
     undo: str | None = None
     taken_back: list[UndoneQuery] = []
     more_queries: int = 0
+    kept: list[str] = []
+    more_kept: int = 0
     changed: int = 0
     inserted: int = 0
     deleted: int = 0
@@ -151,6 +156,7 @@ def parse_undo(key: Any, row: Mapping[str, Any], now_ms: int, client: tuple[str,
     """Returns the job, and whether the insert waits for it. Raises BadSetting or ReqlOpFailedError."""
     fields = RowParser(UNDOS.name, row)
     fields.any("id")
+    is_atomic = fields.flag("atomic", False)
     queries = [str(QueryId.parse(name)) for name in _queries(fields)]
     user, address = fields.text("user"), fields.text("address")
     since, until = (_time(fields.any(name), name, now_ms) for name in ("since", "until"))
@@ -183,6 +189,7 @@ def parse_undo(key: Any, row: Mapping[str, Any], now_ms: int, client: tuple[str,
         tables=[str(parse_name(name)) for name in fields.names("tables", "table")],
         keys=parse_keys(fields, MAX_KEYS) or [],
         keep_conflicts=fields.flag("keep_conflicts", False),
+        atomic=None if row.get("atomic") is None else is_atomic,
     )
     waits = fields.flag("wait", False)
     fields.end()

@@ -22,6 +22,7 @@ from rewinddb.backup.recovery.undo_targets import TargetsFound, UndoFilter, Writ
 from rewinddb.backup.service.restore.history_reader import POLL_S, NamedSource
 from rewinddb.backup.service.restore.row_receiver import RestorePorts, RowReceiver
 from rewinddb.backup.service.table_successors import successors, uuids_named
+from rewinddb.backup.service.undo.atomic import AtomicUndo
 from rewinddb.backup.service.undo.concurrent_writes import ConcurrentWrites, LogReleased
 from rewinddb.backup.service.undo.conflict_files import ConflictFile, ConflictFiles
 from rewinddb.backup.service.undo.request import UndoJob, check_table_permissions, undo_text
@@ -42,6 +43,7 @@ PHASES: Final = {"log": ("finding the queries", 0), "rows": ("reading the rows",
 """The worker's phases: their description, and the percentage at which each begins"""
 
 MAX_READS: Final = 3  # attempts without progress while the log is released faster than it is read
+WIDENED_WARNING: Final = "An ID selects only a part of an atomic query. The undo covers all rows of that query."
 
 
 class UndoRunner:
@@ -113,7 +115,7 @@ class UndoRunner:
             job.row = replace(job.row, phase=phase, percent=percent)
 
         receiver: RowReceiver[None] = RowReceiver(ports, job, scratch, on_progress=on_progress)
-        request = _worker_request(row, ports.data.catalog, source, scratch)
+        request = _worker_request(row, ports.data.catalog, source, scratch, ports.data.transactions.limits.rows)
         try:
             found = await receiver.start(request, TargetsFound)
 
@@ -132,10 +134,12 @@ class UndoRunner:
             check()
             _check_filter(row, found.tables, request.successors, ports.data.catalog)
             warnings = list(map(_unattributed_warning, found.unattributed))
+            if found.is_widened:
+                warnings.append(WIDENED_WARNING)
             job.row = replace(job.row, taken_back=found.queries, more_queries=found.more_queries, warnings=warnings)
             if found.changes:
                 with closing(ConcurrentWrites(ports.data, found.log_index, scratch / "later-writes")) as later:
-                    undo = RowUndo(
+                    undo = (AtomicUndo if row.atomic or found.has_units else RowUndo)(
                         ports.data,
                         ports.fibers,
                         source=UndoInput(receiver.next_chunk, found.tables, request.successors, later),
@@ -196,7 +200,9 @@ def _history_start(row: UndoJob) -> str:
     return format_time(_ms(row.since))
 
 
-def _worker_request(row: UndoJob, catalog: Catalog, source: HistorySource, scratch: Path) -> ReadRowHistories:
+def _worker_request(
+    row: UndoJob, catalog: Catalog, source: HistorySource, scratch: Path, atomic_rows: int
+) -> ReadRowHistories:
     tables = list(map(parse_name, row.tables))
     undo_filter = UndoFilter(
         names=tuple(map(QueryId.parse, row.queries)),
@@ -208,6 +214,7 @@ def _worker_request(row: UndoJob, catalog: Catalog, source: HistorySource, scrat
         table_uuids=frozenset(uuids_named(catalog, tables)),
         keys=frozenset(map(primary_key_bytes, row.keys)),
         owner=None if row.requested_by == ADMIN else row.requested_by,
+        atomic_rows=0 if row.atomic is False else atomic_rows,
     )
     return ReadRowHistories(
         source=source,

@@ -12,13 +12,13 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec import UNSET
 
 from rewinddb.backup.recovery.row_histories import decode_history, encode_reverted
 from rewinddb.backup.recovery.undo_targets import WrittenTable
-from rewinddb.backup.service.restore.writing import POLL_S, ReceivedChunk
+from rewinddb.backup.service.restore.writing import POLL_S, PipelinedData, ReceivedChunk
 from rewinddb.backup.service.table_successors import name_of, successor_of
 from rewinddb.backup.service.undo.concurrent_writes import ConcurrentWrites
 from rewinddb.backup.service.undo.conflict_files import ConflictFile
@@ -29,7 +29,7 @@ from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
 from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.model.origin import QueryId, WritingQuery
-from rewinddb.model.undo_rules import Reverted, undo_row
+from rewinddb.model.undo_rules import Reverted, RowHistory, UndoResult, undo_row
 from rewinddb.reql.env import Data
 from rewinddb.reql.responses import Fibers, WaitTimeout
 from rewinddb.server.jobs.documents import replace
@@ -62,6 +62,57 @@ class UndoInput:
     later: ConcurrentWrites
 
 
+class UndoneTable(NamedTuple):
+    """A table whose rows are reverted, and the table that receives them instead, if any."""
+
+    live: Table
+    name: str
+    into: Table | None
+
+
+class UndoBatch:
+    """The rows of one log entry of an undo, and the undo's totals after it.
+
+    Attributes:
+        reverted: what each effect reverts.
+        new: how many of the rows do not exist.
+        conflicts: by table UUID.
+        done: see `UndoJob`.
+    """
+
+    def __init__(self, job: UndoJob) -> None:
+        self._job = job
+        self.totals = UndoTotals(job)
+        self.effects: list[Effect] = []
+        self.reverted: list[list[Reverted]] = []
+        self.new = 0
+        self.conflicts: dict[str, list[FieldSample]] = {}
+        self.done = job.done
+
+    def add(self, data: Data, table: UndoneTable, key: bytes, now: bytes | None, undone: UndoResult) -> None:
+        row, table_id = undone.row, table.live.table_id
+        for conflict in undone.conflicts:
+            sample = conflict_sample(table.name, key, conflict)
+            self.conflicts.setdefault(table.live.uuid, []).append(sample)
+            self.totals.record_conflict(sample)
+        if self._job.dry_run and row != now:
+            self.totals.record_preview(table.name, key, now, row)
+        if table.into is not None and row is not None:
+            if data.get_pending(table.into.table_id, key) is not None:
+                raise RewindError(f"Another query wrote to {self._job.into} while the undo was filling it.")
+            self.effects.append((PUT_ROW, table.into.table_id, key, row))
+            self.new += 1
+        elif table.into is None and row != now:
+            self.effects.append((DELETE_ROW, table_id, key) if row is None else (PUT_ROW, table_id, key, row))
+            self.reverted.append(undone.reverted)
+            self.new += now is None
+        self.totals.counts[_change_kind(now, row)] += 1
+
+    def applied_to(self, job: UndoJob) -> UndoJob:
+        """Returns the undo's document once this batch is done."""
+        return replace(self.totals.applied_to(job), done=self.done, attempt=1)
+
+
 class RowUndo:
     """One undo. Must run in a fiber.
 
@@ -73,7 +124,7 @@ class RowUndo:
 
     def __init__(
         self,
-        data: Data,
+        data: PipelinedData,
         fibers: Fibers,
         *,
         source: UndoInput,
@@ -103,11 +154,15 @@ class RowUndo:
         else:
             name = QueryId.parse(row.undo)
             self._query.began(name.entry, name.position)
+        self._undo_all()
+
+    def _undo_all(self) -> None:
         while (chunk := self._source.take()) is not None:
             begin = 0
             while begin < len(chunk.keys):
                 try:
-                    self._source.later.catch_up(self._pending_keys(), self._fibers.maybe_yield)
+                    self._wait_for_reservation(chunk)
+                    self._catch_up()
                     self._check()
                     begin = self._undo_rows(chunk, begin)
                 except Overloaded:
@@ -132,6 +187,14 @@ class RowUndo:
         }
         return create_into_table(catalog, allocate_id, row.into, tables.values(), row.requested_by, self._data.count)
 
+    def _wait_for_reservation(self, chunk: ReceivedChunk) -> None:
+        table_id = self._source.successors.get(self._source.tables[chunk.table_id].uuid)
+        if table_id is not None and not self._job.row.dry_run:
+            self._data.wait_until_writable(table_id)
+
+    def _catch_up(self) -> None:
+        self._source.later.catch_up(self._pending_keys(), self._fibers.maybe_yield)
+
     def _pending_keys(self) -> dict[int, bytes]:
         """For each present table, the key after which its rows are still to be undone."""
         successors, done = self._source.successors, self._job.row.done
@@ -147,57 +210,53 @@ class RowUndo:
 
     def _undo_rows(self, chunk: ReceivedChunk, begin: int) -> int:
         """Undoes rows from index `begin` on, and returns the index that it reached in one time slice."""
-        data, row, past_table = self._data, self._job.row, self._source.tables[chunk.table_id]
-        totals = UndoTotals(row)
-        table = current_table(data.catalog, past_table)
+        data, job, batch = self._data, self._job.row, UndoBatch(self._job.row)
+        table = self._table_of(chunk, batch, len(chunk.keys) - begin)
+        end = len(chunk.keys) if table is None else begin
+        if table is not None:
+            keys = chunk.keys[begin : begin + MAX_ROWS]
+            for key, now in zip(keys, data.get_pending_many(table.live.table_id, keys), strict=True):
+                history = self._history(table, key, chunk.rows[end], now)
+                batch.add(data, table, key, now, undo_row(history, job.overwrite, job.delta))
+                end += 1
+                if not end % TIME_CHECK_ROWS and self._fibers.run_s() > TIME_SLICE_S:
+                    break
+        batch.done = (chunk.table_id, chunk.keys[end - 1].hex())
+        self._commit(data, batch)
+        self._finish(batch)
+        return end
+
+    def _table_of(self, chunk: ReceivedChunk, batch: UndoBatch, rows: int) -> UndoneTable | None:
+        """Returns the table that a chunk belongs to now. If there is none, counts `rows` as skipped."""
+        past_table = self._source.tables[chunk.table_id]
+        table = current_table(self._data.catalog, past_table)
         if table is None:
-            totals.count_skipped(str(past_table.name), len(chunk.keys) - begin)
-            self._job.row = _advanced(row, totals, chunk, len(chunk.keys))
-            return len(chunk.keys)
-        name = str(name_of(data.catalog, table))
+            batch.totals.count_skipped(str(past_table.name), rows)
+            return None
+        name = str(name_of(self._data.catalog, table))
         if table.table_id != self._source.successors.get(past_table.uuid):
             raise RewindError(f"Table {name} was restored while the undo ran.", "Run the undo again.")
-        into = None if row.dry_run else self._into(past_table)
-        effects: list[Effect] = []
-        reverted: list[list[Reverted]] = []
-        conflicts: list[FieldSample] = []
-        new, end = 0, begin
-        keys = chunk.keys[begin : begin + MAX_ROWS]
-        for key, now in zip(keys, data.get_pending_many(table.table_id, keys), strict=True):
-            history = decode_history(chunk.rows[end])
-            self._source.later.extend(table.table_id, key, history)
-            history.replace(now)
-            undone = undo_row(history, row.overwrite, row.delta)
-            new_row = undone.row
-            conflicts += [conflict_sample(name, key, conflict) for conflict in undone.conflicts]
-            if row.dry_run and new_row != now:
-                totals.record_preview(name, key, now, new_row)
-            if into is not None and new_row is not None:
-                if data.get_pending(into.table_id, key) is not None:
-                    raise RewindError(f"Another query wrote to {row.into} while the undo was filling it.")
-                effects.append((PUT_ROW, into.table_id, key, new_row))
-                new += 1
-            elif into is None and new_row != now:
-                effects.append(
-                    (DELETE_ROW, table.table_id, key) if new_row is None else (PUT_ROW, table.table_id, key, new_row)
-                )
-                reverted.append(undone.reverted)
-                new += now is None
-            totals.counts[_change_kind(now, new_row)] += 1
-            end += 1
-            if not end % TIME_CHECK_ROWS and self._fibers.run_s() > TIME_SLICE_S:
-                break
-        for conflict in conflicts:
-            totals.record_conflict(conflict)
-        row = _advanced(row, totals, chunk, end)
-        if effects and not row.dry_run:
-            logged = replace(row, reverted=encode_reverted(reverted) if reverted else UNSET)
-            effects.append(UNDOS.put(data.catalog, row.id, logged))
-            data.commit(effects, "hard", self._query, new)
-        self._job.row = _advanced(self._job.row, totals, chunk, end)  # progress may have changed during the commit
+        return UndoneTable(table, name, None if self._job.row.dry_run else self._into(past_table))
+
+    def _history(self, table: UndoneTable, key: bytes, encoded: bytes, now: bytes | None) -> RowHistory:
+        """Extends the history that the worker sent up to the row `now`."""
+        history = decode_history(encoded)
+        self._source.later.extend(table.live.table_id, key, history)
+        history.replace(now)
+        return history
+
+    def _commit(self, data: Data, batch: UndoBatch) -> None:
+        if batch.effects and not self._job.row.dry_run:
+            reverted = encode_reverted(batch.reverted) if batch.reverted else UNSET
+            logged = replace(batch.applied_to(self._job.row), reverted=reverted)
+            data.commit([*batch.effects, UNDOS.put(data.catalog, logged.id, logged)], "hard", self._query, batch.new)
+
+    def _finish(self, batch: UndoBatch) -> None:
+        """Publishes the outcome of a batch that was committed."""
+        self._job.row = batch.applied_to(self._job.row)
         if self._conflicts is not None:
-            self._conflicts.append(table.uuid, conflicts)
-        return end
+            for table_uuid, conflicts in batch.conflicts.items():
+                self._conflicts.append(table_uuid, conflicts)
 
     def _into(self, past_table: WrittenTable) -> Table | None:
         row = self._job.row
@@ -208,11 +267,6 @@ class RowUndo:
     def _pause(self) -> None:
         with suppress(WaitTimeout):
             self._fibers.wait_for(lambda done: None, POLL_S)
-
-
-def _advanced(row: UndoJob, totals: UndoTotals, chunk: ReceivedChunk, end: int) -> UndoJob:
-    """Returns the undo's document once all rows before index `end` are done."""
-    return replace(totals.applied_to(row), done=(chunk.table_id, chunk.keys[end - 1].hex()), attempt=1)
 
 
 def _change_kind(now: bytes | None, new_row: bytes | None) -> str:

@@ -1,0 +1,84 @@
+"""Applies an undo as one log entry, in which each atomic query is reverted completely or not at all.
+
+The undo is itself an atomic query (`server/data/transactions`), so it may yield while it decides. It has the same
+limits, and starts over if one of its rows is written meanwhile.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from rewinddb.backup.recovery.row_histories import decode_history
+from rewinddb.backup.recovery.undo_targets import too_large_for_one_entry
+from rewinddb.backup.service.restore.writing import ReceivedChunk
+from rewinddb.backup.service.undo.writing import RowUndo, UndoBatch, UndoneTable
+from rewinddb.model.errors import Overloaded
+from rewinddb.model.origin import QueryId
+from rewinddb.model.undo_rules import RowHistory
+from rewinddb.model.undo_units import undo_units, units_of
+from rewinddb.reql.env import Data
+from rewinddb.server.jobs.documents import replace
+
+HISTORY_FACTOR: Final = 4  # a history holds a row before the query, after it and now, and what others changed
+MAX_LISTED: Final = 50  # queries in `kept`
+
+
+class AtomicUndo(RowUndo):
+    """An undo that holds all its rows in memory. Must run in a fiber."""
+
+    def _undo_all(self) -> None:
+        chunks = self._take_all()
+        while chunks:
+            try:
+                self._catch_up()  # most of the log, outside the time limit
+                batch, commit = self._data.run_atomically(partial(self._attempt, chunks), not self._job.row.dry_run)
+            except Overloaded:
+                self._pause()
+                continue
+            if commit is not None:
+                self._fibers.wait_for(commit)
+            self._finish(batch)
+            self._on_rows(self._job.row.rows)
+            return
+
+    def _take_all(self) -> list[ReceivedChunk]:
+        limits = self._data.transactions.limits
+        chunks: list[ReceivedChunk] = []
+        rows = size = 0
+        while (chunk := self._source.take()) is not None:
+            chunks.append(chunk)
+            rows += len(chunk.keys)
+            size += sum(map(len, chunk.rows))
+            if rows > limits.rows:
+                raise too_large_for_one_entry(f"{limits.rows:,} rows", "atomic_rows")
+            if size > HISTORY_FACTOR * limits.bytes:
+                raise too_large_for_one_entry(f"{limits.bytes:,} bytes", "atomic_bytes")
+        return chunks
+
+    def _attempt(self, chunks: list[ReceivedChunk], data: Data) -> UndoBatch:
+        self._catch_up()
+        job, batch = self._job.row, UndoBatch(self._job.row)
+        rows: list[tuple[UndoneTable, bytes, bytes | None]] = []
+        histories: list[RowHistory] = []
+        incomplete: set[str] = set()
+        for chunk in chunks:
+            table = self._table_of(chunk, batch, len(chunk.keys))
+            for key, encoded in zip(chunk.keys, chunk.rows, strict=True):
+                if table is None:
+                    incomplete |= units_of(decode_history(encoded))
+                else:
+                    now = data.get_pending(table.live.table_id, key)
+                    rows.append((table, key, now))
+                    histories.append(self._history(table, key, encoded, now))
+                self._fibers.maybe_yield()
+        results, kept = undo_units(histories, job.overwrite, job.delta, incomplete, self._fibers.maybe_yield)
+        for (table, key, now), result in zip(rows, results, strict=True):
+            batch.add(data, table, key, now, result)
+            self._fibers.maybe_yield()
+        listed = sorted(kept, key=QueryId.parse)[:MAX_LISTED]
+        self._check()
+        self._job.row = replace(self._job.row, kept=listed, more_kept=len(kept) - len(listed))
+        batch.done = (chunks[-1].table_id, chunks[-1].keys[-1].hex())
+        self._commit(data, batch)
+        return batch

@@ -1,0 +1,54 @@
+"""Undoes atomic queries as units: each is reverted in all of its rows, or in none.
+
+A query that is kept counts as a later write for the older ones, which may then have to be kept as well.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Sequence
+
+from rewinddb.model.undo_rules import RowHistory, UndoResult, UnitState, undo_row
+
+
+def units_of(history: RowHistory) -> set[str]:
+    """The IDs of the targeted atomic queries that wrote a row."""
+    return {run.unit for run in history.runs if run.unit}
+
+
+def undo_units(
+    histories: Sequence[RowHistory],
+    overwrite: Collection[str],
+    delta: Collection[str],
+    incomplete: Iterable[str],
+    maybe_yield: Callable[[], object],
+) -> tuple[list[UndoResult], set[str]]:
+    """Returns the result for each history, and the IDs of the atomic queries that are kept. Modifies the histories.
+
+    `incomplete` are the queries that also wrote rows which cannot be reverted, as in a dropped table.
+    """
+    rows_of: dict[str, list[int]] = defaultdict(list)
+    for at, history in enumerate(histories):
+        for unit in units_of(history):
+            rows_of[unit].append(at)
+    results: dict[int, UndoResult] = {}
+    states: dict[str, UnitState] = defaultdict(lambda: UnitState(0))
+    kept = set(incomplete)
+    stale: Iterable[int] = range(len(histories))
+    while stale:
+        blocked = set()
+        for at in stale:
+            histories[at].keep(kept)
+            result = undo_row(histories[at], overwrite, delta)
+            if at in results:  # the conflicts that explain why a query is kept must still be reported
+                conflicts = {one.path: one for one in (*result.conflicts, *results[at].conflicts)}
+                result = result._replace(conflicts=list(conflicts.values()))
+            results[at] = result
+            for unit, state in result.units.items():
+                states[unit] |= state
+                if states[unit] not in (UnitState.REVERTED, UnitState.SETTLED):
+                    blocked.add(unit)
+            maybe_yield()
+        kept |= blocked
+        stale = {at for unit in blocked for at in rows_of[unit]}
+    return list(results.values()), kept

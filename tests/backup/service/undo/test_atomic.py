@@ -1,0 +1,157 @@
+"""An undo reverts an atomic query completely or not at all."""
+
+from random import Random
+
+import pytest
+from rethinkdb import r
+
+from rewinddb.backup.service.undo import atomic, writing
+from rewinddb.model.effect import PUT_ROW
+from rewinddb.model.keys import primary_key_bytes
+from rewinddb.server.data.attempt import AtomicLimits
+from tests.backup.service.fake_server import SYSTEM
+
+ACCOUNTS, LEDGER = r.table("accounts"), r.table("ledger")
+
+
+@pytest.fixture
+def bank(world):
+    world.ask(r.expr([r.table_create("accounts"), r.table_create("ledger")]))
+    world.ask(ACCOUNTS.insert([{"id": number, "balance": 100} for number in range(4)]))
+    world.turn()
+    return world
+
+
+def written(world, query, **options):
+    query_id = str(world.log.applied_index + 1)
+    world.ask(query, **options)
+    return query_id
+
+
+def transfer(world, source, target, amount=10):
+    writes = [
+        ACCOUNTS.get(source).update({"balance": r.row["balance"] - amount}),
+        ACCOUNTS.get(target).update({"balance": r.row["balance"] + amount}),
+        LEDGER.insert({"source": source, "target": target, "amount": amount}),
+    ]
+    return written(world, r.expr(writes), atomic=True)
+
+
+def undo(world, *queries, **fields):
+    """The row of a finished undo, or its error."""
+    row = {"queries": list(queries), **fields, "wait": True}
+    result = world.ask(SYSTEM.table("undos").insert(row, return_changes="always"))
+    return result["first_error"] if result["errors"] else result["changes"][0]["new_val"]
+
+
+def books(world):
+    return [row["balance"] for row in world.rows("accounts")], len(world.rows("ledger"))
+
+
+def test_transfer_is_reverted_once_and_can_be_reinstated(bank):
+    query = transfer(bank, 0, 1)
+    done = undo(bank, query)
+    assert (books(bank), done["changed"], done["deleted"], done["kept"]) == (([100] * 4, 0), 2, 1, [])
+    assert (undo(bank, query)["kept"], books(bank)) == ([], ([100] * 4, 0))
+    undo(bank, done["undo"])
+    assert books(bank) == ([90, 110, 100, 100], 1)
+
+
+@pytest.mark.parametrize("later_amount", [5, 10], ids=["another value", "the old value by coincidence"])
+def test_conflict_in_one_row_keeps_the_whole_query(bank, later_amount):
+    query = transfer(bank, 0, 1)
+    transfer(bank, 2, 0, later_amount)
+    before = books(bank)
+    for dry_run in (True, False):
+        done = undo(bank, query, dry_run=dry_run)
+        assert (books(bank), done["kept"], done["in_conflict"], done["unchanged"]) == (
+            before,
+            [query],
+            {"balance": 1},
+            3,
+        )
+    assert undo(bank, query, delta=["balance"])["kept"] == []
+    assert books(bank) == ([100 + later_amount, 100, 100 - later_amount, 100], 1)
+
+
+def test_undo_of_an_atomic_query_is_a_unit_too(bank):
+    done = undo(bank, transfer(bank, 0, 1))
+    transfer(bank, 2, 0, 5)
+    assert undo(bank, done["undo"])["kept"] == [done["undo"]]
+    assert books(bank) == ([105, 100, 95, 100], 1)
+
+
+def test_kept_query_blocks_older_ones_that_share_its_rows_but_no_others(bank):
+    bank.ask(ACCOUNTS.insert([{"id": number, "balance": 100} for number in (4, 5)]))
+    queries = [transfer(bank, 0, 1), transfer(bank, 1, 2), transfer(bank, 4, 5)]
+    transfer(bank, 2, 3, 1)
+    assert undo(bank, *queries)["kept"] == queries[:2]
+    assert books(bank) == ([90, 100, 109, 101, 100, 100], 3)
+
+
+def test_query_is_kept_if_one_of_its_tables_was_dropped(bank):
+    query = transfer(bank, 0, 1)
+    bank.ask(r.table_drop("ledger"))
+    assert undo(bank, query)["kept"] == [query]
+    assert bank.ask(ACCOUNTS.get(0)["balance"]) == 90
+
+
+def test_filter_may_divide_a_query_only_on_request(bank):
+    query = transfer(bank, 0, 1)
+    assert "--no-atomic" in undo(bank, query, table="test.ledger")
+    assert "--no-atomic" in undo(bank, query, key=0)
+    undo(bank, query, table="test.ledger", atomic=False)
+    assert books(bank) == ([90, 110, 100, 100], 0)
+
+
+def test_id_that_is_limited_to_one_table_selects_the_whole_query(bank):
+    table_id = bank.machine.catalog.databases["test"].tables["ledger"].table_id
+    assert undo(bank, f"{transfer(bank, 0, 1)}:t{table_id}")["warnings"]
+    assert books(bank) == ([100] * 4, 0)
+
+
+def test_atomic_flag_reverts_plain_queries_in_one_entry_within_the_limits(bank, monkeypatch):
+    monkeypatch.setattr(writing, "MAX_ROWS", 1)
+    query = written(bank, ACCOUNTS.update({"balance": 0}))
+    bank.ask(ACCOUNTS.get(3).update({"balance": 7}))
+    bank.data.transactions.limits = AtomicLimits(rows=3)
+    assert "limits.atomic_rows" in undo(bank, query, atomic=True)
+    assert books(bank) == ([0, 0, 0, 7], 0)
+
+    bank.data.transactions.limits = AtomicLimits(rows=4)
+    changed_in_entry = []
+    bank.machine.watched.update(bank.machine.catalog.tables)
+    bank.machine.on_changes = lambda log_index, time_ms, changes: changed_in_entry.append(len(changes))
+    assert undo(bank, query, atomic=True)["in_conflict"] == {"balance": 1}
+    assert (books(bank), changed_in_entry) == (([100, 100, 100, 7], 0), [3])
+
+
+def test_write_while_the_undo_decides_is_a_conflict(bank, monkeypatch):
+    query, undo_units = transfer(bank, 0, 1), atomic.undo_units
+    table_id = bank.machine.catalog.databases["test"].tables["accounts"].table_id
+
+    def write_meanwhile(*arguments):
+        monkeypatch.setattr(atomic, "undo_units", undo_units)
+        bank.data.commit([(PUT_ROW, table_id, primary_key_bytes(1), b'{"balance":1,"id":1}')], "hard")
+        return undo_units(*arguments)
+
+    monkeypatch.setattr(atomic, "undo_units", write_meanwhile)
+    done = undo(bank, query)
+    assert (books(bank), done["kept"], done["rows"]) == (([90, 1, 100, 100], 1), [query], 3)
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_balances_match_the_ledger_after_any_undos(bank, seed):
+    rng, queries = Random(seed), []
+    for _ in range(14):
+        if len(queries) < 3 or rng.random() < 0.4:
+            queries.append(transfer(bank, *rng.sample(range(4), 2), rng.choice([5, 10])))
+            continue
+        done = undo(bank, *rng.sample(queries[-5:], rng.randint(1, 3)), delta=rng.choice([[], ["balance"]]))
+        if done["changed"] or done["deleted"] or done["inserted"]:
+            queries.append(done["undo"])
+        expected = [100] * 4
+        for row in bank.rows("ledger"):
+            expected[row["source"]] -= row["amount"]
+            expected[row["target"]] += row["amount"]
+        assert books(bank)[0] == expected
