@@ -1,7 +1,4 @@
-"""Rules that no linter holds, over all source files of the project.
-
-One rule: each failure says the file, the line and what to do about it.
-"""
+"""Project-wide checks of the source that no linter provides. Each failure names the file and line."""
 
 import ast
 import gc
@@ -19,8 +16,8 @@ import pytest
 ROOT = Path(__file__).parents[2]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
 PACKAGE = ROOT / "src" / "rewinddb"
-FOLDERS = sorted(path.resolve() for path in PACKAGE.iterdir() if path.is_symlink())
-SOURCES = sorted([*PACKAGE.glob("*.py"), *(path for folder in FOLDERS for path in folder.rglob("*.py"))])
+SUBPACKAGES = sorted(path.resolve() for path in PACKAGE.iterdir() if path.is_symlink())
+SOURCES = sorted([*PACKAGE.glob("*.py"), *(path for folder in SUBPACKAGES for path in folder.rglob("*.py"))])
 TESTS = sorted(path for folder in ("tests", "integration") for path in (ROOT / folder).rglob("*.py"))
 FUNCTION_LINES = 80
 VAGUE = {"utils", "util", "common", "helpers", "helper", "manager", "managers", "misc", "stuff"}
@@ -40,12 +37,12 @@ def parsed_files():
         gc.enable()
 
 
-def place(path, line=None):
+def location(path, line=None):
     return f"{path.relative_to(ROOT)}{f':{line}' if line else ''}"
 
 
 def pure_modules():
-    """The files of the modules that the import rule of that name calls pure."""
+    """The files of the modules that the import contract lists as pure."""
     for contract in PROJECT["tool"]["importlinter"]["contracts"]:
         if "pure" in contract["name"]:
             for module in contract["source_modules"]:
@@ -58,30 +55,30 @@ def calls(module):
     return [(node.lineno, ast.unparse(node.func)) for node in ast.walk(module) if isinstance(node, ast.Call)]
 
 
-def none(found):
+def assert_none(found):
     assert not found, "\n" + "\n".join(found)
 
 
-def test_there_is_something_to_look_at():
+def test_sources_are_found():
     assert len(SOURCES) > 30
     assert len(list(pure_modules())) > 5
 
 
-def test_every_module_says_why_it_exists():
-    none([place(path) for path in SOURCES + TESTS if TREES[path].body and not ast.get_docstring(TREES[path])])
+def test_every_module_has_a_docstring():
+    assert_none([location(path) for path in SOURCES + TESTS if TREES[path].body and not ast.get_docstring(TREES[path])])
 
 
-def test_no_modules_import_each_other_in_a_circle():
-    """Imports for type checkers and inside functions count, too: each file can be read after those that it needs."""
+def test_no_import_cycles():
+    """Imports for type checkers and inside functions count too."""
     graph = grimp.build_graph("rewinddb")
     assert len(graph.modules) > 300
     TopologicalSorter({module: graph.find_modules_directly_imported_by(module) for module in graph.modules}).prepare()
 
 
-def test_no_function_outgrows_a_screen():
-    none(
+def test_function_length():
+    assert_none(
         [
-            f"{place(path, node.lineno)} {node.name} has {node.end_lineno - node.lineno + 1} lines"
+            f"{location(path, node.lineno)} {node.name} has {node.end_lineno - node.lineno + 1} lines"
             for path in SOURCES
             for node in ast.walk(TREES[path])
             if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
@@ -90,33 +87,39 @@ def test_no_function_outgrows_a_screen():
     )
 
 
-def test_no_name_that_says_nothing():
-    none([place(path) for path in SOURCES + TESTS if set(re.split(r"[_./]", str(path.relative_to(ROOT)))) & VAGUE])
+def test_no_vague_file_names():
+    assert_none(
+        [location(path) for path in SOURCES + TESTS if set(re.split(r"[_./]", str(path.relative_to(ROOT)))) & VAGUE]
+    )
 
 
-def test_the_unit_tests_never_sleep():
+def test_unit_tests_never_sleep():
     units = [path for path in TESTS if path.is_relative_to(ROOT / "tests")]
-    none([place(path, line) for path in units for line, name in calls(TREES[path]) if name.split(".")[-1] == "sleep"])
+    assert_none(
+        [location(path, line) for path in units for line, name in calls(TREES[path]) if name.split(".")[-1] == "sleep"]
+    )
 
 
-def test_no_failure_is_expected():
+def test_no_xfail():
     """A test passes, or it is skipped with a reason that the run prints."""
-    none([place(path) for path in TESTS if re.search(r"pytest\.(mark\.)?xfail", path.read_text(encoding="utf-8"))])
+    assert_none(
+        [location(path) for path in TESTS if re.search(r"pytest\.(mark\.)?xfail", path.read_text(encoding="utf-8"))]
+    )
 
 
 @pytest.mark.parametrize("ending", ["datetime.now", "datetime.utcnow", "uuid.uuid4", "uuid4", "open", "print", "input"])
-def test_a_pure_module_asks_the_outside_nothing(ending):
-    """What the import rule cannot see."""
+def test_pure_modules_perform_no_io(ending):
+    """Covers the calls that the import contract cannot detect."""
     found = []
     for path in pure_modules():
         for line, name in calls(TREES[path]):
             if name == ending or ("." in ending and name.endswith(f".{ending}")):
-                found.append(place(path, line))
-    none(found)
+                found.append(location(path, line))
+    assert_none(found)
 
 
-def test_what_is_known_of_a_term_stands_in_its_declaration():
-    """A list of terms elsewhere is a place that a new term would miss."""
+def test_term_properties_are_declared_as_traits():
+    """A list of terms kept elsewhere would miss a new term."""
     found = []
     for path in SOURCES:
         if path.is_relative_to(ROOT / "reql/terms"):
@@ -125,11 +128,11 @@ def test_what_is_known_of_a_term_stands_in_its_declaration():
             parts = node.keys if isinstance(node, ast.Dict) else getattr(node, "elts", [])
             named = [part for part in parts if part is not None and re.match(r"(int\()?Term\.[A-Z]", ast.unparse(part))]
             if len(named) > 3:
-                found.append(f"{place(path, node.lineno)} lists terms: make it a trait in reql/traits.py")
-    none(found)
+                found.append(f"{location(path, node.lineno)} lists terms: make it a trait in reql/traits.py")
+    assert_none(found)
 
 
-def test_no_error_is_caught_and_dropped():
+def test_no_swallowed_exceptions():
     found = []
     for path in SOURCES:
         for node in ast.walk(TREES[path]):
@@ -137,28 +140,29 @@ def test_no_error_is_caught_and_dropped():
                 kind = ast.unparse(node.type) if node.type else ""
                 is_broad = kind in ("", "Exception", "BaseException")
                 if is_broad and all(isinstance(step, ast.Pass | ast.Continue) for step in node.body):
-                    found.append(place(path, node.lineno))
-    none(found)
+                    found.append(location(path, node.lineno))
+    assert_none(found)
 
 
-def test_nothing_is_left_for_later():
+def test_no_todo_comments():
     mark = re.compile(r"#\s*(TO" + r"DO|FIX" + r"ME|X" + r"XX|HA" + r"CK)\b")
     found = []
     for path in SOURCES + TESTS:
         for number, line in enumerate(path.read_text(encoding="utf-8").splitlines(), 1):
             if mark.search(line):
-                found.append(place(path, number))
-    none(found)
+                found.append(location(path, number))
+    assert_none(found)
 
 
-def test_every_library_says_what_it_is_for():
+def test_every_dependency_is_documented():
     page = (ROOT / "docs" / "decisions" / "002-libraries.md").read_text(encoding="utf-8").lower()
     names = [re.split(r"[\[<>=;! ]", line)[0] for line in PROJECT["project"]["dependencies"]]
-    none([f"{name}: say in docs/decisions/002-libraries.md what it is for" for name in names if name not in page])
+    assert_none(
+        [f"{name}: say in docs/decisions/002-libraries.md what it is for" for name in names if name not in page]
+    )
 
 
-def test_every_page_can_be_found():
-    """A page in docs/ that no other page links to is one that nobody reads."""
+def test_every_page_is_linked():
     texts = {path: path.read_text(encoding="utf-8") for path in [ROOT / "README.md", *(ROOT / "docs").glob("*.md")]}
     found = []
     for path in texts:
@@ -166,26 +170,26 @@ def test_every_page_can_be_found():
             f"{path.name})" in text or f"{path.name}#" in text for other, text in texts.items() if other != path
         )
         if path.name != "README.md" and not linked:
-            found.append(f"{place(path)}: link it from README.md")
-    none(found)
+            found.append(f"{location(path)}: link it from README.md")
+    assert_none(found)
 
 
 def headings(path):
-    """What a link may name in a page: its headings, as GitHub writes them in addresses."""
+    """Returns the anchors of a page's headings, in GitHub's form."""
     lines = re.findall(r"^#+ (.*)$", path.read_text(encoding="utf-8"), re.MULTILINE)
     return {re.sub(r"[^\w\- ]", "", line.lower()).replace(" ", "-") for line in lines}
 
 
-def test_links_between_pages_lead_somewhere():
+def test_no_broken_links():
     found = []
     for path in [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), *(folder for folder in ROOT.glob("*/DESIGN.md"))]:
         for target, heading in re.findall(r"\]\(([^)#:]*)#?([^):]*)\)", path.read_text(encoding="utf-8")):
             to = path.parent / target if target else path
             if not to.exists():
-                found.append(f"{place(path)} links to {target}, which is not there")
+                found.append(f"{location(path)} links to {target}, which does not exist")
             elif heading and heading not in headings(to):
-                found.append(f"{place(path)} links to the heading {heading} of {to.name}, which is not there")
-    none(found)
+                found.append(f"{location(path)} links to the heading {heading} of {to.name}, which does not exist")
+    assert_none(found)
 
 
 def imported(module):
@@ -199,13 +203,13 @@ def imported(module):
 @pytest.mark.parametrize(
     ("files", "extras"), [(SOURCES, ("sftp",)), (TESTS, ("dev", "fuzz"))], ids=["sources", "tests"]
 )
-def test_what_is_imported_is_declared(files, extras):
+def test_imports_are_declared_dependencies(files, extras):
     """A package that happens to be there may be missing on the next machine."""
     lines = PROJECT["project"]["dependencies"] + [
         line for extra in extras for line in PROJECT["project"]["optional-dependencies"][extra]
     ]
     declared = {re.split(r"[\[<>=;! ]", line)[0].lower().replace("_", "-") for line in lines}
-    declared.add("boto3")  # moto brings the one that fits; asking for it ourselves leaves pip without an answer
+    declared.add("boto3")  # moto installs a compatible version; declaring it makes pip's resolution fail
     own = {"rewinddb", "tests", "integration", "benchmarks"}
     homes = packages_distributions()
     found = set()
@@ -216,5 +220,5 @@ def test_what_is_imported_is_declared(files, extras):
         for module in set(imported(TREES[path])) - own - sys.stdlib_module_names:
             names = {name.lower().replace("_", "-") for name in homes.get(module, [module])}
             if not names & declared:
-                found.add(f"{place(path)} imports {module}: declare {' or '.join(sorted(names))} in pyproject.toml")
-    none(sorted(found))
+                found.add(f"{location(path)} imports {module}: declare {' or '.join(sorted(names))} in pyproject.toml")
+    assert_none(sorted(found))
