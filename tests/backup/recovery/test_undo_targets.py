@@ -83,6 +83,8 @@ def test_summary_fields(past: ScriptedHistory) -> None:
         "queries": [query("2..7", 7, "anna", 2, 4), query("3", 3, "bob", 1, 1)],
         "more_queries": 0,
         "unattributed": [],
+        "has_units": False,
+        "is_widened": False,
         "tables": {"1": table("t1", "orders"), "2": table("t2", "notes")},
         "event": "targets",
         "log_index": 0,
