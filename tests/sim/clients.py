@@ -61,10 +61,22 @@ class Request:
     def _read(self) -> Value:
         server = self.server
         if server.plan.follower_reads and not server.node.can_serve:
+            _check_read_index(server)
             server.fibers.wait_for(partial(server.node.follower_reads.confirm, needs_quorum=self.mode == "majority"))
         else:
             server.replica.prepare_get(self.mode, TABLE, self.key)
         return _value(server.machine.store.get(TABLE, self.key))
+
+
+def _check_read_index(server: SimServer) -> None:
+    """Checks the core's ReadIndex, with which a new member waits until it has caught up."""
+    newest = max(one.node.applied_index for one in (server, *server.others()))
+
+    def check(error: Exception | None) -> None:
+        if error is None and server.node.applied_index < newest:
+            server.world.fail(f"server {server.id} gets a read index before entry {newest}, which was applied")
+
+    server.node.read_index(check)
 
 
 def _value(row: bytes | None) -> Value:
