@@ -1,7 +1,8 @@
 """Consistent reads on a follower: it requests a read index from the leader, and serves them once that is applied.
 
 A follower has one request in flight, and the reads that arrive meanwhile share the next one. The leader answers from
-its lease, so a batch costs it one message.
+its lease, so a batch costs it one message. Busy clients send their next read right after a response, so a request waits
+briefly for as many reads as were pending at the last reply. A lone client never waits.
 
 Invariant: a read succeeds only in the term of a reply to a request that was sent after the read arrived. The index in
 that reply covers every committed entry and every acknowledged soft write. Otherwise the read fails with NotLeader, and
@@ -16,17 +17,18 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 from rewinddb.consensus.core import RaftCore
 from rewinddb.consensus.messages import NO_MEMBER, Entry, Kind, Message
-from rewinddb.consensus.ports import Done
+from rewinddb.consensus.ports import Done, Reactor
 from rewinddb.consensus.waiters import report_all
 from rewinddb.model.errors import NotLeader
 
 BY_LEASE: Final = b"lease "  # prefixes of request IDs
 BY_QUORUM: Final = b"quorum "
 CONFIRMED: Final = b"confirmed"
+MAX_GATHER_S: Final = 0.001  # how long a request waits for more reads
 
 
 class ReadingNode(Protocol):
@@ -63,7 +65,11 @@ class FollowerReads:
     """
 
     def __init__(
-        self, node: ReadingNode, send: Callable[[Sequence[Message]], None], soon: Callable[[Callable[[], None]], object]
+        self,
+        node: ReadingNode,
+        send: Callable[[Sequence[Message]], None],
+        reactor: Reactor,
+        soon: Callable[[Callable[[], None]], object],
     ) -> None:
         self.newest_soft: Callable[[], tuple[int, int]] = lambda: (0, 0)
         self.confirming_term = -1
@@ -71,13 +77,16 @@ class FollowerReads:
         self._node = node
         self._core = node.core
         self._send = send
+        self._reactor = reactor
         self._soon = soon
         self._next = _Batch()
         self._requested: _Batch | None = None
         self._is_request_due = False
+        self._gather_timer: Any = None
+        self._expected_count = 1  # the reads that were pending at the last reply
         self._request_count = 0
         self._unsupported_term = -1  # a term whose leader lacks this protocol
-        self._lagging_until = 0  # a log index that was not applied in time
+        self._lagging_until = (0, 0)  # the (Raft term, log index) of a reply that was not applied in time
         self._is_stopped = False
 
     # -- on a follower
@@ -100,16 +109,23 @@ class FollowerReads:
             not self._is_stopped
             and core.leader_id not in (NO_MEMBER, core.id)
             and core.raft_term != self._unsupported_term
-            and self._node.applied_index >= self._lagging_until
+            and (core.raft_term, self._node.applied_index) >= self._lagging_until
         )
 
     def _schedule_request(self) -> None:
-        if self._requested is None and self._next.callbacks and not self._is_request_due:
+        if self._requested is not None or self._is_request_due or not self._next.callbacks:
+            return
+        if len(self._next.callbacks) >= self._expected_count:
             self._is_request_due = True
             self._soon(self._request)
+            if self._gather_timer is not None:
+                self._gather_timer.cancel()
+                self._gather_timer = None
+        elif self._gather_timer is None:
+            self._gather_timer = self._reactor.callLater(MAX_GATHER_S, self._request)
 
     def _request(self) -> None:
-        self._is_request_due = False
+        self._is_request_due, self._gather_timer = False, None
         batch, self._next = self._next, _Batch()
         if not self._can_request():
             _fail(batch)
@@ -128,6 +144,7 @@ class FollowerReads:
         if batch is None or reply.entries[0].data != batch.request_id:
             return
         self._requested = None
+        self._expected_count = len(batch.callbacks) + len(self._next.callbacks)
         if not reply.reject and reply.context != CONFIRMED:
             self._unsupported_term = reply.raft_term
         if reply.context == CONFIRMED and reply.raft_term == batch.raft_term:
@@ -152,8 +169,7 @@ class FollowerReads:
         core = self._core
         while self.unapplied and self.unapplied[0].deadline_tick <= core.ticks:
             batch = self.unapplied.pop(0)
-            if batch.raft_term == core.raft_term:
-                self._lagging_until = batch.log_index
+            self._lagging_until = batch.raft_term, batch.log_index
             _fail(batch)
         if self._requested is not None and self._requested.deadline_tick <= core.ticks:
             self._fail_unconfirmed()

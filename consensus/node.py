@@ -121,7 +121,7 @@ class Node:
         self.on_applied, self.on_leadership, self.on_conf_change, self.on_fatal = listeners or NodeListeners()
         self._waiters = EntryWaiters(held)
         self._reads = ReadWaiters(self.core.read_index, config.election_ticks)
-        self.follower_reads = FollowerReads(self, self._transport.send, self._soon)
+        self.follower_reads = FollowerReads(self, self._transport.send, reactor, self._soon)
         self._before_iteration: Callable[[], object] | None = None  # see before_turn
         self._is_iteration_scheduled = False
         self._is_running = self._is_open = False  # _is_open: proposals are accepted

@@ -4,6 +4,7 @@ from unittest.mock import patch
 
 import pytest
 
+from rewinddb.consensus.follower_reads import MAX_GATHER_S
 from rewinddb.consensus.messages import Kind
 from rewinddb.model.errors import NotLeader, RewindError
 from tests.consensus.manual_reactor import ManualReactor
@@ -45,9 +46,28 @@ def test_reads_share_requests(reactor, group):
     reactor.iterate()
     for _ in range(10):
         read(follower, outcomes)  # too late for the request in flight
-    reactor.settle()
+    reactor.advance(MAX_GATHER_S)
     assert outcomes == [[]] * 20
     assert received == [Kind.READ_INDEX] * 2
+
+
+@pytest.mark.parametrize("clients", [1, 2, 20])
+def test_busy_clients_need_one_request_per_round_and_no_timer(reactor, group, clients):
+    reads, received, errors = group.members[1].node.follower_reads, record_messages(group), []
+
+    def read_again(error):
+        errors.append(error)
+        if len(errors) <= 5 * clients:
+            reactor.soon(lambda: reads.confirm(read_again))
+
+    reads.confirm(read_again)
+    reactor.iterate()
+    for _ in range(clients - 1):
+        reads.confirm(read_again)
+    reactor.settle()
+    assert len(errors) > 5 * clients
+    assert set(errors) == {None}
+    assert len(received) <= 7
 
 
 def test_read_waits_until_committed_entries_are_applied(reactor, group):

@@ -52,14 +52,15 @@ MUTATIONS: list[Mutation] = []
 
 FOUND_BY = {
     "votes_twice": 4,
-    "commits_older_terms": 6,
     "half_is_enough": 2,
-    "ignores_outgoing_voters": 44,
+    "ignores_outgoing_voters": 36,
     "ignores_newer_terms": 11,
     "changes_members_at_will": 44,
     "never_ending_lease": 7,
     "reads_without_quorum": 9,
-    "reads_too_early": 47,
+    "reads_too_early": 5,
+    "reads_behind_followers": 4,
+    "keeps_old_votes": 44,
     "hides_gathered_rows": 4,
     "confirms_refused_writes": 10,
     "proposes_gathered_writes_late": 4,

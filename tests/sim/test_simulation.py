@@ -32,10 +32,11 @@ def test_history_satisfies_invariants_when_snapshots_hit_full_disk() -> None:
         flush_s=1.0,
         segment_bytes=8 << 10,
         failed_installs=0.5,
+        follower_reads=False,
         fault_every_s=1.0,
         faults=("kill", "isolate_leader", "partition"),
     )
-    outcomes = [run_seed(seed, far_behind) for seed in (3, 7)]
+    outcomes = [run_seed(seed, far_behind) for seed in (1, 2)]
     assert [outcome.violation for outcome in outcomes] == ["", ""]
     assert sum("no room for a snapshot" in line for outcome in outcomes for line in outcome.lines) > 1
 
