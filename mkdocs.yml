@@ -25,6 +25,7 @@ nav:
   - Concepts:
       - Architecture: docs/architecture.md
       - Guarantees: docs/guarantees.md
+      - Atomic queries: docs/atomic-queries.md
       - Clocks: docs/clocks.md
       - Glossary: docs/glossary.md
   - Backup and recovery:

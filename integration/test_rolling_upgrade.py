@@ -55,6 +55,9 @@ def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng):
                 for leader in (member, last):  # in a mixed cluster, each version leads the other
                     transfer_leadership(cluster, leader)
                     wait_for_load()
+                    if member is not last:
+                        with member.connect() as conn, pytest.raises(r.ReqlOpFailedError, match=last.name):
+                            r.table("rows").count().run(conn, atomic=True)
         finally:
             stop_clients()
             print(history, cluster.output())  # noqa: T201
@@ -68,6 +71,8 @@ def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng):
             with member.connect() as conn:
                 wait_until(lambda conn=conn: history.added <= set(row_ids.run(conn)), f"all rows on {member.name}")
             assert "Traceback" not in member.process.output
+            with member.connect() as conn:
+                wait_until(lambda conn=conn: r.expr(True).run(conn, atomic=True), "atomic queries after the upgrade")
 
 
 @pytest.mark.parametrize("commands", [(PREVIOUS, COMMAND), (COMMAND, PREVIOUS)], ids=["new joins old", "old joins new"])

@@ -9,6 +9,7 @@ from hypothesis import HealthCheck, Phase, Verbosity, assume, seed, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import initialize, precondition, rule, run_state_machine_as_test
 
+from integration.stateful.rules.atomic import AtomicRules
 from integration.stateful.rules.branches import BranchRules
 from integration.stateful.rules.clients import ClientRules
 from integration.stateful.rules.restart import RestartRules
@@ -22,6 +23,7 @@ GROUPS = {
     "clients": ClientRules,
     "undo": UndoRules,
     "undo_options": UndoOptionRules,
+    "atomic": AtomicRules,
     "restore": RestoreRules,
     "time_travel": TimeTravelRules,
     "branches": BranchRules,

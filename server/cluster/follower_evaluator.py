@@ -12,12 +12,15 @@ from functools import partial
 from typing import Any, Final, NoReturn
 
 from rewinddb.consensus.follower_reads import FollowerReads
-from rewinddb.model.errors import NotLeader
+from rewinddb.model.errors import NotLeader, ReqlOpFailedError
+from rewinddb.model.features import ATOMIC_QUERIES
 from rewinddb.proxy.query_analysis import BEYOND_READS, is_table_read, root_has_trait
+from rewinddb.reql.atomic import split_atomic_option
 from rewinddb.reql.compiler import Compiler
 from rewinddb.reql.env import World
 from rewinddb.reql.evaluator import MAX_INLINE_QUERY_BYTES, CompiledQuery, ReqlEvaluator
 from rewinddb.reql.nodes import constant_node
+from rewinddb.reql.query_parser import parse_query
 from rewinddb.reql.responses import ATOM, DeferredResponse, QueryContext, Response
 from rewinddb.server.data.ports import FiberWaiter, LiveRows
 from rewinddb.server.data.read_only_data import ReadOnlyData
@@ -71,8 +74,11 @@ class FollowerEvaluator(ReqlEvaluator):
         confirmed.system = _NoSystemTables()
         super().__init__(confirmed)
         self._confirm = reads.confirm
+        self._live = world.data
 
     def start(self, body: bytes, context: QueryContext) -> Response | DeferredResponse:
+        if b'"atomic"' in body:
+            self._check_atomic(body, context)
         if len(body) >= MAX_INLINE_QUERY_BYTES or root_has_trait(body, BEYOND_READS):
             raise _leader_required()
         fibers = context.fibers
@@ -82,6 +88,15 @@ class FollowerEvaluator(ReqlEvaluator):
         fibers.wait_for(self._confirm)
         text = None if shape.point_get is None else shape.point_get(self._world, context.user, parameters)
         return self._run(shape, parameters, context, None) if text is None else Response(ATOM, [text])
+
+    def _check_atomic(self, body: bytes, context: QueryContext) -> None:
+        """Refuses an atomic query with the reason, which a leader of an older version could not give."""
+        try:
+            self._live.require_feature(ATOMIC_QUERIES)
+        except ReqlOpFailedError:
+            _, _, *optargs = parse_query(body, context.fibers.maybe_yield)
+            if optargs and split_atomic_option(optargs[0])[0]:
+                raise
 
     def _compile(self, raw: Any, raw_optargs: dict[str, Any], maybe_yield: Callable[[], object]) -> CompiledQuery:
         return super()._compile(raw, raw_optargs, maybe_yield) if is_table_read(raw, raw_optargs) else _FOR_THE_LEADER

@@ -9,9 +9,11 @@ import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
+from functools import partial
 from typing import NamedTuple
 
-from tests.sim.simulation import Outcome, run_seed
+from tests.sim.simulation import Outcome, Simulation, run_seed
+from tests.sim.transactions import TransactionSimulation
 
 REPORT_EVERY = 500
 """The number of histories between progress reports."""
@@ -35,18 +37,20 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--start", type=int, default=1, help="the first seed (1)")
     parser.add_argument("--jobs", type=int, default=1, help="how many processes share the histories (1)")
     parser.add_argument("--tail", type=int, default=200, help="how many events of a replayed history to show (200)")
+    parser.add_argument("--atomic", action="store_true", help="add atomic queries, and check their serializability")
     options = parser.parse_args(arguments)
+    kind = TransactionSimulation if options.atomic else Simulation
     if options.seed is not None:
-        outcome = run_seed(options.seed)
+        outcome = run_seed(options.seed, kind=kind)
         sys.stdout.write("\n".join(outcome.lines[-options.tail :]) + "\n" + _summary(outcome) + "\n")
         return 1 if outcome.violation else 0
-    return _run_many(range(options.start, options.start + options.seeds), options.jobs)
+    return _run_many(range(options.start, options.start + options.seeds), options.jobs, kind)
 
 
-def _run_many(seeds: range, jobs: int) -> int:
+def _run_many(seeds: range, jobs: int, kind: type[Simulation]) -> int:
     began = time.monotonic()
     done = failed = events = operations = 0
-    for result in _results(seeds, jobs):
+    for result in _results(seeds, jobs, kind):
         done += 1
         events += result.events
         operations += result.operations
@@ -63,17 +67,18 @@ def _run_many(seeds: range, jobs: int) -> int:
     return 1 if failed else 0
 
 
-def _results(seeds: range, jobs: int) -> Iterator[_Result]:
+def _results(seeds: range, jobs: int, kind: type[Simulation]) -> Iterator[_Result]:
     if jobs == 1:
-        yield from map(_result, seeds)
+        yield from map(partial(_result, kind), seeds)
     else:
         with ProcessPoolExecutor(jobs) as pool:
-            yield from pool.map(_result, seeds, chunksize=10)
+            yield from pool.map(partial(_result, kind), seeds, chunksize=10)
 
 
-def _result(seed: int) -> _Result:
-    outcome = run_seed(seed)
-    return _Result(seed, outcome.violation, outcome.command, outcome.events, outcome.operations)
+def _result(kind: type[Simulation], seed: int) -> _Result:
+    outcome = run_seed(seed, kind=kind)
+    command = outcome.command + (" --atomic" if kind is TransactionSimulation else "")
+    return _Result(seed, outcome.violation, command, outcome.events, outcome.operations)
 
 
 def _summary(outcome: Outcome) -> str:

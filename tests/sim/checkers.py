@@ -8,9 +8,10 @@ are sent. All servers have the same state at each applied index.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Any
 
 from rewinddb.consensus.core import RaftCore, Role
-from rewinddb.consensus.messages import Entry, Kind, Message
+from rewinddb.consensus.messages import Entry, EntryKind, Kind, Message
 from tests.sim.server import SimServer
 from tests.sim.world import World
 
@@ -36,6 +37,11 @@ class Checkers:
     def committed_index(self) -> int:
         """The highest index known to be committed."""
         return len(self._committed)
+
+    def committed_payloads(self) -> list[bytes]:
+        """The payloads of all committed entries, in order. Raft's own entries have none."""
+        entries: list[Any] = [self._written.get(place, (0, (None, b"")))[1] for place in self._committed.items()]
+        return [data if kind is EntryKind.NORMAL else b"" for kind, data in entries]
 
     def after_event(self, owner: object) -> None:
         """Checks the server that handled the event, or all changed servers if the event had no owner."""

@@ -9,7 +9,7 @@ from functools import partial
 
 from rewinddb.consensus.messages import ConfState, EntryKind, Kind, Message
 from rewinddb.model.clock_steps import CLOCK_STEPS, parse_steps
-from rewinddb.model.effect import encode, time_of
+from rewinddb.model.effect import Effect, encode, time_of
 from tests.sim.checkers import Checkers
 from tests.sim.clients import SET_UP, Client
 from tests.sim.faults import Faults
@@ -45,6 +45,9 @@ class Outcome:
 
 
 class Simulation:
+    server_class = SimServer
+    set_up: Sequence[Effect] = SET_UP
+
     def __init__(self, seed: int, plan: Plan | None = None) -> None:
         self.plan = plan or plan_of(seed)
         self.world = World(seed)
@@ -68,7 +71,7 @@ class Simulation:
 
     def add_server(self) -> SimServer:
         """Creates a server with an empty disk, which is not a member yet."""
-        server = SimServer(self.world, self.plan, len(self.servers) + 1, self._initial)
+        server = self.server_class(self.world, self.plan, len(self.servers) + 1, self._initial)
         server.send = lambda messages: self._send(server, messages)
         server.on_stopped = self._revive_later
         server.on_membership = self.checkers.membership_changes
@@ -222,8 +225,8 @@ class Simulation:
         if leader.machine.catalog.tables:
             return True
         if not leader.pending.catalog.tables:
-            place = leader.node.propose(encode(SET_UP, 0))
-            leader.pending.stage(place[0], SET_UP)
+            place = leader.node.propose(encode(list(self.set_up), 0))
+            leader.pending.stage(place[0], self.set_up)
         return False
 
     def _repair(self) -> None:
@@ -297,11 +300,11 @@ class Simulation:
             raise Violation("the last reads get no answer")
 
 
-def run_seed(seed: int, plan: Plan | None = None) -> Outcome:
+def run_seed(seed: int, plan: Plan | None = None, kind: type[Simulation] = Simulation) -> Outcome:
     logger = logging.getLogger("rewinddb")
     before = logger.level
     logger.setLevel(logging.CRITICAL)
     try:
-        return Simulation(seed, plan).run()
+        return kind(seed, plan).run()
     finally:
         logger.setLevel(before)
