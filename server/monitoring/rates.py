@@ -86,7 +86,14 @@ class TrafficTotals:
         self._disk = disk
 
     def _attribute_disk_io(self, elapsed_s: float, disk_read: int, disk_written: int) -> None:
-        tables = self._tables.values()
+        tables = [  # those whose rates change
+            table
+            for table in self._tables.values()
+            if table.read != table.last_read
+            or table.written != table.last_written
+            or table.read_per_s
+            or table.written_per_s
+        ]
         read = sum(table.read - table.last_read for table in tables)
         written = sum(table.written - table.last_written for table in tables)
         for table in tables:

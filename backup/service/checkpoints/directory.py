@@ -17,7 +17,7 @@ import shutil
 import threading
 from bisect import bisect_right
 from collections.abc import Iterable
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -74,6 +74,7 @@ class CheckpointDirectory:
         names = ((parse_segment(path.name), path) for path in _entries(self._log_directory))
         found = sorted((*parsed, path.stat().st_size, path) for parsed, path in names if parsed is not None)
         self._log = [RetainedSegment(*fields) for fields in found]
+        self.log_bytes = sum(file.size for file in self._log)
         self._terms_file = self._log_directory / TERMS_FILE
         self.terms: TermRuns = _read_terms(self._terms_file)
         self._stored_terms = self.terms
@@ -90,6 +91,11 @@ class CheckpointDirectory:
     def checkpoints(self) -> list[Checkpoint]:
         """Lists the checkpoints, oldest first."""
         return sorted(self._files)
+
+    @property
+    def has_files(self) -> bool:
+        """Whether there is any checkpoint or retained segment."""
+        return bool(self._files or self._log)
 
     def begin(self) -> Path:
         """Returns the directory for the next checkpoint. Raises RewindError if hard links do not work."""
@@ -138,7 +144,7 @@ class CheckpointDirectory:
             files.update(self._files.get(checkpoint, {}))
         for shared in _file_sizes(self._data.rows):
             files.pop(shared, None)
-        needed = self._segments_after(chosen[0].log_index) if chosen else ()
+        needed = self.segments_after(chosen[0].log_index) if chosen else ()
         links = sum(len(self._files.get(checkpoint, ())) for checkpoint in chosen)
         return CheckpointUsage(sum(files.values()), sum(file.size for file in needed), links)
 
@@ -175,6 +181,7 @@ class CheckpointDirectory:
             return False
         with self._lock:
             self._log.append(RetainedSegment(segment.number, segment.first_index, segment.end, path))
+            self.log_bytes += segment.end
         return True
 
     def log_files(self) -> tuple[RetainedSegment, ...]:
@@ -186,19 +193,20 @@ class CheckpointDirectory:
         """Deletes the segments with no entries after `log_index`, or all for None. Returns whether there were any."""
         files = self.log_files()
         if log_index is not None:
-            needed = self._segments_after(log_index)  # may include a file that was taken over just now
+            needed = set(self.segments_after(log_index))  # may include a file that was taken over just now
             files = tuple(file for file in files if file not in needed)
         for file in files:
             file.path.unlink()
             with self._lock:
                 self._log.remove(file)
+                self.log_bytes -= file.size
         return bool(files)
 
-    def _segments_after(self, log_index: int) -> tuple[RetainedSegment, ...]:
+    def segments_after(self, log_index: int) -> tuple[RetainedSegment, ...]:
         """Returns the segments with entries after `log_index`. The last always counts: only the WAL knows its end."""
-        files = self.log_files()
-        begin = max((at for at, file in enumerate(files) if file.first_index <= log_index + 1), default=0)
-        return files[begin:]
+        with self._lock:
+            after = bisect_right(self._log, log_index + 1, key=attrgetter("first_index"))
+            return tuple(self._log[max(after - 1, 0) :])
 
 
 def _entries(folder: Path) -> list[Path]:

@@ -11,7 +11,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
-from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -23,9 +22,10 @@ from rewinddb.backup.recovery.checkpoints import EMPTY_STATE, Checkpoint
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
 from rewinddb.backup.service.checkpoints.policy import (
     MAX_INTERVAL_S,
+    MIN_INTERVAL_S,
     CheckpointUsage,
+    LogPositions,
     PositionedCheckpoint,
-    ReplayPosition,
     is_due,
     select_retained,
 )
@@ -206,11 +206,10 @@ class CheckpointManager:
         """Whether history exceeds its share of the disk, or leaves too little free. Lists no directory."""
         if self._spare_bytes() < 0:
             return self._has_files() or self._directory.retains_log
-        log_bytes = sum(file.size for file in self._directory.log_files())
-        return self._has_files() and self._row_bytes + log_bytes > self._max_bytes()
+        return self._has_files() and self._row_bytes + self._directory.log_bytes > self._max_bytes()
 
     def _has_files(self) -> bool:
-        return bool(self._directory.checkpoints() or self._directory.log_files())
+        return self._directory.has_files
 
     def _max_bytes(self) -> int:
         return self._disk()[1] * self._limits.disk_percent // 100
@@ -238,8 +237,11 @@ class CheckpointManager:
         applied = self._rows.applied_index
         if applied > self._store.last_index():
             return False  # a snapshot is installed, but the log has not been reset yet
-        newest = self._with_position(self.available[-1]) if self.available else None
-        return is_due(newest, self._position(applied), now_s - self._taken_s)
+        if now_s - self._taken_s < MIN_INTERVAL_S:
+            return False
+        positions = self._positions(self.available[-1].log_index if self.available else applied)
+        newest = positions.place(self.available[-1]) if self.available else None
+        return is_due(newest, positions.of(applied), now_s - self._taken_s)
 
     async def _take(self) -> None:
         """Takes a checkpoint, unless the storage engine is behind."""
@@ -261,7 +263,7 @@ class CheckpointManager:
         """Deletes checkpoints that are too old, too large or of another history; or all, even locked ones."""
         existing = self._directory.checkpoints()  # excludes any that is completed meanwhile
         self._refresh()
-        positioned = [] if everything else [self._with_position(checkpoint) for checkpoint in self.available]
+        positioned = [] if everything else list(map(self._positions(0).place, self.available))
         now_ms, keep_ms, spare_bytes = self._clocks.retention_ms(), self._limits.keep_ms, self._spare_bytes()
         max_bytes = self._max_bytes()
 
@@ -327,21 +329,11 @@ class CheckpointManager:
         time_ms = self._clocks.written_ms(log_index) or self._clocks.retention_ms()
         return Checkpoint(log_index, self._store.term(log_index), time_ms)
 
-    def _with_position(self, checkpoint: Checkpoint) -> PositionedCheckpoint:
-        return PositionedCheckpoint(checkpoint, self._position(checkpoint.log_index))
-
-    def _position(self, log_index: int) -> ReplayPosition:
-        """Estimates an entry's position in the log, assuming that a segment's entries have equal sizes."""
-        files = [(file.first_index, file.size) for file in self._directory.log_files()]
+    def _positions(self, log_index: int) -> LogPositions:
+        """Returns the positions of the entries from `log_index` on."""
+        files = [(file.first_index, file.size) for file in self._directory.segments_after(log_index)]
         files += [(segment.first_index, segment.end) for segment in self._store.segments]
-        files.append((self._store.last_index() + 1, 0))
-        size = 0.0
-        for (first, bytes_in), (end, _) in pairwise(files):
-            if log_index >= end - 1:
-                size += bytes_in
-            elif log_index >= first:
-                size += bytes_in * (log_index + 1 - first) / max(end - first, 1)
-        return ReplayPosition(log_index, int(size))
+        return LogPositions(files, self._store.last_index())
 
     def _spare_bytes(self) -> int:
         """Returns how many more bytes checkpoints may use; negative if they must free space."""

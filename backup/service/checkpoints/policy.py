@@ -7,8 +7,10 @@ further back. The oldest goes last, since that shortens the recovery window.
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from itertools import accumulate
 from typing import Final, NamedTuple
 
 from rewinddb.backup.recovery.checkpoints import Checkpoint
@@ -40,6 +42,29 @@ class PositionedCheckpoint:
 
     checkpoint: Checkpoint
     position: ReplayPosition
+
+
+class LogPositions:
+    """Estimates the positions of entries, assuming that those of a segment have equal sizes.
+
+    `segments` has the (first entry, bytes) of each segment, in order. Bytes are counted from the first of them.
+    """
+
+    def __init__(self, segments: Sequence[tuple[int, int]], last_index: int) -> None:
+        self._starts = [first for first, _ in segments] + [last_index + 1]
+        self._offsets = list(accumulate((size for _, size in segments), initial=0))
+
+    def of(self, log_index: int) -> ReplayPosition:
+        """The position just after an entry."""
+        starts, offsets = self._starts, self._offsets
+        at = bisect_right(starts, log_index + 1) - 1
+        if not 0 <= at < len(starts) - 1:
+            return ReplayPosition(log_index, offsets[max(at, 0)])
+        within = (offsets[at + 1] - offsets[at]) * (log_index + 1 - starts[at]) // (starts[at + 1] - starts[at])
+        return ReplayPosition(log_index, offsets[at] + within)
+
+    def place(self, checkpoint: Checkpoint) -> PositionedCheckpoint:
+        return PositionedCheckpoint(checkpoint, self.of(checkpoint.log_index))
 
 
 class CheckpointUsage(NamedTuple):
@@ -86,19 +111,21 @@ def select_retained(
     while len(left) > 1 and left[1].checkpoint.time_ms <= now_ms - keep_ms:
         del left[0]
     while left and max_bytes > 0 and ((usage := measure(left)).size > max_bytes or usage.links > MAX_LINKS):
-        del left[_next_to_delete(left, now_ms, usage)]
+        del left[_next_to_delete(left, now_ms, usage, usage.size > max_bytes)]
     return left if max_bytes > 0 else []
 
 
-def _next_to_delete(checkpoints: Sequence[PositionedCheckpoint], now_ms: int, usage: CheckpointUsage) -> int:
-    """Returns the position of the checkpoint to delete next."""
-    if usage.log_bytes > usage.row_bytes:
+def _next_to_delete(
+    checkpoints: Sequence[PositionedCheckpoint], now_ms: int, usage: CheckpointUsage, is_too_large: bool
+) -> int:
+    """Returns the position of the checkpoint to delete next. Too many links alone do not shorten the window."""
+    if is_too_large and usage.log_bytes > usage.row_bytes:
         return 0  # only deleting the oldest releases log
 
     def work(at: int) -> float:
         return checkpoints[at - 1].position.replay_s_until(checkpoints[at + 1].position)
 
-    between = [at for at in range(1, len(checkpoints) - 1) if work(at) <= MAX_REPLAY_S]
+    between = [at for at in range(1, len(checkpoints) - 1) if not is_too_large or work(at) <= MAX_REPLAY_S]
     return min(
         between, key=lambda at: work(at) / max(now_ms - checkpoints[at].checkpoint.time_ms, MIN_AGE_MS), default=0
     )
