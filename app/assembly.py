@@ -17,6 +17,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import replace
+from functools import partial
 from multiprocessing.connection import Connection
 from typing import TYPE_CHECKING, Any, Final
 
@@ -63,7 +64,9 @@ from rewinddb.server.cluster.service import ClusterService, open_log, raft_confi
 from rewinddb.server.cluster.shared_status import SharedStatus
 from rewinddb.server.context import ServerContext
 from rewinddb.server.data.attempt import AtomicLimits
+from rewinddb.server.data.disk_reads import DiskReads, PrefetchingMachine
 from rewinddb.server.data.disk_space import DiskSpaceMonitor
+from rewinddb.server.data.dropped_space import DroppedSpaceCollector
 from rewinddb.server.data.index_building import IndexBuildScheduler
 from rewinddb.server.data.log_retention import CatchUpRetention, LogRetention
 from rewinddb.server.data.replica import Replica
@@ -76,7 +79,7 @@ from rewinddb.server.host.loop_timers import LoopTimers
 from rewinddb.server.host.periodic_tasks import PeriodicTasks
 from rewinddb.server.host.ports import reachable_addresses
 from rewinddb.server.host.tls import certificate_issues, load_certificate
-from rewinddb.server.host.work_threads import WorkThreads
+from rewinddb.server.host.work_threads import WorkThreads, in_daemon_thread
 from rewinddb.server.jobs.documents import SystemDocuments
 from rewinddb.server.jobs.launcher import WorkerLauncher
 from rewinddb.server.monitoring.audit_log import AuditLog
@@ -157,6 +160,10 @@ class Assembly:
         self.audit = self._open_audit_log()
         self.rocks = rocks_settings(directory, memory.own_cache_bytes, settings.storage.compression)
         self.machine = open_storage(directory, self.rocks, self._machine_listeners(), watched.tables)
+        self.disk = DiskReads(self.machine, loop.call_soon_threadsafe)
+        self.dropped_space = DroppedSpaceCollector(
+            self.machine, monotonic_seconds, partial(in_daemon_thread, self.reactor.callFromThread, "compaction")
+        )
         kept = CheckpointDirectory(directory)
         self.store = open_log(directory, self.machine, settings.log.segment_bytes, loop, kept)
         self.log_time = LogTime(directory.path / "clock.json", self.store)
@@ -235,12 +242,14 @@ class Assembly:
             ).require,
             atomic_limits=AtomicLimits(limits.atomic_rows, limits.atomic_bytes, limits.atomic_time_ms),
         )
-        self.index_builds = IndexBuildScheduler(machine, self.reactor, self._on_fatal)
+        self.index_builds = IndexBuildScheduler(machine, self.reactor, self._on_fatal, self.disk.plan_index_build)
 
     def _create_node(self) -> Node:
         settings, cluster = self.settings, self.cluster_service
         config, tick_s = raft_config(settings, self.directory.identity.member_id)
-        machine: StateMachine = self.space.machine
+        machine: StateMachine = PrefetchingMachine(
+            self.space.machine, self.disk, self.store, lambda: self.node.can_serve
+        )
         links: Transport = cluster.links
         held = self.feeds.when_delivered
         if self.publisher is not None:
@@ -323,6 +332,7 @@ class Assembly:
             defaults=defaults_of(self.settings),
             lineage=self.directory.identity.cluster_id,
             now_s=self.log_time.now_s,
+            disk=self.disk,
             threads=self.threads,
             http=self.http_client,
             javascript=self.javascript,
@@ -474,6 +484,8 @@ class Assembly:
             self.log_time.tick,
             self.checkpoints.tick,
             self.space.tick,
+            self.disk.tick,
+            self.dropped_space.tick,
             *self.drivers.tasks,
             lambda: self.traffic.tick(self.clients.query_count, self.machine.catalog.tables),
             self.cluster_service.tick,

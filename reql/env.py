@@ -15,6 +15,7 @@ from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.origin import WritingQuery
 from rewinddb.reql.permissions import ADMIN, PermissionsCache
+from rewinddb.reql.prefetch import Disk
 from rewinddb.reql.profile import Trace
 from rewinddb.reql.responses import DoneCallback, Fibers
 from rewinddb.reql.traffic import TableCounters
@@ -195,6 +196,7 @@ class World(Protocol):
     feeds: Any
     http: Any
     javascript: Any
+    disk: Disk
     threads: Any  # runs long GIL-releasing calls off the reactor thread; None runs them inline
     server_name: str
     lineage: str  # identifies the log's history; changes with every restore

@@ -30,6 +30,7 @@ class DeterministicWorld:
     http: Any = None
     javascript: Any = None
     threads: Any = None
+    disk: Any = None
     server_name = ""
     server_uuid = ""
     array_limit = 100_000

@@ -52,7 +52,10 @@ def compile_point_get(root: Node) -> PointGet | None:
             readers.add(user)
             cached = (data.catalog, data.catalog.revision, traffic, table_id)
         try:
-            row = data.get(table_id, primary_key_bytes(key))
+            encoded = primary_key_bytes(key)
+            if world.disk.is_slow and not world.disk.is_cached(table_id, encoded):
+                return None
+            row = data.get(table_id, encoded)
         except (ReqlError, RewindError):
             return None  # the general path raises it again, with its backtrace
         traffic.read += 1

@@ -6,7 +6,7 @@ still current when the batch is proposed. Nothing blocks before `flush`.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from typing import Any, Final
 
 from rewinddb.model import datum as d
@@ -26,6 +26,7 @@ from rewinddb.model.pseudo_time import make_time
 from rewinddb.reql.atomic import abort_if_atomic
 from rewinddb.reql.env import Env
 from rewinddb.reql.no_fibers import ATOMIC
+from rewinddb.reql.prefetch import prefetch_old_rows
 from rewinddb.reql.stored_tables import StoredTable
 from rewinddb.reql.values import Func, Table, begin_row
 
@@ -182,6 +183,8 @@ class RowWriter:
         self._primary_key = source.primary_key
         self._durability = durability or source.table.options.get("durability") or "hard"
         self._stats = stats
+        self._disk = env.world.disk
+        self._loaded: Container[bytes] = ()  # the keys of the last `prefetch`
         self._hook = write_hook(env, source) if use_hook else None
         self._effects: list[Effect] = []
         self._pending: dict[bytes, bytes | None] = {}
@@ -204,6 +207,8 @@ class RowWriter:
         """
         stats = self._stats
         stats.was_used = True
+        if key not in self._ahead and self._disk.is_slow:
+            self._prefetch_row(key)
         if self._fibers is None:
             self._begin()
         old_text = self._old_text(key)
@@ -242,6 +247,20 @@ class RowWriter:
             self.require_permission()
             self._fibers, self._env.fibers = self._env.fibers, ATOMIC
 
+    def _prefetch_row(self, key: bytes) -> None:
+        """Waits for a row that is not cached. No query may wait within a batch, so an open one is committed first."""
+        if key not in self._loaded and key not in self._pending and not self._disk.is_cached(self._table_id, key):
+            if self._fibers is not None:
+                self.flush()
+            self.prefetch([key])
+
+    def prefetch(self, keys: list[bytes]) -> None:
+        """Loads the rows for the next writes from the disk, in parallel. Does nothing within a batch."""
+        if self._fibers is None and self._disk.is_slow:
+            self.require_permission()
+            prefetch_old_rows(self._env, self._source.table, keys)
+            self._loaded = set(keys)
+
     def _old_text(self, key: bytes) -> bytes | None:
         if self._pending and key in self._pending:
             return self._pending[key]
@@ -256,7 +275,8 @@ class RowWriter:
         return self._hook is None and not self._stats.return_changes
 
     def read_ahead(self, keys: list[bytes]) -> None:
-        """Prefetches the rows for the next writes in one call."""
+        """Reads the rows for the next writes in one call."""
+        self.prefetch(keys)
         self._begin()
         self._ahead = dict(zip(keys, self._env.data.get_pending_many(self._table_id, keys), strict=True))
 
@@ -265,6 +285,8 @@ class RowWriter:
 
         Only if `may_insert_new`, and not for pseudo-types.
         """
+        if key not in self._ahead and self._disk.is_slow:
+            self._prefetch_row(key)
         if self._fibers is None:
             self._begin()
         if self._old_text(key) is not None:

@@ -96,7 +96,7 @@ def insert_runner(node: Node) -> Run:
                 generated_key = env.world.new_uuid()
                 row = {**row, source.primary_key: generated_key}
             key = primary_key_bytes(row[source.primary_key])
-            if env.data.get_pending(table_id, key) is not None:
+            if _needs_disk(env, table_id, key) or env.data.get_pending(table_id, key) is not None:
                 return None
             text = stored_text(row)
         except ReqlError:
@@ -145,7 +145,7 @@ def change_runner(node: Node, rule_of: Callable[[Any], Callable[[Any], Any]]) ->
             require_table(env, "write", table)
             rule = rule_of(env)
             key = primary_key_bytes(row_key)
-            old_text = env.data.get_pending(table_id, key)
+            old_text = None if _needs_disk(env, table_id, key) else env.data.get_pending(table_id, key)
             if old_text is not None:
                 old = d.loads(old_text)
                 new = rule(old)
@@ -169,6 +169,11 @@ def change_runner(node: Node, rule_of: Callable[[Any], Callable[[Any], Any]]) ->
     if has_constant_name(table_node) and all(change.term in (Term.DATUM, Term.FUNC) for change in node.arguments[1:]):
         node.run_inline = write
     return _with_fallback(write, node.run)
+
+
+def _needs_disk(env: Env, table_id: int, key: bytes) -> bool:
+    disk = env.world.disk
+    return disk.is_slow and not disk.is_cached(table_id, key)
 
 
 def _with_fallback(write: Run, general: Run) -> Run:

@@ -18,6 +18,7 @@ from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import Node
 from rewinddb.reql.permissions import SYSTEM_DB
+from rewinddb.reql.prefetch import ScanChunk, prefetch_rows, prefetch_scan
 from rewinddb.reql.row_sources import FIRST_CHUNK, MAX_CHUNK, IteratorStream, Rows, Stream, chunked
 from rewinddb.reql.traffic import TableCounters
 from rewinddb.reql.values import Table, TableSlice
@@ -25,6 +26,7 @@ from rewinddb.reql.values import Table, TableSlice
 FIRST_ENTRIES: Final = 64  # first chunk of an index scan; entries are small, and a lookup should fit in one chunk
 EMPTY_RANGE: Final[Range] = (b"", b"")  # a range without keys
 RANGES_PER_YIELD: Final = 32  # index ranges read between two yields
+PREFETCHED_RANGES: Final = 8  # index ranges that one lookup loads from the disk in parallel
 
 
 class StoredTable:
@@ -47,6 +49,8 @@ class StoredTable:
         table_id = self.table.table_id
         if not env.read_prepared:
             env.read_prepared = env.data.prepare_get(env.read_mode, table_id, encoded)
+        if env.world.disk.is_slow:
+            prefetch_rows(env, self.table, [encoded])
         self.traffic.read += 1
         row: bytes | None = env.data.get(table_id, encoded)
         return row
@@ -54,6 +58,8 @@ class StoredTable:
     def get_many(self, env: Env, keys: Sequence[Any]) -> list[bytes | None]:
         encoded = [primary_key_bytes(key) for key in keys]
         self.prepare_read(env)
+        if env.world.disk.is_slow:
+            prefetch_rows(env, self.table, encoded)
         return self.read_rows(env, encoded)
 
     def read_rows(self, env: Env, keys: list[bytes]) -> list[bytes | None]:
@@ -63,6 +69,13 @@ class StoredTable:
         self.traffic.add_chunk(found)
         self.traffic.read += len(keys) - len(found)
         return rows
+
+    def prefetch(
+        self, env: Env, index_id: int, keys: Range, limit: int, reverse: bool = False, with_rows: bool = False
+    ) -> None:
+        """Waits until a chunk of a scan is cached, if the disk is slow. Other queries may run meanwhile."""
+        if env.world.disk.is_slow:
+            prefetch_scan(env, self.table, ScanChunk(index_id, [keys], limit, reverse), with_rows)
 
     def count(self, env: Env) -> int:
         """The exact number of rows, without reading them."""
@@ -139,7 +152,7 @@ class RangeScan(Stream):
     `part` is the requested slice, for `changes` and the planner.
     """
 
-    __slots__ = ("_done", "_high", "_limit", "_low", "ends", "is_reverse", "part", "source")
+    __slots__ = ("_done", "_high", "_limit", "_low", "ends", "is_reverse", "may_wait", "part", "source")
     has_texts = True
     is_stored = True
     growth = 4  # factor by which each chunk is larger than the last
@@ -150,6 +163,7 @@ class RangeScan(Stream):
         self.part = part
         self.is_reverse = part.sorting < 0
         self.ends: Callable[[], bool] | None = None
+        self.may_wait = True  # whether other queries may run while a chunk is loaded from the disk
         self._limit = first_chunk
         self.restrict(*bounds)
 
@@ -191,6 +205,12 @@ class RangeScan(Stream):
             self._limit = min(self._limit, self.chunk_size.rows)
         return True
 
+    def prefetch(self, env: Env, with_rows: bool = True) -> None:
+        """Waits until the next chunk is cached, if the disk is slow."""
+        if self.may_wait:
+            index_id, keys = self.scan_id[1], (self._low, self._high)
+            self.source.prefetch(env, index_id, keys, self._limit, self.is_reverse, with_rows and index_id != 0)
+
     def _advance(self, count: int, last: bytes) -> None:
         """Advances past `count` rows, the last of which had the key `last`."""
         limit = self._limit
@@ -230,6 +250,8 @@ class TableScan(RangeScan):
             return None
         table_id, traffic = self.source.table.table_id, self.source.traffic
         self._limit = min(self._limit, traffic.chunk_rows)
+        if env.world.disk.is_slow:
+            self.prefetch(env)
         rows, last = env.data.scan_rows(table_id, self._low, self._high, self._limit, self.is_reverse)
         traffic.add_chunk(rows)
         self._advance(len(rows), last)
@@ -253,10 +275,11 @@ class IndexScan(RangeScan):
     def _next_key(self, env: Env, low: bytes, high: bytes, reverse: bool) -> bytes:
         return next_entry(env, self.index, low, high, reverse)
 
-    def entries(self, env: Env) -> tuple[list[bytes], list[bytes]] | None:
-        """The next index keys and primary keys; None at the end."""
+    def entries(self, env: Env, with_rows: bool = False) -> tuple[list[bytes], list[bytes]] | None:
+        """The next index keys and primary keys; None at the end. `with_rows` prefetches their rows."""
         if not self._may_read(env):
             return None
+        self.prefetch(env, with_rows)
         index_keys, keys = env.data.scan_index_chunk(
             self.index.index_id, self._low, self._high, self._limit, self.is_reverse
         )
@@ -273,6 +296,8 @@ class IndexScan(RangeScan):
             return None
         traffic = self.source.traffic
         self._limit = min(self._limit, traffic.chunk_rows)
+        if env.world.disk.is_slow:
+            self.prefetch(env)
         rows, count, last = env.data.scan_index_rows(
             self.index.index_id, self.source.table.table_id, self._low, self._high, self._limit, self.is_reverse
         )
@@ -307,6 +332,8 @@ class PrimaryKeyLookup(Stream):
             return None
         self.source.prepare_read(env)
         keys = self._encoded[at : at + min(self.chunk_size.rows, self.source.traffic.chunk_rows)]
+        if env.world.disk.is_slow:
+            prefetch_rows(env, self.source.table, keys)
         self._at = at + len(keys)
         return list(filter(None, self.source.read_rows(env, keys)))
 
@@ -384,7 +411,8 @@ class IndexLookup(Stream):
         rows: list[bytes] = []
         max_rows = min(self.chunk_size.rows, source.traffic.chunk_rows)
         target_rows = min(self._target_rows, max_rows)
-        for _ in range(RANGES_PER_YIELD):
+        range_count = self._prefetch(env, target_rows, max_rows) if env.world.disk.is_slow else RANGES_PER_YIELD
+        for _ in range(range_count):
             if not self._low:
                 if not self._ranges:
                     break
@@ -401,12 +429,22 @@ class IndexLookup(Stream):
         source.traffic.add_chunk(rows)
         return rows
 
+    def _prefetch(self, env: Env, target_rows: int, max_rows: int) -> int:
+        """Waits until the next ranges and their rows are cached. Returns their number."""
+        if self._low:
+            chunk = ScanChunk(self.index.index_id, [(self._low, self._high)], min(self._limit, max_rows))
+        else:
+            chunk = ScanChunk(self.index.index_id, self._ranges[: -PREFETCHED_RANGES - 1 : -1], target_rows)
+        prefetch_scan(env, self.source.table, chunk, with_rows=True)
+        return len(chunk.ranges)
+
     def source_count(self, env: Env) -> int | None:
         if not self._low:
             if not self._ranges:
                 return None
             self._low, self._high = self._ranges.pop()
         self.source.prepare_read(env)
+        self.source.prefetch(env, self.index.index_id, (self._low, self._high), MAX_CHUNK)
         entries, _ = env.data.scan_index_chunk(self.index.index_id, self._low, self._high, MAX_CHUNK)
         self.source.traffic.read += len(entries)
         self._low = entries[-1] + b"\x00" if len(entries) == MAX_CHUNK else b""

@@ -53,6 +53,10 @@ class IndexLookupCache:
                 self._buffer.put(KEY_PREFIX + low, marshal.dumps(values))
         return values, last
 
+    def has(self, low: bytes) -> bool:
+        """Whether the lookup of `low` is cached."""
+        return self._buffer.get(KEY_PREFIX + low) is not None
+
     def written(self, keys: Iterable[bytes]) -> None:
         """Invalidates the lookups affected by writes or deletions of `keys`."""
         if self._lengths:

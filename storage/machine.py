@@ -117,6 +117,7 @@ class Machine:
         self.between_steps: Callable[[], object] | None = None  # called about every half millisecond
         self.time_slice_s = time_slice_s
         self.catalog = Catalog()
+        self.dropped: dict[bytes, int] = {}  # row counts by dropped key prefix; whoever frees their space clears it
         self._clock = clock
         self._proposed: deque[tuple[int, bytes, _DecodedBatch]] = deque()
         self._counts: dict[int, int] = {}
@@ -447,7 +448,7 @@ class Machine:
         prefix = table_prefix(table_id)
         self._staged.delete_range(prefix, prefix_end(prefix))
         self._staged.delete(catalog_documents.table_key(table_id))
-        self._counts.pop(table_id, None)
+        self.dropped[prefix] = self._counts.pop(table_id, 0)
         self._touched.add(table_id)
 
     # --- secondary indexes
@@ -465,6 +466,7 @@ class Machine:
         prefix = sindex_prefix(index_id)
         self._staged.delete_range(prefix, prefix_end(prefix))
         self._staged.delete(ready_key(index_id))
+        self.dropped[prefix] = self._counts.get(table_id, 0)
 
     def _compile_index(self, sindex: Sindex) -> bool:
         """Compiles a secondary index's function. Returns False if no `index_function` factory is set."""
@@ -476,7 +478,7 @@ class Machine:
         return True
 
     def build_step(self, budget_s: float = 0.002) -> bool:
-        """Builds secondary indexes for about `budget_s` seconds. Returns whether work remains.
+        """Builds secondary indexes for about `budget_s` seconds, and at least one chunk. Returns whether work remains.
 
         Call between applies, on the same thread. Does nothing while no index functions are set.
         """
@@ -486,6 +488,10 @@ class Machine:
             if sindex.function is None and not self._compile_index(sindex):
                 return False
         return self._builder.step(budget_s)
+
+    def next_build_chunk(self) -> tuple[bytes, bytes, int] | None:
+        """The (low, high, row limit) that the next `build_step` reads first, if any."""
+        return self._builder.next_chunk() if self._builder.waiting else None
 
     @property
     def indexes_waiting(self) -> list[int]:

@@ -1,10 +1,11 @@
 """The on-disk storage engine: RocksDB through rocksdict, in raw bytes mode, with RocksDB's own WAL disabled.
 
-All workarounds for rocksdict belong in this module. These were found in 0.3.29, and each has a test:
+All workarounds for rocksdict belong here or in `prefetch`. These were found in 0.3.29, and each has a test:
 
 - `Snapshot.items/keys/iter` read live data (only `Snapshot[key]` is fixed), so a view is implemented by an iterator
   created when the view is taken.
-- `ReadOptions.set_iterate_lower_bound` sets the *upper* bound and is never called; reverse scans trim their results.
+- `ReadOptions.set_iterate_lower_bound` sets the *upper* bound and is never called; reverse scans trim their results,
+  and limit the tombstones that they skip, since those may belong to the table or index before theirs.
 - The upper bound is passed to C++ as a pointer into the Python bytes, which must outlive the iterator.
 - `items()` ends on a read error as if the range had ended, so `status()` is checked at the end of a range.
 - A write stall holds the GIL, so writes set `no_slowdown` and fail instead. A failed batch cannot be reused.
@@ -27,6 +28,7 @@ import time
 from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from time import perf_counter
@@ -37,6 +39,7 @@ from rocksdict import (
     AccessType,
     Cache,
     Checkpoint,
+    CompactOptions,
     IngestExternalFileOptions,
     Rdict,
     RdictIter,
@@ -47,9 +50,11 @@ from rocksdict import (
 
 from rewinddb.model.errors import Corrupt, DiskFull, FolderInUse, NoSpace, Overloaded, RewindError
 from rewinddb.storage.compactions import COMPACTIONS, lower_priority
+from rewinddb.storage.disk_latency import DiskLatency
 from rewinddb.storage.engine import StoredFile, WriteSet
 from rewinddb.storage.engine_caches import EngineCaches
 from rewinddb.storage.index_lookups import is_lookup
+from rewinddb.storage.prefetch import Prefetcher
 from rewinddb.storage.rocks_options import DEFAULT_SETTINGS, SLOWDOWN_FILES, RocksSettings, database_options
 from rewinddb.storage.tombstone_ranges import TombstoneRanges
 
@@ -63,6 +68,7 @@ MULTI_GET_KEYS: Final = 32  # more in one call would hold the GIL too long where
 CHECKPOINT_WAIT_S: Final = 2.0  # how long a checkpoint waits for an entry to be written completely
 SLOW_SCAN_S: Final = 150e-6  # a slower scan may have skipped many tombstones
 SLOW_ROW_S: Final = 5e-6  # added to that threshold for each row
+MAX_REVERSE_SKIPS: Final = 100  # tombstones in one step, after which a reverse scan looks up where it must end
 PAUSES_S: Final = (0.001, 0.002, 0.004)  # how long a write waits for a stall to pass
 
 PROPERTIES: Final = {
@@ -80,9 +86,15 @@ PROPERTIES: Final = {
 }
 
 
+class _TooManySkips(RewindError):
+    """An iterator reached its limit of skipped tombstones."""
+
+
 def convert_error(error: Exception) -> RewindError:
     """Converts a RocksDB error. rocksdict raises plain `Exception`s whose text starts with the status."""
     text = str(error)
+    if "Too many internal keys skipped" in text:
+        return _TooManySkips(text)
     if "Write stall" in text:
         return Overloaded("the storage engine is behind with its compactions")
     if "No space left" in text:  # RocksDB keeps its memtables, polls for space every few seconds, and resumes
@@ -133,6 +145,8 @@ def _walk(cursor: RdictIter, low: bytes, high: bytes, limit: int, reverse: bool)
         if key < low or key >= high:
             break
         add((key, value_of()))
+        if reverse and key == low:  # a further step could skip any number of tombstones
+            break
         step()
     return rows
 
@@ -228,21 +242,32 @@ class RocksReader:
         if self.readahead_bytes:
             options.set_readahead_size(self.readahead_bytes)
         options.set_iterate_upper_bound(high)  # `high` must outlive the iterator; this frame keeps it alive
+        if reverse:
+            options.set_max_skippable_internal_keys(MAX_REVERSE_SKIPS)
+            try:
+                return self._reverse_rows(options, low, high, limit)
+            except _TooManySkips:
+                options.set_max_skippable_internal_keys(0)
+                first = self._rows(low, high, 1, False)
+                return _walk(self._db.iter(options), first[0][0], high, limit, True) if first else []
         if limit <= STEPPED_ROWS:
-            return _walk(self._db.iter(options), low, high, limit, reverse)
-        if not reverse:
-            rows: list[Row] = list(islice(self._db.items(False, low, options), limit))
-            if len(rows) < limit:
-                start = rows[-1][0] + b"\0" if rows else low
-                rows += _walk(self._db.iter(options), start, high, limit - len(rows), reverse)
-            return rows
-        rows = list(islice(self._db.items(True, high, options), limit))
+            return _walk(self._db.iter(options), low, high, limit, False)
+        rows: list[Row] = list(islice(self._db.items(False, low, options), limit))
+        if len(rows) < limit:
+            start = rows[-1][0] + b"\0" if rows else low
+            rows += _walk(self._db.iter(options), start, high, limit - len(rows), False)
+        return rows
+
+    def _reverse_rows(self, options: ReadOptions, low: bytes, high: bytes, limit: int) -> list[Row]:
+        if limit <= STEPPED_ROWS:
+            return _walk(self._db.iter(options), low, high, limit, True)
+        rows: list[Row] = list(islice(self._db.items(True, high, options), limit))
         if rows and rows[0][0] >= high:
             del rows[0]
         if rows and rows[-1][0] < low:
             del rows[bisect_left(rows, True, key=lambda row: row[0] < low) :]
         elif len(rows) < limit:
-            rows += _walk(self._db.iter(options), low, rows[-1][0] if rows else high, limit - len(rows), reverse)
+            rows += _walk(self._db.iter(options), low, rows[-1][0] if rows else high, limit - len(rows), True)
         return rows
 
     def row_reader(self, low: bytes, high: bytes) -> Callable[[int], list[Row]]:
@@ -333,7 +358,12 @@ class RocksEngine(RocksReader):
         self._lock = threading.RLock()  # a checkpoint may be taken on another thread, between two writes
         self._closing = threading.Lock()  # rocksdict refuses to close while another thread flushes
         self._views: WeakSet[RocksView] = WeakSet()
-        self._caches = EngineCaches(settings, super().get, super().get_many, self._scan_values)
+        self._compacting = threading.Lock()
+        self.latency = DiskLatency()
+        self._timed = timed = self.latency.timed
+        self._caches = EngineCaches(
+            settings, partial(timed, super().get), partial(timed, super().get_many), self._scan_values
+        )
         self.shrink_caches = self._caches.shrink
         self._tombstones = TombstoneRanges()
         self.get = self._caches.rows.get  # type: ignore[method-assign]  # bound directly to save a call per read
@@ -346,6 +376,7 @@ class RocksEngine(RocksReader):
         write_options.no_slowdown = True
         db.set_write_options(write_options)
         lower_priority()
+        self.prefetcher = Prefetcher(db, directory, self._caches, self._tombstones, self.latency)
         self._adopt(db, directory)
         if self.get(FORMAT_KEY) is None:
             first = WriteSet()
@@ -360,12 +391,16 @@ class RocksEngine(RocksReader):
             return self._caches.lookups.values(low, high, limit)
         return self._scan_values(low, high, limit, reverse)
 
+    def has_cached_lookup(self, low: bytes, high: bytes, limit: int) -> bool:
+        """Whether a forward `scan_values` would be answered by the cache of index lookups."""
+        return limit <= STEPPED_ROWS and is_lookup(low, high) and self._caches.lookups.has(low)
+
     def _scan_values(self, low: bytes, high: bytes, limit: int, reverse: bool = False) -> tuple[list[bytes], bytes]:
         if reverse or limit > STEPPED_ROWS or limit <= 0 or self._tombstones.has_gaps(low):
             rows = self._rows(low, high, limit, reverse)
             return [value for _, value in rows], _last_key(rows, limit) if rows else b""
         began_s = perf_counter()
-        found = super().scan_values(low, high, limit)
+        found = self._timed(super().scan_values, low, high, limit)
         took_s = perf_counter() - began_s
         if took_s > SLOW_SCAN_S and self._tombstones.should_search(took_s):
             self._find_gaps(low, high, limit, False)
@@ -377,7 +412,7 @@ class RocksEngine(RocksReader):
             self._tombstones.subranges(low, high, reverse) if self._tombstones.has_gaps(low) else ((low, high),)
         ):
             began_s = perf_counter()
-            found = super()._rows(start, end, limit - len(rows), reverse)
+            found = self._timed(super()._rows, start, end, limit - len(rows), reverse)
             took_s = perf_counter() - began_s
             if took_s > SLOW_SCAN_S + len(found) * SLOW_ROW_S and self._tombstones.should_search(took_s):
                 self._find_gaps(start, end, limit, reverse)
@@ -390,6 +425,11 @@ class RocksEngine(RocksReader):
         """Repeats a slow scan, for at most `limit` rows, to find ranges of tombstones."""
         options = ReadOptions()
         options.set_iterate_upper_bound(high)  # `high` must outlive the iterator; this frame keeps it alive
+        if reverse:  # a step below the first key would pass the tombstones of the table or index before
+            first = self._rows(low, high, 1, False)
+            if not first:
+                return
+            low = first[0][0]
         try:
             self._tombstones.find(self._db.iter(options), low, high, min(limit, STEPPED_ROWS), reverse)
         except Exception as error:  # rocksdict raises plain Exception
@@ -447,6 +487,18 @@ class RocksEngine(RocksReader):
                     raise convert_error(error) from error
         return covered
 
+    def compact(self, ranges: Sequence[tuple[bytes, bytes]]) -> None:
+        """Compacts key ranges, which frees the space of deleted keys. Blocks, so run it in a thread."""
+        options = CompactOptions()
+        options.set_exclusive_manual_compaction(False)
+        with self._compacting:
+            try:
+                for low, high in ranges:
+                    if self._is_open:
+                        self._db.compact_range(low, high, options)
+            except Exception as error:
+                raise convert_error(error) from error
+
     def ingest(self, files: Sequence[Path]) -> None:
         """Ingests SST files (storage/bulk_load) by moving them. Their keys must not already exist."""
         options = IngestExternalFileOptions()
@@ -496,7 +548,13 @@ class RocksEngine(RocksReader):
                 self._forget()
                 for view in list(self._views):
                     view.close()
+                self.prefetcher.close()
+                is_compacting = self._compacting.locked()
+                if is_compacting:
+                    self._db.cancel_all_background(False)  # flushes first, and makes the flush of `close` fail
                 try:
-                    super().close()
+                    with self._compacting:
+                        super().close()
                 except Exception as error:  # closing flushes the memtables, whose data is also in the log
-                    log.warning("the storage engine could not flush while closing: %s", convert_error(error))
+                    if not is_compacting:
+                        log.warning("the storage engine could not flush while closing: %s", convert_error(error))

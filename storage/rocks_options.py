@@ -10,7 +10,7 @@ from typing import Final
 
 from rocksdict import BlockBasedOptions, Cache, DBCompressionType, Options, WriteBufferManager
 
-from rewinddb.open_files import max_engine_files
+from rewinddb.open_files import RESERVED_SHARE, limit, max_engine_files
 
 ZSTD_LEVEL: Final = 1
 SLOWDOWN_FILES: Final = 30  # level 0 file count at which writes slow down and flushes wait
@@ -18,6 +18,7 @@ RECENT_SHARE: Final = 4  # 1/N of the cache is for recently read rows
 MAX_RECENT_BYTES: Final = 512 << 20
 BUFFER_SHARE: Final = 4  # 1/N of a large cache is for `cache_buffer`, which then also holds rows
 LOOKUPS_SHARE: Final = 16  # 1/N of a small cache is for `cache_buffer`, which then holds only index lookups
+UNFILTERED_FILES_SHARE: Final = 2 * RESERVED_SHARE  # 1/N of the open file limit is for `unfiltered_options`
 BUFFER_SLOTS_SHARE: Final = 16  # the hash table of `cache_buffer` adds 1/N to its size
 
 
@@ -108,6 +109,22 @@ def database_options(settings: RocksSettings, cache: Cache | None = None) -> Opt
     options.set_avoid_unnecessary_blocking_io(True)
     options.set_keep_log_file_num(4)
     options.set_max_log_file_size(8 << 20)
+    options.set_stats_dump_period_sec(0)
+    options.set_stats_persist_period_sec(0)
+    return options
+
+
+def unfiltered_options(cache: Cache) -> Options:
+    """The options of a secondary instance that loads blocks into `cache` without consulting bloom filters."""
+    blocks = BlockBasedOptions()
+    blocks.set_block_cache(cache)
+    options = Options(raw_mode=True)
+    options.set_block_based_table_factory(blocks)
+    options.set_max_open_files(limit() // UNFILTERED_FILES_SHARE)  # with a limit, files are opened on first use
+    options.set_skip_stats_update_on_db_open(True)
+    options.set_advise_random_on_open(False)  # lets the kernel read ahead of a scan
+    options.set_keep_log_file_num(1)
+    options.set_max_log_file_size(1 << 20)
     options.set_stats_dump_period_sec(0)
     options.set_stats_persist_period_sec(0)
     return options

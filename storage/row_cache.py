@@ -94,6 +94,19 @@ class RowCache:
         self._keep(key, value)
         return value
 
+    def has(self, key: bytes) -> bool:
+        """Whether `get` can answer without the engine."""
+        if key in self._young or key in self._old or key in self._absent:
+            return True
+        return self._filled_buffer is not None and self._filled_buffer.get(key) is not None
+
+    def add(self, key: bytes, value: bytes | None) -> None:
+        """Caches what the caller has just read from the engine, for a key that the cache does not have."""
+        if value is None:
+            self._note_absent((key,))
+        else:
+            self._keep(key, value)
+
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
         """The values in the order of the keys."""
         if len(keys) > LOOKUP_KEYS:

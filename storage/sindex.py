@@ -27,10 +27,11 @@ from rewinddb.storage.engine import Engine, WriteSet
 from rewinddb.storage.layout import PREFIX_BYTES, prefix_end, ready_key, sindex_prefix, table_prefix
 from rewinddb.storage.long_keys import MAX_KEY_BYTES, TAGS, long_entries
 
-SLICE_ROWS: Final = 256  # rows per read during a build
+SLICE_ROWS: Final = 256  # maximum rows per read during a build
+SLICE_BYTES: Final = 1 << 20  # and their target size
 CLOCK_CHECK_ROWS: Final = 16  # rows between clock checks
-ROW_S: Final = 2e-6  # minimum time per row, used to size a step
-ENTRY_S: Final = 3e-6  # additional time per row for each index
+SLICE_S: Final = 0.002  # the least time that the rows of one read may take to index before the rest are dropped
+TARGET_USE: Final = 0.5  # a chunk is sized for this share of its limits, so that it rarely exceeds them
 WRITE_ENTRIES: Final = 1000  # maximum entries per write, so that it does not hold the GIL too long
 UNLIMITED_KEYS, SHORT_KEYS, LONG_KEYS = b"\1", b"\2", b"\3"
 """Markers of a ready index: built without a key size limit; all keys within the limit; has long keys (`long_keys`)."""
@@ -41,8 +42,8 @@ class Sindex:
     """The state of one secondary index on this replica."""
 
     __slots__ = (
-        "cursor", "fields", "function", "has_long_keys", "has_unlimited_keys", "index_id", "is_ready", "is_swept",
-        "prefix", "rows_done", "table_id",
+        "chunk_rows", "cursor", "fields", "function", "has_long_keys", "has_unlimited_keys", "index_id", "is_ready",
+        "is_swept", "prefix", "rows_done", "table_id",
     )  # fmt: skip
 
     def __init__(self, table_id: int, index_id: int, mark: bytes | None = None) -> None:
@@ -64,6 +65,7 @@ class Sindex:
         self.cursor = b""  # the primary key of the last row that was indexed
         self.is_swept = False  # whether the entries of an earlier build have been deleted
         self.rows_done = 0
+        self.chunk_rows = CLOCK_CHECK_ROWS  # how many rows the builder reads next
 
     @property
     def mark(self) -> bytes:
@@ -180,6 +182,11 @@ def entry_keys(prefix: bytes, index_keys: list[bytes], primary_key: bytes) -> li
     return entries
 
 
+def _chunk_of(sindex: Sindex, until: bytes) -> tuple[bytes, bytes, int]:
+    rows = table_prefix(sindex.table_id)
+    return rows + sindex.cursor + b"\0", rows + until + b"\0" if until else prefix_end(rows), sindex.chunk_rows
+
+
 class SindexBuilder:
     """Builds secondary indexes in time slices, oldest first. `clock` returns seconds."""
 
@@ -201,7 +208,7 @@ class SindexBuilder:
         while self.waiting:
             sindexes, until = self._next()
             try:
-                self._slice(sindexes, until, deadline)
+                self._slice(sindexes, until, max(budget_s, SLICE_S))
             except Overloaded:
                 return True
             for sindex in sindexes:
@@ -227,24 +234,32 @@ class SindexBuilder:
             ahead = min((sindex.cursor for sindex in of_table if sindex.cursor > cursor), default=b"")
         return [sindex for sindex in of_table if sindex.cursor == cursor], ahead
 
-    def _slice(self, sindexes: list[Sindex], until: bytes, deadline: float) -> None:
-        """Indexes rows after the cursor until the deadline, but at least one."""
-        cursor, rows = sindexes[0].cursor, table_prefix(sindexes[0].table_id)
+    def next_chunk(self) -> tuple[bytes, bytes, int]:
+        """The (low, high, row limit) of the next read. An index must be waiting."""
+        sindexes, until = self._next()
+        return _chunk_of(sindexes[0], until)
+
+    def _slice(self, sindexes: list[Sindex], until: bytes, budget_s: float) -> None:
+        """Reads a chunk of rows after the cursor and indexes them: for at most `budget_s`, but at least one.
+
+        Rows left over are read again, so each chunk is sized by what the last one achieved. The time of the read does
+        not count, since a slow disk is no reason to drop what it has delivered.
+        """
+        cursor = sindexes[0].cursor
         changes = WriteSet()
         for sindex in sindexes:
             if not sindex.is_swept:
                 changes.delete_range(sindex.prefix, prefix_end(sindex.prefix))
-        # Read only as many rows as fit in the time slice: any left over would be read again in the next step.
-        row_s = ROW_S + ENTRY_S * len(sindexes)
-        limit = max(CLOCK_CHECK_ROWS, min(SLICE_ROWS, int((deadline - self._clock()) / row_s)))
-        high = rows + until + b"\0" if until else prefix_end(rows)
-        keys, values = self._engine.scan_chunk(rows + cursor + b"\0", high, limit, skip=PREFIX_BYTES)
+        low, high, limit = _chunk_of(sindexes[0], until)
+        keys, values = self._engine.scan_chunk(low, high, limit, skip=PREFIX_BYTES)
+        began_s = self._clock()
         decode = joint_decoder(sindexes)
-        done = 0
+        done, used = 0, 0.0  # `used` is the share of the time or of the write, whichever is larger
         while done < len(keys):
             end = done + CLOCK_CHECK_ROWS
             done += self._index_rows(changes.rows, sindexes, keys[done:end], decode(values[done:end]))
-            if self._clock() >= deadline or len(changes.rows) >= WRITE_ENTRIES:
+            used = max((self._clock() - began_s) / budget_s, len(changes.rows) / WRITE_ENTRIES)
+            if used >= 1:
                 break
         is_end = done == len(keys) < limit
         if is_end and not until:
@@ -253,12 +268,16 @@ class SindexBuilder:
         self._write(changes)
         if done:
             cursor = keys[done - 1]
+            by_size = SLICE_BYTES * len(values) // sum(map(len, values))
+            by_cost = done * TARGET_USE / used if used else SLICE_ROWS
+            limit = max(1, min(SLICE_ROWS, by_size, max(int(by_cost), min(done, CLOCK_CHECK_ROWS))))
         if is_end and until:
             cursor = until  # the last row may have been deleted
         for sindex in sindexes:
             sindex.is_swept = True
             sindex.cursor = cursor
             sindex.rows_done += done
+            sindex.chunk_rows = limit
             sindex.is_ready = is_end and not until
 
     def _index_rows(

@@ -165,7 +165,7 @@ class TombstoneRanges:
             elif is_slow:
                 self.add(edge, high if key is None else key)
             has_found = has_found or is_slow
-            if key is None:
+            if key is None or (reverse and key == low):
                 break
             edge = key if reverse else key + b"\0"
         return has_found

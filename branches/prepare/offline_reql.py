@@ -23,6 +23,7 @@ from rewinddb.reql.evaluator import ReqlEvaluator
 from rewinddb.reql.ids import Term
 from rewinddb.reql.no_fibers import NoFiber
 from rewinddb.reql.permissions import ADMIN, PermissionsCache
+from rewinddb.reql.prefetch import NO_DISK
 from rewinddb.reql.responses import ATOM, DoneCallback, QueryContext, Response
 from rewinddb.reql.traffic import TableCounters
 from rewinddb.reql.values import Func
@@ -85,6 +86,7 @@ class OfflineWorld:
     """The `World` port."""
 
     feeds = http = javascript = threads = None
+    disk = NO_DISK
     runs_write_hooks = False
     server_name = lineage = ""
     array_limit = 100_000

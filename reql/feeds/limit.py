@@ -87,7 +87,10 @@ class SliceOrder:
     def _first(self, env: Env, needed: int) -> list[IndexEntry]:
         found: list[IndexEntry] = []
         unvisited: dict[bytes, list[tuple[bytes, EntryId]]] = {}  # each row's entries that the scan has yet to reach
-        for rows in slice_stream(env, self._part).chunks(env):
+        scan = slice_stream(env, self._part)
+        if isinstance(scan, (TableScan, IndexScan)):
+            scan.may_wait = False  # the prefix should not get ahead of the changes that were taken
+        for rows in scan.chunks(env):
             for row in rows:
                 primary_key = primary_key_bytes(row[self._primary_key])
                 entries = unvisited.get(primary_key)

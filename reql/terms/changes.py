@@ -24,6 +24,7 @@ from rewinddb.reql.feeds.streams import FeedOptions, FeedStream, PolledFeed, app
 from rewinddb.reql.geo.lookups import IntersectingRows
 from rewinddb.reql.ids import Term
 from rewinddb.reql.index_functions import index_function
+from rewinddb.reql.prefetch import prefetch_rows
 from rewinddb.reql.registry import CONSTANT_NOW, NEVER, SINGLE_SERVER, fail, term
 from rewinddb.reql.responses import ATOM_FEED, SEQUENCE_FEED
 from rewinddb.reql.row_sources import Stream, as_stream, slice_stream
@@ -148,6 +149,8 @@ def _row_feed(env: Env, selection: SingleSelection, options: FeedOptions) -> Fee
         return _polled_feed(env, source, options, ATOM_FEED, lambda env: _row_of(env, source, selection.key), [])
     _prepare(env, source)
     key = primary_key_bytes(selection.key)
+    if env.world.disk.is_slow:  # nothing may yield between subscribing and reading
+        prefetch_rows(env, source.table, [key])
     check_resumption(env, options)
     feed = _subscribe(env, source, options, key)
     return PointFeed(env, feed, options, key, env.data.get(source.table.table_id, key))
@@ -311,6 +314,7 @@ def _limit_feed(env: Env, stream: Any, operations: list[Any], count: int, option
     _reject_positions(options)
     source: StoredTable = stream.source
     _prepare(env, source)
+    stream.prefetch(env)  # nothing should yield between subscribing and reading
     feed = _subscribe(env, source, options, route_of(stream, operations))
     return LimitFeed(env, feed, options, SliceOrder(stream, operations, count), env.projection)
 

@@ -57,6 +57,7 @@ class IndexedValues(Stream):
             return None
         self._source.prepare_read(env)
         limit = self._limit
+        self._source.prefetch(env, self._index.index_id, (self._low, self._high), limit, self._reverse)
         entries, keys = env.data.scan_index_chunk(self._index.index_id, self._low, self._high, limit, self._reverse)
         found: dict[bytes, int] = {}
         for at, entry in enumerate(entries):

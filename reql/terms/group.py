@@ -130,7 +130,7 @@ class IndexedRows(Stream):
             self._rows = self._choose(env)
         keys: list[bytes] | None = None
         if isinstance(self._rows, IndexScan):
-            entries = self._rows.entries(env)
+            entries = self._rows.entries(env, with_rows=True)
             if entries is None:
                 return None
             found = env.data.get_many(self._source.table.table_id, entries[1])

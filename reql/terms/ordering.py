@@ -228,7 +228,7 @@ class IndexedSort(Stream):
     def source_chunk(self, env: Env) -> Rows | None:
         if not isinstance(self.inner, IndexScan):
             return self.inner.chunk(env)  # type: ignore[no-any-return]
-        entries = self.inner.entries(env)
+        entries = self.inner.entries(env, with_rows=True)
         if entries is None:
             rows, self._waiting = self._waiting, []
             return sort_rows(rows, self._sort_keys) if rows else None

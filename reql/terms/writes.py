@@ -187,7 +187,12 @@ class _Insertion:
     def add_all(self, rows: list[Any]) -> None:
         """Like `add` for each row, but prefetches their keys in one read."""
         writer = self._writer
+        needs_prefetch = self._env.world.disk.is_slow and writer.__class__ is RowWriter
+        if needs_prefetch:  # a bloom filter's false positive sends even a generated key to the disk
+            rows = list(map(self._with_key, rows))
         if len(rows) < MIN_PREFETCH_ROWS or not self._may_insert_new:
+            if needs_prefetch:
+                writer.prefetch([key for key in map(self._plain_key, rows) if key is not None])
             for row in rows:
                 self.add(row)
             return
@@ -198,6 +203,12 @@ class _Insertion:
                 self.add(row)
             elif writer.is_full:
                 writer.flush()
+
+    def _with_key(self, row: Any) -> Any:
+        """Returns the row with a generated primary key if it needs one."""
+        if row.__class__ is dict and d.PTYPE_KEY not in row and self._primary_key not in row:
+            return {**row, self._primary_key: self._make_key()}
+        return row
 
     def _plain_key(self, row: Any) -> bytes | None:
         """Returns the encoded key of a plain row with a valid key, else None."""

@@ -24,6 +24,7 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.reql.evaluator import ReqlEvaluator
 from rewinddb.reql.index_functions import index_function
 from rewinddb.reql.permissions import PermissionsCache
+from rewinddb.reql.prefetch import NO_DISK
 from rewinddb.reql.responses import ATOM, PARTIAL, QueryContext, Response
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.data.views import Views, views_table
@@ -101,6 +102,7 @@ class SmallWorld:
     http: Any = None
     javascript: Any = None
     threads: Any = None
+    disk: Any = NO_DISK
     runs_write_hooks = True
 
     def __init__(

@@ -298,12 +298,13 @@ def test_fast_scan_triggers_no_gap_search(engine: RocksEngine, monkeypatch: pyte
     assert not searches
     monkeypatch.setattr(rocks, "SLOW_SCAN_S", -100.0)
     scan()
-    assert searches == [(low, prefix_end(low), 10, reverse) for reverse in (False, False, True, True)]
+    assert [reverse for _, _, limit, reverse in searches if limit == 10] == [False, False, True, True]
+    searches.clear()
     engine.scan_chunk(low, prefix_end(low), 1000)
-    assert searches[4:] == [(low, prefix_end(low), rocks.STEPPED_ROWS, False)]
+    assert searches == [(low, prefix_end(low), rocks.STEPPED_ROWS, False)]
     monkeypatch.setattr(tombstone_ranges.TombstoneRanges, "should_search", lambda gaps, took_s: False)
     scan()
-    assert len(searches) == 5, "there is no time left for searches"
+    assert len(searches) == 1, "there is no time left for searches"
 
 
 def test_slow_scan_threshold_grows_with_rows(engine: RocksEngine, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -599,4 +600,22 @@ def test_a_catalog_that_cannot_be_read_is_refused(tmp_path: Path) -> None:
     engine.write(damaged, engine.applied_index)
     with pytest.raises(Corrupt, match=r"the catalog document .* cannot be read"):
         Machine(engine, index_function)
+    engine.close()
+
+
+@pytest.mark.parametrize("limit", [5, 100])
+@pytest.mark.parametrize("own_rows", [0, 3, 80])
+def test_reverse_scan_stops_before_the_tombstones_of_its_neighbor(tmp_path: Path, limit: int, own_rows: int) -> None:
+    neighbor, own = table_prefix(1), table_prefix(2)
+    dead = [neighbor + b"%05d" % n + b"x" * 200 for n in range(4000)] + [own + b"001%04d" % n for n in range(300)]
+    live = [own + b"%03d" % n for n in range(own_rows)]
+    engine = RocksEngine(tmp_path, RocksSettings(compacts=False))
+    for rows in (dict.fromkeys(dead + live, b"row"), dict.fromkeys(dead)):
+        changes = WriteSet()
+        changes.rows.update(rows)
+        engine.write(changes, 1)
+        engine.flush()
+    cached = engine.sizes()["cache_bytes"]
+    assert engine.scan_chunk(own, prefix_end(own), limit, reverse=True)[0] == live[::-1][:limit]
+    assert engine.sizes()["cache_bytes"] - cached < 100_000  # the neighbor's blocks were not read
     engine.close()

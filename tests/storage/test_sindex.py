@@ -18,10 +18,9 @@ from rewinddb.storage.layout import ready_key
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.sindex import (
     CLOCK_CHECK_ROWS,
-    ENTRY_S,
-    ROW_S,
     SHORT_KEYS,
-    SLICE_ROWS,
+    SLICE_BYTES,
+    SLICE_S,
     TAGS,
     WRITE_ENTRIES,
     entry_keys,
@@ -379,26 +378,33 @@ def test_late_or_incomparable_index_is_maintained(log: AppliedLog, fields: list[
                 assert entries(log, each) == [(b"N%08d\0a" % values[fields[each - 2]], b"a")]
 
 
-def test_step_respects_time_budget(engine: Engine, monkeypatch: pytest.MonkeyPatch) -> None:
-    reads, limits, scan_chunk = Reads(), list[int](), engine.scan_chunk
-    row_s, slowness = ROW_S + 2 * ENTRY_S, [1]
-    log = table_of_rows(Machine(engine, reads.function, lambda: 100 + reads.rows * row_s * slowness[0]), 400)
-    log.add(new_index(1, 2, "n"), new_index(1, 3, "m"))
+@pytest.mark.parametrize(("text_bytes", "row_s", "read_s"), [(50_000, 0, 0), (10, 1e-4, 0), (10, 1e-6, 0.1)])
+def test_build_reads_each_row_about_once_in_bounded_chunks(
+    engine: Engine, monkeypatch: pytest.MonkeyPatch, text_bytes: int, row_s: float, read_s: float
+) -> None:
+    """With large rows, with a slow index function, and with a slow disk."""
+    reads, chunks, scan_chunk = Reads(), list[list[bytes]](), engine.scan_chunk
+    machine = Machine(engine, reads.function, lambda: reads.rows * row_s + len(chunks) * read_s)
+    log = table_of_rows(machine, 0)
+    for first in range(0, 300, 10):
+        log.add(*(put(1, b"%04d" % n, n=n, text="x" * text_bytes) for n in range(first, first + 10)))
+    log.add(new_index(1, 2, "n"))
 
     def noted(low: bytes, high: bytes, limit: int, **options: Any) -> tuple[list[bytes], list[bytes]]:
-        limits.append(limit)
-        return scan_chunk(low, high, limit, **options)
+        found = scan_chunk(low, high, limit, **options)
+        chunks.append(found[1])
+        return found
 
     monkeypatch.setattr(engine, "scan_chunk", noted)
-    for slowness[0], time_for, read, indexed in (
-        (1, 0, [CLOCK_CHECK_ROWS], CLOCK_CHECK_ROWS),
-        (4, 100.5, [100], 2 * CLOCK_CHECK_ROWS),
-        (1, SLICE_ROWS + 1.5, [SLICE_ROWS, CLOCK_CHECK_ROWS], SLICE_ROWS + CLOCK_CHECK_ROWS),
-    ):
-        reads.rows = 0
-        limits.clear()
-        assert log.machine.build_step(time_for * row_s)
-        assert (limits, reads.rows) == (read, indexed)
+    is_unfinished = True
+    while is_unfinished:
+        before = reads.rows
+        is_unfinished = machine.build_step(SLICE_S)
+        assert (reads.rows - before) * row_s <= 2 * (SLICE_S + CLOCK_CHECK_ROWS * row_s)
+    assert sum(map(len, chunks)) <= 330
+    assert max(sum(map(len, rows)) for rows in chunks) <= SLICE_BYTES
+    monkeypatch.undo()
+    assert entries(log) == expected(log)
 
 
 def test_unchanged_keys_write_no_entries(log: AppliedLog, monkeypatch: pytest.MonkeyPatch) -> None:

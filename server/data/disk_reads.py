@@ -1,0 +1,157 @@
+"""Keeps disk reads off the serving thread: prefetches for queries, for index builds and for applying the log."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, Final, cast
+
+from rewinddb.consensus.logstore import LogStore
+from rewinddb.consensus.messages import EntryKind
+from rewinddb.consensus.ports import StateMachine
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, decode_stored
+from rewinddb.model.errors import Corrupt, Overloaded
+from rewinddb.reql.prefetch import Load, ScanChunk
+from rewinddb.reql.responses import DoneCallback
+from rewinddb.server.data.write_order import WriteOrder
+from rewinddb.storage.layout import sindex_prefix, table_prefix
+from rewinddb.storage.machine import Machine
+from rewinddb.storage.prefetch import Job
+from rewinddb.storage.rocks import RocksEngine
+
+LOOKAHEAD_BYTES: Final = 256 << 10  # of log entries; rows loaded much earlier could be evicted before their use
+
+
+class DiskReads:
+    """Implements `reql.prefetch.Disk` on a machine's current engine. `soon` is like `loop.call_soon_threadsafe`."""
+
+    def __init__(self, machine: Machine, soon: Callable[..., object]) -> None:
+        self._machine = machine
+        self._soon = soon
+        self._order = WriteOrder()
+        if self._engine.files():  # nothing of them is cached yet
+            self._engine.latency.assume_slow()
+
+    @property
+    def _engine(self) -> RocksEngine:
+        return cast(RocksEngine, self._machine.engine)
+
+    @property
+    def is_slow(self) -> bool:
+        engine: Any = self._machine.engine  # `_engine`, inlined because every read comes here
+        return bool(engine.latency.is_slow or self._order.waiting)
+
+    def is_cached(self, table_id: int, key: bytes) -> bool:
+        key = table_prefix(table_id) + key
+        return key not in self._order.waiting and self._engine.prefetcher.is_cached(key)
+
+    def plan_rows(self, table_id: int, keys: Sequence[bytes], is_view: bool, is_write: bool) -> Load | None:
+        prefix = table_prefix(table_id)
+        keys = [prefix + key for key in keys]
+        return self._order.ordered(self._load(self._engine.prefetcher.key_jobs(keys, is_view)), keys, is_write)
+
+    def plan_scan(self, table_id: int, chunk: ScanChunk) -> Load | None:
+        engine = self._engine
+        prefix = sindex_prefix(chunk.index_id) if chunk.index_id else table_prefix(table_id)
+        jobs: list[Job] = []
+        for low, high in chunk.ranges:
+            if chunk.reverse or not engine.has_cached_lookup(prefix + low, prefix + high, chunk.limit):
+                jobs += engine.prefetcher.range_jobs(prefix + low, prefix + high, chunk.limit, chunk.reverse)
+        return self._load(jobs)
+
+    def primary_keys(self, chunk: ScanChunk) -> list[bytes]:
+        prefix = sindex_prefix(chunk.index_id)
+        keys: list[bytes] = []
+        for low, high in chunk.ranges:
+            keys += self._engine.scan_values(prefix + low, prefix + high, chunk.limit, chunk.reverse)[0]
+            if len(keys) >= chunk.limit:
+                break
+        return keys
+
+    def plan_index_build(self) -> Load | None:
+        """Plans the load of an index build's next chunk, even a cached one, unless the disk is fast."""
+        chunk = self._machine.next_build_chunk() if self.is_slow else None
+        if chunk is None:
+            return None
+        return self._load(self._engine.prefetcher.range_jobs(*chunk)) or (lambda done: done(None))
+
+    def plan_entries(self, payloads: Sequence[bytes]) -> Load | None:
+        """Plans the load of the rows that log entries replace."""
+        keys = [
+            table_prefix(effect[1]) + effect[2]
+            for payload in payloads
+            for effect in decode_stored(payload)[1]
+            if effect[0] in (PUT_ROW, DELETE_ROW)
+        ]
+        return self._load(self._engine.prefetcher.scattered_key_jobs(keys))
+
+    def tick(self) -> None:
+        self._engine.latency.tick()
+        self._engine.prefetcher.tick()
+
+    def _load(self, jobs: list[Job]) -> Load | None:
+        return partial(self._start, jobs) if jobs else None
+
+    def _start(self, jobs: list[Job], done: DoneCallback) -> None:
+        self._engine.prefetcher.start(jobs, self._soon, partial(done, None))
+
+
+class PrefetchingMachine:
+    """A `StateMachine` that stalls until the rows which its entries replace are cached.
+
+    It looks ahead in the log, so that the reads for many entries overlap. The leader's own entries need none: their
+    queries have just read the rows.
+    """
+
+    def __init__(self, machine: StateMachine, disk: DiskReads, log: LogStore, is_serving: Callable[[], bool]) -> None:
+        self._machine = machine
+        self._disk = disk
+        self._log = log
+        self._is_serving = is_serving
+        self._planned_index = self._planned_bytes = 0
+        self._planned: deque[tuple[int, int]] = deque()  # (first log index, bytes) of each step of `_look_ahead`
+        self._loading: deque[int] = deque()  # the first log index of each load in progress
+
+    @property
+    def applied_index(self) -> int:
+        return self._machine.applied_index
+
+    def flush(self) -> int:
+        return self._machine.flush()
+
+    def apply(self, entries: Sequence[tuple[int, bytes]]) -> None:
+        if self._disk.is_slow and entries and not self._is_serving():
+            last = entries[-1][0]
+            self._look_ahead(last)
+            if self._loading and min(self._loading) <= last:
+                raise Overloaded("the rows that the entries replace are being read")
+        self._machine.apply(entries)
+
+    def _look_ahead(self, last: int) -> None:
+        """Starts the loads for the entries up to `last`, and for some beyond them."""
+        log = self._log
+        first = max(self._planned_index, self.applied_index, log.first_index() - 1) + 1
+        while self._ahead_bytes(last) < LOOKAHEAD_BYTES and first <= log.last_index():
+            found = log.entries(first, log.last_index() + 1, LOOKAHEAD_BYTES)
+            try:
+                load = self._disk.plan_entries([one.data for one in found if one.kind is EntryKind.NORMAL and one.data])
+            except Corrupt:
+                load = None  # reported when that entry is applied, after those before it
+            if load is not None:
+                self._loading.append(first)
+                load(partial(self._loaded, first))
+            self._planned_index = found[-1].index
+            size = sum(len(one.data) for one in found)
+            self._planned.append((first, size))
+            self._planned_bytes += size
+            first = self._planned_index + 1
+
+    def _ahead_bytes(self, last: int) -> int:
+        """The size of the steps that begin after `last`."""
+        while self._planned and self._planned[0][0] <= last:
+            self._planned_bytes -= self._planned.popleft()[1]
+        return self._planned_bytes
+
+    def _loaded(self, first: int, error: BaseException | None) -> None:
+        self._loading.remove(first)

@@ -1,0 +1,79 @@
+"""Frees the disk space of dropped tables and indexes.
+
+A drop only writes a range tombstone. RocksDB would keep the files until other writes happen to compact that range.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Any, Final, cast
+
+from twisted.internet.defer import Deferred
+from twisted.python.failure import Failure
+
+from rewinddb.model.clocks import MonotonicClock
+from rewinddb.storage.layout import PREFIX_BYTES, prefix_end, sindex_prefix, table_prefix
+from rewinddb.storage.machine import Machine
+from rewinddb.storage.rocks import RocksEngine
+
+log = logging.getLogger("rewinddb.storage")
+
+DELAY_S: Final = 5.0  # after a drop, so that the drops of one script share a compaction
+INTERVAL_S: Final = 60.0  # between compactions, each of which also rewrites the neighbors' files
+MIN_ROWS: Final = 100  # a smaller table is worth a compaction only if it begins or ends a file
+
+
+class DroppedSpaceCollector:
+    """Call `tick` every second. `in_thread` runs a blocking call."""
+
+    def __init__(
+        self, machine: Machine, seconds: MonotonicClock, in_thread: Callable[[Callable[[], None]], Deferred[Any]]
+    ) -> None:
+        self._machine = machine
+        self._seconds = seconds
+        self._in_thread = in_thread
+        self._engine: RocksEngine | None = None  # the engine whose files were last examined
+        self._due_s: float | None = None
+        self._idle_from_s = seconds()  # infinite during a compaction
+
+    def tick(self) -> None:
+        machine, now_s = self._machine, self._seconds()
+        if self._due_s is None and (machine.dropped or machine.engine is not self._engine):
+            self._due_s = now_s + DELAY_S
+        if self._due_s is None or now_s < max(self._due_s, self._idle_from_s) or machine.has_partial_entry:
+            return
+        self._due_s = None
+        self._engine = engine = cast(RocksEngine, machine.engine)
+        dead = {prefix for prefix, rows in machine.dropped.items() if rows >= MIN_ROWS}
+        machine.dropped.clear()
+        # File boundaries also reveal drops from before a restart or a snapshot.
+        live = self._live_prefixes()
+        edges = {key[:PREFIX_BYTES] for file in engine.files() for key in (file.first_key, file.last_key)}
+        dead |= {prefix for prefix in edges if prefix[:1] in b"ri" and prefix not in live}
+        if dead:
+            self._idle_from_s = float("inf")
+            self._in_thread(partial(engine.compact, _ranges(dead, live))).addBoth(self._compacted)
+
+    def _live_prefixes(self) -> set[bytes]:
+        tables = self._machine.catalog.tables.values()
+        indexes = (index for table in tables for index in table.indexes.values())
+        return {table_prefix(one.table_id) for one in tables} | {sindex_prefix(one.index_id) for one in indexes}
+
+    def _compacted(self, failure: Failure | None) -> None:
+        self._idle_from_s = self._seconds() + INTERVAL_S
+        if failure is not None:
+            log.warning("the space of dropped tables could not be freed: %s", failure.value)
+
+
+def _ranges(dead: set[bytes], live: Iterable[bytes]) -> list[tuple[bytes, bytes]]:
+    """The key ranges of the dead prefixes, joined where nothing live lies between them."""
+    ranges: list[tuple[bytes, bytes]] = []
+    previous = b""
+    for prefix in sorted(dead.union(live)):
+        if prefix in dead:
+            is_joined = previous in dead and previous[0] == prefix[0]
+            ranges.append((ranges.pop()[0] if is_joined else prefix, prefix_end(prefix)))
+        previous = prefix
+    return ranges

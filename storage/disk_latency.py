@@ -1,0 +1,87 @@
+"""Decides whether cache misses are slow enough to be worth a thread.
+
+A miss that the operating system's page cache serves takes 10 µs, and a handoff to a thread ten times as long. Misses
+therefore stay on the serving thread until one of them makes it sleep, and return there once they are fast again.
+"""
+
+from __future__ import annotations
+
+import resource
+from collections.abc import Callable
+from time import perf_counter
+from typing import Any, Final, TypeVar
+
+T = TypeVar("T")
+
+SLOW_READ_S: Final = 200e-6
+EXAMINED_READS: Final = 1024  # after a slow read, this many are checked for sleeping, which costs a system call each
+HOLD_FACTOR: Final = 100  # a wait keeps misses in threads for this multiple of its length: at most 1% of the time waits
+MAX_HOLD_S: Final = 5.0
+FAST_STREAK: Final = 8  # consecutive fast reads in threads that show the disk to be fast
+QUIET_S: Final = 60.0  # without a miss for this long, the data in use is taken to be cached
+_THIS_THREAD: Final = getattr(resource, "RUSAGE_THREAD", resource.RUSAGE_SELF)
+
+
+def sleep_count() -> int:
+    """How often this thread has blocked. Being preempted on a busy machine does not count."""
+    return resource.getrusage(_THIS_THREAD).ru_nvcsw
+
+
+class DiskLatency:
+    """The observed speed of one engine's cache misses. Not thread-safe.
+
+    Attributes:
+        is_slow: Whether readers should prefetch.
+        stall_count: How many reads have made the serving thread wait.
+    """
+
+    __slots__ = (
+        "_examined_reads", "_fast_streak", "_hold_until_s", "_missed_s", "_seconds", "_sleep_count", "is_slow",
+        "stall_count",
+    )  # fmt: skip
+
+    def __init__(self, seconds: Callable[[], float] = perf_counter, sleeps: Callable[[], int] = sleep_count) -> None:
+        self._seconds = seconds
+        self._sleep_count = sleeps
+        self._examined_reads = EXAMINED_READS
+        self._fast_streak = 0
+        self._hold_until_s = self._missed_s = seconds()
+        self.is_slow = False
+        self.stall_count = 0
+
+    def timed(self, read: Callable[..., T], *arguments: Any) -> T:
+        """Runs a read on the serving thread, and notices if it waits for the disk."""
+        sleeps = None
+        if self._examined_reads:
+            self._examined_reads -= 1
+            sleeps = self._sleep_count()
+        seconds = self._seconds
+        began_s = seconds()
+        result = read(*arguments)
+        took_s = seconds() - began_s
+        if took_s > SLOW_READ_S:
+            self._examined_reads = EXAMINED_READS
+            if sleeps is not None and self._sleep_count() > sleeps:
+                self.stall_count += 1
+                self.assume_slow(min(took_s * HOLD_FACTOR, MAX_HOLD_S))
+        return result
+
+    def assume_slow(self, hold_s: float = 0.0) -> None:
+        """Moves misses to threads for at least `hold_s`."""
+        self.is_slow = True
+        self._fast_streak = 0
+        self._missed_s = self._seconds()
+        self._hold_until_s = max(self._hold_until_s, self._missed_s + hold_s)
+
+    def note_prefetch(self, waited_s: float) -> None:
+        """Records the mean wait of a thread's reads. It includes waits for the GIL, so only a short one is evidence."""
+        self._missed_s = self._seconds()
+        self._fast_streak = self._fast_streak + 1 if waited_s < SLOW_READ_S else 0
+        if self._fast_streak >= FAST_STREAK and self._missed_s >= self._hold_until_s:
+            self.is_slow = False
+            self._examined_reads = EXAMINED_READS
+
+    def tick(self) -> None:
+        if self.is_slow and self._seconds() - self._missed_s >= QUIET_S:
+            self.is_slow = False
+            self._examined_reads = EXAMINED_READS

@@ -1,0 +1,224 @@
+"""Queries, index builds and applied entries on a cold cache: same results, and no reads on the serving thread."""
+
+import queue
+import random
+import shutil
+from pathlib import Path
+
+import orjson
+import pytest
+from rethinkdb import r
+from twisted.internet.task import Clock
+
+from rewinddb.consensus.messages import Entry, EntryKind
+from rewinddb.model.effect import DELETE_ROW, Kind, encode
+from rewinddb.model.errors import Overloaded, ReqlOpFailedError
+from rewinddb.model.keys import primary_key_bytes
+from rewinddb.proxy.fibers import FiberPool
+from rewinddb.reql.index_functions import index_function
+from rewinddb.server.data.disk_reads import DiskReads, PrefetchingMachine
+from rewinddb.server.data.index_building import IndexBuildScheduler
+from rewinddb.storage.machine import Machine
+from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.rocks_options import RocksSettings
+from tests.reql.conftest import SmallWorld
+
+IO = Path("/proc/thread-self/io")
+pytestmark = pytest.mark.skipif(not IO.exists(), reason="needs the I/O counters of Linux")
+
+ROWS = 1200
+BLOCK_BYTES = 16 << 10
+SETTINGS = RocksSettings(cache_bytes=64 << 20, compacts=False)
+table = r.table("t")
+
+
+def read_bytes():
+    return int(IO.read_text().split()[1])
+
+
+@pytest.fixture(scope="module")
+def files(tmp_path_factory):
+    """A table and its index, each spread over two files."""
+    directory = tmp_path_factory.mktemp("disk") / "rows"
+    machine = Machine(RocksEngine(directory, SETTINGS), index_function)
+    world, rng = SmallWorld(machine), random.Random(1)
+    world.make_table("t", [])
+    world.run(table.index_create("group"))
+    while machine.build_step():
+        pass
+    for half in (0, 1):
+        rows = [{"id": n, "group": n % 400, "text": rng.randbytes(500).hex()} for n in range(half, ROWS, 2)]
+        world.run(table.insert(r.json(orjson.dumps(rows).decode())))
+        machine.flush()
+    machine.close()
+    return directory
+
+
+class ColdServer:
+    """Runs queries in fibers on a copy of `files`, with nothing cached."""
+
+    def __init__(self, files, directory, is_slow):
+        self.machine = Machine(RocksEngine(shutil.copytree(files, directory), SETTINGS), index_function)
+        self.clock = Clock()
+        self.fibers = FiberPool(self.clock)
+        self.world = SmallWorld(self.machine, fibers=self.fibers)
+        self.calls = queue.SimpleQueue()
+        self.table_id = next(iter(self.machine.catalog.tables))
+        if is_slow:
+            self.world.disk = self.disk = DiskReads(self.machine, lambda *call: self.calls.put(call))
+            self.machine.engine.latency.assume_slow(3600)
+            # The first scan opens the files for probes.
+            self.run(table.between(-2, -1).count())
+
+    def start(self, query):
+        outcome = []
+        self.fibers.run_task(lambda: self.world.run(query)).addBoth(outcome.append)
+        return outcome
+
+    def serve_until(self, condition):
+        while not condition():
+            if self.clock.getDelayedCalls():
+                self.clock.advance(0)
+            else:
+                call, *arguments = self.calls.get(timeout=60)
+                call(*arguments)
+
+    def run(self, query):
+        outcome = self.start(query)
+        self.serve_until(lambda: outcome)
+        return outcome[0]
+
+
+@pytest.fixture
+def cold(files, tmp_path):
+    servers = []
+
+    def start(is_slow=True):
+        servers.append(ColdServer(files, tmp_path / str(len(servers)), is_slow))
+        return servers[-1]
+
+    yield start
+    for server in servers:
+        server.machine.close()
+
+
+SCATTERED = list(range(100, ROWS, 53))
+QUERIES = {
+    "get": table.get(700),
+    "get_all": table.get_all(*SCATTERED),
+    "lookup": table.get_all(150, 250, 399, index="group"),
+    "index range": table.between(100, 200, index="group"),
+    "range": table.between(301, 900).sum("group"),
+    "sorted ties": table.order_by("id", index="group").limit(100),
+    "join": r.expr([{"n": n} for n in SCATTERED]).eq_join("n", table).zip(),
+    "update": table.get(700).update({"group": 1}, return_changes=True),
+    "delete": table.get(901).delete(),
+    "insert": table.insert({"id": 700}),
+    "bulk insert": table.insert([{"id": n} for n in SCATTERED]),
+    "upsert": table.insert([{"id": n} for n in SCATTERED], conflict="update", return_changes="always"),
+    "generated keys": table.insert([{"n": n} for n in range(300)]),
+    "range update": table.between(301, 600).update({"n": 1}),
+    "write from a view": table.between(100, 300, index="group").update({"group": r.row["group"] + 1}),
+}
+
+
+@pytest.mark.parametrize("name", QUERIES)
+def test_query_has_the_same_result_without_reading_on_the_serving_thread(cold, name):
+    plain, prefetching = cold(is_slow=False), cold()
+    expected = plain.run(QUERIES[name])
+    before = read_bytes()
+    assert prefetching.run(QUERIES[name]) == expected
+    assert read_bytes() - before < BLOCK_BYTES // 2
+    assert prefetching.run(table) == plain.run(table)
+
+
+def test_reverse_scan_reads_little_on_the_serving_thread(cold):
+    server = cold()
+    before = read_bytes()
+    assert server.run(table.order_by(index=r.desc("id"))["id"]) == list(reversed(range(ROWS)))
+    assert read_bytes() - before < ROWS * 1000 // 10
+
+
+def test_cached_query_does_not_wait_for_an_uncached_one(cold):
+    server = cold()
+    server.run(table.get(300))
+    waiting = server.start(table.get(900)["id"])
+    assert server.start(table.get(300)["id"]) == [300] and not waiting
+    server.serve_until(lambda: waiting)
+    assert waiting == [900]
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_queries_on_a_row_keep_their_order_whichever_load_ends_first(cold, seed):
+    server, rng = cold(), random.Random(seed)
+    expected = {key: [] for key in SCATTERED[:6]}
+    outcomes, reads = [], []
+    for number in range(40):
+        key, other = rng.sample(sorted(expected), 2)
+        if number % 4 == 0:
+            rows = [{"id": one, "seen": [number]} for one in (key, other)]
+            merge = lambda _, old, new: old.merge({"seen": old["seen"].default([]).add(new["seen"])})  # noqa: E731
+            outcomes.append(server.start(table.insert(rows, conflict=merge)))
+            expected[other].append(number)
+        else:
+            outcomes.append(server.start(table.get(key).update({"seen": r.row["seen"].default([]).append(number)})))
+        expected[key].append(number)
+        reads.append((server.start(table.get(key)["seen"]), number))
+    server.machine.engine.prefetcher.close()  # waits for all loads
+    finished = [server.calls.get() for _ in range(server.calls.qsize())]
+    rng.shuffle(finished)
+    for call in finished:
+        server.calls.put(call)
+    server.serve_until(lambda: all(outcomes) and all(outcome for outcome, _ in reads))
+    assert {key: server.run(table.get(key)["seen"].default([])) for key in expected} == expected
+    assert all(number in outcome[0] for outcome, number in reads)
+
+
+@pytest.mark.parametrize("query", [table.get(700), table.between(300, 400), table.get(700).update({"n": 1})])
+def test_table_that_is_dropped_during_a_load_does_not_look_empty(cold, query):
+    server = cold()
+    outcome = server.start(query)
+    server.world.apply((Kind.DROP_TABLE, server.table_id))
+    server.serve_until(lambda: outcome)
+    assert outcome[0].check(ReqlOpFailedError)
+
+
+def test_index_build_reads_in_threads(cold):
+    server, failures = cold(), []
+    server.run(table.index_create("copy", lambda row: row["id"]))
+    before = read_bytes()
+    IndexBuildScheduler(server.machine, server.clock, failures.append, server.disk.plan_index_build).wake()
+    server.serve_until(lambda: failures or not server.machine.indexes_waiting)
+    assert not failures and read_bytes() - before < 2 * BLOCK_BYTES
+    assert server.run(table.order_by(index="copy")["id"]) == list(range(ROWS))
+
+
+class Log:
+    def __init__(self, first, payloads):
+        self.all = [Entry(index, 1, EntryKind.NORMAL, data) for index, data in enumerate(payloads, first)]
+
+    def first_index(self):
+        return self.all[0].index
+
+    def last_index(self):
+        return self.all[-1].index
+
+    def entries(self, low, high, max_bytes):
+        return [entry for entry in self.all if low <= entry.index < high][:4]
+
+
+def test_follower_loads_the_old_rows_of_later_entries_together(cold):
+    server = cold()
+    payloads = [encode([(DELETE_ROW, server.table_id, primary_key_bytes(key))], 0) for key in SCATTERED]
+    log = Log(server.machine.applied_index + 1, payloads)
+    follower = PrefetchingMachine(server.machine, server.disk, log, lambda: False)
+    before = read_bytes()
+    with pytest.raises(Overloaded):
+        follower.apply([(log.all[0].index, payloads[0])])
+    for _ in SCATTERED:  # every load has been started by that one call
+        call, *arguments = server.calls.get(timeout=60)
+        call(*arguments)
+    for entry in log.all:
+        follower.apply([(entry.index, entry.data)])
+    assert read_bytes() - before < BLOCK_BYTES // 2
+    assert server.machine.store.count(server.table_id) == ROWS - len(SCATTERED)
