@@ -36,7 +36,7 @@ class DroppedSpaceCollector:
         self._in_thread = in_thread
         self._engine: RocksEngine | None = None  # the engine whose files were last examined
         self._due_s: float | None = None
-        self._idle_from_s = seconds()  # infinite during a compaction
+        self._idle_from_s: float = seconds()  # infinite during a compaction
 
     def tick(self) -> None:
         machine, now_s = self._machine, self._seconds()
