@@ -1,6 +1,7 @@
-"""The ordinary user as whom benchmarks ask, since applications do: `admin` is checked for nothing.
+"""Connections as an ordinary user, like an application's.
 
-One rule: what is measured is asked by this user. Only what prepares a server, or needs it, is done by `admin`.
+`admin` bypasses all permission checks, so measured queries run as this user. `admin` is used only for setup and for
+operations that require it.
 """
 
 from __future__ import annotations
@@ -15,29 +16,28 @@ from integration.raw_driver import RawDriver
 
 USER: Final = "app"
 PASSWORD: Final = "benchmark"
-RIGHTS: Final = {"read": True, "write": True, "config": True}
+PERMISSIONS: Final = {"read": True, "write": True, "config": True}
 
 
 def connect(port: int, **options: Any) -> Any:
-    """A connection of the official driver. The user is made if the server has none of that name."""
+    """Connects with the official driver, creating the user if it does not exist."""
     try:
         return r.connect(port=port, user=USER, password=PASSWORD, **options)
     except ReqlAuthError:
         with r.connect(port=port) as admin:
             r.db("rethinkdb").table("users").insert({"id": USER, "password": PASSWORD}).run(admin)
-            r.grant(USER, RIGHTS).run(admin)
-            r.db("rethinkdb").grant(USER, RIGHTS).run(admin)  # which inherits nothing
+            r.grant(USER, PERMISSIONS).run(admin)
+            r.db("rethinkdb").grant(USER, PERMISSIONS).run(admin)  # the system database inherits no permissions
         return r.connect(port=port, user=USER, password=PASSWORD, **options)
 
 
 def logged_in(port: int) -> socket.socket:
-    """The socket of such a connection, for clients that cost less than the driver."""
+    """Returns an authenticated socket, for clients that use less CPU than the driver."""
     conn = connect(port)
-    found: socket.socket = conn._instance._socket._socket
-    found.settimeout(None)
-    return found
+    sock: socket.socket = conn._instance._socket._socket
+    sock.settimeout(None)
+    return sock
 
 
 def driver(port: int) -> RawDriver:
-    """A RawDriver as that user."""
     return RawDriver(port, logged_in(port))

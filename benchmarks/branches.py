@@ -1,8 +1,8 @@
-"""What branches cost: python -m benchmarks.branches [--rows N] [--changes N] [--keep FOLDER]
+"""Cost of branches: python -m benchmarks.branches [--rows N] [--changes N] [--keep DIRECTORY].
 
-One server with rows of about 200 bytes. Times are those of a driver that inserts into `rethinkdb.branches`; processor
-time is that of the server and its children. Gets go on at a fixed rate meanwhile, as in `mixed_load`. One rule: a phase
-is compared with the quiet one of the same run.
+One server with rows of about 200 bytes. Wall time is measured by a driver that inserts into `rethinkdb.branches`; CPU
+time is that of the server and its children. Point gets run at a fixed rate, as in `mixed_load`. Compare each phase with
+the idle phases of the same run.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ import psutil
 from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
-from benchmarks.mixed_load import TABLE, Gets, process
+from benchmarks.mixed_load import TABLE, FixedRateGets, background_process
 from rewinddb.app.server_process import ServerProcess
 
 BATCH = 5000
@@ -34,96 +34,100 @@ MASK = [
 ]
 
 
-def row(number: int, dice: random.Random) -> dict[str, Any]:
+def make_row(number: int, rng: random.Random) -> dict[str, Any]:
     person = {"name": f"Person {number}", "email": f"person.{number}@example.com", "city": f"city {number % 50}"}
-    return {"id": number, **person, "notes": dice.randbytes(40).hex()}
+    return {"id": number, **person, "notes": rng.randbytes(40).hex()}
 
 
 def load(server: ServerProcess, rows: int) -> None:
-    dice = random.Random(1)
+    rng = random.Random(1)
     with server.connect() as conn:
         r.table_create("docs").run(conn)
         for first in range(0, rows, BATCH):
-            batch = [row(number, dice) for number in range(first, min(first + BATCH, rows))]
+            batch = [make_row(number, rng) for number in range(first, min(first + BATCH, rows))]
             TABLE.insert(batch).run(conn, durability="soft")
         TABLE.sync().run(conn)
 
 
-def change(server: ServerProcess, rows: int, changes: int) -> None:
-    """Updates rows in any order, 200 at a time."""
-    dice = random.Random(2)
+def update_rows(server: ServerProcess, rows: int, changes: int) -> None:
+    """Updates random rows, 200 at a time."""
+    rng = random.Random(2)
     with server.connect() as conn:
         for _ in range(0, changes, 200):
-            keys = [dice.randrange(rows) for _ in range(200)]
-            TABLE.get_all(*keys).update({"city": f"city {dice.randrange(1000)}"}).run(conn, durability="soft")
+            keys = [rng.randrange(rows) for _ in range(200)]
+            TABLE.get_all(*keys).update({"city": f"city {rng.randrange(1000)}"}).run(conn, durability="soft")
         TABLE.sync().run(conn)
 
 
 def cpu_s(pid: int) -> float:
-    """What a process and its children have used, those that have ended among them."""
+    """Returns the CPU time of a process and its children, including terminated ones."""
     parent = psutil.Process(pid)
-    found = 0.0
-    for one in (parent, *parent.children(recursive=True)):
-        times = one.cpu_times()
-        found += times.user + times.system + times.children_user + times.children_system
-    return found
+    total_s = 0.0
+    for member in (parent, *parent.children(recursive=True)):
+        times = member.cpu_times()
+        total_s += times.user + times.system + times.children_user + times.children_system
+    return total_s
 
 
 @contextmanager
-def measured(what: str, server: ServerProcess) -> Iterator[None]:
-    began_s, began_cpu_s = time.perf_counter(), cpu_s(server.pid)
+def measured(label: str, server: ServerProcess) -> Iterator[None]:
+    start_s, start_cpu_s = time.perf_counter(), cpu_s(server.pid)
     yield
-    took = f"{time.perf_counter() - began_s:7.2f} s, {cpu_s(server.pid) - began_cpu_s:6.2f} s of processor time"
-    click.echo(f"{what:36} {took}")
+    timing = f"{time.perf_counter() - start_s:7.2f} s, {cpu_s(server.pid) - start_cpu_s:6.2f} s CPU"
+    click.echo(f"{label:36} {timing}")
 
 
-def make(conn: Any, name: str, **asked: Any) -> dict[str, Any]:
-    answer = BRANCHES.insert({"name": name, **asked}, return_changes="always").run(conn)
-    if answer["errors"]:
-        raise click.ClickException(answer["first_error"])
-    made: dict[str, Any] = answer["changes"][0]["new_val"]
-    return made
+def create_branch(conn: Any, name: str, **fields: Any) -> dict[str, Any]:
+    result = BRANCHES.insert({"name": name, **fields}, return_changes="always").run(conn)
+    if result["errors"]:
+        raise click.ClickException(result["first_error"])
+    branch: dict[str, Any] = result["changes"][0]["new_val"]
+    return branch
 
 
-def again_and_again(asked: dict[str, Any], port: int, over: Any) -> None:
-    """Makes branches and drops them."""
+def create_and_drop(fields: dict[str, Any], port: int, stop: Any) -> None:
+    """Creates and drops branches until `stop` is set."""
     with r.connect(port=port) as conn:
         number = 0
-        while not over.is_set():
+        while not stop.is_set():
             number += 1
-            make(conn, f"again-{number}", **asked)
+            create_branch(conn, f"again-{number}", **fields)
             BRANCHES.get(f"again-{number}").delete().run(conn)
-            over.wait(PAUSE_S)
+            stop.wait(PAUSE_S)
 
 
-def gets_beside(name: str, server: ServerProcess, gets: Gets, seconds: float, asked: dict[str, Any] | None) -> None:
-    def ask() -> None:
-        times = sorted(gets.run(lambda spent: spent >= seconds))
+def measure_gets(
+    name: str, server: ServerProcess, gets: FixedRateGets, seconds: float, fields: dict[str, Any] | None
+) -> None:
+    def measure_latency() -> None:
+        times = sorted(gets.run(lambda elapsed_s: elapsed_s >= seconds))
         click.echo(
             f"{name:36} {len(times)} gets, p50 {times[len(times) // 2]:.2f}, p99 {times[-len(times) // 100]:.2f} ms"
         )
 
-    if asked is None:
-        ask()
+    if fields is None:
+        measure_latency()
         return
-    with process(server, partial(again_and_again, asked)):
-        ask()
+    with background_process(server, partial(create_and_drop, fields)):
+        measure_latency()
 
 
 @click.command()
 @click.option("--rows", default=1_000_000, show_default=True)
-@click.option("--changes", default=100_000, show_default=True, help="Rows that are changed after the past moment.")
+@click.option(
+    "--changes", default=100_000, show_default=True, help="Rows to change between the two historical branches."
+)
 @click.option("--seconds", default=20.0, show_default=True, help="How long gets are measured in each phase.")
 @click.option("--rate", default=500, show_default=True, help="Gets per second.")
 @click.option("--keep", type=click.Path(path_type=Path), help="Keep the server's data here, for another run.")
 def main(rows: int, changes: int, seconds: float, rate: int, keep: Path | None) -> None:
-    """Measures branches of now and of a past moment, with masked rows, and what gets take meanwhile."""
+    """Measures current, historical and masked branches, and the latency of gets while branches are created."""
     with tempfile.TemporaryDirectory() as name:
-        folder = keep or Path(name)
-        is_new = not (folder / "data").exists()
+        directory = keep or Path(name)
+        is_new = not (directory / "data").exists()
         config = Path(name) / "settings.yaml"
         config.write_text(f"branches: {{first_port: {FIRST_PORT}}}\n")
-        with ServerProcess(folder / "data", "--no-http", "--config", str(config)) as server:
+        with ServerProcess(directory / "data", "--no-http", "--config", str(config)) as server:
             if is_new:
                 with measured(f"load {rows:,} rows", server):
                     load(server, rows)
@@ -132,38 +136,38 @@ def main(rows: int, changes: int, seconds: float, rate: int, keep: Path | None) 
 
 def measure(server: ServerProcess, rows: int, changes: int, seconds: float, rate: int) -> None:
     with server.connect() as conn:
-        BRANCHES.delete().run(conn)  # of a run that was ended
+        BRANCHES.delete().run(conn)  # left over from an interrupted run
         before = r.now().run(conn)
         for name in ("first", "second", "third"):
-            with measured(f"{name} branch of now", server):
-                made = make(conn, name)
+            with measured(f"{name} branch at the current time", server):
+                branch = create_branch(conn, name)
             with measured("    connect to it, and get a row", server):
-                inside = r.connect(port=made["port"], password=made.get("password", ""))
-                assert TABLE.get(rows - 1).run(inside)
+                branch_conn = r.connect(port=branch["port"], password=branch.get("password", ""))
+                assert TABLE.get(rows - 1).run(branch_conn)
             if name != "first":
                 BRANCHES.get(name).delete().run(conn)
         with measured(f"change {changes:,} rows", server):
-            change(server, rows, changes)
+            update_rows(server, rows, changes)
         after = r.now().run(conn)
-        change(server, rows, 200)
-        for name, moment in (("before", before), ("after", after)):
-            with measured(f"branch of the moment {name} that", server):
-                make(conn, name, at=moment)
+        update_rows(server, rows, 200)
+        for name, target in (("before", before), ("after", after)):
+            with measured(f"branch as of {name} the changes", server):
+                create_branch(conn, name, at=target)
         with measured("branch with all rows masked", server):
-            masked = make(conn, "masked", prepare=ReQLEncoder().encode([["", query] for query in MASK]))
-        with measured("branch of that one", server):
-            make(conn, "more", **{"from": masked["name"]})
-        for one in BRANCHES.order_by("name").run(conn):
-            sizes = f"{one['own_bytes'] / 1e6:.1f} MB of its own, {one['shared_bytes'] / 1e6:.1f} MB shared"
-            click.echo(f"{one['name']:36} {sizes}")
+            masked = create_branch(conn, "masked", prepare=ReQLEncoder().encode([["", query] for query in MASK]))
+        with measured("branch of the masked branch", server):
+            create_branch(conn, "more", **{"from": masked["name"]})
+        for listed in BRANCHES.order_by("name").run(conn):
+            sizes = f"{listed['own_bytes'] / 1e6:.1f} MB exclusive, {listed['shared_bytes'] / 1e6:.1f} MB shared"
+            click.echo(f"{listed['name']:36} {sizes}")
         BRANCHES.delete().run(conn)
-    gets = Gets(server.port, rows, rate)
-    gets.run(lambda spent: spent >= 2.0)
-    gets_beside("gets alone", server, gets, seconds, None)
-    gets_beside("gets while branches of now are made", server, gets, seconds, {})
-    gets_beside("gets alone", server, gets, seconds, None)
-    gets_beside("gets while one of then is made", server, gets, seconds, {"at": after})
-    gets_beside("gets alone", server, gets, seconds, None)
+    gets = FixedRateGets(server.port, rows, rate)
+    gets.run(lambda elapsed_s: elapsed_s >= 2.0)
+    measure_gets("gets alone", server, gets, seconds, None)
+    measure_gets("gets during current branching", server, gets, seconds, {})
+    measure_gets("gets alone", server, gets, seconds, None)
+    measure_gets("gets during historical branching", server, gets, seconds, {"at": after})
+    measure_gets("gets alone", server, gets, seconds, None)
 
 
 if __name__ == "__main__":

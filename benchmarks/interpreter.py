@@ -1,9 +1,9 @@
-"""How fast this machine's Pythons are: python3 benchmarks/interpreter.py [--fastest].
+"""Compares the speed of the installed Python interpreters: python3 benchmarks/interpreter.py [--fastest].
 
-One rule: it needs nothing but a Python 3, since `make` asks it which one the environment is to be made of.
+Uses only the standard library, because `make` runs it to choose the interpreter for the virtual environment.
 
-Builds of one version differ more than versions do: with profile-guided and link-time optimization, as Linux
-distributions and python.org have it and pyenv by itself has not, the interpreter is a quarter faster.
+Builds of one version differ more than versions do. Profile-guided and link-time optimization, which Linux distributions
+and python.org enable and pyenv by default does not, make the interpreter a quarter faster.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ import time
 from pathlib import Path
 
 NAMES = ("python3.11", "python3.12", "python3.13", "python3")
-OLDEST = (3, 11)
+MIN_VERSION = (3, 11)
 STEPS = 100_000
 ATTEMPTS = 2
-ROUNDS = 6  # they are measured in turns, as a machine may be slower for seconds
+ROUNDS = 6  # interleaved, because a machine can be slow for seconds at a time
 
 
 class Pair:
-    """What is made and thrown away in the loop."""
+    """A small object that the loop allocates and discards."""
 
     __slots__ = ("left", "right")
 
@@ -31,12 +31,11 @@ class Pair:
         self.right = right
 
     def plus(self, other: Pair) -> Pair:
-        """A new one: a call, an object, two attributes."""
         return Pair(self.left + other.left, self.right + other.right)
 
 
 def step_ns() -> float:
-    """What a step of calls, small objects and dicts takes this Python, in nanoseconds of CPU; the best attempt."""
+    """Returns the best CPU time in nanoseconds of one iteration of calls, allocations and dict updates."""
     best = float("inf")
     for _ in range(ATTEMPTS):
         kept: dict[int, int] = {}
@@ -51,52 +50,56 @@ def step_ns() -> float:
     return best * 1e9 / STEPS
 
 
-def can_be_used() -> bool:
-    """Whether this Python is new enough and can make environments, which some distributions ship apart."""
+def is_usable() -> bool:
+    """Whether this Python is recent enough and has `venv`, which some distributions package separately."""
     try:
         import ensurepip  # noqa: F401
         import venv  # noqa: F401
     except ImportError:
         return False
-    return sys.version_info >= OLDEST
+    return sys.version_info >= MIN_VERSION
 
 
-def pythons() -> list[tuple[float, str, str]]:
-    """(nanoseconds of a step, version, path) of every Python in PATH that can be used, the fastest first."""
-    found: dict[str, tuple[float, str, str]] = {}
-    folders = os.environ.get("PATH", "").split(os.pathsep)
-    paths = {path.resolve() for folder in folders for name in NAMES if os.access(path := Path(folder, name), os.X_OK)}
+def find_pythons() -> list[tuple[float, str, str]]:
+    """Returns (nanoseconds per iteration, version, path) of every usable Python in PATH, fastest first."""
+    results: dict[str, tuple[float, str, str]] = {}
+    directories = os.environ.get("PATH", "").split(os.pathsep)
+    paths = {
+        path.resolve()
+        for directory in directories
+        for name in NAMES
+        if os.access(path := Path(directory, name), os.X_OK)
+    }
     for _ in range(ROUNDS):
         for path in sorted(paths):
-            told = measured(path)
-            if told is not None:
-                found[told[2]] = min(told, found.get(told[2], told))
-        paths = set(map(Path, found))  # several names may have led to one
-    return sorted(found.values())
+            result = measure(path)
+            if result is not None:
+                results[result[2]] = min(result, results.get(result[2], result))
+        paths = set(map(Path, results))  # several names may resolve to one interpreter
+    return sorted(results.values())
 
 
-def measured(path: Path) -> tuple[float, str, str] | None:
-    """See `pythons`; None for one that cannot be used."""
+def measure(path: Path) -> tuple[float, str, str] | None:
+    """Returns one entry of `find_pythons`, or None if the interpreter is not usable."""
     try:
-        asked = subprocess.run([path, __file__, "--this"], capture_output=True, text=True, timeout=60)
+        completed = subprocess.run([path, __file__, "--this"], capture_output=True, text=True, timeout=60)
     except (OSError, subprocess.TimeoutExpired):
-        return None  # a name that leads nowhere
-    words = asked.stdout.split(maxsplit=2)
-    return (float(words[0]), words[1], words[2].strip()) if asked.returncode == 0 and len(words) == 3 else None
+        return None  # a broken link or shim
+    fields = completed.stdout.split(maxsplit=2)
+    return (float(fields[0]), fields[1], fields[2].strip()) if completed.returncode == 0 and len(fields) == 3 else None
 
 
 def main(arguments: list[str]) -> int:
-    """The program; its exit code."""
     if arguments == ["--this"]:
-        if not can_be_used():
+        if not is_usable():
             return 1
         sys.stdout.write(f"{step_ns():.0f} {sys.version.split()[0]} {Path(sys.executable).resolve()}\n")
         return 0
-    found = pythons()
+    results = find_pythons()
     if arguments == ["--fastest"]:
-        sys.stdout.writelines(path + "\n" for _, _, path in found[:1])
-        return 0 if found else 1
-    sys.stdout.writelines(f"{ns:6.0f} ns  {version:8}  {path}\n" for ns, version, path in found)
+        sys.stdout.writelines(path + "\n" for _, _, path in results[:1])
+        return 0 if results else 1
+    sys.stdout.writelines(f"{ns:6.0f} ns  {version:8}  {path}\n" for ns, version, path in results)
     return 0
 
 

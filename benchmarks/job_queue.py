@@ -1,6 +1,6 @@
-"""What the first row of an order costs, the more rows were taken from there before: python -m benchmarks.job_queue.
+"""Cost of reading the head of an index after many deletions there: python -m benchmarks.job_queue.
 
-One rule: the same query again and again, on one table, between deletions.
+This is the access pattern of a job queue. The same query is measured after each batch of deletions.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from rewinddb.app.server_process import ServerProcess
 TABLE = r.table("jobs")
 ROWS = 100_000
 BATCH = 1000
-TAKEN = (0, 1_000, 10_000, 40_000)
+DELETED_COUNTS = (0, 1_000, 10_000, 40_000)
 
 
 @click.command()
-@click.option("--seconds", default=2.0, help="How long the first row is asked for.")
+@click.option("--seconds", default=2.0, help="Duration of each measurement.")
 def main(seconds: float) -> None:
-    """Prints a line per number of rows that were taken: CPU microseconds of asking for the first one."""
+    """Prints the CPU microseconds of reading the first row, by number of deleted rows."""
     first = [encode(TABLE.order_by(index="due").limit(1))]
     with (
         tempfile.TemporaryDirectory() as name,
@@ -37,12 +37,12 @@ def main(seconds: float) -> None:
         for begin in range(0, ROWS, BATCH):
             rows = [{"id": key(at), "due": at, "text": key(at) * 12} for at in range(begin, begin + BATCH)]
             TABLE.insert(rows, durability="soft").run(conn)
-        gone = 0
-        for taken in TAKEN:
-            TABLE.order_by(index="due").limit(taken - gone).delete(durability="soft").run(conn)
-            gone = taken
+        deleted = 0
+        for count in DELETED_COUNTS:
+            TABLE.order_by(index="due").limit(count - deleted).delete(durability="soft").run(conn)
+            deleted = count
             cost = run(server.port, server.pid, first, 4, seconds)
-            click.echo(f"{taken:7,} taken: the first one {cost.cpu_us:6.0f} µs CPU, p99 {cost.p99_ms:.1f} ms")
+            click.echo(f"{count:7,} deleted: first row {cost.cpu_us:6.0f} µs CPU, p99 {cost.p99_ms:.1f} ms")
 
 
 if __name__ == "__main__":

@@ -1,11 +1,10 @@
-"""How much faster one client gets the answer to a long query with readers (server/readers): one server against the same
-with readers, in turns.
+"""Latency of long queries for one client, with and without reader processes (server/readers).
 
-    python -m benchmarks.long_queries --kit ../shared/bench [--readers 1] [--turns 5] [--docs 50000] [--only WORD ...]
+    python -m benchmarks.long_queries --kit DIRECTORY [--readers 1] [--turns 5] [--docs 50000] [--only WORD ...]
 
---kit: a folder with the load generator `replay` and its Python modules `dataset` and `workloads`. The ratios are taken
-turn by turn. Both servers have to give the same answer. Each process has a core of its own, since a system that does
-other work may put two of them on one.
+--kit is the directory of the load generator `replay` and its Python modules `dataset` and `workloads`. The two servers
+are measured alternately, with one ratio per round, and must return the same results. Each process is pinned to a core,
+because the kernel may put two on one core when the machine has other load.
 """
 
 from __future__ import annotations
@@ -67,7 +66,9 @@ def main() -> None:
     parser.add_argument("--readers", type=int, default=1)
     parser.add_argument("--turns", type=int, default=5)
     parser.add_argument("--docs", type=int, default=50_000)
-    parser.add_argument("--only", nargs="*", default=[""], help="words of the queries' names")
+    parser.add_argument(
+        "--only", nargs="*", default=[""], help="run only queries whose names contain one of these words"
+    )
     options = parser.parse_args()
     subprocess.run(["make", "-s", "-C", str(options.kit)], check=True)
     sys.path.insert(0, str(options.kit))
@@ -75,44 +76,46 @@ def main() -> None:
     import workloads
 
     cache = ("--cache-bytes", str(1 << 30))
-    with tempfile.TemporaryDirectory(prefix="long-queries-") as folder:
-        path = Path(folder)
+    with tempfile.TemporaryDirectory(prefix="long-queries-") as directory:
+        path = Path(directory)
         with (
-            ServerProcess(path / "alone", *cache) as alone,
-            ServerProcess(path / "readers", *cache, "--readers", str(options.readers)) as beside,
+            ServerProcess(path / "alone", *cache) as single,
+            ServerProcess(path / "readers", *cache, "--readers", str(options.readers)) as parallel,
         ):
-            readers = [row["pid"] for row in wait_for_readers(beside, options.readers)]
-            for pid, core in ((alone.pid, 0), *zip([beside.pid, *readers], count(), strict=False)):
+            readers = [row["pid"] for row in wait_for_readers(parallel, options.readers)]
+            for pid, core in ((single.pid, 0), *zip([parallel.pid, *readers], count(), strict=False)):
                 psutil.Process(pid).cpu_affinity([core])
-            data = dataset.Dataset(options.docs, folder)
-            targets = [workloads.Target(f"127.0.0.1:{one.port}:{one.pid}", 1, app_user.USER) for one in (alone, beside)]
+            data = dataset.Dataset(options.docs, directory)
+            targets = [
+                workloads.Target(f"127.0.0.1:{one.port}:{one.pid}", 1, app_user.USER) for one in (single, parallel)
+            ]
             for target in targets:
                 workloads.need_indexes(target, data)
-            _say("", "alone, ms", "readers, ms", "ratio", "min .. max", "CPU ms, alone", "readers")
+            _print_row("", "alone, ms", "readers, ms", "ratio", "min .. max", "CPU ms, alone", "readers")
             for name, query in QUERIES.items():
                 if any(word in name for word in options.only):
                     one, other = (target.ask(query) for target in targets)
                     if one != other:
-                        raise AssertionError(f"{name}: the answers differ: {one!r:.500} and {other!r:.500}")
+                        raise AssertionError(f"{name}: the results differ: {one!r:.500} and {other!r:.500}")
                     frames = data.frames(name.replace(" ", "-"), lambda: [dataset.encode(query)])  # noqa: B023
-                    _compare(name, [_turn(targets, frames) for _ in range(options.turns)])
+                    _report(name, [_run_round(targets, frames) for _ in range(options.turns)])
 
 
-def _turn(targets: list[Any], frames: Any) -> list[dict[str, Any]]:
+def _run_round(targets: list[Any], frames: Any) -> list[dict[str, Any]]:
     return [target.replay(frames, connections=1, count=4, drain=True) for target in targets]
 
 
-def _compare(name: str, turns: list[list[dict[str, Any]]]) -> None:
-    """One line: the medians for a query, and the ratio of each turn's two runs."""
-    ratios = [beside["rate"] / alone["rate"] for alone, beside in turns]
-    times = [1000 / statistics.median(turn[at]["rate"] for turn in turns) for at in (0, 1)]
-    costs = [statistics.median(turn[at]["server_cpu_us_per_unit"] for turn in turns) / 1000 for at in (0, 1)]
+def _report(name: str, rounds: list[list[dict[str, Any]]]) -> None:
+    """Prints the medians of a query, and the median and range of the per-round ratios."""
+    ratios = [parallel["rate"] / single["rate"] for single, parallel in rounds]
+    times = [1000 / statistics.median(pair[at]["rate"] for pair in rounds) for at in (0, 1)]
+    costs = [statistics.median(pair[at]["server_cpu_us_per_unit"] for pair in rounds) / 1000 for at in (0, 1)]
     spread = f"{min(ratios):.2f} .. {max(ratios):.2f}"
     cells = [[f"{value:.0f}" for value in values] for values in (times, costs)]
-    _say(name, *cells[0], f"{statistics.median(ratios):.2f}", spread, *cells[1])
+    _print_row(name, *cells[0], f"{statistics.median(ratios):.2f}", spread, *cells[1])
 
 
-def _say(name: str, *cells: str) -> None:
+def _print_row(name: str, *cells: str) -> None:
     print(name.ljust(38), *(cell.rjust(14) for cell in cells), flush=True)  # noqa: T201
 
 

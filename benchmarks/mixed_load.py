@@ -1,10 +1,12 @@
-"""Point gets beside other work: python -m benchmarks.mixed_load [--rows N] [--seconds S] [--only LOAD,...].
+"""Latency of point gets under background load: python -m benchmarks.mixed_load [--rows N] [--only LOAD,...].
 
-One server with rows of about 1 KB; gets at a fixed rate, first alone, then beside full scans, an index build, a dump, a
-base image, loads, a thousand changefeeds, and processes that only compute and ask the server nothing: what a get takes
-beside these is the machine's share of what it takes beside a client that is as busy. A get's time counts from when it
-was due, so a stall is charged to every get that it held up. One rule: all of it shares this machine's cores, so a phase
-is compared with the quiet one of the same run; beside the client's times stand the server's own stalls.
+One server with rows of about 1 KB answers gets at a fixed rate: first idle, then during full scans, sorts, an index
+build, bulk loads, a thousand changefeeds, a dump and a base backup. The load "busy cores" only burns CPU in other
+processes, which shows how much of the latency is due to CPU contention alone.
+
+Latency counts from when a get was due, so a stall is charged to every get that it delayed. All processes share this
+machine's cores, so each phase is compared with the idle phase of the same run. The server's own stall metrics are
+printed with the client's latencies.
 """
 
 from __future__ import annotations
@@ -38,21 +40,21 @@ SPAWN = multiprocessing.get_context("spawn")
 TABLE = r.db("test").table("docs")
 
 
-def row(number: int, dice: random.Random) -> dict[str, Any]:
+def make_row(number: int, rng: random.Random) -> dict[str, Any]:
     return {
         "id": number,
         "age": 18 + number % 60,
         "city": f"city {number % 50}",
-        **{f"field{at}": dice.randbytes(50).hex() for at in range(9)},
+        **{f"field{at}": rng.randbytes(50).hex() for at in range(9)},
     }
 
 
 def load(server: ServerProcess, rows: int) -> None:
-    dice = random.Random(1)
+    rng = random.Random(1)
     with server.connect() as conn:
         r.table_create("docs").run(conn)
         for first in range(0, rows, BATCH):
-            batch = [row(number, dice) for number in range(first, min(first + BATCH, rows))]
+            batch = [make_row(number, rng) for number in range(first, min(first + BATCH, rows))]
             TABLE.insert(batch).run(conn, durability="soft")
         TABLE.sync().run(conn)
 
@@ -60,61 +62,61 @@ def load(server: ServerProcess, rows: int) -> None:
 # -- gets
 
 
-class Gets:
-    """Point gets at a fixed rate, each on one of a few connections, one after the other."""
+class FixedRateGets:
+    """Open-loop point gets at a fixed rate, spread over a few connections."""
 
     def __init__(self, port: int, rows: int, per_second: int) -> None:
         self._drivers = [app_user.driver(port) for _ in range(CONNECTIONS)]
-        dice = random.Random(2)
-        self._bodies = [encode(TABLE.get(dice.randrange(rows))) for _ in range(5000)]
-        self._every_s = 1 / per_second
+        rng = random.Random(2)
+        self._bodies = [encode(TABLE.get(rng.randrange(rows))) for _ in range(5000)]
+        self._interval_s = 1 / per_second
 
-    def run(self, is_over: Callable[[float], bool]) -> list[float]:
-        """Asks until `is_over(seconds so far)`; the milliseconds that each get took from when it was due."""
+    def run(self, should_stop: Callable[[float], bool]) -> list[float]:
+        """Sends gets until `should_stop(elapsed seconds)`. Returns their latencies in ms, counted from when due."""
         times: list[float] = []
         idle, due = list(self._drivers), deque[float]()
-        asked: dict[RawDriver, float] = {}
-        begun = next_due = time.perf_counter()
+        in_flight: dict[RawDriver, float] = {}
+        start = next_due = time.perf_counter()
         number = 0
         with DefaultSelector() as selector:
             for driver in self._drivers:
                 selector.register(driver.socket, EVENT_READ, driver)
-            while not is_over(time.perf_counter() - begun) or asked or due:
+            while not should_stop(time.perf_counter() - start) or in_flight or due:
                 now = time.perf_counter()
-                while next_due <= now and not is_over(now - begun):
+                while next_due <= now and not should_stop(now - start):
                     due.append(next_due)
-                    next_due += self._every_s
+                    next_due += self._interval_s
                 while due and idle:
                     driver = idle.pop()
-                    asked[driver] = due.popleft()
+                    in_flight[driver] = due.popleft()
                     driver.send(1, self._bodies[number % len(self._bodies)])
                     number += 1
                 for key, _ in selector.select(max(0.0, min(next_due - time.perf_counter(), 0.1))):
                     for _, body in key.data.receive():
                         assert body.startswith(b'{"t":1,"r":[{'), body[:200]
-                        times.append((time.perf_counter() - asked.pop(key.data)) * 1000)
+                        times.append((time.perf_counter() - in_flight.pop(key.data)) * 1000)
                         idle.append(key.data)
         return times
 
 
-# -- what else goes on, each in a process of its own: with the gets in one, it would be Python's lock that is measured
+# -- background loads, in separate processes so that they do not contend with the gets for the GIL
 
 
-def scans(port: int, over: Any) -> None:
+def scans(port: int, stop: Any) -> None:
     with app_user.connect(port) as conn:
-        while not over.is_set():
+        while not stop.is_set():
             TABLE.filter((r.row["age"] > 30) & (r.row["city"] == "city 7")).count().run(conn)
             TABLE.group("city").sum("age").run(conn)
 
 
-def sorts(port: int, over: Any) -> None:
+def sorts(port: int, stop: Any) -> None:
     with app_user.connect(port) as conn:
-        while not over.is_set():
+        while not stop.is_set():
             TABLE.order_by("city").limit(10).run(conn, array_limit=10_000_000)
             TABLE.pluck("city", "age").distinct().count().run(conn, array_limit=10_000_000)
 
 
-def index_build(port: int, over: Any) -> None:
+def index_build(port: int, stop: Any) -> None:
     with app_user.connect(port) as conn:
         for field in ("city", "age"):
             TABLE.index_create(field).run(conn)
@@ -123,22 +125,22 @@ def index_build(port: int, over: Any) -> None:
             TABLE.index_drop(field).run(conn)
 
 
-def loads(port: int, over: Any) -> None:
-    dice = random.Random(3)
+def bulk_loads(port: int, stop: Any) -> None:
+    rng = random.Random(3)
     with app_user.connect(port) as conn:
         r.table_create("more").run(conn)
         number = 0
-        while not over.is_set():
-            batch = [row(number + at, dice) for at in range(1000)]
+        while not stop.is_set():
+            batch = [make_row(number + at, rng) for at in range(1000)]
             r.table("more").insert(batch).run(conn, durability="soft")
             number += len(batch)
         r.table_drop("more").run(conn)
 
 
-def feeds(port: int, over: Any) -> None:
-    """A thousand feeds, and a writer that waits for its own."""
-    crowd = DriverPool(port, 10, app_user.driver)
-    for driver in crowd.drivers:
+def feeds(port: int, stop: Any) -> None:
+    """Runs a thousand changefeeds and one closed-loop writer."""
+    pool = DriverPool(port, 10, app_user.driver)
+    for driver in pool.drivers:
         for token in range(100):
             driver.send(token, encode(TABLE.changes()))
     update = encode(TABLE.get(7).update({"age": r.row["age"] + 1}))
@@ -146,27 +148,27 @@ def feeds(port: int, over: Any) -> None:
     def handle(driver: RawDriver, token: int, body: bytes) -> None:
         driver.send(token, CONTINUE if token < 100 else update)
 
-    crowd.drivers[0].send(100, update)
-    crowd.listen(handle, over.is_set, 1e6)
-    crowd.close()
+    pool.drivers[0].send(100, update)
+    pool.listen(handle, stop.is_set, 1e6)
+    pool.close()
 
 
-def computing(port: int, over: Any) -> None:
-    """Does nothing, without rest."""
-    while not over.is_set():
+def burn_cpu(port: int, stop: Any) -> None:
+    """Burns CPU without querying the server."""
+    while not stop.is_set():
         sum(range(20_000))
 
 
-def work_when_ready(work: Callable[[int, Any], None], port: int, ready: Any, over: Any) -> None:
+def work_when_ready(work: Callable[[int, Any], None], port: int, ready: Any, stop: Any) -> None:
     ready.set()
-    work(port, over)
+    work(port, stop)
 
 
 @contextmanager
-def process(server: ServerProcess, work: Callable[[int, Any], None]) -> Iterator[Any]:
-    """Runs `work(port, over)` beside the block; the event says that it is done."""
-    ready, over = SPAWN.Event(), SPAWN.Event()
-    worker = SPAWN.Process(target=work_when_ready, args=(work, server.port, ready, over))
+def background_process(server: ServerProcess, work: Callable[[int, Any], None]) -> Iterator[Any]:
+    """Runs `work(port, stop)` in another process during the block. Yields an event that is set when it exits."""
+    ready, stop = SPAWN.Event(), SPAWN.Event()
+    worker = SPAWN.Process(target=work_when_ready, args=(work, server.port, ready, stop))
     worker.start()
     ready.wait()
     ended = threading.Event()
@@ -174,26 +176,26 @@ def process(server: ServerProcess, work: Callable[[int, Any], None]) -> Iterator
     try:
         yield ended
     finally:
-        over.set()
+        stop.set()
         ended.wait()
     if worker.exitcode:
-        raise click.ClickException(f"{work.__name__} failed")
+        raise click.ClickException(f"The background load failed with exit code {worker.exitcode}.")
 
 
 @contextmanager
 def busy_cores(server: ServerProcess) -> Iterator[Any]:
-    """Each core has a process that computes."""
+    """Runs one CPU-bound process per core."""
     with ExitStack() as stack:
         for _ in range(os.cpu_count() or 1):
-            ended = stack.enter_context(process(server, computing))
+            ended = stack.enter_context(background_process(server, burn_cpu))
         yield ended
 
 
 @contextmanager
-def command(*words: str) -> Iterator[threading.Event]:
-    """A program beside the block; the event says that it has ended."""
+def background_command(*arguments: str) -> Iterator[threading.Event]:
+    """Runs a program during the block. Yields an event that is set when it exits."""
     ended = threading.Event()
-    program = subprocess.Popen(words, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE)
+    program = subprocess.Popen(arguments, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE)
 
     def wait() -> None:
         program.wait()
@@ -209,49 +211,52 @@ def command(*words: str) -> Iterator[threading.Event]:
         raise click.ClickException(program.stderr.read().decode())
 
 
-def dump(server: ServerProcess, folder: Path) -> AbstractContextManager[Any]:
-    place = ("-c", f"127.0.0.1:{server.port}", "-f", str(folder / "dump.tar.gz"), "--overwrite-file", "-q")
-    return command(str(BIN / "rethinkdb-dump"), *place)
+def dump(server: ServerProcess, directory: Path) -> AbstractContextManager[Any]:
+    options = ("-c", f"127.0.0.1:{server.port}", "-f", str(directory / "dump.tar.gz"), "--overwrite-file", "-q")
+    return background_command(str(BIN / "rethinkdb-dump"), *options)
 
 
-def base_image(server: ServerProcess, folder: Path) -> AbstractContextManager[Any]:
+def base_backup(server: ServerProcess, directory: Path) -> AbstractContextManager[Any]:
     at = ("-c", f"127.0.0.1:{server.port}", "-q")
     rewinddb = (sys.executable, "-m", "rewinddb")
-    subprocess.run([*rewinddb, "vault", "add", "main", (folder / "vault").as_uri(), *at], check=True)
-    return command(*rewinddb, "backup", "--vault", "main", *at)
+    subprocess.run([*rewinddb, "vault", "add", "main", (directory / "vault").as_uri(), *at], check=True)
+    return background_command(*rewinddb, "backup", "--vault", "main", *at)
 
 
 LOADS: dict[str, Callable[[ServerProcess, Path], AbstractContextManager[Any]]] = {
-    "quiet": lambda server, folder: nullcontext(None),
-    "full scans": lambda server, folder: process(server, scans),
-    "sorts": lambda server, folder: process(server, sorts),
-    "index build": lambda server, folder: process(server, index_build),
-    "loads": lambda server, folder: process(server, loads),
-    "1000 feeds": lambda server, folder: process(server, feeds),
-    "busy cores": lambda server, folder: busy_cores(server),
+    "quiet": lambda server, directory: nullcontext(None),
+    "full scans": lambda server, directory: background_process(server, scans),
+    "sorts": lambda server, directory: background_process(server, sorts),
+    "index build": lambda server, directory: background_process(server, index_build),
+    "loads": lambda server, directory: background_process(server, bulk_loads),
+    "1000 feeds": lambda server, directory: background_process(server, feeds),
+    "busy cores": lambda server, directory: busy_cores(server),
     "dump": dump,
-    "base image": base_image,
+    "base backup": base_backup,
 }
-OPEN = frozenset(
-    {"quiet", "full scans", "sorts", "loads", "1000 feeds", "busy cores"}
-)  # go on for as long as is wanted
+# Loads that run until they are stopped.
+CONTINUOUS = frozenset({"quiet", "full scans", "sorts", "loads", "1000 feeds", "busy cores"})
 
 
-def measure(name: str, server: ServerProcess, gets: Gets, folder: Path, seconds: float, quiet: float) -> float:
-    """Runs one phase and prints its line; the p99."""
+def measure(
+    name: str, server: ServerProcess, gets: FixedRateGets, directory: Path, seconds: float, quiet: float
+) -> float:
+    """Runs one phase, prints its line and returns its p99 latency."""
     with server.connect() as conn:
         stalls = r.db("rethinkdb").table("stats").get(["reactor", conn.server()["id"]])
         before = stalls.run(conn)["stalls_over_50_ms"]
-        with LOADS[name](server, folder) as ended:
-            begun = time.perf_counter()
+        with LOADS[name](server, directory) as ended:
+            start = time.perf_counter()
             times = sorted(
-                gets.run(lambda spent: spent >= seconds and (ended is None or ended.is_set() or name in OPEN))
+                gets.run(
+                    lambda elapsed_s: elapsed_s >= seconds and (ended is None or ended.is_set() or name in CONTINUOUS)
+                )
             )
-            took = time.perf_counter() - begun
+            duration_s = time.perf_counter() - start
         after = stalls.run(conn)
     p50, p99 = times[len(times) // 2], times[len(times) * 99 // 100]
     click.echo(
-        f"{name:16} {took:6.1f} s {len(times):7d} gets  p50 {p50:7.2f}  p99 {p99:7.2f}  max {times[-1]:7.1f} ms"
+        f"{name:16} {duration_s:6.1f} s {len(times):7d} gets  p50 {p50:7.2f}  p99 {p99:7.2f}  max {times[-1]:7.1f} ms"
         f"  {p99 / (quiet or p99):5.1f} x quiet  longest stall in a minute {after['longest_stall_ms']:6.1f} ms"
         f"  {after['stalls_over_50_ms'] - before} over 50 ms"
     )
@@ -260,20 +265,20 @@ def measure(name: str, server: ServerProcess, gets: Gets, folder: Path, seconds:
 
 @click.command()
 @click.option("--rows", default=100_000, show_default=True, help="Rows of 1 KB in the table.")
-@click.option("--seconds", default=5.0, show_default=True, help="How long a phase takes at least.")
+@click.option("--seconds", default=5.0, show_default=True, help="Minimum duration of a phase.")
 @click.option("--rate", default=200, show_default=True, help="Gets per second.")
-@click.option("--only", default=",".join(LOADS), help="Which loads, by name.")
+@click.option("--only", default=",".join(LOADS), help="Comma-separated loads to run.")
 def main(rows: int, seconds: float, rate: int, only: str) -> None:
-    """Measures point gets alone and beside other work."""
+    """Measures point gets with and without background load."""
     with tempfile.TemporaryDirectory() as name:
-        folder = Path(name)
-        with ServerProcess(folder / "data", "--no-http") as server:
+        directory = Path(name)
+        with ServerProcess(directory / "data", "--no-http") as server:
             load(server, rows)
-            gets = Gets(server.port, rows, rate)
-            gets.run(lambda spent: spent >= 2.0)
+            gets = FixedRateGets(server.port, rows, rate)
+            gets.run(lambda elapsed_s: elapsed_s >= 2.0)
             quiet = 0.0
-            for one in only.split(","):
-                p99 = measure(one, server, gets, folder, seconds, quiet)
+            for load_name in only.split(","):
+                p99 = measure(load_name, server, gets, directory, seconds, quiet)
                 quiet = quiet or p99
 
 

@@ -1,9 +1,8 @@
-"""Memory and start-up with many rows: python -m benchmarks.start_and_memory [--rows N] [--cache-mb MB].
+"""Memory use and startup time with many rows: python -m benchmarks.start_and_memory [--rows N] [--cache-mb MB].
 
-One server with rows of 1 KB: its resident size while they are loaded, while all are read, once many were read and
-updated one by one, beside a client that reads slowly and one that sends and asks for much at once; then the time until
-it serves again, after a clean stop and after `kill -9` under load. One rule: resident sizes are the kernel's, and a
-start lasts until the first get is answered.
+Measures the resident set size of one server with rows of 1 KB, as the kernel reports it: during a load, a full read,
+many point reads and updates, and with clients that read slowly or send and request large amounts at once. Then measures
+the time until the first get is answered after a clean shutdown and after `kill -9` under load.
 """
 
 from __future__ import annotations
@@ -26,123 +25,123 @@ from rewinddb.app.server_process import ServerProcess
 
 BATCH = 200
 CONNECTIONS = 4
-ONE_BY_ONE = 200_000  # rows of 1 KB: more than the cache has room for as they are
+POINT_QUERIES = 200_000  # rows of 1 KB: more than fit in the cache
 MB = 1 << 20
 TABLE = r.db("test").table("docs")
 INSERT = b'[1,[56,[[15,[[14,["test"]],"docs"]],[2,%b]],{"durability":"soft"}]]'
 
 
 def batches(first: int, last: int) -> Iterator[bytes]:
-    """Inserts of rows of 1 KB, the same in each run."""
-    dice = random.Random(first)
+    """Yields deterministic batch inserts of 1 KB rows."""
+    rng = random.Random(first)
     for begin in range(first, last, BATCH):
         rows = [
-            {"id": number, "age": number % 60, "city": f"city {number % 50}", "text": dice.randbytes(460).hex()}
+            {"id": number, "age": number % 60, "city": f"city {number % 50}", "text": rng.randbytes(460).hex()}
             for number in range(begin, min(begin + BATCH, last))
         ]
         yield INSERT % orjson.dumps(rows)
 
 
-class Watch:
-    """The server's resident size: what it is, and the most that it was since one looked."""
+class MemoryMonitor:
+    """Reports the server's resident set size and its peak since the previous report."""
 
     def __init__(self, server: ServerProcess, cache_mb: int) -> None:
         self._server = server
         self._limit = cache_mb * MB + 300 * MB
 
-    def tell(self, what: str) -> None:
+    def report(self, label: str) -> None:
         status = Path(f"/proc/{self._server.pid}/status").read_text()
-        highest = next(int(line.split()[1]) * 1024 for line in status.splitlines() if line.startswith("VmHWM"))
+        peak = next(int(line.split()[1]) * 1024 for line in status.splitlines() if line.startswith("VmHWM"))
         Path(f"/proc/{self._server.pid}/clear_refs").write_text("5")
         now = resident_bytes(self._server.pid)
-        verdict = "" if highest <= self._limit else f", {(highest - self._limit) // MB} MB over cache + 300 MB"
-        click.echo(f"{what:44} {now // MB:6d} MB resident, {highest // MB:6d} MB at most{verdict}")
+        verdict = "" if peak <= self._limit else f", {(peak - self._limit) // MB} MB over cache + 300 MB"
+        click.echo(f"{label:44} {now // MB:6d} MB resident, {peak // MB:6d} MB peak{verdict}")
 
 
-def load(server: ServerProcess, first: int, last: int, until_s: float = 3600.0) -> int:
-    """Loads rows as fast as the server takes them; how many it took."""
-    crowd, bodies, done = DriverPool(server.port, CONNECTIONS, app_user.driver), batches(first, last), 0
-    open_count = 0
+def load(server: ServerProcess, first: int, last: int, max_s: float = 3600.0) -> int:
+    """Loads rows at full speed and returns the number acknowledged."""
+    pool, bodies, done = DriverPool(server.port, CONNECTIONS, app_user.driver), batches(first, last), 0
+    in_flight = 0
 
     def send(driver: RawDriver) -> None:
-        nonlocal open_count
+        nonlocal in_flight
         body = next(bodies, None)
         if body is not None:
-            open_count += 1
+            in_flight += 1
             driver.send(1, body)
 
     def handle(driver: RawDriver, token: int, body: bytes) -> None:
-        nonlocal done, open_count
+        nonlocal done, in_flight
         assert b'"errors":0' in body, body
         done += BATCH
-        open_count -= 1
-        if time.monotonic() < ends_s:
+        in_flight -= 1
+        if time.monotonic() < deadline_s:
             send(driver)
 
-    ends_s = time.monotonic() + until_s
-    for driver in crowd.drivers:
+    deadline_s = time.monotonic() + max_s
+    for driver in pool.drivers:
         send(driver)
-    crowd.listen(handle, lambda: open_count == 0, 36_000)
-    crowd.close()
+    pool.listen(handle, lambda: in_flight == 0, 36_000)
+    pool.close()
     return done
 
 
 def read_all(server: ServerProcess) -> None:
-    """Every row, over one cursor."""
-    driver, is_over = app_user.driver(server.port), False
+    """Reads the whole table through one cursor."""
+    driver, is_done = app_user.driver(server.port), False
     driver.send(1, encode(TABLE))
-    while not is_over:
+    while not is_done:
         for _, body in driver.receive():
-            is_over = body.startswith(b'{"t":2')
-            if not is_over:
+            is_done = body.startswith(b'{"t":2')
+            if not is_done:
                 driver.send(1, CONTINUE)
     driver.close()
 
 
-def one_by_one(server: ServerProcess, rows: int) -> None:
-    """Gets and updates of rows from all over."""
-    dice = random.Random(rows)
-    for ask in (
+def run_point_queries(server: ServerProcess, rows: int) -> None:
+    """Gets and updates random rows."""
+    rng = random.Random(rows)
+    for make_query in (
         TABLE.get,
         lambda key: TABLE.get_all(key, key + 1),
         lambda key: TABLE.get(key).update({"age": key % 50}),
     ):
-        bodies = [encode(ask(dice.randrange(rows))) for _ in range(ONE_BY_ONE)]
+        bodies = [encode(make_query(rng.randrange(rows))) for _ in range(POINT_QUERIES)]
         run(server.port, server.pid, bodies, 16, 0, count=len(bodies))
 
 
-def start(folder: Path, cache_mb: int, after: str) -> ServerProcess:
-    """A server that has answered its first get."""
-    begun = time.monotonic()
-    server = ServerProcess(folder, "--no-http", "--cache-bytes", str(cache_mb * MB))
+def start(directory: Path, cache_mb: int, after: str) -> ServerProcess:
+    """Starts a server and waits for the response to its first get."""
+    started = time.monotonic()
+    server = ServerProcess(directory, "--no-http", "--cache-bytes", str(cache_mb * MB))
     driver = app_user.driver(server.port)
     driver.ask(encode(TABLE.get(1)))
-    took, cpu_s = time.monotonic() - begun, cpu_seconds(server.pid)
+    elapsed_s, cpu_s = time.monotonic() - started, cpu_seconds(server.pid)
     driver.close()
     recovered = "".join(line for line in server.lines if "Recovered" in line)
-    click.echo(f"serving {took:.2f} s after {after}, of which {cpu_s:.2f} s of CPU ({recovered})")
+    click.echo(f"serving {elapsed_s:.2f} s after {after}, of which {cpu_s:.2f} s of CPU ({recovered})")
     return server
 
 
-def much_at_once(server: ServerProcess, watch: Watch, rows: int) -> None:
-    """Clients that take more than they should."""
-    lazy = [app_user.driver(server.port) for _ in range(20)]
-    for driver in lazy:
+def run_demanding_clients(server: ServerProcess, monitor: MemoryMonitor, rows: int) -> None:
+    """Measures memory with clients that do not read their results, request a large array or send a large insert."""
+    stalled = [app_user.driver(server.port) for _ in range(20)]
+    for driver in stalled:
         for token in range(20):
             driver.send(token, encode(TABLE))
         for token in range(20):
             driver.send(token, CONTINUE)
     with server.connect() as conn:
         TABLE.count().run(conn)
-    watch.tell("20 clients that read nothing of 400 results")
-    for driver in lazy:
+    monitor.report("20 clients with 400 unread results")
+    for driver in stalled:
         driver.close()
     greedy = app_user.driver(server.port)
     greedy.ask(encode(TABLE.limit(100_000).coerce_to("array")))
-    watch.tell("an array of 100,000 rows")
-    rows_of = [{"id": rows + number, "text": "x" * 1000} for number in range(60_000)]
-    greedy.ask(INSERT % orjson.dumps(rows_of))
-    watch.tell("an insert of 60,000 rows at once")
+    monitor.report("an array of 100,000 rows")
+    documents = [{"id": rows + number, "text": "x" * 1000} for number in range(60_000)]
+    greedy.ask(INSERT % orjson.dumps(documents))
+    monitor.report("an insert of 60,000 rows at once")
     greedy.ask(encode(TABLE.between(rows, r.maxval).delete()))
     greedy.close()
 
@@ -153,34 +152,34 @@ def much_at_once(server: ServerProcess, watch: Watch, rows: int) -> None:
 def main(rows: int, cache_mb: int) -> None:
     """Measures memory and start-up."""
     with tempfile.TemporaryDirectory() as name:
-        folder = Path(name) / "data"
-        with ServerProcess(folder, "--no-http", "--cache-bytes", str(cache_mb * MB)) as server:
-            watch = Watch(server, cache_mb)
+        directory = Path(name) / "data"
+        with ServerProcess(directory, "--no-http", "--cache-bytes", str(cache_mb * MB)) as server:
+            monitor = MemoryMonitor(server, cache_mb)
             with server.connect() as conn:
                 r.table_create("docs").run(conn)
-            watch.tell("empty")
-            begun = time.monotonic()
+            monitor.report("empty")
+            started = time.monotonic()
             load(server, 0, rows)
-            click.echo(f"loaded {rows} rows in {time.monotonic() - begun:.0f} s")
-            watch.tell("loaded")
+            click.echo(f"loaded {rows} rows in {time.monotonic() - started:.0f} s")
+            monitor.report("loaded")
             with server.connect() as conn:
                 assert TABLE.count().run(conn) == rows
                 TABLE.filter(r.row["age"] == 7).count().run(conn)
-                watch.tell("after a scan")
+                monitor.report("after a scan")
             read_all(server)
-            watch.tell("after all rows were read over a cursor")
-            one_by_one(server, rows)
-            watch.tell("after gets and updates from all over")
-            much_at_once(server, watch, rows)
-            begun = time.monotonic()
+            monitor.report("after all rows were read over a cursor")
+            run_point_queries(server, rows)
+            monitor.report("after random gets and updates")
+            run_demanding_clients(server, monitor, rows)
+            started = time.monotonic()
             server.stop(signal.SIGTERM)
-            click.echo(f"clean stop: {time.monotonic() - begun:.2f} s")
-        with start(folder, cache_mb, "a clean stop") as server:
-            Watch(server, cache_mb).tell("started")
-            more = load(server, rows, rows + 10_000_000, until_s=10.0)
+            click.echo(f"clean stop: {time.monotonic() - started:.2f} s")
+        with start(directory, cache_mb, "a clean stop") as server:
+            MemoryMonitor(server, cache_mb).report("started")
+            acknowledged = load(server, rows, rows + 10_000_000, max_s=10.0)
             server.kill()
-        with start(folder, cache_mb, "kill -9 under load") as server, server.connect() as conn:
-            click.echo(f"{TABLE.count().run(conn) - rows} of {more} soft rows are there")
+        with start(directory, cache_mb, "kill -9 under load") as server, server.connect() as conn:
+            click.echo(f"{TABLE.count().run(conn) - rows} of {acknowledged} rows written with soft durability survived")
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
-"""What one row costs in storage: python -m benchmarks.storage_engine [--rows N] [--row-bytes N].
+"""Per-row cost of the storage layer: python -m benchmarks.storage_engine [--rows N] [--row-bytes N].
 
-One rule: CPU time of the calling thread, the best of three rounds, so that a busy machine spoils little; the
-ratio to the engine in memory shows what is RocksDB's part.
+Reports the calling thread's CPU time in the best of three rounds, which depends little on other load. The ratio to the
+in-memory engine shows RocksDB's share.
 """
 
 from __future__ import annotations
@@ -30,12 +30,12 @@ TABLE = 1
 
 
 def measure(work: Callable[[], int]) -> float:
-    """Microseconds of CPU per item; `work` says how many items it did."""
+    """Returns the CPU microseconds per item. `work` returns the number of items that it processed."""
     best = float("inf")
     for _ in range(ROUNDS):
-        begun = time.thread_time()
+        start = time.thread_time()
         items = work()
-        best = min(best, (time.thread_time() - begun) / items * 1e6)
+        best = min(best, (time.thread_time() - start) / items * 1e6)
     return best
 
 
@@ -43,26 +43,26 @@ class Bench:
     """One engine, filled with rows in random key order."""
 
     def __init__(self, engine: Engine, rows: int, row_bytes: int) -> None:
-        dice = Random(7)
+        rng = Random(7)
         self.engine = engine
         self.machine = Machine(engine)
         self.store = self.machine.store
         self.rows = rows
-        self.keys = [b"\1" + dice.randbytes(18).hex().encode() + b"\0" for _ in range(rows)]
+        self.keys = [b"\1" + rng.randbytes(18).hex().encode() + b"\0" for _ in range(rows)]
         self.row = b'{"id":"%s","text":"%s"}' % (self.keys[0][1:-1], b"x" * max(0, row_bytes - 60))
-        self.sample = [dice.choice(self.keys) for _ in range(SAMPLE)]
+        self.sample = [rng.choice(self.keys) for _ in range(SAMPLE)]
         self.absent = [key + b"x" for key in self.sample]
         self.writes = 0
-        made: list[Effect] = [(Kind.CREATE_DATABASE, "d", "bench")]
-        made.append((Kind.CREATE_TABLE, TABLE, "u", "d", "t", "id", {}))
-        self.machine.apply([(1, encode(made, 0))])
+        catalog: list[Effect] = [(Kind.CREATE_DATABASE, "d", "bench")]
+        catalog.append((Kind.CREATE_TABLE, TABLE, "u", "d", "t", "id", {}))
+        self.machine.apply([(1, encode(catalog, 0))])
 
-    def changed(self) -> bytes:
+    def modified_row(self) -> bytes:
         self.writes += 1
         return self.row[:-2] + b'%d"}' % self.writes
 
     def apply(self, effects: list[Effect], per_entry: int, per_call: int) -> int:
-        """Applies put effects, so many per entry and so many entries per call."""
+        """Applies effects with `per_entry` effects per log entry and `per_call` entries per call."""
         first = self.machine.applied_index + 1
         payloads = [encode(effects[at : at + per_entry], 0) for at in range(0, len(effects), per_entry)]
         entries = list(enumerate(payloads, first))
@@ -71,7 +71,7 @@ class Bench:
         return len(effects)
 
     def puts(self) -> list[Effect]:
-        return [(Kind.PUT_ROW, TABLE, key, self.changed()) for key in self.sample]
+        return [(Kind.PUT_ROW, TABLE, key, self.modified_row()) for key in self.sample]
 
     def fill(self) -> int:
         return self.apply([(Kind.PUT_ROW, TABLE, key, self.row) for key in self.keys], 1, 64)
@@ -93,11 +93,11 @@ class Bench:
             self.store.get_many(TABLE, self.sample[at : at + 100])
         return SAMPLE
 
-    def head_get(self) -> int:
-        head = PendingWrites(self.store)
-        head.stage(self.machine.applied_index + 1, [(Kind.PUT_ROW, TABLE, self.keys[0], self.row)])
+    def pending_get(self) -> int:
+        pending = PendingWrites(self.store)
+        pending.stage(self.machine.applied_index + 1, [(Kind.PUT_ROW, TABLE, self.keys[0], self.row)])
         for key in self.sample:
-            head.get(TABLE, key)
+            pending.get(TABLE, key)
         return SAMPLE
 
     def scan(self, limit: int, reverse: bool = False) -> int:
@@ -133,45 +133,45 @@ class Bench:
         return len(changes.rows)
 
     def cases(self) -> Iterator[tuple[str, Callable[[], int]]]:
-        yield "apply: 1 row an entry, 64 entries a call", lambda: self.apply(self.puts(), 1, 64)
-        yield "apply: 1 row an entry, 1 entry a call", lambda: self.apply(self.puts(), 1, 1)
-        yield "apply: 200 rows an entry", lambda: self.apply(self.puts(), 200, 1)
+        yield "apply: 1 row per entry, 64 entries per call", lambda: self.apply(self.puts(), 1, 64)
+        yield "apply: 1 row per entry, 1 entry per call", lambda: self.apply(self.puts(), 1, 1)
+        yield "apply: 200 rows per entry", lambda: self.apply(self.puts(), 200, 1)
         yield "write of 900 rows", self.raw_write
         yield "get", self.get
         yield "get, no such row", self.miss
         yield "get 100 at once", self.get_many
-        yield "get through the head", self.head_get
+        yield "get through pending writes", self.pending_get
         yield "range of one row", self.short_scan
-        yield "scan, 1000 a chunk", lambda: self.scan(1000)
-        yield "scan, 50 a chunk", lambda: self.scan(50)
-        yield "scan in reverse, 1000 a chunk", lambda: self.scan(1000, reverse=True)
+        yield "scan, 1000 per chunk", lambda: self.scan(1000)
+        yield "scan, 50 per chunk", lambda: self.scan(50)
+        yield "scan in reverse, 1000 per chunk", lambda: self.scan(1000, reverse=True)
         yield "scan of a view", self.view_scan
 
 
-def images(bench: Bench, folder: Path) -> Iterator[tuple[str, float]]:
-    """Checkpoint, image and bulk load of the engine on disk."""
-    begun = time.perf_counter()
-    bench.machine.checkpoint(folder / "copy")
-    yield "checkpoint with its flush, ms", (time.perf_counter() - begun) * 1e3
-    begun = time.perf_counter()
-    image = CheckpointReader(folder / "copy")
-    yield "opening an image, ms", (time.perf_counter() - begun) * 1e3
+def measure_checkpoint(bench: Bench, directory: Path) -> Iterator[tuple[str, float]]:
+    """Measures creating a checkpoint, reading it and bulk-loading its rows."""
+    start = time.perf_counter()
+    bench.machine.checkpoint(directory / "copy")
+    yield "checkpoint with its flush, ms", (time.perf_counter() - start) * 1e3
+    start = time.perf_counter()
+    reader = CheckpointReader(directory / "copy")
+    yield "opening a checkpoint, ms", (time.perf_counter() - start) * 1e3
     yield (
-        "image, µs a row",
-        measure(lambda: sum(len(block.rows) for table in image.counts for block in image.blocks(table))),
+        "checkpoint read, µs per row",
+        measure(lambda: sum(len(block.rows) for table in reader.counts for block in reader.blocks(table))),
     )
     loads = iter(range(ROUNDS))
 
     def load() -> int:
-        loading = BulkLoad(folder / f"load{next(loads)}")
-        for table in sorted(image.counts):
-            for block in image.blocks(table):
-                loading.add(*block)
-        loading.finish(image.catalog, image.applied_index)
+        bulk_load = BulkLoad(directory / f"load{next(loads)}")
+        for table in sorted(reader.counts):
+            for block in reader.blocks(table):
+                bulk_load.add(*block)
+        bulk_load.finish(reader.catalog, reader.applied_index)
         return bench.rows
 
-    yield "image and bulk load, µs a row", measure(load)
-    image.close()
+    yield "read and bulk load, µs per row", measure(load)
+    reader.close()
 
 
 @click.command()
@@ -179,20 +179,20 @@ def images(bench: Bench, folder: Path) -> Iterator[tuple[str, float]]:
 @click.option("--row-bytes", default=300)
 def main(rows: int, row_bytes: int) -> None:
     """Prints µs of CPU per row, on disk and in memory, and their ratio."""
-    folder = Path(tempfile.mkdtemp(prefix="bench-storage-"))
-    disk = Bench(RocksEngine(folder / "db"), rows, row_bytes)
+    directory = Path(tempfile.mkdtemp(prefix="bench-storage-"))
+    disk = Bench(RocksEngine(directory / "db"), rows, row_bytes)
     memory = Bench(MemoryEngine(), rows, row_bytes)
-    click.echo(f"{rows} rows of {row_bytes} bytes; µs of CPU a row     on disk  in memory   ratio")
+    click.echo(f"{rows} rows of {row_bytes} bytes; µs of CPU per row   on disk  in memory   ratio")
     filled = measure(disk.fill), measure(memory.fill)
-    click.echo(f"{'apply: filling, then over it':46}{filled[0]:10.2f}{filled[1]:10.2f}{filled[0] / filled[1]:8.1f}")
+    click.echo(f"{'apply: filling, then overwriting':46}{filled[0]:10.2f}{filled[1]:10.2f}{filled[0] / filled[1]:8.1f}")
     disk.machine.flush()
     for (name, on_disk), (_, in_memory) in zip(disk.cases(), memory.cases(), strict=True):
-        one, other = measure(on_disk), measure(in_memory)
-        click.echo(f"{name:46}{one:10.2f}{other:10.2f}{one / other:8.1f}")
-    for name, figure in images(disk, folder):
-        click.echo(f"{name:46}{figure:10.2f}")
+        disk_us, memory_us = measure(on_disk), measure(in_memory)
+        click.echo(f"{name:46}{disk_us:10.2f}{memory_us:10.2f}{disk_us / memory_us:8.1f}")
+    for name, value in measure_checkpoint(disk, directory):
+        click.echo(f"{name:46}{value:10.2f}")
     disk.engine.close()
-    shutil.rmtree(folder)
+    shutil.rmtree(directory)
 
 
 if __name__ == "__main__":

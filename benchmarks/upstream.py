@@ -1,9 +1,8 @@
-"""What the driver port adds to a point get on its way to a cluster: python -m benchmarks.upstream [--rounds N].
+"""Latency that proxy mode adds to a point get: python -m benchmarks.upstream [--rounds N].
 
-The cluster is a RethinkDB where the environment variable RETHINKDB names its binary, else another RewindDB. Gets go
-one after the other over one connection, in turns of GETS to the cluster and through the port.
-
-One rule: both ways share each moment of the machine, so only their difference is told from one run.
+The upstream is RethinkDB if the environment variable RETHINKDB names its binary, and another RewindDB otherwise.
+Sequential gets are sent directly and through the proxy in alternating rounds, so that both paths see the same machine
+load. Only their difference within one run is meaningful.
 """
 
 from __future__ import annotations
@@ -26,56 +25,56 @@ ROWS = 1000
 TABLE = r.db("test").table("docs")
 
 
-def ask(driver: RawDriver, times_s: list[float]) -> None:
-    """GETS gets, one after the other."""
+def run_gets(driver: RawDriver, times_s: list[float]) -> None:
+    """Runs one round of sequential gets and appends their latencies to `times_s`."""
     for key in range(GETS):
-        began_s = time.perf_counter()
+        start_s = time.perf_counter()
         driver.send(1, encode(TABLE.get(key)))
         while not list(driver.receive()):
-            """The rest of the answer."""
-        times_s.append(time.perf_counter() - began_s)
+            pass  # the response is incomplete
+        times_s.append(time.perf_counter() - start_s)
 
 
-def show(name: str, times_s: list[float]) -> float:
-    """A line of the table; the median in milliseconds."""
+def print_row(name: str, times_s: list[float]) -> float:
+    """Prints a row of the table and returns the median in milliseconds."""
     times_s.sort()
-    median_ms, slow_ms = (1000 * times_s[int(share * len(times_s))] for share in (0.5, 0.99))
-    click.echo(f"| {name} | {median_ms:.3f} ms | {slow_ms:.2f} ms |")
+    median_ms, p99_ms = (1000 * times_s[int(share * len(times_s))] for share in (0.5, 0.99))
+    click.echo(f"| {name} | {median_ms:.3f} ms | {p99_ms:.2f} ms |")
     return median_ms
 
 
 @click.command()
-@click.option("--rounds", default=100, help="Turns of each way.")
+@click.option("--rounds", default=100, help="Number of rounds on each path.")
 def main(rounds: int) -> None:
-    """Starts both servers, measures, and ends them."""
+    """Prints the latency of gets with and without the proxy."""
     with tempfile.TemporaryDirectory() as name:
-        folder = Path(name)
-        behind = RethinkDB(folder / "behind") if BINARY else ServerProcess(folder / "behind")
-        (folder / "settings.yaml").write_text(f"driver: {{upstream: {{servers: '127.0.0.1:{behind.port}'}}}}\n")
-        front = ServerProcess(folder / "front", "--config", str(folder / "settings.yaml"))
+        directory = Path(name)
+        upstream = RethinkDB(directory / "upstream") if BINARY else ServerProcess(directory / "upstream")
+        (directory / "settings.yaml").write_text(f"driver: {{upstream: {{servers: '127.0.0.1:{upstream.port}'}}}}\n")
+        proxy = ServerProcess(directory / "proxy", "--config", str(directory / "settings.yaml"))
         try:
-            with behind.connect() as conn:
+            with upstream.connect() as conn:
                 if "test" not in r.db_list().run(conn):
                     r.db_create("test").run(conn)
                 r.db("test").table_create("docs").run(conn)
                 TABLE.insert(r.range(ROWS).map(lambda key: {"id": key, "text": "x" * 1000})).run(conn)
-            direct, relayed = app_user.driver(behind.port), app_user.driver(front.port)
-            ask(direct, [])
-            ask(relayed, [])
+            direct, relayed = app_user.driver(upstream.port), app_user.driver(proxy.port)
+            run_gets(direct, [])
+            run_gets(relayed, [])
             direct_s: list[float] = []
             relayed_s: list[float] = []
-            before_s = cpu_seconds(front.pid)
+            before_s = cpu_seconds(proxy.pid)
             for _ in range(rounds):
-                ask(direct, direct_s)
-                ask(relayed, relayed_s)
-            used_s = cpu_seconds(front.pid) - before_s
+                run_gets(direct, direct_s)
+                run_gets(relayed, relayed_s)
+            used_s = cpu_seconds(proxy.pid) - before_s
         finally:
-            front.kill()
-            behind.kill()
-    click.echo("| | half of the gets take up to | 99 of 100 |\n| --- | --- | --- |")
-    added_ms = -show("to the cluster", direct_s) + show("through the port", relayed_s)
+            proxy.kill()
+            upstream.kill()
+    click.echo("| | median | p99 |\n| --- | --- | --- |")
+    added_ms = -print_row("direct", direct_s) + print_row("through the proxy", relayed_s)
     click.echo(
-        f"The port adds {added_ms:.3f} ms, and uses {1e6 * used_s / len(relayed_s):.0f} µs of CPU time for a get."
+        f"The proxy adds {added_ms:.3f} ms, and uses {1e6 * used_s / len(relayed_s):.0f} µs of CPU time per get."
     )
 
 

@@ -1,10 +1,12 @@
-"""What a durable commit costs: python -m benchmarks.wal_commits [--seconds S] [--row-bytes N] [--folder PATH].
+"""Cost of a durable commit: python -m benchmarks.wal_commits [--seconds S] [--row-bytes N] [--folder PATH].
 
-One rule: closed loops. Each of 1, 16 or 64 writers commits again once its last commit is told to be on disk, all
-on one event loop, as queries do. Four ways, taken in turns so that a busy machine hits all alike: `inline` (write
-and fdatasync on the loop itself, a zero-filled file: the floor of what blocks the loop), `thread` (`wal.writer` behind
-the loop), `kernel` (the same with the kernel's syncs, whose CPU time is not the process's), and `node` (a whole Raft
-group of one on top of that, applied to a state machine that does nothing).
+1, 16 or 64 closed-loop writers share one event loop, as queries do; each commits again when its previous commit is
+durable. Four variants are measured in alternating rounds, so that other load affects them equally:
+
+    inline   write and fdatasync of a zero-filled file on the event loop: the baseline, which blocks the loop
+    thread   `wal.writer` on its own thread
+    kernel   the same with asynchronous syncs by the kernel, whose CPU time is not charged to the process
+    node     a single-member Raft group on top of that, with a no-op state machine
 """
 
 from __future__ import annotations
@@ -50,30 +52,30 @@ class Run:
     cpu_s: float = 0.0
     wall_s: float = 0.0
 
-    def play(self, loop: asyncio.AbstractEventLoop, commit: Commit, writers: int, payload: bytes) -> None:
-        """Runs the writers for the time that is set."""
+    def execute(self, loop: asyncio.AbstractEventLoop, commit: Commit, writers: int, payload: bytes) -> None:
+        """Runs the writers for `seconds`."""
         clock, latencies = time.perf_counter, self.latencies
         running, ended = writers, loop.create_future()
-        until = clock() + self.seconds
+        deadline = clock() + self.seconds
 
-        def again() -> None:
+        def commit_next() -> None:
             nonlocal running
-            begun = clock()
-            if begun >= until:
+            start = clock()
+            if start >= deadline:
                 running -= 1
                 if not running:
                     ended.set_result(None)
                 return
 
             def done() -> None:
-                latencies.append(clock() - begun)
-                loop.call_soon(again)
+                latencies.append(clock() - start)
+                loop.call_soon(commit_next)
 
             commit(payload, done)
 
         cpu, wall = time.process_time(), clock()
         for _ in range(writers):
-            loop.call_soon(again)
+            loop.call_soon(commit_next)
         loop.run_until_complete(ended)
         self.cpu_s, self.wall_s = time.process_time() - cpu, clock() - wall
 
@@ -88,7 +90,7 @@ class Run:
 
 
 class InlineLog:
-    """The floor: all that a turn of the loop brings is one write and one fdatasync on the loop's own thread."""
+    """The baseline: one write and one fdatasync per loop iteration, on the event loop's thread."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, folder: Path) -> None:
         self._loop = loop
@@ -122,7 +124,7 @@ class InlineLog:
 
 
 class ThreadLog:
-    """`wal.writer`, told once per turn, telling the loop once per group."""
+    """`wal.writer`, with one append per loop iteration and one callback to the loop per group commit."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, folder: Path) -> None:
         self._loop = loop
@@ -146,14 +148,14 @@ class ThreadLog:
         self._index += len(waiting)
 
         def synced() -> None:
-            self._loop.call_soon_threadsafe(self._tell, waiting)
+            self._loop.call_soon_threadsafe(self._notify, waiting)
 
         self._writer.append(records, synced)
         if self._index >= self._next_release:
             self._writer.release_before(self._index - RELEASE_ENTRIES)
             self._next_release = self._index + RELEASE_ENTRIES
 
-    def _tell(self, waiting: Sequence[tuple[bytes, Callable[[], None]]]) -> None:
+    def _notify(self, waiting: Sequence[tuple[bytes, Callable[[], None]]]) -> None:
         for _, done in waiting:
             done()
 
@@ -162,14 +164,14 @@ class ThreadLog:
 
 
 class KernelLog(ThreadLog):
-    """The same where the kernel syncs short groups."""
+    """`wal.writer` with small groups synced asynchronously by the kernel."""
 
     def _syncs(self, folder: Path) -> AsyncSyncer | None:
         return open_aio_syncer(folder, self._loop)
 
 
-class Nothing:
-    """A state machine that only counts."""
+class NullStateMachine:
+    """A state machine that only tracks the applied index."""
 
     applied_index = 0
 
@@ -181,7 +183,7 @@ class Nothing:
 
 
 class LoopReactor:
-    """An asyncio loop with a Twisted reactor's names."""
+    """Adapts an asyncio loop to the Twisted reactor methods that `Node` uses."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.callLater = loop.call_later
@@ -190,18 +192,18 @@ class LoopReactor:
 
 
 class NodeLog:
-    """A group of one."""
+    """A single-member Raft group."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, folder: Path) -> None:
         self._store = LogStore(folder / "node", syncs=open_aio_syncer(folder, loop))
         self._store.bootstrap(ConfState(voters=(1,)))
 
-        def at_once(call: Callable[[], int]) -> Deferred[int]:
+        def run_inline(call: Callable[[], int]) -> Deferred[int]:
             return succeed(call())
 
         reactor: Any = LoopReactor(loop)
         self._node = Node(
-            RaftConfig(1), self._store, Nothing(), reactor=reactor, soon=loop.call_soon, in_thread=at_once
+            RaftConfig(1), self._store, NullStateMachine(), reactor=reactor, soon=loop.call_soon, in_thread=run_inline
         )
         self._node.start()
         while not self._node.can_serve:
@@ -223,26 +225,28 @@ KINDS: dict[str, Callable[[asyncio.AbstractEventLoop, Path], InlineLog | ThreadL
 
 
 def measure(kind: str, folder: Path, writers: int, seconds: float, payload: bytes) -> Run:
-    """One run in a new folder."""
+    """Runs one measurement in a new directory."""
     loop = uvloop.new_event_loop()
-    here = Path(tempfile.mkdtemp(dir=folder))
-    log = KINDS[kind](loop, here)
+    directory = Path(tempfile.mkdtemp(dir=folder))
+    log = KINDS[kind](loop, directory)
     run = Run(seconds)
     try:
-        run.play(loop, log.commit, writers, payload)
+        run.execute(loop, log.commit, writers, payload)
     finally:
         log.close()
         loop.close()
-        shutil.rmtree(here)
+        shutil.rmtree(directory)
     return run
 
 
 @click.command()
-@click.option("--seconds", default=1.0, help="Of each run.")
-@click.option("--row-bytes", default=1000, help="Of each commit's payload.")
-@click.option("--folder", type=click.Path(path_type=Path, exists=True), default=None, help="On the disk to measure.")
+@click.option("--seconds", default=1.0, help="Duration of each run.")
+@click.option("--row-bytes", default=1000, help="Payload size of a commit.")
+@click.option(
+    "--folder", type=click.Path(path_type=Path, exists=True), default=None, help="A directory on the disk to measure."
+)
 def main(seconds: float, row_bytes: int, folder: Path | None) -> None:
-    """Durable commits per second, and what the thread costs against syncing inline."""
+    """Prints durable commits per second for each variant, and the ratio to inline syncs."""
     folder = folder or Path(tempfile.gettempdir())
     payload = os.urandom(row_bytes)
     click.echo(f"{'':16} {'commits/s':>9} {'p50 ms':>7} {'p99 ms':>7} {'CPU us':>7}   ratio to inline")
@@ -251,10 +255,10 @@ def main(seconds: float, row_bytes: int, folder: Path | None) -> None:
         for _ in range(ROUNDS):
             for kind in KINDS:
                 runs[kind].append(measure(kind, folder, writers, seconds, payload))
-        floor = statistics.median(run.per_s for run in runs["inline"])
-        for kind, of_kind in runs.items():
-            middle = sorted(of_kind, key=lambda run: run.per_s)[ROUNDS // 2]
-            click.echo(f"{kind:8} {writers:>3} wr. {middle.row()}   {middle.per_s / floor:.2f}")
+        baseline = statistics.median(run.per_s for run in runs["inline"])
+        for kind, kind_runs in runs.items():
+            median = sorted(kind_runs, key=lambda run: run.per_s)[ROUNDS // 2]
+            click.echo(f"{kind:8} {writers:>3} wr. {median.row()}   {median.per_s / baseline:.2f}")
 
 
 if __name__ == "__main__":

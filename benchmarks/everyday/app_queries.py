@@ -1,6 +1,6 @@
-"""Queries of a chat, of ORMs and admin tools, of sensors, and of a job queue, over the rows of `app_rows`.
+"""Queries of a chat, ORMs and admin tools, sensors and a job queue, over the data of `app_rows`.
 
-One rule: as in `queries`, an answer is the same on every server, and so is what a write leaves.
+Results, and the data left by writes, must be equal on every server.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ CHAT: Final[dict[str, Any]] = {
         lambda one: {"friends": one["friends"].map(lambda friend: USERS.get(friend)["handle"])}
     ).pluck("id", "friends"),
     "admins by index": USERS.get_all("admin", index="roles").order_by("handle").pluck("handle", "karma"),
-    "handles that begin so": USERS.between("de", "df", index="handle")["handle"],
+    "handles with a prefix": USERS.between("de", "df", index="handle")["handle"],
     "excerpts": MESSAGES.map(lambda one: {"id": one["id"], "text": one["text"].slice(0, 20) + "..."}),
     "words per author": MESSAGES.group("author").map(lambda one: one["text"].split(" ").count()).avg(),
     "seen by set": MESSAGES.map(lambda one: one["mentions"].set_insert(one["author"]).count()).sum(),
@@ -117,8 +117,8 @@ TOOLS: Final[dict[str, Any]] = {
     .union(PRODUCTS.order_by("price").pluck("price"), interleave=False)
     .count(),
     "random rows": ORDERS.sample(10).count(),
-    "the first that fits": ORDERS.order_by(index="id").filter({"status": "paid"}).nth(0)["id"],
-    "any that fits": ORDERS.filter({"currency": "GBP"}).is_empty(),
+    "first match": ORDERS.order_by(index="id").filter({"status": "paid"}).nth(0)["id"],
+    "any match": ORDERS.filter({"currency": "GBP"}).is_empty(),
     "or": ORDERS.filter((r.row["status"] == "new") | (r.row["total"] > 3000)).count(),
     "one of a list": ORDERS.filter(lambda one: r.expr(["new", "paid"]).contains(one["status"])).count(),
     "not one of a list": ORDERS.filter(lambda one: ~r.expr(["EUR", "GBP"]).contains(one["currency"])).pluck("id"),
@@ -133,7 +133,7 @@ TOOLS: Final[dict[str, Any]] = {
     .limit(2000)
     .map(lambda one: one["items"].change_at(0, {"sku": "x"}).count())
     .sum(),
-    "arrays put together": ORDERS.map(lambda one: one["tags"].insert_at(0, "a").splice_at(1, ["b", "c"]).delete_at(0)),
+    "concatenated arrays": ORDERS.map(lambda one: one["tags"].insert_at(0, "a").splice_at(1, ["b", "c"]).delete_at(0)),
     "joined strings": ORDERS.map(
         lambda one: one["tags"].fold("", lambda text, tag: r.branch(text == "", tag, text + "," + tag))
     ),
@@ -201,11 +201,13 @@ SENSOR_DATA: Final[dict[str, Any]] = {
     "wind by quarters": READINGS.group(lambda one: (one["wind"]["direction"] / 90).floor()).avg(
         lambda one: one["wind"]["speed"]
     ),
-    "share that is fine": READINGS.map(lambda one: r.branch(one["ok"], 1, 0)).avg(),
+    "share of valid readings": READINGS.map(lambda one: r.branch(one["ok"], 1, 0)).avg(),
     "low batteries": READINGS.filter(r.row["battery"] < 5).group("sensor").count().ungroup().order_by("group"),
     "times in a zone": READINGS.map(lambda one: one["at"].in_timezone("-05:00").hours()).distinct(),
-    "texts of times": READINGS.map(lambda one: one["at"].date().to_iso8601() + " " + one["sensor"]).distinct().count(),
-    "made of parts": READINGS.order_by(index="id")
+    "times as strings": READINGS.map(lambda one: one["at"].date().to_iso8601() + " " + one["sensor"])
+    .distinct()
+    .count(),
+    "times from components": READINGS.order_by(index="id")
     .limit(2000)
     .map(lambda one: r.time(one["at"].year(), one["at"].month(), one["at"].day(), "Z")),
     "time of day": READINGS.filter(lambda one: one["at"].time_of_day() < 3600).count(),
@@ -255,7 +257,7 @@ WRITES: Final[dict[str, Any]] = {
         lambda one: r.branch(one["state"] == "nothing", {}, {"state": "running", "attempts": one["attempts"] + 1}),
         return_changes=True,
     ),
-    "count up": USERS.get("u001").update({"karma": r.row["karma"] + 1}),
+    "increment": USERS.get("u001").update({"karma": r.row["karma"] + 1}),
     "add to an array": USERS.get("u002").update({"friends": r.row["friends"].set_insert("u003")}),
     "a nested field": USERS.get("u004").update({"profile": {"links": {"git": "https://example.org/git"}}}),
     "insert or replace": NOTES.insert({"id": "one", "text": "hello", "n": 1}, conflict="replace"),

@@ -1,7 +1,4 @@
-"""The documents of other applications that the everyday queries ask for: a chat, sensors, and a job queue.
-
-One rule: the same rows each time, as in `rows`.
-"""
+"""Deterministic test data for the everyday queries: a chat, sensors and a job queue."""
 
 from __future__ import annotations
 
@@ -26,90 +23,90 @@ _STATES: Final = ["waiting", "waiting", "running", "done", "done", "done", "fail
 _ROLES: Final = ["member", "editor", "admin", "guest", "billing"]
 
 
-def _user(number: int, dice: random.Random) -> dict[str, Any]:
+def _user(number: int, rng: random.Random) -> dict[str, Any]:
     row = {
         "id": f"u{number:03}",
-        "handle": f"{dice.choice(_WORDS).lower()}_{number}",
-        "joined": FIRST_SECOND - timedelta(hours=dice.randrange(20_000)),
-        "roles": dice.sample(_ROLES, dice.randrange(1, 4)),
-        "friends": [f"u{dice.randrange(USERS):03}" for _ in range(dice.randrange(8))],
-        "profile": {"bio": " ".join(dice.choices(_WORDS, k=8)), "links": {"web": f"https://example.org/{number}"}},
-        "karma": dice.randrange(5000),
+        "handle": f"{rng.choice(_WORDS).lower()}_{number}",
+        "joined": FIRST_SECOND - timedelta(hours=rng.randrange(20_000)),
+        "roles": rng.sample(_ROLES, rng.randrange(1, 4)),
+        "friends": [f"u{rng.randrange(USERS):03}" for _ in range(rng.randrange(8))],
+        "profile": {"bio": " ".join(rng.choices(_WORDS, k=8)), "links": {"web": f"https://example.org/{number}"}},
+        "karma": rng.randrange(5000),
     }
-    if dice.random() < 0.3:
-        row["blocked"] = dice.random() < 0.5
+    if rng.random() < 0.3:
+        row["blocked"] = rng.random() < 0.5
     return row
 
 
-def _message(number: int, dice: random.Random) -> dict[str, Any]:
+def _message(number: int, rng: random.Random) -> dict[str, Any]:
     row: dict[str, Any] = {
         "id": f"m{number * 2654435761 % (1 << 32):08x}",
-        "room": f"room{dice.randrange(ROOMS):02}",
-        "author": f"u{dice.randrange(USERS):03}",
-        "sent": FIRST_SECOND + timedelta(seconds=number * 37, milliseconds=dice.randrange(1000)),
-        "text": " ".join(dice.choices(_WORDS, k=dice.randrange(2, 25))),
-        "mentions": [f"u{dice.randrange(USERS):03}" for _ in range(dice.choice([0, 0, 0, 1, 2]))],
+        "room": f"room{rng.randrange(ROOMS):02}",
+        "author": f"u{rng.randrange(USERS):03}",
+        "sent": FIRST_SECOND + timedelta(seconds=number * 37, milliseconds=rng.randrange(1000)),
+        "text": " ".join(rng.choices(_WORDS, k=rng.randrange(2, 25))),
+        "mentions": [f"u{rng.randrange(USERS):03}" for _ in range(rng.choice([0, 0, 0, 1, 2]))],
         "reactions": {
-            name: [f"u{dice.randrange(USERS):03}" for _ in range(dice.randrange(1, 4))]
-            for name in dice.sample(["up", "heart", "laugh", "eyes"], dice.choice([0, 0, 1, 2]))
+            name: [f"u{rng.randrange(USERS):03}" for _ in range(rng.randrange(1, 4))]
+            for name in rng.sample(["up", "heart", "laugh", "eyes"], rng.choice([0, 0, 1, 2]))
         },
-        "likes": dice.randrange(30),
+        "likes": rng.randrange(30),
     }
-    if dice.random() < 0.2:
-        row["edited"] = row["sent"] + timedelta(minutes=dice.randrange(1, 90))
-    if dice.random() < 0.3 and number:
-        row["answers"] = f"m{dice.randrange(number) * 2654435761 % (1 << 32):08x}"
+    if rng.random() < 0.2:
+        row["edited"] = row["sent"] + timedelta(minutes=rng.randrange(1, 90))
+    if rng.random() < 0.3 and number:
+        row["answers"] = f"m{rng.randrange(number) * 2654435761 % (1 << 32):08x}"
     return row
 
 
-def _sensor(number: int, dice: random.Random) -> dict[str, Any]:
+def _sensor(number: int, rng: random.Random) -> dict[str, Any]:
     return {
         "id": f"s{number:02}",
-        "kind": dice.choice(["thermo", "hygro", "baro"]),
-        "place": r.point(round(dice.uniform(5, 15), 5), round(dice.uniform(45, 55), 5)),
-        "limits": {"low": dice.randrange(5), "high": dice.randrange(25, 35)},
+        "kind": rng.choice(["thermo", "hygro", "baro"]),
+        "place": r.point(round(rng.uniform(5, 15), 5), round(rng.uniform(45, 55), 5)),
+        "limits": {"low": rng.randrange(5), "high": rng.randrange(25, 35)},
     }
 
 
-def _reading(number: int, dice: random.Random) -> dict[str, Any]:
+def _reading(number: int, rng: random.Random) -> dict[str, Any]:
     return {
         "id": number,
         "sensor": f"s{number % SENSORS:02}",
-        "at": FIRST_SECOND + timedelta(minutes=number // SENSORS * 10, seconds=dice.randrange(60)),
-        "value": round(dice.gauss(18, 6), 3),
-        "humidity": dice.uniform(0.2, 0.9),
-        "battery": dice.randrange(100),
-        "wind": {"speed": round(dice.expovariate(0.2), 2), "direction": dice.randrange(360)},
-        "samples": [round(dice.gauss(18, 6), 2) for _ in range(6)],
-        "ok": dice.random() < 0.95,
+        "at": FIRST_SECOND + timedelta(minutes=number // SENSORS * 10, seconds=rng.randrange(60)),
+        "value": round(rng.gauss(18, 6), 3),
+        "humidity": rng.uniform(0.2, 0.9),
+        "battery": rng.randrange(100),
+        "wind": {"speed": round(rng.expovariate(0.2), 2), "direction": rng.randrange(360)},
+        "samples": [round(rng.gauss(18, 6), 2) for _ in range(6)],
+        "ok": rng.random() < 0.95,
     }
 
 
-def _job(number: int, dice: random.Random) -> dict[str, Any]:
+def _job(number: int, rng: random.Random) -> dict[str, Any]:
     row: dict[str, Any] = {
         "id": number,
-        "queue": dice.choice(_QUEUES),
-        "state": dice.choice(_STATES),
-        "priority": dice.randrange(10),
-        "due": FIRST_SECOND + timedelta(seconds=dice.randrange(86_400 * 7)),
-        "attempts": dice.choice([0, 0, 0, 1, 2, 5]),
-        "payload": {"user": f"u{dice.randrange(USERS):03}", "template": dice.choice(_WORDS), "size": dice.random()},
-        "log": [{"level": dice.choice(["info", "warn", "error"]), "text": dice.choice(_WORDS)} for _ in range(3)],
+        "queue": rng.choice(_QUEUES),
+        "state": rng.choice(_STATES),
+        "priority": rng.randrange(10),
+        "due": FIRST_SECOND + timedelta(seconds=rng.randrange(86_400 * 7)),
+        "attempts": rng.choice([0, 0, 0, 1, 2, 5]),
+        "payload": {"user": f"u{rng.randrange(USERS):03}", "template": rng.choice(_WORDS), "size": rng.random()},
+        "log": [{"level": rng.choice(["info", "warn", "error"]), "text": rng.choice(_WORDS)} for _ in range(3)],
     }
     if row["state"] in ("running", "done"):
-        row["worker"] = {"host": f"node{dice.randrange(8)}", "pid": dice.randrange(30_000)}
+        row["worker"] = {"host": f"node{rng.randrange(8)}", "pid": rng.randrange(30_000)}
     return row
 
 
 def tables(messages: int) -> dict[str, list[dict[str, Any]]]:
     """The rows of each table."""
-    dice = random.Random(11)
+    rng = random.Random(11)
     return {
-        "users": [_user(number, dice) for number in range(USERS)],
-        "messages": [_message(number, dice) for number in range(messages)],
-        "sensors": [_sensor(number, dice) for number in range(SENSORS)],
-        "readings": [_reading(number, dice) for number in range(messages)],
-        "jobs": [_job(number, dice) for number in range(messages // 2)],
+        "users": [_user(number, rng) for number in range(USERS)],
+        "messages": [_message(number, rng) for number in range(messages)],
+        "sensors": [_sensor(number, rng) for number in range(SENSORS)],
+        "readings": [_reading(number, rng) for number in range(messages)],
+        "jobs": [_job(number, rng) for number in range(messages // 2)],
         "notes": [],
     }
 

@@ -1,6 +1,6 @@
-"""Queries as applications, ORMs, reports and dashboards send them, over the rows of `rows`.
+"""Queries typical of applications, ORMs, reports and dashboards, over the data of `rows`.
 
-One rule: an answer is the same on every server: where a query picks some rows out of many, it says in which order.
+Results must be equal on every server, so a query that selects some of many rows specifies their order.
 """
 
 from __future__ import annotations
@@ -34,7 +34,9 @@ ARRAYS_IN_ROWS: Final[dict[str, Any]] = {
     "sum of lines beside the total": ORDERS.merge(lambda order: {"lines": total_of(order["items"])}).pluck(
         "id", "lines"
     ),
-    "orders with a dear item": ORDERS.filter(lambda order: order["items"].contains(lambda item: item["price"] > 390)),
+    "orders with an expensive item": ORDERS.filter(
+        lambda order: order["items"].contains(lambda item: item["price"] > 390)
+    ),
     "orders with one product": ORDERS.filter(lambda order: order["items"]["sku"].contains("p007")).pluck(
         "id", "number"
     ),
@@ -46,7 +48,7 @@ ARRAYS_IN_ROWS: Final[dict[str, Any]] = {
         lambda order: {"id": order["id"], "large": order["items"].filter(lambda item: item["qty"] >= 4)}
     ),
     "names of items in capitals": ORDERS.map(lambda order: order["items"].map(lambda item: item["name"].upcase())),
-    "dearest item of each order": ORDERS.map(lambda order: order["items"].max("price")["name"]),
+    "most expensive item of each order": ORDERS.map(lambda order: order["items"].max("price")["name"]),
     "items of an order by price": ORDERS.map(lambda order: order["items"].order_by(r.desc("price"))["sku"]),
     "reduce inside of rows": ORDERS.map(lambda order: order["items"]["qty"].reduce(lambda one, other: one + other)),
     "fold inside of rows": ORDERS.map(

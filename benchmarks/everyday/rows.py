@@ -1,6 +1,6 @@
-"""The documents that the everyday queries ask for: a shop's orders, customers and products.
+"""Test data for the everyday queries: a shop's orders, customers and products.
 
-One rule: the same rows each time, so that two servers hold the same and two runs can be compared.
+The rows are deterministic, so that both servers hold the same data and runs are comparable.
 """
 
 from __future__ import annotations
@@ -36,81 +36,81 @@ _WORDS: Final = [
 ]  # fmt: skip
 
 
-def _customer(number: int, dice: random.Random) -> dict[str, Any]:
-    first, last = dice.choice(_FIRST), dice.choice(_LAST)
-    city, country, _, _ = dice.choice(_CITIES)
+def _customer(number: int, rng: random.Random) -> dict[str, Any]:
+    first, last = rng.choice(_FIRST), rng.choice(_LAST)
+    city, country, _, _ = rng.choice(_CITIES)
     row = {
         "id": f"c{number:04}",
         "name": {"first": first, "last": last},
-        "email": f"{first}.{last}{number}@{dice.choice(['example.com', 'mail.example.org', 'shop.example.net'])}",
+        "email": f"{first}.{last}{number}@{rng.choice(['example.com', 'mail.example.org', 'shop.example.net'])}",
         "city": city,
         "country": country,
-        "since": FIRST_DAY - timedelta(days=dice.randrange(1500), seconds=dice.randrange(86_400)),
-        "settings": {"language": country.lower(), "mail": {"news": dice.random() < 0.4, "offers": dice.random() < 0.2}},
+        "since": FIRST_DAY - timedelta(days=rng.randrange(1500), seconds=rng.randrange(86_400)),
+        "settings": {"language": country.lower(), "mail": {"news": rng.random() < 0.4, "offers": rng.random() < 0.2}},
     }
-    if dice.random() < 0.3:
-        row["company"] = f"{last} & {dice.choice(_LAST)}"
+    if rng.random() < 0.3:
+        row["company"] = f"{last} & {rng.choice(_LAST)}"
     return row
 
 
-def _product(number: int, dice: random.Random) -> dict[str, Any]:
-    kind, thing = dice.choice(_KINDS), dice.choice(_THINGS)
+def _product(number: int, rng: random.Random) -> dict[str, Any]:
+    kind, thing = rng.choice(_KINDS), rng.choice(_THINGS)
     return {
         "id": f"p{number:03}",
         "name": f"{kind} {thing}",
         "category": thing,
-        "price": round(dice.uniform(5, 400), 2),
-        "stock": dice.randrange(100),
-        "sizes": dice.sample(["S", "M", "L", "XL"], dice.randrange(1, 5)),
+        "price": round(rng.uniform(5, 400), 2),
+        "stock": rng.randrange(100),
+        "sizes": rng.sample(["S", "M", "L", "XL"], rng.randrange(1, 5)),
     }
 
 
-def _order(number: int, products: list[dict[str, Any]], dice: random.Random) -> dict[str, Any]:
+def _order(number: int, products: list[dict[str, Any]], rng: random.Random) -> dict[str, Any]:
     items = [
-        {"sku": product["id"], "name": product["name"], "qty": dice.randrange(1, 6), "price": product["price"]}
-        for product in dice.sample(products, dice.randrange(1, 6))
+        {"sku": product["id"], "name": product["name"], "qty": rng.randrange(1, 6), "price": product["price"]}
+        for product in rng.sample(products, rng.randrange(1, 6))
     ]
-    city, country, longitude, latitude = dice.choice(_CITIES)
-    placed = FIRST_DAY + timedelta(seconds=dice.randrange(2 * 365 * 86_400), milliseconds=dice.randrange(1000))
-    status = dice.choice(_STATES)
+    city, country, longitude, latitude = rng.choice(_CITIES)
+    placed = FIRST_DAY + timedelta(seconds=rng.randrange(2 * 365 * 86_400), milliseconds=rng.randrange(1000))
+    status = rng.choice(_STATES)
     steps = _STATES[: _STATES.index(status) + 1]
     row = {
         "id": f"{number * 0x9E3779B97F4A7C15 % (1 << 64):016x}",
         "number": number,
-        "customer": f"c{dice.randrange(CUSTOMERS):04}",
+        "customer": f"c{rng.randrange(CUSTOMERS):04}",
         "status": status,
         "placed": placed,
         "items": items,
         "total": round(sum(item["qty"] * item["price"] for item in items), 2),
-        "currency": dice.choice(["EUR", "EUR", "EUR", "SEK", "GBP"]),
-        "tags": dice.sample(_TAGS, dice.randrange(5)),
+        "currency": rng.choice(["EUR", "EUR", "EUR", "SEK", "GBP"]),
+        "tags": rng.sample(_TAGS, rng.randrange(5)),
         "ship_to": {
-            "name": f"{dice.choice(_FIRST)} {dice.choice(_LAST)}",
-            "street": f"{dice.choice(_LAST)} street {dice.randrange(1, 200)}",
+            "name": f"{rng.choice(_FIRST)} {rng.choice(_LAST)}",
+            "street": f"{rng.choice(_LAST)} street {rng.randrange(1, 200)}",
             "city": city,
             "country": country,
-            "zip": f"{dice.randrange(100_000):05}",
+            "zip": f"{rng.randrange(100_000):05}",
         },
-        "place": r.point(round(longitude + dice.uniform(-0.2, 0.2), 5), round(latitude + dice.uniform(-0.2, 0.2), 5)),
+        "place": r.point(round(longitude + rng.uniform(-0.2, 0.2), 5), round(latitude + rng.uniform(-0.2, 0.2), 5)),
         "history": [{"at": placed + timedelta(hours=9 * at), "status": step} for at, step in enumerate(steps)],
-        "note": " ".join(dice.choices(_WORDS, k=dice.randrange(4, 30))),
-        "paid_with": dice.choice(["card", "invoice", None]),
+        "note": " ".join(rng.choices(_WORDS, k=rng.randrange(4, 30))),
+        "paid_with": rng.choice(["card", "invoice", None]),
     }
-    if dice.random() < 0.25:
-        row["discount"] = {"code": dice.choice(["SPRING", "HELLO", "VIP"]), "percent": dice.choice([5, 10, 20])}
-    if dice.random() < 0.15:
-        row["rating"] = dice.randrange(1, 6)
+    if rng.random() < 0.25:
+        row["discount"] = {"code": rng.choice(["SPRING", "HELLO", "VIP"]), "percent": rng.choice([5, 10, 20])}
+    if rng.random() < 0.15:
+        row["rating"] = rng.randrange(1, 6)
     return row
 
 
 def tables(orders: int) -> dict[str, list[dict[str, Any]]]:
     """The rows of each table."""
-    dice = random.Random(7)
-    products = [_product(number, dice) for number in range(PRODUCTS)]
+    rng = random.Random(7)
+    products = [_product(number, rng) for number in range(PRODUCTS)]
     return {
         "products": products,
-        "customers": [_customer(number, dice) for number in range(CUSTOMERS)],
-        "orders": [_order(number, products, dice) for number in range(orders)],
+        "customers": [_customer(number, rng) for number in range(CUSTOMERS)],
+        "orders": [_order(number, products, rng) for number in range(orders)],
     }
 
 
@@ -130,7 +130,7 @@ INDEXES: Final[dict[str, dict[str, dict[str, Any]]]] = {
 
 
 def load(conn: Any, orders: int) -> None:
-    """Makes the tables and their indexes in the connection's database, which has none of them."""
+    """Creates and fills the tables and their indexes in the connection's empty database."""
     others = (app_rows.tables(orders), value_rows.tables(orders))
     for name, rows in {**tables(orders), **others[0], **others[1]}.items():
         r.table_create(name).run(conn)

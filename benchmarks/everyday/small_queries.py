@@ -1,6 +1,6 @@
-"""Small queries that differ each time, what admin tools ask, and writes, over the rows of the other everyday queries.
+"""Small varying queries, admin tools' queries and writes, over the data of the other everyday queries.
 
-One rule: as in `queries`, an answer is the same on every server, and so is what a write leaves.
+Results, and the data left by writes, must be equal on every server.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from benchmarks.everyday.app_queries import (
     of_room,
 )
 from benchmarks.everyday.app_rows import FIRST_SECOND
-from benchmarks.everyday.forms import Anew, AnyOrder
+from benchmarks.everyday.wrappers import AnyOrder, Varying
 
 
 def order_id(number: int) -> str:
@@ -40,7 +40,7 @@ def customer_id(number: int) -> str:
 
 
 def search(number: int) -> Any:
-    """What a form with some fields filled in sends: the query has other parts each time."""
+    """Returns the query of a search form; its filters vary with the fields that are filled in."""
     found = ORDERS.get_all(customer_id(number), index="customer")
     conditions = [
         lambda one: one["total"] > number,
@@ -59,28 +59,28 @@ def search(number: int) -> Any:
 
 
 SMALL: Final[dict[str, Any]] = {
-    "a row": Anew(lambda n: ORDERS.get(order_id(n))),
-    "some fields of a row": Anew(lambda n: ORDERS.get(order_id(n)).pluck("id", "status", "total")),
-    "a field of a row": Anew(lambda n: USERS.get(user_id(n))["handle"]),
-    "a row or a default": Anew(lambda n: USERS.get(f"u{n:04}").default({"handle": f"user {n}"})),
-    "a row with its customer": Anew(
+    "a row": Varying(lambda n: ORDERS.get(order_id(n))),
+    "some fields of a row": Varying(lambda n: ORDERS.get(order_id(n)).pluck("id", "status", "total")),
+    "a field of a row": Varying(lambda n: USERS.get(user_id(n))["handle"]),
+    "a row or a default": Varying(lambda n: USERS.get(f"u{n:04}").default({"handle": f"user {n}"})),
+    "a row with its customer": Varying(
         lambda n: ORDERS.get(order_id(n)).merge(lambda one: {"customer": CUSTOMERS.get(one["customer"])})
     ),
-    "is there a user": Anew(lambda n: USERS.get(user_id(n)).ne(None)),
-    "the first under a key": Anew(lambda n: CUSTOMERS.get_all(customer_id(n)).nth(0).default(None)),
-    "orders of a customer": Anew(lambda n: ORDERS.get_all(customer_id(n), index="customer").count()),
-    "newest orders of a customer": Anew(
+    "is there a user": Varying(lambda n: USERS.get(user_id(n)).ne(None)),
+    "the first under a key": Varying(lambda n: CUSTOMERS.get_all(customer_id(n)).nth(0).default(None)),
+    "orders of a customer": Varying(lambda n: ORDERS.get_all(customer_id(n), index="customer").count()),
+    "newest orders of a customer": Varying(
         lambda n: ORDERS.get_all(customer_id(n), index="customer").order_by(r.desc("placed")).limit(3)
     ),
-    "some rows": Anew(lambda n: USERS.get_all(user_id(n), user_id(n + 1), user_id(n + 2)).pluck("id", "handle")),
-    "rows of a long list": Anew(lambda n: USERS.get_all(*map(user_id, range(n, n + 40)))["karma"].sum()),
-    "a page of a room": Anew(
+    "some rows": Varying(lambda n: USERS.get_all(user_id(n), user_id(n + 1), user_id(n + 2)).pluck("id", "handle")),
+    "rows of a long list": Varying(lambda n: USERS.get_all(*map(user_id, range(n, n + 40)))["karma"].sum()),
+    "a page of a room": Varying(
         lambda n: of_room(f"room{n % 60:02}").order_by(index=r.desc("room_sent")).skip(n % 7).limit(10)
     ),
-    "a user by a handle": Anew(lambda n: USERS.get_all(f"lunch_{n}", index="handle").limit(1).coerce_to("array")),
-    "a search form": Anew(search),
-    "a filter by a value": Anew(lambda n: PRODUCTS.filter({"category": "lamp", "stock": n % 100}).pluck("id")),
-    "a filter by a time": Anew(
+    "a user by a handle": Varying(lambda n: USERS.get_all(f"lunch_{n}", index="handle").limit(1).coerce_to("array")),
+    "a search form": Varying(search),
+    "a filter by a value": Varying(lambda n: PRODUCTS.filter({"category": "lamp", "stock": n % 100}).pluck("id")),
+    "a filter by a time": Varying(
         lambda n: (
             READINGS.between(FIRST_SECOND + timedelta(minutes=n), FIRST_SECOND + timedelta(minutes=n + 2), index="at")[
                 "value"
@@ -89,12 +89,12 @@ SMALL: Final[dict[str, Any]] = {
             .default(None)
         )
     ),
-    "an expression": Anew(lambda n: r.expr({"sum": r.expr([n, n + 1, n + 2]).sum(), "name": r.expr("a") + str(n)})),
-    "a time": Anew(lambda n: r.epoch_time(1_700_000_000 + n).in_timezone("+01:00").to_iso8601()),
-    "a dashboard tile": Anew(
+    "an expression": Varying(lambda n: r.expr({"sum": r.expr([n, n + 1, n + 2]).sum(), "name": r.expr("a") + str(n)})),
+    "a time": Varying(lambda n: r.epoch_time(1_700_000_000 + n).in_timezone("+01:00").to_iso8601()),
+    "a dashboard tile": Varying(
         lambda n: JOBS.between(["mail", "waiting", n % 10], ["mail", "waiting", r.maxval], index="next").count()
     ),
-    "a query with a comment": Anew(lambda n: r.do(f"request {n}", lambda _: USERS.get(user_id(n)).pluck("id"))),
+    "a query with a comment": Varying(lambda n: r.do(f"request {n}", lambda _: USERS.get(user_id(n)).pluck("id"))),
 }
 
 SYSTEM: Final = r.db("rethinkdb")
@@ -150,42 +150,42 @@ def note(number: int) -> dict[str, Any]:
     }
 
 
-MANY: Final = NOTES.insert([note(n) for n in range(300)], conflict="replace", durability="soft")
-"""So that there is something to delete."""
+INSERT_MANY: Final = NOTES.insert([note(n) for n in range(300)], conflict="replace", durability="soft")
+"""Inserts rows for the delete benchmarks."""
 
 CHANGES: Final[dict[str, Any]] = {
-    "inserts, one by one": Anew(lambda n: NOTES.insert({**note(n), "id": f"s{n:05}"}, conflict="replace")),
-    "inserts with changes": Anew(
+    "inserts, one by one": Varying(lambda n: NOTES.insert({**note(n), "id": f"s{n:05}"}, conflict="replace")),
+    "inserts with changes": Varying(
         lambda n: NOTES.insert({**note(n), "id": f"c{n:05}"}, conflict="replace", return_changes=True)
     ),
-    "upserts": Anew(lambda n: NOTES.insert({"id": f"s{n % 40:05}", "seen": n}, conflict="update")),
-    "updates of a field": Anew(lambda n: USERS.get(user_id(n)).update({"seen": n})),
-    "updates with a function": Anew(lambda n: USERS.get(user_id(n)).update(lambda one: {"karma": one["karma"] + n})),
-    "updates with changes": Anew(
+    "upserts": Varying(lambda n: NOTES.insert({"id": f"s{n % 40:05}", "seen": n}, conflict="update")),
+    "updates of a field": Varying(lambda n: USERS.get(user_id(n)).update({"seen": n})),
+    "updates with a function": Varying(lambda n: USERS.get(user_id(n)).update(lambda one: {"karma": one["karma"] + n})),
+    "updates with changes": Varying(
         lambda n: JOBS.get(n).update({"seen": n, "log": r.row["log"].append({"level": "info"})}, return_changes=True)
     ),
-    "saved as an ORM does": Anew(
+    "saved as an ORM does": Varying(
         lambda n: NOTES.get(f"s{n % 40:05}").replace(
             lambda old: r.branch(old == None, r.error("The document was deleted."), note(n) | {"id": f"s{n % 40:05}"}),  # noqa: E711
             return_changes=True,
         ),
     ),
-    "deletes one by one": Anew(lambda n: NOTES.get(f"c{n:05}").delete()),
-    "many inserted": MANY,
-    "many inserted and deleted": MANY.do(lambda _: NOTES.filter({"kind": "draft"}).delete(durability="soft"))[
+    "deletes one by one": Varying(lambda n: NOTES.get(f"c{n:05}").delete()),
+    "many inserted": INSERT_MANY,
+    "many inserted and deleted": INSERT_MANY.do(lambda _: NOTES.filter({"kind": "draft"}).delete(durability="soft"))[
         "deleted"
     ],
-    "old ones deleted": MANY.do(
+    "old ones deleted": INSERT_MANY.do(
         lambda _: NOTES.filter(lambda one: one["at"] < FIRST_SECOND + timedelta(hours=2)).delete(durability="soft")
     )["deleted"],
     "deleted with changes": AnyOrder(
-        MANY.do(
+        INSERT_MANY.do(
             lambda _: NOTES.filter({"kind": "task"}).delete(return_changes=True, durability="soft")["changes"][
                 "old_val"
             ]
         )
     ),
-    "deleted by keys": MANY.do(
+    "deleted by keys": INSERT_MANY.do(
         lambda _: NOTES.get_all(*[f"t{n:04}" for n in range(100)]).delete(durability="soft")["deleted"]
     ),
     "all of a kind updated": JOBS.get_all("reports", index="queue").update(
@@ -229,7 +229,7 @@ CHANGES: Final[dict[str, Any]] = {
 }
 
 FAMILIES: Final[dict[str, dict[str, Any]]] = {
-    "small queries, other ones each time": SMALL,
+    "small varying queries": SMALL,
     "administration": ADMINISTRATION,
     "more writes": CHANGES,
 }

@@ -1,6 +1,6 @@
-"""Queries that join, group, sort and put together streams, over the rows of `rows` and `app_rows`.
+"""Queries that join, group, sort and combine streams, over the data of `rows` and `app_rows`.
 
-One rule: as in `queries`, an answer is the same on every server.
+Results must be equal on every server.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ from benchmarks.everyday.app_queries import (
     of_room,
 )
 from benchmarks.everyday.app_rows import FIRST_SECOND
-from benchmarks.everyday.forms import AnyOrder
 from benchmarks.everyday.rows import FIRST_DAY
+from benchmarks.everyday.wrappers import AnyOrder
 
 YEAR: Final = FIRST_DAY + timedelta(days=365)
 
@@ -223,7 +223,7 @@ GROUPED: Final[dict[str, Any]] = {
     .ungroup()
     .map(lambda one: {"city": one["group"], "emails": one["reduction"].order_by(lambda email: email)}),
     "mapped and reduced": READINGS.group("sensor").map(lambda one: one["value"]).reduce(lambda one, other: one + other),
-    "several figures of each group": READINGS.group("sensor")
+    "several aggregates per group": READINGS.group("sensor")
     .map(lambda one: {"n": 1, "sum": one["value"], "least": one["value"]})
     .reduce(
         lambda one, other: {

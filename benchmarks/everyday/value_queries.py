@@ -1,6 +1,6 @@
-"""Queries whose work is in functions of single rows: texts, times, numbers, arrays, objects, places and binaries.
+"""Queries dominated by per-row functions on strings, times, numbers, arrays, objects, geometry and binaries.
 
-One rule: as in `queries`, an answer is the same on every server, and so is what a write leaves.
+Results, and the data left by writes, must be equal on every server.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ VALUES_OF_TEXTS: Final[dict[str, Any]] = {
             lambda part: one["city"].downcase().match(part) | one["name"]["last"].downcase().match(part)
         )
     ).count(),
-    "cut with dots": ORDERS.map(
+    "truncate with an ellipsis": ORDERS.map(
         lambda one: r.branch(one["note"].count() > 40, one["note"].slice(0, 37) + "...", one["note"])
     ),
     "capital letter first": ORDERS.map(lambda one: one["note"].slice(0, 1).upcase() + one["note"].slice(1)),
@@ -75,7 +75,7 @@ VALUES_OF_TEXTS: Final[dict[str, Any]] = {
 }  # fmt: skip
 
 VALUES_OF_TIMES: Final[dict[str, Any]] = {
-    "stamps read": VISITS.map(lambda one: r.iso8601(one["stamp"])),
+    "parse timestamps": VISITS.map(lambda one: r.iso8601(one["stamp"])),
     "stamps after a time": VISITS.filter(lambda one: r.iso8601(one["stamp"]) > NEW_YEAR).count(),
     "day and month": ORDERS.map(
         lambda one: one["placed"].day().coerce_to("string") + "." + one["placed"].month().coerce_to("string")
@@ -186,7 +186,7 @@ VALUES_OF_ARRAYS: Final[dict[str, Any]] = {
     ),
     "greatest by a function": ORDERS.map(lambda one: one["items"].max(lambda item: item["qty"] * item["price"])["sku"]),
     "an array or nothing": ORDERS.map(lambda one: one["coupons"].default([]).count()).sum(),
-    "the element that fits": ORDERS.map(
+    "the matching element": ORDERS.map(
         lambda one: one["history"].filter({"status": "paid"}).nth(0)["at"].default(None)
     ),
     "joined by commas": ORDERS.map(
@@ -250,7 +250,7 @@ VALUES_OF_PLACES: Final[dict[str, Any]] = {
     "orders within an area": ORDERS.filter(
         lambda one: r.polygon([10.6, 59.8], [10.9, 59.8], [10.9, 60.0], [10.6, 60.0]).includes(one["place"])
     ).count(),
-    "areas that meet": SHOPS.get_intersecting(r.circle([10, 50], 100, unit="km"), index="area").count(),
+    "intersecting areas": SHOPS.get_intersecting(r.circle([10, 50], 100, unit="km"), index="area").count(),
     "routes that cross": SHOPS.filter(lambda one: one["route"].intersects(r.line([5, 45], [15, 55]))).count(),
     "nearest shops": SHOPS.get_nearest(r.point(10, 50), index="place", max_dist=500, unit="km").map(
         lambda one: {"id": one["doc"]["id"], "km": one["dist"]}

@@ -1,7 +1,4 @@
-"""The documents that functions of values are asked about: visits to a website, and shops with areas and pictures.
-
-One rule: the same rows each time, as in `rows`.
-"""
+"""Deterministic test data for `value_queries`: website visits, and shops with areas and images."""
 
 from __future__ import annotations
 
@@ -23,34 +20,34 @@ _AGENTS: Final = [
 _DAYS: Final = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"]
 
 
-def _visit(number: int, dice: random.Random) -> dict[str, Any]:
-    at = _DAY + timedelta(seconds=number * 41, milliseconds=dice.randrange(1000))
-    query = f"?page={dice.randrange(1, 9)}&sort={dice.choice(['price', 'name'])}" if dice.random() < 0.6 else ""
+def _visit(number: int, rng: random.Random) -> dict[str, Any]:
+    at = _DAY + timedelta(seconds=number * 41, milliseconds=rng.randrange(1000))
+    query = f"?page={rng.randrange(1, 9)}&sort={rng.choice(['price', 'name'])}" if rng.random() < 0.6 else ""
     return {
         "id": f"v{number * 2654435761 % (1 << 32):08x}",
         "at": at,
-        "stamp": at.strftime("%Y-%m-%dT%H:%M:%S") + dice.choice(["+00:00", "Z", "+01:00"]),
-        "url": f"https://shop.example.org{dice.choice(_PAGES)}{query}",
-        "agent": dice.choice(_AGENTS),
-        "ip": ".".join(str(dice.randrange(256)) for _ in range(4)),
-        "status": dice.choice([200, 200, 200, 301, 404, 500]),
-        "took_ms": dice.expovariate(0.02),
-        "bytes": dice.randrange(40_000_000),
-        "flags": dice.randrange(256),
+        "stamp": at.strftime("%Y-%m-%dT%H:%M:%S") + rng.choice(["+00:00", "Z", "+01:00"]),
+        "url": f"https://shop.example.org{rng.choice(_PAGES)}{query}",
+        "agent": rng.choice(_AGENTS),
+        "ip": ".".join(str(rng.randrange(256)) for _ in range(4)),
+        "status": rng.choice([200, 200, 200, 301, 404, 500]),
+        "took_ms": rng.expovariate(0.02),
+        "bytes": rng.randrange(40_000_000),
+        "flags": rng.randrange(256),
         "session": {
-            "user": f"u{dice.randrange(400):03}",
-            "cart": [dice.randrange(200) for _ in range(dice.randrange(9))],
+            "user": f"u{rng.randrange(400):03}",
+            "cart": [rng.randrange(200) for _ in range(rng.randrange(9))],
         },
         "events": [
-            {"name": dice.choice(["scroll", "click", "play"]), "x": dice.random(), "y": dice.random(), "after": after}
-            for after in range(dice.randrange(7))
+            {"name": rng.choice(["scroll", "click", "play"]), "x": rng.random(), "y": rng.random(), "after": after}
+            for after in range(rng.randrange(7))
         ],
-        "scores": {name: round(dice.random(), 3) for name in ("speed", "layout", "input", "memory")},
+        "scores": {name: round(rng.random(), 3) for name in ("speed", "layout", "input", "memory")},
     }
 
 
-def _shop(number: int, dice: random.Random) -> dict[str, Any]:
-    longitude, latitude = dice.uniform(5, 15), dice.uniform(45, 55)
+def _shop(number: int, rng: random.Random) -> dict[str, Any]:
+    longitude, latitude = rng.uniform(5, 15), rng.uniform(45, 55)
     corners = [(0.0, 0.0), (0.3, 0.02), (0.34, 0.25), (0.1, 0.3), (-0.05, 0.2)]
     return {
         "id": number,
@@ -58,19 +55,19 @@ def _shop(number: int, dice: random.Random) -> dict[str, Any]:
         "place": r.point(longitude, latitude),
         "area": r.polygon(*(r.point(longitude + x, latitude + y) for x, y in corners)),
         "route": r.line(*(r.point(longitude + step * 0.1, latitude + step * 0.05) for step in range(6))),
-        "logo": r.binary(dice.randbytes(900)),
-        "hours": {day: {"from": dice.randrange(7, 11), "to": dice.randrange(16, 22)} for day in _DAYS},
-        "sales": {f"2024-{month:02}": dice.randrange(100_000) / 100 for month in range(1, 13)},
-        "staff": [{"name": f"Person {dice.randrange(900)}", "rate": dice.randrange(20, 60)} for _ in range(8)],
+        "logo": r.binary(rng.randbytes(900)),
+        "hours": {day: {"from": rng.randrange(7, 11), "to": rng.randrange(16, 22)} for day in _DAYS},
+        "sales": {f"2024-{month:02}": rng.randrange(100_000) / 100 for month in range(1, 13)},
+        "staff": [{"name": f"Person {rng.randrange(900)}", "rate": rng.randrange(20, 60)} for _ in range(8)],
     }
 
 
 def tables(visits: int) -> dict[str, list[dict[str, Any]]]:
     """The rows of each table."""
-    dice = random.Random(13)
+    rng = random.Random(13)
     return {
-        "visits": [_visit(number, dice) for number in range(visits)],
-        "shops": [_shop(number, dice) for number in range(SHOPS)],
+        "visits": [_visit(number, rng) for number in range(visits)],
+        "shops": [_shop(number, rng) for number in range(SHOPS)],
     }
 
 
