@@ -74,7 +74,7 @@ def disk_limit(folder: Path, requested: int | str) -> int:
 
 
 def disk_for_branch(space_left: Callable[[], int]) -> Callable[[Path], tuple[int, int]]:
-    """Returns a replacement for `disk_of` that reports only the free space that a branch may use."""
+    """Returns a replacement for `disk_usage` that reports only the free space that a branch may use."""
 
     def disk(folder: Path) -> tuple[int, int]:
         free, size = disk_usage(folder)

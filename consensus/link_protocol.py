@@ -309,8 +309,8 @@ class LinkHandshake:
 
         Args:
             nonce: Fresh random bytes.
-            dials: The member being dialed, or 0 on the listening side.
-            is_there: Returns whether another server is already connected as the member in a given `Hello`.
+            dialed_member: The member being dialed, or 0 on the listening side.
+            is_connected: Returns whether another server is already connected as the member in a given `Hello`.
         """
         self.peer: Peer | None = None
         self.outgoing = FrameCodec()

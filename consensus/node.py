@@ -122,7 +122,7 @@ class Node:
         self._waiters = EntryWaiters(held)
         self._reads = ReadWaiters(self.core.read_index, config.election_ticks)
         self.follower_reads = FollowerReads(self, self._transport.send, reactor, self._soon)
-        self._before_iteration: Callable[[], object] | None = None  # see before_turn
+        self._before_iteration: Callable[[], object] | None = None  # see before_iteration
         self._is_iteration_scheduled = False
         self._is_running = self._is_open = False  # _is_open: proposals are accepted
         self._pending: deque[tuple[Ready, bool]] = deque()  # not yet reported to the core; whether it was written

@@ -38,7 +38,7 @@ def check_header(
 
     Args:
         first: the first data record, or None.
-        is_sure: the delimiter was given explicitly.
+        is_delimiter_given: the delimiter was given explicitly.
         is_quoted: the whole line is a single quoted string.
     """
     if names[0].startswith(("[{", '{"')) or names in (["["], ["{"]):

@@ -116,11 +116,11 @@ class ServerUnreachable(ToolFailed):
 class DriverSession:
     """A connection for one thread that reconnects when it is lost.
 
-    A server that goes away while in use has RECONNECT_S to return, which allows for a restart.
+    A server that goes away while in use has RECONNECT_TIMEOUT_S to return, which allows for a restart.
 
     Args:
         options: run options for every query.
-        was_there: another session has already reached the server, so the first connection is retried too.
+        retry_first_connect: another session has already reached the server, so the first connection is retried too.
     """
 
     def __init__(

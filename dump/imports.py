@@ -42,7 +42,7 @@ class ImportOptions(LoadOptions):
 
     Attributes:
         file_format: json, ndjson, csv or tsv; None to infer it from the name of `file`.
-        encoding: as `encoding_named` returns it; None to detect it.
+        encoding: as `parse_encoding` returns it; None to detect it.
         delimiter, skip_lines: for csv; None to detect them.
         header: names of the csv columns.
         has_header: whether the csv has a header line.

@@ -278,7 +278,7 @@ def _excerpt(text: bytes) -> str:
 
 
 def _is_too_deep(row: bytes) -> bool:
-    """Whether a row is nested deeper than NESTING_MAX. Most rows are too short to need a scan."""
+    """Whether a row is nested deeper than MAX_NESTING. Most rows are too short to need a scan."""
     if len(row) <= 2 * MAX_NESTING or row.count(b"{") + row.count(b"[") <= MAX_NESTING:
         return False
     depth = 0

@@ -66,7 +66,7 @@ class LoadedTable:
 
     Attributes:
         has_hook: writes must bypass a write hook.
-        makes_keys: some rows had no primary key, and would be duplicated by a second load.
+        has_generated_keys: some rows had no primary key, and would be duplicated by a second load.
     """
 
     name: TableName

@@ -30,7 +30,7 @@ class TarWriter:
         time_s: modification time of the members.
         threads: number of compression threads.
         temp_dir: directory for the unnamed file.
-        can_rewind: whether `raw` is seekable.
+        is_seekable: whether `raw` is seekable.
     """
 
     def __init__(
@@ -120,7 +120,7 @@ class TarWriter:
 
 
 class TarMemberWriter:
-    """One member of a TarOutput: `write` its content, then `close`."""
+    """One member of a TarWriter: `write` its content, then `close`."""
 
     def __init__(self, output: TarWriter, name: str) -> None:
         self._output = output

@@ -40,7 +40,7 @@ class TextDecoder:
     Args:
         name: the file's name, for errors.
         encoding: as `parse_encoding` returns it. A BOM takes precedence.
-        can_say: whether the user can pass --encoding, so that hints apply.
+        suggest_encoding: whether the user can pass --encoding, so that hints apply.
         note: receives a message about a detected encoding. Without it, none is detected.
     """
 

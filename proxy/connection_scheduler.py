@@ -24,7 +24,7 @@ class ConnectionScheduler:
         self._seconds = seconds
         self._queue: dict[Callable[[], None], None] = {}  # connections with queued frames
         self._is_run_scheduled = False  # `_run_queue` will be called
-        self._used_s = 0.0  # in this reactor iteration, plus up to _NOTED_S from earlier ones
+        self._used_s = 0.0  # in this reactor iteration, plus up to _MIN_CHARGED_S from earlier ones
         self._is_reset_scheduled = False  # `_reset_budget` will be called
 
     @property

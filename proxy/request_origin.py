@@ -61,7 +61,7 @@ def header(request: Any, name: str) -> str | None:
 
 
 def request_origin(request: Any, own_names: Collection[str], configured_names: Collection[str]) -> RequestOrigin:
-    """Classifies a request. Raises BadHost or OtherSite.
+    """Classifies a request. Raises BadHost or CrossSiteRequest.
 
     Args:
         own_names: This machine's host names, in lower case.
@@ -107,7 +107,7 @@ def split_host(host: str) -> tuple[str, str]:
 def _check_origin(
     origin: str, host: tuple[str, str], forwarded: str, own_port: str, configured_names: Collection[str]
 ) -> str:
-    """Returns the scheme of the Origin header. Raises OtherSite unless the origin is this server."""
+    """Returns the scheme of the Origin header. Raises CrossSiteRequest unless the origin is this server."""
     found = _ORIGIN.fullmatch(origin.strip())
     try:
         if found is not None:

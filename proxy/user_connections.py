@@ -27,7 +27,7 @@ UserLimitsLookup = Callable[[str], Mapping[str, Any]]
 
 
 def no_limits(user: str) -> Mapping[str, Any]:
-    """The LimitsOf of a server whose users have none."""
+    """The `UserLimitsLookup` of a server whose users have no limits."""
     return {}
 
 

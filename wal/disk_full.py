@@ -29,7 +29,7 @@ class DiskFullRetry:
     """Blocks the writer thread until a write finds free space. `begin` may be called from any thread.
 
     Args:
-        make_room: Called by the waiting thread before each retry.
+        free_space: Called by the waiting thread before each retry.
     """
 
     def __init__(self, directory: Path, free_space: Callable[[], None]) -> None:
@@ -44,7 +44,7 @@ class DiskFullRetry:
         """Enables waiting. Until this is called, a full disk is a fatal error like any other.
 
         Args:
-            gives_way: Returns whether the storage engine currently needs the free space. Called from any thread.
+            should_yield: Returns whether the storage engine currently needs the free space. Called from any thread.
         """
         self._should_yield = should_yield
         self._is_enabled = True

@@ -94,7 +94,7 @@ class TermRuns:
         del self._starts[keep:], self._terms[keep:]
 
     def release_before(self, index: int) -> None:
-        """Forgets raft_terms of entries before `index`; that of `index` stays."""
+        """Forgets the Raft terms of entries before `index`; that of `index` stays."""
         at = bisect_right(self._starts, index) - 1
         del self._starts[:at], self._terms[:at]
         self._starts[0] = max(self._starts[0], index)

@@ -42,7 +42,7 @@ MAX_LENGTH: Final = 0xFFFF_FFFF
 class Kind(IntEnum):
     """What a record holds, and what its `raft_term`, `log_index` and payload mean."""
 
-    SEGMENT = 1  # first in a segment: raft_term and log_index of the entry before it; payload: segment.SegmentHead
+    SEGMENT = 1  # first in a segment: raft_term and log_index of the entry before it; payload: segment.SegmentHeader
     HARD_STATE = 2  # raft_term, and the commit index as `log_index`; payload: the vote, 8 bytes
     CONF_STATE = 3  # the membership as of `log_index`; payload belongs to consensus
     TRUNCATE = 4  # invalidates all entries after `log_index`, which has this raft_term

@@ -63,7 +63,7 @@ def list_checkpoints(folder: Path) -> list[Checkpoint]:
 
 
 def lock_checkpoint(folder: Path) -> int:
-    """Locks a checkpoint against deletion until the returned descriptor is closed. Raises CheckpointGone."""
+    """Locks a checkpoint against deletion until the returned descriptor is closed. Raises CheckpointDeleted."""
     try:
         handle = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     except FileNotFoundError as error:

@@ -1,8 +1,8 @@
 """Passes chunks of rows from a worker process to the server through a ring of files.
 
-A file is reused only after the server has acknowledged it, so at most MAX_AHEAD chunks are pending however slow the
-server is. Each file holds a chunk compressed, as the log will store it, and then uncompressed, since this process has
-that form anyway. Files are reused because writing new ones takes three times as long.
+A file is reused only after the server has acknowledged it, so at most MAX_PENDING_CHUNKS chunks are pending however
+slow the server is. Each file holds a chunk compressed, as the log will store it, and then uncompressed, since this
+process has that form anyway. Files are reused because writing new ones takes three times as long.
 """
 
 from __future__ import annotations

@@ -64,7 +64,7 @@ def with_local_fallback(vault: AvailableHistory | None, info: LocalLogInfo | Non
 
 
 def check_same_history(vault: AvailableHistory, local: AvailableHistory, last_index: int = sys.maxsize) -> None:
-    """Raises OtherHistory if the last entry that both have, up to `last_index`, differs.
+    """Raises DivergedHistory if the last entry that both have, up to `last_index`, differs.
 
     The check is skipped if that entry is unreadable.
     """
@@ -145,7 +145,7 @@ def _replays_after(steps: Iterable[ReplayStep], index: int) -> Sequence[ReplaySt
 
 
 def _check_same_entry(local: LocalLog, before: LogEntry, is_entry: bool) -> None:
-    """Raises OtherHistory if the local log still has the entry `before` and it differs."""
+    """Raises DivergedHistory if the local log still has the entry `before` and it differs."""
     index, raft_term, _, payload = before
     known = local.entry(index)
     if local.term(index) not in (None, raft_term) or (is_entry and known is not None and known[3] != payload):

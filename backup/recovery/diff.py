@@ -198,7 +198,8 @@ def compare(
 ) -> DiffResult:
     """Compares two targets. `names` selects tables or databases by their name at either target; () selects all.
 
-    Raises BadSetting if the second target precedes the first, NotThen, TooManyChanges, or the errors of `plan_restore`.
+    Raises BadSetting if the second target precedes the first, NotFoundAtTarget, TooManyChanges, or the errors of
+    `plan_restore`.
     """
     contents, read = history.contents, history.read
     early = history.plan(first)

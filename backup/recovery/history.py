@@ -179,8 +179,8 @@ def combined_spans(
 ) -> list[HistorySpan]:
     """Returns the spans of a vault combined with those of a server's local log and checkpoints.
 
-    The vault is not read if the local history reaches back to `since`. Raises OtherHistory if another server wrote to
-    the vault.
+    The vault is not read if the local history reaches back to `since`. Raises DivergedHistory if another server wrote
+    to the vault.
     """
     local_spans = [] if local is None else history_spans(local, since)
     steps = () if local is None else local.contents.clock_steps

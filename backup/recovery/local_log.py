@@ -91,7 +91,7 @@ class LocalLog:
         self._older = None if info.checkpoints_folder is None else info.checkpoints_folder / RETAINED_LOG_DIR
 
     def read(self, plan: ReplayPlan) -> Iterator[LogEntry]:
-        """Yields the entries of a plan's replays. Raises LogMoved."""
+        """Yields the entries of a plan's replays. Raises LogSegmentReleased."""
         with closing(LogTail(self._folder, read_bytes=READ_BYTES, older=self._older)) as tail:
             for step in plan.replays:
                 low = step.first_index

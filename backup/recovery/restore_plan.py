@@ -110,7 +110,7 @@ def plan_from_vault(
     without: Collection[str] = (),
     own_log: LocalLogInfo | None = None,
 ) -> RestorePlan:
-    """Plans a restore from a vault. Raises SeveralHistories or the errors of `plan_restore`.
+    """Plans a restore from a vault. Raises AmbiguousHistory or the errors of `plan_restore`.
 
     Args:
         base: name of the base backup to start from.

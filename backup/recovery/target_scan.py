@@ -101,7 +101,7 @@ def scan_to_target(source: RestoreSource) -> TargetScan:
 
 
 def select_tables(scan: TargetScan, requested: Collection[TableName]) -> list[Table]:
-    """Returns the tables that `requested` selects at the target, or all if it is empty, by ID. Raises NotThen."""
+    """Returns by ID the tables that `requested` selects at the target (all if empty). Raises NotFoundAtTarget."""
     catalog = scan.state.catalog
     databases = {name for name, database in catalog.databases.items() if not is_scratch(database)}
     named = {scan.table_name(table): table for table in catalog.tables.values()}

@@ -1,4 +1,4 @@
-"""Finds in the log who wrote what between two times. `write_lines` groups the queries and gives them their IDs."""
+"""Finds in the log who wrote what between two times. `write_groups` groups the queries and gives them their IDs."""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ class DigestSource(Protocol):
     """One of the two tables."""
 
     def versions(self, after: bytes | None, upto: bytes | None, limit: int) -> KeyDigests:
-        """Returns the versions of the first `most` rows with keys in (after, upto]. None means unbounded."""
+        """Returns the versions of the first `limit` rows with keys in (after, upto]. None means unbounded."""
 
     def digests_of(self, keys: Sequence[bytes]) -> KeyDigests:
         """Returns the versions of those rows that exist."""

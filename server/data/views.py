@@ -150,7 +150,7 @@ class Views:
         ]
 
     def drop_idle(self) -> None:
-        """Closes the views that have been idle for IDLE_S. Call periodically."""
+        """Closes the views that have been idle for VIEW_IDLE_TIMEOUT_S. Call periodically."""
         oldest_s = self._now_s() - VIEW_IDLE_TIMEOUT_S
         for view_id in [view_id for view_id, view in self._views.items() if view.used_s < oldest_s]:
             self.close(view_id)

@@ -145,7 +145,7 @@ class HttpExchange:
         self._body = bytearray()
 
     def run(self) -> HttpResponse:
-        """Raises WebFailure."""
+        """Raises HttpFailure."""
         if not self._request.attempts:
             raise HttpFailure("could not perform, no attempts allowed")
         curl = pycurl.Curl()

@@ -44,7 +44,7 @@ class ClusterServer:
     Attributes:
         cache_size_mb: As configured: a number or "auto".
         is_voter: False for a learner, whose replicas do not vote.
-        reaches: The IDs of the servers that it is connected to.
+        connected_to: The IDs of the servers that it is connected to.
     """
 
     site: ServerInfo

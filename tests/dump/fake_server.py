@@ -3,7 +3,7 @@
 `command` also checks that a command leaves no connection open and no thread running, however it ends.
 
     server = filled()
-    server.before = fails_at(3, ReqlOpFailedError("No."))
+    server.before = fail_query(3, ReqlOpFailedError("No."))
     assert "No." in server.command(commands.dump, "-f", tmp_path / "all.tar", code=1).stderr
 """
 

@@ -37,7 +37,7 @@ LABEL = {"id": "location"}
 
 
 class FakeLog:
-    """A `LogState` with 1000 bytes per entry."""
+    """A `LogEnd` with 1000 bytes per entry."""
 
     def __init__(self):
         self.first_index = 1
