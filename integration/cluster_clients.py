@@ -12,6 +12,7 @@ from itertools import count
 
 from rethinkdb import errors, r
 
+from integration import DEADLINE_S
 from tests.sim.linearizability import Act, Operation, check
 
 OPERATIONS_PER_KEY = 60
@@ -234,7 +235,7 @@ def run_clients(number, members, seed):
         for client in clients:
             client.ended.set()
         for client in clients:
-            client.join(60)
+            client.join(DEADLINE_S)
             assert not client.is_alive(), f"{client.name} hangs"
 
     return history, end

@@ -5,6 +5,7 @@ handshake, so each direction between two servers can be partitioned separately. 
 """
 
 import asyncio
+import functools
 import itertools
 import os
 import random
@@ -19,14 +20,18 @@ from pathlib import Path
 
 import msgspec
 import psutil
+import yaml
 from rethinkdb import errors, r
 
 from integration import DEADLINE_S
 from integration.small_disk import SmallDisk
-from rewinddb.app.server_process import COMMAND, ServerProcess
+from rewinddb.app.server_process import COMMAND, ServerProcess, StartupFailed
 from rewinddb.server.cluster.join_protocol import SECRET_BYTES, Invitation, encode_token, invitation_key
 
 READER = "rewinddb.app.reader"
+LONG_ELECTION_MS = 2000
+"""An election timeout for tests that assume a stable leader. A failover must still fit into `LEADER_WAIT_S`."""
+PORTS = range(10_000, 20_000)  # below the ephemeral ports and those of branches
 
 
 def wait_until(condition, what, deadline_s=DEADLINE_S):
@@ -67,7 +72,7 @@ class LinkProxies:
             self._servers.append(server)
             return server.sockets[0].getsockname()[1]
 
-        return asyncio.run_coroutine_threadsafe(begin(), self._loop).result(10)
+        return asyncio.run_coroutine_threadsafe(begin(), self._loop).result(DEADLINE_S)
 
     def snap(self, source, target):
         """Resets the connection from one member to another."""
@@ -85,7 +90,7 @@ class LinkProxies:
             for task in asyncio.all_tasks() - {asyncio.current_task()}:
                 task.cancel()
 
-        asyncio.run_coroutine_threadsafe(end(), self._loop).result(10)
+        asyncio.run_coroutine_threadsafe(end(), self._loop).result(DEADLINE_S)
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join(10)
 
@@ -122,11 +127,19 @@ class LinkProxies:
             writer.close()
 
 
+@functools.cache
+def _own_ports():
+    """Cycles through the ports that no other xdist worker uses, in random order."""
+    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+    ports = list(PORTS[worker :: int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))])
+    secrets.SystemRandom().shuffle(ports)
+    return itertools.cycle(ports)
+
+
 def free_port():
-    """Returns a free port below the ephemeral range, so that it is still free when its server restarts."""
-    first_given = int(Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()[0])
+    """Returns a port that is free, and that no other test takes before its server starts or while it restarts."""
     while True:
-        port = secrets.choice(range(10_000, first_given))
+        port = next(_own_ports())
         with socket.socket() as probe:
             try:
                 probe.bind(("127.0.0.1", port))
@@ -164,11 +177,34 @@ class Member:
             *(("--http-port", "0") if self.cluster.has_web else ("--no-http",)),
             "--driver-port",
             str(self.driver_port),
-            *self.cluster.flags,
-            *flags,
+            *self._with_election_timeout([*self.cluster.flags, *flags]),
             **options,
         )
         return self
+
+    def start_refused(self):
+        """Starts a server that the others refuse, before or after it is ready. Returns its output."""
+        try:
+            self.start()
+        except StartupFailed as error:
+            return str(error)
+        assert self.process.wait() == 1, self.process.output
+        return self.process.output
+
+    def _with_election_timeout(self, flags):
+        """Replaces the settings file in `flags`, if any, by one that also has the cluster's election timeout."""
+        if self.cluster.election_timeout_ms is None:
+            return flags
+        settings = {}
+        while "--config" in flags:  # the last one applies
+            at = flags.index("--config")
+            settings = yaml.safe_load(Path(flags[at + 1]).read_text())
+            flags = flags[:at] + flags[at + 2 :]
+        settings.setdefault("cluster", {})["election_timeout_ms"] = self.cluster.election_timeout_ms
+        self.cluster.folder.mkdir(parents=True, exist_ok=True)
+        file = self.cluster.folder / f"{self.name}.yaml"
+        file.write_text(yaml.safe_dump(settings))
+        return [*flags, "--config", str(file)]
 
     @property
     def is_up(self):
@@ -213,9 +249,20 @@ class Cluster:
         is_proxied: Links go through proxies, which use this process's CPU time.
         has_web: Each server has an HTTP port.
         commands: The commands that start servers, used in rotation.
+        election_timeout_ms: If set, replaces the default, which a server on a busy machine can exceed.
     """
 
-    def __init__(self, folder: Path, *flags, disk_megabytes=0, is_proxied=True, has_web=False, commands=(COMMAND,)):
+    def __init__(
+        self,
+        folder: Path,
+        *flags,
+        disk_megabytes=0,
+        is_proxied=True,
+        has_web=False,
+        commands=(COMMAND,),
+        election_timeout_ms=None,
+    ):
+        self.election_timeout_ms = election_timeout_ms
         self.folder = folder
         self.flags = flags
         self.disk_megabytes = disk_megabytes

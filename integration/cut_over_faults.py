@@ -160,7 +160,7 @@ class World:
     def _await_clients(self):
         before = [(client, client.completed + 1) for client in self._clients]
         is_served = lambda: self.violations or all(client.completed >= count for client, count in before)  # noqa: E731
-        self.wait(is_served, "an answer to every client", MAX_HOLD_S)
+        self.wait(is_served, "an answer to every client")
 
     def _check_step(self):
         self._await_clients()
@@ -180,7 +180,7 @@ class World:
 
     def _check_writes(self):
         for client in self._clients:
-            client.join(MAX_HOLD_S)
+            client.join(RECOVERY_S)
             assert not client.is_alive(), f"{type(client).__name__} hangs"
         assert not self.violations, self.violations
         writes = [write for writer in self._writers for write in writer.writes]

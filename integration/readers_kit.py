@@ -8,6 +8,7 @@ import random
 import signal
 import sys
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -89,7 +90,8 @@ class FreshnessChecker:
         with self.server.connect() as conn:
             running = readers_of(conn)
         if running:
-            os.kill(self.rng.choice(running)["pid"], signal.SIGKILL)
+            with suppress(ProcessLookupError):  # the previous victim may still be listed
+                os.kill(self.rng.choice(running)["pid"], signal.SIGKILL)
 
     def _reconnect(self, driver: RawDriver) -> RawDriver:
         """Reconnects a driver whose reader was killed."""

@@ -51,7 +51,7 @@ def test_introductory_example(filled):
     assert (logged["name"], logged["databases"], logged["rows"]) == (backup["name"], ["mydb"], 2)
     assert logged["bytes"] > 0 and logged["log_index"] == backup["log_index"] and logged["seconds"] > 0
     assert logged["where"][0]["vault"] == "main"
-    assert "backup successful" in server.output
+    until(lambda: "backup successful" in server.output)
     [listed] = r.db("mydb").backups().run(conn)
     assert listed["id"] == backup["id"]
 
@@ -210,7 +210,7 @@ def test_named_images_are_found_in_any_vault(filled, tmp_path):
     _, error = job(conn, "backup_tasks", task="hold", images=["nothing"])
     assert "There is no image nothing in any of the vaults main, second" in error
     done(conn, "backup_tasks", task="delete", images=[only["image"]])
-    assert [image["image"] for image in vault(conn)["inventory"]["images"]] == [both["image"]]
+    until(lambda: [image["image"] for image in vault(conn)["inventory"]["images"]] == [both["image"]])
 
 
 def test_failing_vault_fails_the_backup_with_its_own_error(filled, tmp_path):
@@ -336,7 +336,7 @@ def test_reported_backups_survive_random_kills(start, tmp_path, rng):
     assert last["images"][0]["image"] in listed or until(
         lambda: last["images"][0]["image"] in {image["image"] for image in vault(conn)["inventory"]["images"]}
     )
-    assert not list((tmp_path / "data" / "backup").glob("*"))
+    until(lambda: not list((tmp_path / "data" / "backup").glob("*")))
     logged = [event for event in events(conn) if event.startswith("backup ")]
     assert len(logged) == SYSTEM.table("backups").count().run(conn)
 

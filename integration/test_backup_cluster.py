@@ -9,13 +9,13 @@ from rethinkdb import errors, r
 
 from integration import ROOT
 from integration.backup_kit import SYSTEM, add_vault, done, shipped, stuck, until, vault
-from integration.cluster_kit import Cluster
+from integration.cluster_kit import LONG_ELECTION_MS, Cluster
 from rewinddb.app.server_process import ServerProcess
 
 
 @pytest.fixture
 def cluster(tmp_path):
-    cluster = Cluster(tmp_path).grow(3)
+    cluster = Cluster(tmp_path, election_timeout_ms=LONG_ELECTION_MS).grow(3)
     yield cluster
     cluster.close()
 
@@ -96,7 +96,7 @@ def test_follower_takes_the_backup(cluster, tmp_path):
     for member in cluster.members:  # whoever is asked
         with member.connect() as other:
             assert SYSTEM.table("backups").get(row["id"]).run(other) == row
-    assert not list(tmp_path.glob("s*/backup/checkpoint-*"))
+    until(lambda: not list(tmp_path.glob("s*/backup/checkpoint-*")))
     shipped(conn)
     assert restored(tmp_path / "vault", tmp_path / "new") == written
     [image] = done(conn, "backup_tasks", task="look")["result"]["main"]["images"]
@@ -104,7 +104,7 @@ def test_follower_takes_the_backup(cluster, tmp_path):
 
 
 def test_leader_takes_the_backup_if_followers_lack_the_secret(tmp_path, monkeypatch):
-    cluster = Cluster(tmp_path)
+    cluster = Cluster(tmp_path, election_timeout_ms=LONG_ELECTION_MS)
     try:
         monkeypatch.setenv("OPTION_OF_THE_STORE", "yes")
         leader = cluster.add()
@@ -139,7 +139,6 @@ def test_another_server_takes_over_from_a_killed_follower(cluster, tmp_path):
     victim.kill()
     row = until(
         lambda: SYSTEM.table("backups").filter({"id": "slow", "state": "successful"}).nth(0).default(None).run(conn),
-        120,
     )
     assert row["server"] not in (name, leader.name) and row["rows"] == 1000
     [warning] = row["warnings"]
@@ -148,7 +147,7 @@ def test_another_server_takes_over_from_a_killed_follower(cluster, tmp_path):
     cluster.wait_for_voters(3)
     r.table("t").insert(rows(10)).run(conn)
     assert done(conn)["rows"] == 1010
-    assert not list(tmp_path.glob("s*/backup/checkpoint-*"))
+    until(lambda: not list(tmp_path.glob("s*/backup/checkpoint-*")))
     report = done(conn, "backup_tasks", task="verify", depth="rows")["result"]["main"]
     assert (report["problems"], report["images"]) == ([], 2)
 
@@ -225,7 +224,7 @@ def test_partitioned_follower_gives_up_and_another_takes_over(cluster, tmp_path)
     cluster.isolate(victim)
     row = ended(conn)
     assert (row["state"], row["rows"]) == ("successful", 1000) and row["server"] != victim.name
-    assert not list((victim.folder / "backup").glob("checkpoint-*"))  # before the other one had its image
+    until(lambda: not list((victim.folder / "backup").glob("checkpoint-*")))  # while it is still partitioned
     cluster.heal()
     cluster.wait_for_voters(3)
     assert image_count(tmp_path / "vault") == 1

@@ -155,6 +155,6 @@ def test_vault_readable_by_others_gives_a_warning(start, tmp_path):
     server = start()
     conn = server.connect()
     add_vault(conn, f"file://{tmp_path}/vault")
-    [issue] = SYSTEM.table("current_issues").filter({"type": "backup_vault_exposed"}).run(conn)
+    [issue] = until(lambda: list(SYSTEM.table("current_issues").filter({"type": "backup_vault_exposed"}).run(conn)))
     assert not issue["critical"] and "chmod -R go-rwx" in issue["description"]
-    assert "chmod -R go-rwx" in server.output
+    until(lambda: "chmod -R go-rwx" in server.output)

@@ -18,7 +18,7 @@ from rethinkdb import errors, r
 
 from integration.backup_kit import SYSTEM, moment, until
 from integration.backup_kit import vault as vault_of
-from integration.cluster_kit import Cluster
+from integration.cluster_kit import LONG_ELECTION_MS, Cluster
 from integration.replication_kit import follow, in_step
 from integration.small_disk import SmallDisk
 from rewinddb.app.server_process import COMMAND
@@ -70,7 +70,10 @@ def enter(row, **options):
 
 
 def is_running(pid):
-    return Path(f"/proc/{pid}").exists() and "(zombie)" not in Path(f"/proc/{pid}/status").read_text()
+    try:
+        return "(zombie)" not in Path(f"/proc/{pid}/status").read_text()
+    except (FileNotFoundError, ProcessLookupError):
+        return False
 
 
 def command(server, *arguments, **options):
@@ -158,7 +161,7 @@ def test_idle_or_killed_process_restarts_on_connect(serve):
         assert r.table_list().run(inside) == ["t"]
         pid = BRANCHES.get("staging")["pid"].run(conn)
     until(lambda: BRANCHES.get("staging")["state"].run(conn) == "asleep")
-    assert not is_running(pid)
+    until(lambda: not is_running(pid))
     assert r.table_list().run(enter(row)) == ["t"]
 
 
@@ -419,7 +422,7 @@ def test_missing_hard_links_are_explained(serve, small_disk):
 
 
 def test_branch_on_follower_has_newest_data(tmp_path):
-    cluster = Cluster(tmp_path)
+    cluster = Cluster(tmp_path, election_timeout_ms=LONG_ELECTION_MS)
     try:
         cluster.grow(2)
         [follower] = cluster.followers()

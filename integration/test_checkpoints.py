@@ -10,7 +10,7 @@ from rethinkdb import r
 from integration import DEADLINE_S
 from integration.backup_kit import moment
 from integration.cli import run_cli
-from integration.cluster_kit import Cluster, wait_until
+from integration.cluster_kit import LONG_ELECTION_MS, Cluster, wait_until
 
 HASTY = [sys.executable, "-m", "integration.altered_server", "hasty"]
 SYSTEM = r.db("rethinkdb")
@@ -77,7 +77,7 @@ def settings(tmp_path):
     return ["--config", str(file)]
 
 
-def test_targets_are_readable_after_kill_and_log_release(start, settings):
+def test_targets_are_readable_after_kill_and_log_release(start, settings, tmp_path):
     server = start(*settings, command=HASTY)
     conn = server.connect()
     r.table_create("items").run(conn)
@@ -85,18 +85,17 @@ def test_targets_are_readable_after_kill_and_log_release(start, settings):
     targets = []
     for at in range(8):
         rows = [{"id": n, "round": at, "pad": "x" * 1000} for n in range(0, 2000, at + 1)]
+        earlier = set(kept(server))
         r.table("items").insert(rows, conflict="replace").run(conn)
-        count = len(kept(server))
         targets.append((at, len(rows), moment(conn)))
-        wait_for(lambda: len(kept(server)) > count, "a checkpoint")  # noqa: B023
+        wait_for(lambda: set(kept(server)) - earlier, "a checkpoint")  # noqa: B023
         if at == 4:
             server.kill()
             (server.data_dir / "checkpoints" / "new").mkdir()
             server = start(*settings, command=HASTY)
             conn = server.connect()
-            assert not (server.data_dir / "checkpoints" / "new").exists()
-    segments = sorted(path.name for path in (server.data_dir / "log").glob("*.wal"))
-    assert not segments[0].startswith("00000001-"), "the older log is released"
+            wait_for(lambda: not (tmp_path / "data" / "checkpoints" / "new").exists(), "the removal of the leftover")
+    wait_for(lambda: not list((server.data_dir / "log").glob("00000001-*.wal")), "the release of the older log")
     for at, count, then in targets:
         assert r.table("items").get_all(at, index="round").count().run(conn, at=then) == count
     found = json.loads(rewinddb(server, "history", "test.items", 0, "--json"))["versions"]
@@ -105,7 +104,7 @@ def test_targets_are_readable_after_kill_and_log_release(start, settings):
 
 def test_follower_has_history_after_becoming_leader(tmp_path):
     """It joined by snapshot or log, and keeps its own checkpoints."""
-    cluster = Cluster(tmp_path, is_proxied=False, commands=[HASTY])
+    cluster = Cluster(tmp_path, is_proxied=False, commands=[HASTY], election_timeout_ms=LONG_ELECTION_MS)
     try:
         cluster.grow(2)
         leader, other = sorted(cluster.members, key=lambda member: not cluster.row_of(member.name)["is_leader"])

@@ -78,10 +78,10 @@ def test_archiving_and_schedules_continue_after_backward_jump(clock, tmp_path, s
     until(lambda: "clock_leap" in alarms(conn))
     say(conn, "after")
     before = vault(conn)["shipped_index"]
-    until(lambda: vault(conn)["shipped_index"] > before, 30)
+    until(lambda: vault(conn)["shipped_index"] > before)
     SYSTEM.table("backup_schedules").insert({"name": "often", "cron": "* * * * *"}).run(conn)
-    until(lambda: SYSTEM.table("backups").filter({"schedule": "often", "state": "successful"}).count().run(conn), 100)
-    assert server.stop(deadline_s=60) == 0
+    until(lambda: SYSTEM.table("backups").filter({"schedule": "often", "state": "successful"}).count().run(conn))
+    assert server.stop() == 0
 
 
 def test_forward_jump_expires_nothing(clock, tmp_path, conn):

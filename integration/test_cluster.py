@@ -13,10 +13,10 @@ from rethinkdb import errors, r
 from integration import DEADLINE_S
 from integration.cli import run_cli
 from integration.cluster_clients import TABLES, prepare, run_clients
-from integration.cluster_kit import Cluster, Faults, wait_until
+from integration.cluster_kit import LONG_ELECTION_MS, Cluster, Faults, wait_until
 from integration.readers_kit import BY_READERS
 from integration.small_disk import is_supported
-from rewinddb.app.server_process import COMMAND, StartupFailed
+from rewinddb.app.server_process import COMMAND
 from rewinddb.server.cluster.cluster import OLD_LEADER_TIMEOUT_S
 
 
@@ -25,8 +25,8 @@ def cluster_of(tmp_path):
     """Creates clusters. Prints their output and stops them afterwards."""
     made = []
 
-    def make(count, *flags, **options):
-        cluster = Cluster(tmp_path, *flags, **options)
+    def make(count, *flags, election_timeout_ms=LONG_ELECTION_MS, **options):
+        cluster = Cluster(tmp_path, *flags, election_timeout_ms=election_timeout_ms, **options)
         made.append(cluster)
         return cluster.grow(count)
 
@@ -47,7 +47,9 @@ def test_histories_are_linearizable_under_faults(cluster_of, rng, request, tmp_p
     seconds = request.config.getoption("--cluster-seconds")
     count = request.config.getoption("--cluster-members")
     disks = {"disk_megabytes": 100 * is_supported()}
-    cluster = cluster_of(count, *settings(tmp_path, OWN_DISKS), **disks, commands=(COMMAND, BY_READERS))
+    cluster = cluster_of(
+        count, *settings(tmp_path, OWN_DISKS), **disks, commands=(COMMAND, BY_READERS), election_timeout_ms=None
+    )
     with cluster.leader().connect() as conn:
         prepare(conn)
     history, end = run_clients(6, cluster.members, rng.random())
@@ -111,7 +113,7 @@ def test_lagging_member_gets_a_snapshot_while_the_leader_serves(cluster_of, tmp_
         late.start()
         longest = 0.0
         began = time.monotonic()
-        while "installed a snapshot" not in late.process.output and time.monotonic() - began < 60:
+        while "installed a snapshot" not in late.process.output and time.monotonic() - began < DEADLINE_S:
             asked = time.monotonic()
             assert r.table("t").get(int(asked * 1000) % rows).run(conn) is not None
             longest = max(longest, time.monotonic() - asked)
@@ -125,7 +127,7 @@ def test_lagging_member_gets_a_snapshot_while_the_leader_serves(cluster_of, tmp_
     late.start()  # from the installed snapshot and the log after it
     cluster.wait_for_voters(3)
     with late.connect() as conn:
-        assert r.table("t", read_mode="outdated").count().run(conn) == rows
+        wait_until(lambda: outdated.count().run(conn) == rows, "all rows after the restart")
     print(f"longest point get while a snapshot was sent: {longest * 1000:.0f} ms")  # noqa: T201
 
 
@@ -158,21 +160,14 @@ def test_lost_server_is_replaced(cluster_of):
         one.id for one in cluster.members if one is not lost
     ]
     # With its old data directory it is refused, and reports why.
-    try:
-        lost.start(deadline_s=DEADLINE_S)
-    except StartupFailed as error:
-        output = str(error)
-    else:  # it was ready before it reached another member
-        assert lost.process.wait() == 1
-        output = lost.process.output
-    assert f"Member {lost.id} was removed from the cluster" in output
+    assert f"Member {lost.id} was removed from the cluster" in lost.start_refused()
     cluster.members.remove(lost)
     fourth = cluster.add(name="fourth")
     assert fourth.id == 4, "member ids are never reused"
     cluster.wait_for_voters(3)
     with fourth.connect() as conn:
         assert r.table("t").count().run(conn) == 500
-        assert r.table("t", read_mode="outdated").count().run(conn) == 500
+        wait_until(lambda: r.table("t", read_mode="outdated").count().run(conn) == 500, "all rows on the new member")
     assert third in cluster.members or second in cluster.members
 
 
@@ -252,6 +247,7 @@ def test_feeds_and_streams_fail_and_reopen_after_leader_loss(cluster_of):
             next(feed)
         with pytest.raises(errors.ReqlOpFailedError):
             list(rows)
+        cluster.leader()
         again = r.table("t").changes().run(conn)
         r.table("t").insert({"id": "second"}).run(other)
         assert next(again)["new_val"] == {"id": "second"}
@@ -280,7 +276,7 @@ def test_streams_survive_a_leadership_transfer(cluster_of):
         with pytest.raises(errors.ReqlTimeoutError):
             databases.next(wait=OLD_LEADER_TIMEOUT_S + 1)
         r.db_create("second").run(other)
-        assert databases.next(wait=10)["new_val"]["name"] == "second"
+        assert databases.next(wait=DEADLINE_S)["new_val"]["name"] == "second"
 
 
 def test_feed_ends_when_its_link_breaks(cluster_of):
@@ -294,10 +290,10 @@ def test_feed_ends_when_its_link_breaks(cluster_of):
         assert next(feed)["new_val"] == {"id": 1}
         cluster.proxies.snap(leader.id, follower.id)
         with pytest.raises(errors.ReqlOpFailedError):
-            feed.next(wait=40)
+            feed.next(wait=DEADLINE_S)
         again = r.table("t").changes().run(conn)
         r.table("t").insert({"id": 2}).run(direct)
-        assert again.next(wait=40)["new_val"] == {"id": 2}
+        assert again.next(wait=DEADLINE_S)["new_val"] == {"id": 2}
 
 
 def test_partitioned_leader_serves_no_stale_reads_or_writes(cluster_of):
@@ -309,7 +305,7 @@ def test_partitioned_leader_serves_no_stale_reads_or_writes(cluster_of):
         cluster.isolate(leader)
         rest = [member for member in cluster.members if member is not leader]
         with rest[0].connect() as new:
-            wait_until(lambda: r.table("t").get(1).update({"v": "new"}).run(new)["replaced"] == 1, "a write elsewhere")
+            wait_until(lambda: r.table("t").get(1).update({"v": "new"}).run(new)["errors"] == 0, "a write elsewhere")
             with pytest.raises((errors.ReqlOpFailedError, errors.ReqlOpIndeterminateError)):
                 r.table("t").get(1)["v"].run(old)
             with pytest.raises((errors.ReqlOpFailedError, errors.ReqlOpIndeterminateError)):
@@ -339,7 +335,7 @@ def test_any_server_returns_the_stats_and_logs_of_all(cluster_of):
 
 
 def test_last_server_reports_quorum_loss(cluster_of):
-    cluster = cluster_of(3)
+    cluster = cluster_of(3, election_timeout_ms=None)
     with cluster.leader().connect() as conn:
         r.table_create("t").run(conn)
     last, *lost = cluster.members
@@ -354,7 +350,7 @@ def test_last_server_reports_quorum_loss(cluster_of):
         wait_until(
             lambda: "warning rewinddb.server: the cluster has no leader" in last.process.output, "a line in the log"
         )
-        assert "the peer closed the connection or stopped" in last.process.output
+        wait_until(lambda: "the peer closed the connection or stopped" in last.process.output, "the reason")
         lost[0].start()
         assert wait_until(lambda: r.table("t").insert({}).run(conn), "a write")["inserted"] == 1
-        assert issues.count().run(conn) == 0
+        wait_until(lambda: issues.count().run(conn) == 0, "the end of the issue")

@@ -7,7 +7,7 @@ import pytest
 from rethinkdb import r
 
 from integration.backup_kit import SYSTEM, until
-from integration.cluster_kit import Cluster
+from integration.cluster_kit import LONG_ELECTION_MS, Cluster
 from integration.own_clock import OwnClock
 
 DAY_S = 86_400
@@ -21,7 +21,7 @@ def clocks(tmp_path):
 
 @pytest.fixture
 def cluster(tmp_path, clocks):
-    cluster = Cluster(tmp_path, is_proxied=False)
+    cluster = Cluster(tmp_path, is_proxied=False, election_timeout_ms=LONG_ELECTION_MS)
     for clock in clocks:
         cluster.add(environment=clock.environment)
     cluster.wait_for_voters(3)
@@ -38,7 +38,8 @@ def say(conn, text):
 
 
 def is_right(conn):
-    return abs(r.now().run(conn) - datetime.now(UTC)) < timedelta(seconds=2)
+    tolerance = timedelta(seconds=2)
+    return datetime.now(UTC) - tolerance < r.now().run(conn) < datetime.now(UTC) + tolerance
 
 
 def test_clock_jumps_on_one_member_and_on_all(cluster, clocks):

@@ -10,7 +10,7 @@ import pytest
 from rethinkdb import errors, r
 
 from integration import ROOT
-from integration.cluster_kit import Cluster, Member, wait_until
+from integration.cluster_kit import LONG_ELECTION_MS, Cluster, Member, wait_until
 from integration.small_disk import SmallDisk
 from rewinddb.app.server_process import ServerProcess, StartupFailed
 from tests.pem import authority, signed
@@ -22,7 +22,7 @@ def cluster_of(tmp_path):
     made = []
 
     def make(count, *flags, **options):
-        cluster = Cluster(tmp_path / "cluster", *flags)
+        cluster = Cluster(tmp_path / "cluster", *flags, election_timeout_ms=LONG_ELECTION_MS)
         made.append(cluster)
         return cluster.grow(count, **options)
 
@@ -71,7 +71,9 @@ def test_member_without_its_disk_is_refused(cluster_of):
     with pytest.raises(StartupFailed, match=f"to be its member {lost.id}"):
         lost.start()
     others = [one for one in cluster.members if one is not lost]
-    assert {row["health"] for row in cluster.rows(others[0].connect()) if row["id"] == lost.id} == {"unreachable"}
+    with others[0].connect() as conn:
+        health = r.db("rethinkdb").table("members").get(lost.id)["health"]
+        wait_until(lambda: health.run(conn) == "unreachable", "the report of the lost member")
 
 
 def test_copy_cannot_replace_a_member(cluster_of):
@@ -80,8 +82,7 @@ def test_copy_cannot_replace_a_member(cluster_of):
     identity = second.folder / "identity.json"
     changed = json.loads(identity.read_text()) | {"server_id": "00000000-0000-4000-8000-000000000000"}
     identity.write_text(json.dumps(changed))
-    with pytest.raises(StartupFailed, match="Member 2 is another server"):
-        second.start()
+    assert "Member 2 is another server" in second.start_refused()
 
 
 def test_mutual_tls_authenticates_servers(cluster_of, start, tmp_path):
@@ -184,11 +185,14 @@ def test_minority_serves_only_outdated_reads(cluster_of):
         for member in cluster.members:
             if member is not last:
                 member.kill()
+
+        def health_of_others():
+            return [row["health"] for row in cluster.rows(conn, "outdated") if row["id"] != last.id]
+
+        wait_until(lambda: health_of_others() == ["unreachable"] * 2, "the report of both lost members")
         assert r.table("t", read_mode="outdated").get(1).run(conn) == {"id": 1}
         with pytest.raises(errors.ReqlOpFailedError, match="no leader"):
             r.table("t").insert({"id": 2}).run(conn)
-        rows = cluster.rows(conn, "outdated")
-        assert [row["health"] for row in rows if row["id"] != last.id] == ["unreachable", "unreachable"]
     assert last.process.stop(signal.SIGTERM) == 0
 
 
@@ -220,14 +224,11 @@ def test_joining_server_reports_a_tls_mismatch(cluster_of, start, tmp_path, with
 def test_both_members_report_a_tls_mismatch(cluster_of, with_tls):
     cluster = cluster_of(2)
     first, second = cluster.members
-    second.kill()
-    try:
-        second.start(*with_tls, deadline_s=20)
-        reported = second.process.output
-    except StartupFailed as error:  # it waits for the other one
-        reported = str(error)
+    assert second.process.stop() == 0  # with its state flushed, it starts without the other one
+    second.start(*with_tls)
     wait_until(lambda: "the peer uses TLS" in first.process.output, "its warning")
-    assert "this server uses TLS and the peer does not: set `cluster.tls`" in reported
+    warning = "this server uses TLS and the peer does not: set `cluster.tls`"
+    wait_until(lambda: warning in second.process.output, "the warning of the second server")
 
 
 def test_user_deletion_and_password_reset_work_on_any_member(cluster_of, tmp_path):

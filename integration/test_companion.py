@@ -462,8 +462,8 @@ def test_server_crash_during_dump(server, conn, tmp_path):
         stdout=subprocess.PIPE,
     )
     deadline = time.monotonic() + DEADLINE_S
-    while not (tmp_path / "a.tar.gz.part").exists() and time.monotonic() < deadline:
-        assert process.poll() is None
+    while not list(tmp_path.glob("a.tar.gz*")):
+        assert time.monotonic() < deadline
     server.kill()
     _, errors = process.communicate(timeout=DEADLINE_S)
     assert b"Traceback" not in errors

@@ -1,6 +1,8 @@
 """A server started from a copied data directory must not harm the original."""
 
+import os
 import shutil
+import signal
 import subprocess
 import sys
 
@@ -8,7 +10,7 @@ import pytest
 from rethinkdb import errors, r
 
 from integration.backup_kit import SYSTEM, add_vault, done, job, shipped, until, vault
-from integration.cluster_kit import Cluster
+from integration.cluster_kit import LONG_ELECTION_MS, Cluster, wait_until
 from rewinddb.app.server_process import ServerProcess
 from rewinddb.backup.vaults.lease import LEASE_TIMEOUT_S
 
@@ -34,7 +36,9 @@ def original(start, tmp_path):
     ROWS.insert({"id": "before"}).run(conn)
     done(conn)
     shipped(conn)
+    os.kill(server.pid, signal.SIGSTOP)  # a running server deletes and renames files
     shutil.copytree(tmp_path / "data", tmp_path / "copy")
+    os.kill(server.pid, signal.SIGCONT)
     return server, conn
 
 
@@ -51,7 +55,7 @@ def test_copy_does_not_write_to_the_vault_of_the_original(original, start, tmp_p
     assert "--as-new-cluster" in error
     [issue] = SYSTEM.table("current_issues").filter({"type": "backup_vault_unavailable"}).run(copied)
     assert issue["critical"] and "--as-new-cluster" in issue["description"]
-    assert "cannot archive to vault" in copy.output
+    until(lambda: "cannot archive to vault" in copy.output)
     shipped(conn)
     assert vault(conn)["state"] == "ok" and not list(SYSTEM.table("current_issues").run(conn))
     assert restored(start, tmp_path / "vault", tmp_path / "new") == ["after", "before"]
@@ -86,14 +90,14 @@ def test_copy_becomes_a_separate_cluster_with_its_own_backups(original, start, t
 
 
 def test_last_member_continues_alone_on_request(tmp_path):
-    cluster = Cluster(tmp_path).grow(3)
+    cluster = Cluster(tmp_path, election_timeout_ms=LONG_ELECTION_MS).grow(3)
     try:
         with cluster.leader().connect() as conn:
             r.table_create("t").run(conn)
             ROWS.insert([{"id": number} for number in range(100)]).run(conn)
         *lost, last = cluster.members
         with last.connect() as conn:  # two others are enough for an acknowledgement
-            until(lambda: r.table("t", read_mode="outdated").count().default(0).run(conn) == 100)
+            wait_until(lambda: r.table("t", read_mode="outdated").count().run(conn) == 100, "all rows on the last")
         for member in lost:
             member.kill()
         dump = tmp_path / "dump.tar.gz"
@@ -116,7 +120,7 @@ def test_last_member_continues_alone_on_request(tmp_path):
 
 
 def test_copy_of_a_member_does_not_replace_it(tmp_path):
-    cluster = Cluster(tmp_path).grow(3)
+    cluster = Cluster(tmp_path, election_timeout_ms=LONG_ELECTION_MS).grow(3)
     try:
         member = cluster.followers()[0]
         member.kill()

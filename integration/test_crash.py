@@ -8,6 +8,8 @@ import threading
 import pytest
 from rethinkdb import errors, r
 
+from integration import DEADLINE_S
+from integration.cluster_kit import wait_until
 from integration.power_cut import cut_power
 from rewinddb.wal import record
 
@@ -65,6 +67,13 @@ class Writer(threading.Thread):
         self.count_in_doubt = False
 
 
+def start_writers(writers, server):
+    """Returns once a write is acknowledged, so that every round has something to lose."""
+    for writer in writers:
+        writer.write(server)
+    wait_until(lambda: any(writer.acknowledged or not writer.is_alive() for writer in writers), "the first write")
+
+
 def prepare(conn):
     r.db_create("crash").run(conn)
     r.db("crash").table_create("rows").run(conn)
@@ -108,12 +117,11 @@ def test_acknowledged_writes_survive_kill_9(start, rng, rounds):
     for run_number in range(rounds):
         server = start(*flags)
         writers = [Writer(number, run_number) for number in range(WRITERS)]
-        for writer in writers:
-            writer.write(server)
+        start_writers(writers, server)
         delay.wait(rng.uniform(0.0, 0.7))
         server.kill()
         for writer in writers:
-            writer.join(30)
+            writer.join(DEADLINE_S)
             assert not writer.is_alive()
         server = start(*flags)
         check(server.connect(), writers, known, counts)
@@ -137,12 +145,11 @@ def test_acknowledged_writes_survive_power_loss(start, rng, rounds, tmp_path):
     for run_number in range(max(1, rounds // 2)):
         server = start(*flags, command=command)
         writers = [Writer(number, run_number) for number in range(WRITERS)]
-        for writer in writers:
-            writer.write(server)
+        start_writers(writers, server)
         delay.wait(rng.uniform(0.1, 0.7))
         server.kill()
         for writer in writers:
-            writer.join(30)
+            writer.join(DEADLINE_S)
         cut_power(log, image, rng)
         shutil.rmtree(image)
         shutil.copytree(log, image)
@@ -215,7 +222,7 @@ def test_log_with_zeroed_acknowledged_tail_is_rejected(start, tmp_path):
     end = ends_of_entries(server.data_dir)[-20]
     zero_behind(server.data_dir, end)
     command = [sys.executable, "-m", "rewinddb", "serve", "--data-dir", str(server.data_dir), "--driver-port", "0"]
-    refused = subprocess.run(command, capture_output=True, text=True, timeout=60)
+    refused = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S)
     assert refused.returncode == 1
     assert f"{last_segment(server.data_dir).name}, offset {end}" in refused.stdout + refused.stderr
 

@@ -5,7 +5,7 @@ import json
 import pytest
 from rethinkdb import r
 
-from integration.cluster_kit import Cluster, wait_until
+from integration.cluster_kit import LONG_ELECTION_MS, Cluster, wait_until
 from integration.raw_driver import CONTINUE, RawDriver, encode
 from integration.readers_kit import PROCESSES
 from integration.test_cluster import command
@@ -30,7 +30,13 @@ def tokens_received(driver):
 def follower(tmp_path_factory):
     """A follower in a cluster of three."""
     cluster = Cluster(
-        tmp_path_factory.mktemp("cluster"), "--cache-bytes", "67108864", "--readers", "1", is_proxied=False
+        tmp_path_factory.mktemp("cluster"),
+        "--cache-bytes",
+        "67108864",
+        "--readers",
+        "1",
+        is_proxied=False,
+        election_timeout_ms=LONG_ELECTION_MS,
     )
     try:
         yield cluster.grow(3).followers()[0]

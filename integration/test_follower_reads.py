@@ -3,14 +3,14 @@
 import pytest
 from rethinkdb import errors, r
 
-from integration.cluster_kit import Cluster, wait_until
+from integration.cluster_kit import LONG_ELECTION_MS, Cluster, wait_until
 
 TABLE = r.table("t")
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("cluster"))
+    cluster = Cluster(tmp_path_factory.mktemp("cluster"), election_timeout_ms=LONG_ELECTION_MS)
     try:
         with cluster.grow(3).leader().connect() as conn:
             r.table_create("t").run(conn)

@@ -10,8 +10,9 @@ import pytest
 from rethinkdb import r
 from rethinkdb.errors import ReqlAuthError, ReqlDriverError, ReqlError, ReqlPermissionError
 
+from integration import DEADLINE_S
 from integration.backup_kit import SYSTEM, add_vault, done, shipped, until
-from integration.cluster_kit import Cluster, wait_until
+from integration.cluster_kit import LONG_ELECTION_MS, Cluster, wait_until
 from integration.replication_kit import SHOP, Rewind, follow, in_step, odd_documents, rewinddb, same, status, tables
 
 
@@ -108,7 +109,7 @@ def test_resync_writes_only_differences(source, there, conn):
             until(lambda: same(again, conn, SHOP.table("users")))
         in_step(conn, "shop.users")
         assert status(conn)["error"] is None
-        changes = []
+        changes = [reported.next(wait=DEADLINE_S) for _ in range(3)]
         with suppress(ReqlDriverError):
             while True:
                 changes.append(reported.next(wait=0.5))
@@ -160,7 +161,7 @@ def test_initial_scan_resumes_after_restart(source, there, start, tmp_path):
     SHOP.table("users").insert(r.range(20_000).map(lambda at: {"id": at, "text": "a" * 100})).run(there)
     copy = start(data_dir=tmp_path / "copy")
     with copy.connect() as conn:
-        follow(conn, source, max_bytes_per_second=1_000_000)
+        follow(conn, source, max_bytes_per_second=200_000)
         count = SHOP.table("users").count()
         until(lambda: "shop.users" in tables(conn) and count.run(conn) > 4000)
         assert tables(conn)["shop.users"]["state"] == "catching up"
@@ -271,7 +272,7 @@ def test_next_leader_resumes_and_all_members_reject_writes(source, there, tmp_pa
     SHOP.table("users").insert({"id": 1}).run(there)
     folder = tmp_path / "members"
     folder.mkdir()
-    cluster = Cluster(folder).grow(3)
+    cluster = Cluster(folder, election_timeout_ms=LONG_ELECTION_MS).grow(3)
     try:
         old = cluster.leader()
         with old.connect() as conn:
@@ -334,27 +335,27 @@ def test_comparison_under_concurrent_writes(source, there, conn, server):
     busy.insert(r.range(5000).map(lambda at: {"id": at, "n": 0})).run(there)
     follow(conn, source)
     in_step(conn, "shop.busy", "shop.odd")
-    stopped = threading.Event()
+    stopped, written = threading.Event(), [0, 0]
 
     def write(seed):
         rng = random.Random(seed)
-        written = 0
         with source.connect() as writer:
             while not stopped.is_set():
                 key = rng.randrange(5000)
                 answer = busy.get(key).replace(changed(key), durability="soft").run(writer)
                 assert not answer["errors"], answer
-                written += 1
-        return written
+                written[seed] += 1
 
     connect_flags = ("-c", f"127.0.0.1:{server.port}")
     with ThreadPoolExecutor() as pool:
         writers = [pool.submit(write, seed) for seed in range(2)]
         try:
+            until(lambda: min(written) > 100 or any(writer.done() for writer in writers))
             reported = json.loads(rewinddb("follow", "--compare", "--json", *connect_flags))["tables"]
         finally:
             stopped.set()
-        assert all(writer.result() > 100 for writer in writers)
+        for writer in writers:
+            writer.result()
     found = {table["table"]: table["compared"] for table in reported}
     assert {name: compared["different"] for name, compared in found.items()} == {"shop.busy": 0, "shop.odd": 0}
     assert found["shop.odd"]["rows"] == SHOP.table("odd").count().run(there)

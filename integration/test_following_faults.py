@@ -84,9 +84,8 @@ def test_unreadable_table_is_reported(start, impatient, tmp_path):
         assert "`read` permission" in until(lambda: tables(conn).get("shop.secret", {}).get("error"))
         until(lambda: tables(conn)["shop.open"]["state"] == "in step")
         assert tables(conn)["shop.secret"]["state"] == "catching up"
-        assert "`admin`" in status(conn)["users_error"]
-        kinds = SYSTEM.table("current_issues")["type"].run(conn)
-        assert {"source_users", "source_table"} <= set(kinds)
+        assert "`admin`" in until(lambda: status(conn)["users_error"])
+        until(lambda: {"source_users", "source_table"} <= set(SYSTEM.table("current_issues")["type"].run(conn)))
         SHOP.table("secret").grant("copier", {"read": True}).run(there)
         in_step(conn, "shop.open", "shop.secret")
 

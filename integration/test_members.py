@@ -10,7 +10,6 @@ import pytest
 from rethinkdb import r
 
 from integration.cluster_kit import Cluster, wait_until
-from rewinddb.app.server_process import StartupFailed
 
 MEMBERS = r.db("rethinkdb").table("members")
 
@@ -27,10 +26,7 @@ def test_removed_member_exits_on_restart(cluster):
     member.kill()
     with cluster.leader().connect() as conn:
         MEMBERS.get(member.id).delete().run(conn)
-    with pytest.raises(StartupFailed, match=f"Member {member.id} was removed from the cluster"):
-        member.start()
-        assert member.process.wait() == 1  # it was ready before it reached another member
-        raise StartupFailed(member.process.output)
+    assert f"Member {member.id} was removed from the cluster" in member.start_refused()
 
 
 def test_member_is_renamed_by_its_name_flag(cluster):
@@ -40,7 +36,7 @@ def test_member_is_renamed_by_its_name_flag(cluster):
     member.start()
     wait_until(lambda: cluster.row_of("renamed"), "the new name")
     with member.connect() as conn:
-        assert conn.server()["name"] == "renamed"
+        wait_until(lambda: conn.server()["name"] == "renamed", "the new name on the member itself")
         r.db("rethinkdb").table("server_config").filter({"name": "renamed"}).update({"name": "by-hand"}).run(conn)
     member.kill()
     member.start()  # the same command does not undo it

@@ -31,6 +31,7 @@ class Server(ServerProcess):
     """A server whose output can be read during startup."""
 
     def __init__(self, servers, name, *arguments, **options):
+        self.lines = []
         servers[name] = self
         super().__init__(*arguments, **options)
 
@@ -94,6 +95,16 @@ class Peers:
 
     def probe(self, name, kind):
         return self.run(name, sys.executable, "-c", PROBE, f"http://127.0.0.1:8080/health/{kind}")
+
+    def output(self, name):
+        """Returns the output of a server, which may not have been started yet."""
+        return self.servers[name].output if name in self.servers else ""
+
+    def wait_until_live_and_unready(self, *names):
+        def probes():
+            return {(self.probe(name, "live"), self.probe(name, "ready")) for name in names}
+
+        wait_until(lambda: probes() == {("200", "503")}, f"{names} live and not ready")
 
     def members(self, name):
         """Returns the members from `rewinddb status` on one host."""
@@ -162,8 +173,8 @@ def test_three_servers_with_the_same_command_found_one_cluster(peers_of, manifes
     names = first, second, third = peers.names
     begun = peers.begin(*names)
     peers.hosts.tell(first, second)
-    wait_until(lambda: f"Waiting for {third}:29015" in peers.servers[first].output, "waiting for the third name")
-    assert (peers.probe(first, "live"), peers.probe(first, "ready")) == ("200", "503")
+    wait_until(lambda: f"Waiting for {third}:29015" in peers.output(first), "waiting for the third name")
+    peers.wait_until_live_and_unready(first)
     peers.hosts.tell(*names)
     for started in begun:
         started.result()
@@ -202,8 +213,7 @@ def test_lost_majority_does_not_found_a_new_cluster(peers):
     wait_until(lambda: "Waiting for db3:29015" in peers.servers["db1"].output, "waiting for the one that has the data")
     begun += peers.begin("db3")
     wait_until(lambda: "no majority" in peers.servers["db1"].output, "the reason")
-    assert [peers.probe(name, "ready") for name in peers.names] == ["503"] * 3
-    assert [peers.probe(name, "live") for name in peers.names] == ["200"] * 3
+    peers.wait_until_live_and_unready(*peers.names)
     assert peers.servers["db1"].stop() == 0, peers.servers["db1"].output
     for name in peers.names:
         peers.servers[name].kill()

@@ -85,7 +85,7 @@ def test_readers_exit_with_their_server(start):
     os.kill(pids[0], signal.SIGSTOP)  # a hung reader must not block the restart
     server.kill()
     again = start("--readers", "2", *CACHE)
-    assert not any(is_running(pid) for pid in pids)
+    wait_until(lambda: not any(is_running(pid) for pid in pids), "the exit of the old readers")
     wait_for_readers(again, 2)
     with again.connect() as conn:
         assert ROWS.run(conn).next() == {"id": 1}
@@ -110,7 +110,7 @@ def test_hung_reader_is_replaced(start):
     responses = 0
     for feed in feeds:
         with suppress(ReqlDriverError):  # feeds of the killed reader
-            responses += feed.next(wait=5)["new_val"] == {"id": 1}
+            responses += feed.next(wait=DEADLINE_S)["new_val"] == {"id": 1}
     assert responses == 2
     assert second in {row["pid"] for row in wait_for_readers(server, 2)}
 
@@ -136,16 +136,19 @@ def test_jobs_lists_and_kills_queries_of_all_processes(start):
     feeds = [ROWS.changes().run(driver) for driver in drivers]
     jobs = r.db("rethinkdb").table("jobs")
     with server.connect() as conn:
-        ours = [job for job in jobs.run(conn) if "changes" in job["info"].get("query", "")]
-        assert len(ours) == 4
+
+        def feed_jobs():
+            return [job for job in jobs.run(conn) if "changes" in job["info"].get("query", "")]
+
+        ours = wait_until(lambda: len(found := feed_jobs()) == 4 and found, "the jobs of all readers")
         for job in ours:
             assert jobs.get(job["id"]).delete().run(conn)["deleted"] == 1
-        assert not [job for job in jobs.run(conn) if "changes" in job["info"].get("query", "")]
-        stats = r.db("rethinkdb").table("stats").get(["cluster"]).run(conn)
-        assert stats["query_engine"]["client_connections"] == 5
+        wait_until(lambda: not feed_jobs(), "the end of the jobs")
+        stats = r.db("rethinkdb").table("stats").get(["cluster"])
+        wait_until(lambda: stats["query_engine"]["client_connections"].run(conn) == 5, "the count of connections")
     for feed in feeds:
         with pytest.raises(ReqlOpIndeterminateError):
-            feed.next(wait=60)
+            feed.next(wait=DEADLINE_S)
 
 
 def test_reader_logs_and_latencies_reach_the_server(start, tmp_path):
@@ -187,7 +190,7 @@ def test_reader_switches_checkpoint_when_an_index_is_ready(start):
         for number in range(300):  # spans the checkpoint switch
             ROWS.get(number).update({"n": 10}).run(conn)
             assert ROWS.get_all(10, index="n").count().run(conn) == number + 1
-            assert feed.next(wait=60)["new_val"]["id"] == number
+            assert feed.next(wait=DEADLINE_S)["new_val"]["id"] == number
             time.sleep(0.01)
     assert server.stop() == 0
     assert "error" not in server.output
@@ -311,9 +314,13 @@ def test_scanning_connections_are_separated(start):
     with ThreadPoolExecutor(4) as others:
         asking = [others.submit(ask_for_rows) for _ in range(4)]
         try:
-            for turn in range(80):
-                assert ROWS.filter(r.row["n"] != turn % 10).count().run(drivers[turn % 4]) == 8_100
-            connections = {row["kind"]: row["connections"] for row in PROCESSES.run(drivers[0])}
+            until = time.monotonic() + DEADLINE_S
+            while True:
+                for turn in range(80):
+                    assert ROWS.filter(r.row["n"] != turn % 10).count().run(drivers[turn % 4]) == 8_100
+                connections = {row["kind"]: row["connections"] for row in PROCESSES.run(drivers[0])}
+                if connections["reader"] >= 3 or time.monotonic() > until:
+                    break
         finally:
             ended.set()
         for one in asking:

@@ -161,7 +161,7 @@ def test_servers_stay_unready_without_their_vault_and_drop_the_connections_of_th
     try:
         servers.run(APPLY)
         wait_until(lambda: str(servers.vault) in first.output and "Not ready" in first.output, "the reason")
-        assert status() == 503
+        assert wait_until(status, "an answer of the waiting server") == 503
         wait_until_live_and_unready(servers)
         servers.vault.mkdir()
         servers.run(ROLL_OUT)

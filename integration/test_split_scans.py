@@ -10,6 +10,7 @@ import pytest
 from rethinkdb import r
 from rethinkdb.errors import ReqlDriverError, ReqlOpIndeterminateError
 
+from integration.cluster_kit import wait_until
 from integration.readers_kit import DEADLINE_S, wait_for_readers
 
 ROWS = r.table("rows")
@@ -91,7 +92,10 @@ def test_killed_query_stops_in_all_processes(start):
         assert jobs.get(ours[0]["id"]).delete().run(other)["deleted"] == 1
         with pytest.raises(ReqlOpIndeterminateError):
             answer.result(DEADLINE_S)
-        time.sleep(0.5)
-        before = [processor_s(pid) for pid in pids]
-        time.sleep(1.0)
-        assert max(processor_s(pid) - begin for pid, begin in zip(pids, before, strict=True)) < 0.5
+
+        def is_idle():
+            before = [processor_s(pid) for pid in pids]
+            time.sleep(1.0)
+            return max(processor_s(pid) - begin for pid, begin in zip(pids, before, strict=True)) < 0.1
+
+        wait_until(is_idle, "an idle second in all processes", 30)  # the query itself would run longer

@@ -207,14 +207,17 @@ def test_undrop_under_write_load(conn, server, shop, tmp_path, rng):
 
     writer = threading.Thread(target=write)
     writer.start()
-    said, _ = command("undrop", "shop.ring", "-c", f"localhost:{server.port}")
-    ended.set()
-    writer.join()
+    try:
+        wait_for(lambda: written[0] > 10, "the writer is running")
+        said, _ = command("undrop", "shop.ring", "-c", f"localhost:{server.port}")
+        assert writer.is_alive()
+    finally:
+        ended.set()
+        writer.join()
     assert "restore successful" in said
     assert {row["id"]: row for row in shop.table("ring").run(conn)} == lost
     assert shop.table("ring").index_status().run(conn)[0]["ready"]
     assert shop.table("ring").info()["id"].run(conn) == uuid
-    assert written[0] > 10
     assert shop.table("notes").get("n1")["at"].run(conn) == written[0] - 1
     assert r.db_list().run(conn) == ["rethinkdb", "shop", "test"]
     events = list(r.db("rethinkdb").table("backup_log").order_by("id")["event"].run(conn))
@@ -300,7 +303,7 @@ def test_cancelled_or_crashed_restore_leaves_nothing(start, from_vaults, tmp_pat
     assert "was interrupted" in row["error"]
     job(conn, "restores", **{**request, "id": "three"})
     assert r.table("copy").count().run(conn) == 12_000
-    assert not list((server.data_dir / "backup").glob("restore-*"))
+    wait_for(lambda: not list((server.data_dir / "backup").glob("restore-*")), "its temporary files are deleted")
 
 
 def test_at_serves_read_only_past(conn, shop, tmp_path):

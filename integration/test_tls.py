@@ -11,6 +11,7 @@ import pytest
 from rethinkdb import errors, r
 
 from integration import DEADLINE_S
+from integration.cluster_kit import wait_until
 from tests import pem
 
 
@@ -53,7 +54,7 @@ def test_sighup_reloads_certificates_and_log_files(start, tmp_path, files):
     until = time.monotonic() + DEADLINE_S
     while [ssl.get_server_certificate(("127.0.0.1", port)) for port in ports] != [files[0].read_text()] * 2:
         assert time.monotonic() < until
-    assert "reloaded certificate" in log.read_text()
+    wait_until(lambda: "reloaded certificate" in log.read_text(), "a line in the new log file")
     assert files[0].read_text() != before[0]
     assert r.db_list().run(conn) == ["rethinkdb", "test"]  # connections stay
     files[0].write_text("no certificate")
@@ -67,7 +68,7 @@ def test_sighup_reloads_certificates_and_log_files(start, tmp_path, files):
 def test_plain_driver_is_refused_on_a_tls_port(start, tmp_path, files):
     server = start("--config", settings(tmp_path, *files))
     with pytest.raises(errors.ReqlDriverError):
-        server.connect(timeout=5)
+        server.connect(timeout=DEADLINE_S)
     assert server.stop() == 0
     assert "refused: TLS handshake failed: wrong version number" in server.output
 
@@ -75,7 +76,7 @@ def test_plain_driver_is_refused_on_a_tls_port(start, tmp_path, files):
 def test_tls_driver_is_refused_on_a_plain_port(start, files):
     server = start()
     with pytest.raises(errors.ReqlDriverError, match="SSL handshake failed"):
-        server.connect(ssl={"ca_certs": str(files[0])}, timeout=5)
+        server.connect(ssl={"ca_certs": str(files[0])}, timeout=DEADLINE_S)
     assert server.stop() == 0
     assert "`driver.tls`" in server.output
 
@@ -86,7 +87,7 @@ def test_ca_file_requires_client_certificates(start, tmp_path, files):
     context = ssl.create_default_context(cafile=str(files[0]))
     with (
         pytest.raises((ssl.SSLError, ConnectionError)),
-        socket.create_connection(("127.0.0.1", server.port), timeout=5) as plain,
+        socket.create_connection(("127.0.0.1", server.port), timeout=DEADLINE_S) as plain,
         context.wrap_socket(plain, server_hostname="127.0.0.1") as tls,
     ):
         tls.sendall(b"\xc3\xbd\xc2\x34")
@@ -94,7 +95,7 @@ def test_ca_file_requires_client_certificates(start, tmp_path, files):
             raise ConnectionError("closed")
     context.load_cert_chain(drivers_certificate, drivers_key)
     with (
-        socket.create_connection(("127.0.0.1", server.port), timeout=5) as plain,
+        socket.create_connection(("127.0.0.1", server.port), timeout=DEADLINE_S) as plain,
         context.wrap_socket(plain, server_hostname="127.0.0.1") as tls,
     ):
         tls.sendall(b"\xc3\xbd\xc2\x34")

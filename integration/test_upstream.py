@@ -9,6 +9,7 @@ import pytest
 from rethinkdb import errors, r
 
 import rewinddb  # noqa: F401 - adds backup() to the driver
+from integration import DEADLINE_S
 from integration.backup_kit import until
 from integration.test_drivers import run_program
 from rewinddb.app.server_process import ServerProcess
@@ -26,7 +27,7 @@ def test_data_cursors_and_feeds_are_relayed(front, behind):
         orders = r.db("shop").table("orders")
         feed = orders.changes(include_initial=False).run(conn)
         orders.insert([{"id": number, "text": "x" * 2000} for number in range(3000)]).run(conn)
-        assert {feed.next(wait=20)["new_val"]["id"] for _ in range(3000)} == set(range(3000))
+        assert {feed.next(wait=DEADLINE_S)["new_val"]["id"] for _ in range(3000)} == set(range(3000))
         assert sorted(row["id"] for row in orders.run(conn)) == list(range(3000))
         orders.insert({"id": "large", "text": "y" * 5_000_000}).run(conn)
         assert orders.get("large")["text"].count().run(conn) == 5_000_000
@@ -70,7 +71,7 @@ def test_pools_that_discover_servers_find_the_proxy(front, behind):
         [row] = status.run(conn)
         assert (row["id"], row["network"]["reql_port"]) == (direct.server()["id"], front.port)
         for feed in (status.changes(include_initial=True), status.get(row["id"]).changes(include_initial=True)):
-            assert feed.run(conn).next(wait=20)["new_val"]["network"]["reql_port"] == front.port
+            assert feed.run(conn).next(wait=DEADLINE_S)["new_val"]["network"]["reql_port"] == front.port
         with_changes = status.union(["separator"]).union(status.changes()).run(conn)  # as rethinkdbdash asks
         [first] = [one for one in (next(with_changes), next(with_changes)) if one != "separator"]
         assert first["network"] == row["network"]
@@ -79,7 +80,7 @@ def test_pools_that_discover_servers_find_the_proxy(front, behind):
 def test_no_query_runs_before_login(front):
     query = b'[1,[15,[[14,["rethinkdb"]],"vaults"]],{}]'
     first = b'{"protocol_version":0,"authentication_method":"SCRAM-SHA-256","authentication":"n,,n=admin,r=abc"}\0'
-    with socket.create_connection(("127.0.0.1", front.port), timeout=30) as wire:
+    with socket.create_connection(("127.0.0.1", front.port), timeout=DEADLINE_S) as wire:
         wire.sendall(struct.pack("<I", MAGIC_V1_0) + first + b'{"authentication":"c=biws,r=abc,p=wrong"}\0')
         wire.sendall(struct.pack("<QI", 7, len(query)) + query)
         received = b""
@@ -134,7 +135,7 @@ def test_client_is_closed_with_upstream_connection(tmp_path):
         feed = SYSTEM.table("table_config").changes().run(conn)
         behind.kill()
         with pytest.raises(errors.ReqlDriverError):
-            feed.next(wait=20)
+            feed.next(wait=DEADLINE_S)
         with pytest.raises(errors.ReqlDriverError, match="No upstream server can be reached"):
             front.connect()
         assert front.stop() == 0
@@ -155,7 +156,7 @@ def test_shutdown_lets_relayed_queries_finish(behind, tmp_path):
         asking.join()
         assert answers == [sum(number % 7 for number in range(2_000_000))]
         with pytest.raises(errors.ReqlDriverError):
-            feed.next(wait=5)
+            feed.next(wait=DEADLINE_S)
 
 
 def test_proxy_replicates_upstream_but_not_itself(front, behind):

@@ -14,6 +14,7 @@ from rethinkdb import r
 
 from integration import DEADLINE_S, ROOT
 from integration.backup_kit import until
+from integration.cluster_kit import free_port
 from integration.test_companion import command
 
 ROWS = [{"id": n, "text": "x" * 200} for n in range(20000)]
@@ -154,7 +155,7 @@ def test_signal_during_load_leaves_nothing(server, conn, tmp_path, number):
 
 def test_server_restart_during_load(start, tmp_path):
     """The load continues after the restart. If soft writes were lost, it detects that and drops the table."""
-    server = start()
+    server = start("--driver-port", str(free_port()))
     write_many(tmp_path / "rows.json")
     process = loading(server, tmp_path, "import", "-f", "rows.json", "--table", "test.t", "--hard-durability")
     server.kill()

@@ -70,7 +70,7 @@ def test_probes_without_a_quorum(tmp_path):
     try:
         last, *others = cluster.members
         ask = asker(last.process)
-        assert [ask(f"/health/{kind}") for kind in ("live", "ready")] == [b"ready\n"] * 2
+        wait_until(lambda: [ask(f"/health/{kind}") for kind in ("live", "ready")] == [b"ready\n"] * 2, "readiness")
         for other in others:
             other.kill()
 

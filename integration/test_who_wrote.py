@@ -5,7 +5,7 @@ from functools import partial
 
 from rethinkdb import r
 
-from integration.cluster_kit import Cluster, wait_until
+from integration.cluster_kit import LONG_ELECTION_MS, Cluster, wait_until
 from integration.readers_kit import BY_READERS, readers_of
 from rewinddb.app.server_process import COMMAND
 
@@ -21,7 +21,14 @@ def writes(conn):
 
 
 def test_origin_is_recorded_through_readers_and_followers(tmp_path, monkeypatch):
-    cluster = Cluster(tmp_path, "--readers", "1", is_proxied=False, commands=(COMMAND, BY_READERS, COMMAND))
+    cluster = Cluster(
+        tmp_path,
+        "--readers",
+        "1",
+        is_proxied=False,
+        commands=(COMMAND, BY_READERS, COMMAND),
+        election_timeout_ms=LONG_ELECTION_MS,
+    )
     try:
         leader, follower, _ = cluster.grow(3).members
         assert cluster.leader() is leader
@@ -44,7 +51,8 @@ def test_origin_is_recorded_through_readers_and_followers(tmp_path, monkeypatch)
         ]
         assert writes(conn) == expected
         leader.kill()
-        wait_until(lambda: TABLE.get(1).delete().run(conn)["deleted"] == 1, "a write under the next leader")
+        wait_until(lambda: TABLE.get(1).delete().run(conn)["errors"] == 0, "a write under the next leader")
+        assert TABLE.get(1).run(conn) is None
         assert writes(conn)[1:] == expected
         conn.close()
     finally:
