@@ -79,7 +79,7 @@ def run(settings: Settings) -> int:
 
         if is_separating:
             raise BadSetting(
-                "cluster.as_new_cluster: found true together with a token in cluster.join; allowed: one of them"
+                "cluster.as_new_cluster and a token in cluster.join are both set; set only one of them"
             )
         settings = join(settings, directory, _print_line)
     loop = install_reactor()

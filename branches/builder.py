@@ -1,4 +1,4 @@
-"""Builds a branch's data directory: links or rebuilds the rows, prepares them, and adds IDs and a log."""
+"""Creates a branch's data directory from a checkpoint or a recovery target, and runs its `prepare` statements."""
 
 from __future__ import annotations
 

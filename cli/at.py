@@ -128,7 +128,7 @@ def _serve_from_vault(
         output.notice(f"{plural(state.rows, 'row')} as of log index {state.log_index} ({format_time(state.time_ms)})")
         gaps = gaps_at_restore(state, base.source, base.contents.segments)
         for line in (
-            *(() if cluster.not_back is None else cluster.not_back.in_words()),
+            *(() if cluster.missing_data is None else cluster.missing_data.in_words()),
             *format_gap_lines(gaps_field(gaps)),
         ):
             output.warn(line)

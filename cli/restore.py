@@ -204,7 +204,7 @@ def _restore_into_directory(
     )
     state, base = cluster.rebuilt, planned.base
     gaps = gaps_field(gaps_at_restore(state, base.source, base.contents.segments))
-    warnings = [] if cluster.not_back is None else list(cluster.not_back.in_words())
+    warnings = [] if cluster.missing_data is None else list(cluster.missing_data.in_words())
     for line in warnings:
         output.warn(line)
     next_vault = cluster_location(vault.url, cluster.cluster_id)
@@ -229,7 +229,7 @@ def _restore_into_directory(
         "time": format_time(state.time_ms),
         "tables": cluster.tables,
         "restored": names,
-        "not_restored": [] if cluster.not_back is None else list(cluster.not_back.tables),
+        "not_restored": [] if cluster.missing_data is None else list(cluster.missing_data.tables),
         "warnings": warnings,
         "next_vault": next_vault,
         "rows": state.rows,

@@ -51,7 +51,7 @@ def pop_password_variables(environment: MutableMapping[str, str]) -> dict[str, s
     """
     password, file = environment.pop(PASSWORD_VARIABLE, None), environment.get(f"{PASSWORD_VARIABLE}_FILE")
     if password is not None and file is not None:
-        raise BadSetting(f"{PASSWORD_VARIABLE} and {PASSWORD_VARIABLE}_FILE are both set; allowed: one of them.")
+        raise BadSetting(f"{PASSWORD_VARIABLE} and {PASSWORD_VARIABLE}_FILE are both set; set only one of them.")
     if "" in (password, file):
         name = PASSWORD_VARIABLE if file is None else f"{PASSWORD_VARIABLE}_FILE"
         raise BadSetting(f"{name} is empty.", "Give `admin` a password, or do not set the variable at all.")
@@ -178,6 +178,7 @@ def serve(
         overrides["http.enabled"] = False
     if not overrides.keys() & {"admin.initial_password", "admin.initial_password_file"}:
         overrides |= pop_password_variables(os.environ)
+    os.environ.pop(PASSWORD_VARIABLE, None)  # also when a flag overrides it: child processes must not inherit it
     settings = load(config, overrides)
     if settings.sources:
         from rewinddb.migration.replication.configured_sources import configured_sources
@@ -187,7 +188,7 @@ def serve(
         from rewinddb.app.check_settings import check_settings
 
         check_settings(settings)
-        click.echo(f"{config_name or 'The settings'}: fine.")
+        click.echo(f"{config_name or 'Settings'}: valid.")
         return
     sys.exit(_run(settings, startup))
 

@@ -271,7 +271,7 @@ def load(path: Path | None, overrides: Mapping[str, Any] | None = None) -> Setti
     for section in ("driver", "cluster", "http"):
         _check_tls(section, getattr(settings, section).tls)
     if settings.admin.initial_password and settings.admin.initial_password_file:
-        raise BadSetting("admin: initial_password and initial_password_file are both set; allowed: one of them")
+        raise BadSetting("admin: initial_password and initial_password_file are both set; set only one of them")
     if settings.cluster.join and not settings.cluster.enabled:
         raise BadSetting("cluster.enabled: found false, but cluster.join has a token; allowed: true")
     if not settings.bootstrap.vault and settings.bootstrap != Bootstrap():

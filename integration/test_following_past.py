@@ -50,12 +50,12 @@ def test_source_outage_is_reported_by_every_read_of_the_past(source, there, conn
         [first_copy, gap] = gaps("history", "shop.users", "1", *location)
         assert first_copy["since"] is None and gap["since"] < broken < gap["until"]
         assert gaps("diff", "--from", broken, "--to", "latest", *location) == [gap]
-        assert "shop.users was not in step" in rewinddb("diff", "--from", fine, "--to", broken, *location)
+        assert "shop.users was out of sync" in rewinddb("diff", "--from", fine, "--to", broken, *location)
     restore = ("restore", "-i", "shop.users", "--as", "shop.users=shop.old", *server_flags)
     assert gaps(*restore, "--to", broken, "--dry-run") == [gap]
     assert gaps(*restore, "--to", broken) == [gap]
     assert gaps("restore", "--to", broken, "--vault", vault, "--data-dir", str(tmp_path / "restored")) == [gap]
-    assert "not in step" not in rewinddb("drill", "--vault", vault)
+    assert "out of sync" not in rewinddb("drill", "--vault", vault)
     about = users.info()
     assert about.run(conn, at=broken)["not_in_step"] == {name: gap[name] for name in ("since", "until")}
     assert "not_in_step" not in about.run(conn, at="latest")
@@ -86,6 +86,6 @@ def test_replica_outage_is_reported(source, there, start, tmp_path):
         shipped(conn)
         gap = SHOP.table("users").info().run(conn, at=down)["not_in_step"]
         assert gap["since"] < down < gap["until"]
-        assert "was not in step" in rewinddb(
+        assert "was out of sync" in rewinddb(
             "restore", "--to", down, "--db-prefix", "old_", "--dry-run", "-c", f"127.0.0.1:{copy.port}"
         )

@@ -4,7 +4,7 @@ An effect is a tuple whose first item is its kind. A `Batch` holds the effects o
 Replaying batches in log order gives the same state on every server and in every restore, without evaluating ReQL.
 
 Format version 1 (MessagePack) is [1, time_ms, [effect, ...]], where each effect is an array with the fields listed in
-`Kind`. Version 2 holds a single PUT_ROWS effect. Readers reject unknown versions.
+`Kind`. Version 2 is used only for a single PUT_ROWS effect. Readers reject unknown versions.
 
 PUT_ROWS packs many PUT_ROW effects. `decode` expands it; `decode_stored` leaves it packed, for callers with a bulk
 path.

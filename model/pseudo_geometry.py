@@ -1,6 +1,6 @@
 """The GEOMETRY pseudo-type: `{"$reql_type$": "GEOMETRY", "type", "coordinates", "crs"?}`.
 
-Only the shape of the object is checked here. Coordinates are validated where a geometry is created or used.
+Only field names and types are checked here. Coordinates are validated where a geometry is created or used.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """Authentication: SCRAM credentials (StoredKey and ServerKey, never a password) and throttling of failed logins.
 
-Invariant: a leaked credential cannot be used to log in elsewhere, and no response reveals which users exist.
+Invariant: a leaked credential cannot be used to log in, and an unknown user gets the same responses as one whose
+password has the default iteration count.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ class Credential:
         keys = (self.stored_key, self.server_key)
         return keys, self.latin1 or keys
 
-    def fits(self, password: str | bytes) -> bool:
+    def matches(self, password: str | bytes) -> bool:
         """Checks a password. Costs `iterations` rounds of PBKDF2 (about 0.4 µs each)."""
         stored_key, _ = _derive_keys(password, self.salt, self.iterations)
         return any(hmac.compare_digest(stored_key, own) for own, _ in self.keys)
@@ -292,7 +293,7 @@ class UserDirectory:
         digest = hashlib.blake2b(named, key=self._secret[: hashlib.blake2b.MAX_KEY_SIZE]).digest()
         if self._verified_keys.get(digest) == credential:
             return True
-        is_valid = credential.fits(key)
+        is_valid = credential.matches(key)
         if is_valid:
             _lru_put(self._verified_keys, digest, credential, _MAX_CACHED_KEYS)
         return is_valid
@@ -307,7 +308,7 @@ class UserDirectory:
         if credential is None:
             return False
         if credential not in self._is_empty_password:
-            self._is_empty_password = {credential: credential.fits("")}
+            self._is_empty_password = {credential: credential.matches("")}
         return not self._is_empty_password[credential]
 
     def _mac(self, data: bytes) -> bytes:

@@ -174,7 +174,7 @@ class Handshake:
         self._server_key = b""
 
     def receive(self, data: bytes) -> list[HandshakeEvent]:
-        """The events that follow from `data`. Not to be called after Ready or Refuse."""
+        """Returns the events that `data` causes. Not to be called after `HandshakeDone` or `HandshakeFailed`."""
         self._data += data
         return self._advance([])
 
@@ -187,7 +187,7 @@ class Handshake:
         return self._advance([])
 
     def resume_after_delay(self) -> list[HandshakeEvent]:
-        """Continues after the delay of Hold."""
+        """Continues after a `DelayLogin`."""
         self._step = self._after_delay
         return self._advance([])
 

@@ -1,6 +1,6 @@
 """The non-datum values of terms: databases, tables, slices, selections and grouped data.
 
-They are lazy references; no rows are read until they are needed.
+All but grouped data are lazy references: no rows are read until they are needed.
 """
 
 from __future__ import annotations

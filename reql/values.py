@@ -1,7 +1,7 @@
 """Function values, and the type conversions of term arguments.
 
 A conversion (`as_*`) takes (env, value) and returns the converted value, or raises RethinkDB's type error without a
-path. The compiler adds the argument's path.
+backtrace. The compiler adds the argument's position.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""An offline engine that physically erases deleted and overwritten rows from its files.
+"""Physically erases deleted and overwritten rows from a RocksDB directory that no server is using.
 
 RocksDB normally keeps such rows until compaction. Invariant: when `close_erased` returns, no file in the directory
 contains deleted or overwritten data, including RocksDB's info logs and manifest.
@@ -30,7 +30,7 @@ class WipingEngine(RocksEngine):
         self.write(changes, self.applied_index)
         self.flush()
         for low, high in ranges:
-            self._merge(low, high)
+            self._compact(low, high)
 
     def put(self, values: Mapping[bytes, bytes | None]) -> None:
         """Sets single keys; None deletes one."""
@@ -42,7 +42,7 @@ class WipingEngine(RocksEngine):
                 changes.put(key, value)
         self.write(changes, self.applied_index)
 
-    def _merge(self, low: bytes | None, high: bytes | None) -> None:
+    def _compact(self, low: bytes | None, high: bytes | None) -> None:
         database: Any = self._db
         try:
             database.compact_range(low, high)
@@ -52,7 +52,7 @@ class WipingEngine(RocksEngine):
     def close_erased(self) -> None:
         """Erases all remaining deleted and overwritten data, and closes the engine. Raises RewindError."""
         self.flush()
-        self._merge(None, None)
+        self._compact(None, None)
         self.close()
         RocksEngine(self.directory, self._settings).close()  # reopening writes a manifest without the deleted files
         for path in self.directory.glob(INFO_LOGS):

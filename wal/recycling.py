@@ -1,6 +1,6 @@
-"""Disposes of released WAL segments: hands them over for retention, recycles a few and deletes the rest.
+"""Disposes of WAL segments that are no longer needed for crash recovery.
 
-A file is recycled only under a new name, and only if it was not handed over.
+Each is offered to a retention callback, and otherwise recycled under a new name or deleted.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""Restores a recovery target into the data directory of a new cluster.
+"""Creates the data directory of a new cluster by point-in-time recovery.
 
-    <folder>.restoring/    locked; identity.json with fresh ids, rows/, log/   ──renamed──►   <folder>/
+    <directory>.restoring/    locked; identity.json with fresh ids, rows/, log/   ──renamed──►   <directory>/
 
 Invariant: a restored server can never join its old cluster. The cluster, server and log get new IDs, and the log starts
-as described in `new_log`. Schedules are kept but disabled.
+as described in `new_log`. Schedules are disabled unless the new cluster replaces its predecessor.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class NewCluster:
     rebuilt: RebuildResult
     tables: int
     seconds: float
-    not_back: MissingData | None = None
+    missing_data: MissingData | None = None
 
 
 def check_empty(data_dir: Path) -> None:
@@ -81,9 +81,9 @@ def restore_to_directory(
     directory = _lock_staging(data_dir)
     try:
         _check_space(directory.path, planned.stored_bytes)
-        not_back = None
+        missing_data = None
         if isinstance(planned, PartialRestorePlan):
-            rebuilt, not_back = rebuild_from_partial_backups(planned, directory.rows, progress)
+            rebuilt, missing_data = rebuild_from_partial_backups(planned, directory.rows, progress)
         else:
             with suggesting_workarounds(planned):
                 rebuilt = rebuild(planned.source, directory.rows, progress, workers=max_worker_count())
@@ -108,7 +108,7 @@ def restore_to_directory(
     identity = directory.identity
     seconds = time.monotonic() - began_s
     return NewCluster(
-        data_dir, identity.cluster_id, identity.server_id, rebuilt, len(catalog.tables), seconds, not_back
+        data_dir, identity.cluster_id, identity.server_id, rebuilt, len(catalog.tables), seconds, missing_data
     )
 
 

@@ -1,4 +1,4 @@
-"""The system documents of the backup service: vaults, schedules, and the jobs of `backups` and `backup_tasks`.
+"""Defines and validates the system table rows of vaults (backup repositories), schedules, backups and tasks.
 
 Each is parsed from a row that a user wrote. Unknown fields are errors, and each message says what is allowed.
 """
@@ -254,7 +254,7 @@ def parse_task(key: Any, row: Mapping[str, Any], catalog: Catalog, now_ms: int, 
     fields.end()
     check_key_and_name(TASKS.name, key, job.name)
     _check_vault_names(catalog, [*vaults, *filter(None, [job.to])])
-    if task == "sync" and (not job.to or len(job.vaults) != 1 or job.to in vaults):
+    if task == "sync" and (not job.to or len(job.vaults) != 1 or job.to in job.vaults):
         raise refuse("The task `sync` needs one source `vault` and a different destination `to`.")
     if bool(job.images) != (task in IMAGE_TASKS):
         raise refuse(f"`images` is required by the tasks {', '.join(IMAGE_TASKS)}, and not allowed for others.")
@@ -289,6 +289,8 @@ def parse_schedule(key: Any, row: Mapping[str, Any], catalog: Catalog, now_ms: i
     checked(lambda: check_cron(cron, schedule.timezone))
     _check_selection(catalog, schedule.databases, schedule.tables)
     _check_vault_names(catalog, [*schedule.vaults, *filter(None, [schedule.to])])
+    if schedule.action == "sync" and schedule.enabled and not schedule.to:
+        raise refuse("A schedule with the action `sync` needs a destination `to`.")
     return schedule
 
 

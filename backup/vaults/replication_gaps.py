@@ -3,7 +3,7 @@
 Each such table has a system document. Its timestamps may precede its log entry, because a dead connection is detected
 late and a server reports its downtime only after it restarts.
 
-    {"in_step": true, "since_ms", "lost_ms"}   in sync since `since_ms`; not known to be from `lost_ms` until then
+    {"in_step": true, "since_ms", "lost_ms"}   in sync since `since_ms`; possibly out of sync from `lost_ms` until then
     {"in_step": false, "since_ms"}             not known to be in sync since then; 0 if it never was
 
 Restores, diffs and version listings report the gaps that affect them.
@@ -20,7 +20,7 @@ from rewinddb.model.effect import Effect, Kind
 
 MAX_LISTED_GAPS: Final = 3  # maximum gaps listed per table; more are summarized
 COPY_STATES: Final = "copy_states"  # collection of system documents, keyed by table ID
-SEEN: Final = "seen"  # key of {"seen_ms"}, the last time that the replicating server was known to be up
+HEARTBEAT_KEY: Final = "seen"  # key of {"seen_ms"}, the last time that the replicating server was known to be up
 
 
 GapReport = dict[str, Any]
@@ -65,7 +65,7 @@ class ReplicationGaps:
         ]
 
     def _record(self, key: str, document: dict[str, Any]) -> None:
-        if key == SEEN:
+        if key == HEARTBEAT_KEY:
             return
         gaps = self._gaps.setdefault(int(key), [])
         is_open = bool(gaps) and gaps[-1].until_ms is None
@@ -79,7 +79,7 @@ class ReplicationGaps:
 
     def _close(self, key: str, time_ms: int) -> None:
         """Ends the open gap of a table whose replication has stopped."""
-        gaps = self._gaps.get(int(key)) if key != SEEN else None
+        gaps = self._gaps.get(int(key)) if key != HEARTBEAT_KEY else None
         if gaps and gaps[-1].until_ms is None:
             gaps[-1].until_ms = time_ms
 
@@ -110,23 +110,23 @@ def _lines(table: str, gaps: Sequence[GapReport]) -> list[str]:
     first_copies = [gap["until"] for gap in gaps if gap["since"] is None]
     ended = [gap for gap in gaps if gap["since"] is not None and gap["until"] is not None]
     ongoing = [gap["since"] for gap in gaps if gap["since"] is not None and gap["until"] is None]
-    missing = "are missing, or came late"
+    missing = "are missing or were applied late"
     lines = []
     if first_copies:
         end = "" if first_copies[-1] is None else f" until {first_copies[-1]}"
         lines.append(f"the first copy of {table} was not complete{end}: rows are missing")
     if len(ended) > MAX_LISTED_GAPS:
         lines.append(
-            f"{table} was not in step with its source {len(ended)} times from {ended[0]['since']} to "
-            f"{ended[-1]['until']}: changes of those times {missing}; --json lists them"
+            f"{table} was out of sync with its source {len(ended)} times from {ended[0]['since']} to "
+            f"{ended[-1]['until']}: changes in those periods {missing}; --json lists them"
         )
     else:
         lines += [
-            f"{table} was not in step with its source from {gap['since']} to {gap['until']}: changes of that time "
+            f"{table} was out of sync with its source from {gap['since']} to {gap['until']}: changes in that period "
             f"{missing}"
             for gap in ended
         ]
     lines += [
-        f"{table} was not in step with its source from {since} on: later changes are missing" for since in ongoing
+        f"{table} was out of sync with its source from {since} on: later changes are missing" for since in ongoing
     ]
     return lines

@@ -85,7 +85,7 @@ def _admin(document: Row, has_source_password: bool, password: str | None) -> tu
         password = ""
     if password is None:
         return document, False
-    if Credential.from_document(document).fits(password):
+    if Credential.from_document(document).matches(password):
         return document, True
     if not password or (document.get("has_password") and document.get(COPIED_SALT) != document["salt"]):
         return document, False

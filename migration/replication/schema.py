@@ -1,7 +1,7 @@
 """Computes the effects that make the local catalog mirror the source's databases, tables, indexes and write hooks.
 
-Only replicas are ever changed or dropped, and only while the source is still the same cluster: an emptied server at the
-same address must not empty the replicas.
+Other local tables are not affected unless `--replace` adopts them. Replicated tables are changed or dropped only while
+the source is still the same cluster: an emptied server at the same address must not empty them.
 """
 
 from __future__ import annotations

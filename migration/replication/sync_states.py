@@ -1,4 +1,4 @@
-"""Records in the log when each replica was in sync, so that point-in-time recovery can report gaps.
+"""Records in the log when each replicated table was in sync, so that a restore can report gaps.
 
 The log never claims that a table was in sync for longer than it was. A failure is detected late, so the recorded end
 is the last time at which the table was known to be in sync.
@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterator
 from functools import partial
 from typing import Final
 
-from rewinddb.backup.vaults.replication_gaps import SEEN
+from rewinddb.backup.vaults.replication_gaps import HEARTBEAT_KEY
 from rewinddb.migration.replication.documents import (
     HEARTBEATS,
     NEVER_IN_SYNC,
@@ -45,15 +45,15 @@ class SyncStateRecorder:
     def _changes(self, tables: Collection[ReplicatedTable], catalog: Catalog) -> Iterator[Effect]:
         table_ids = {table.table_id for table in replicas(catalog).values()}
         active = {str(table.table_id): table for table in tables if table.table_id in table_ids}
-        heartbeat = HEARTBEATS.get(catalog, SEEN)
+        heartbeat = HEARTBEATS.get(catalog, HEARTBEAT_KEY)
         seen_ms, now_ms = 0 if heartbeat is None else heartbeat.seen_ms, self._documents.now_ms()
-        for key in sorted({*catalog.documents(SYNC_STATES.name), *active} - {SEEN}):
+        for key in sorted({*catalog.documents(SYNC_STATES.name), *active} - {HEARTBEAT_KEY}):
             stored = SYNC_STATES.get(catalog, key)
             if (state := _next_state(stored or NEVER_IN_SYNC, active.get(key), seen_ms)) != stored:
                 yield SYNC_STATES.put(catalog, key, state)
         is_any_in_sync = any(table.since_ms is not None for table in active.values())
         if is_any_in_sync and not 0 <= now_ms - seen_ms < HEARTBEAT_INTERVAL_MS:
-            yield HEARTBEATS.put(catalog, SEEN, LeaderHeartbeat(seen_ms=now_ms))
+            yield HEARTBEATS.put(catalog, HEARTBEAT_KEY, LeaderHeartbeat(seen_ms=now_ms))
 
 
 def _next_state(stored: SyncState, table: ReplicatedTable | None, seen_ms: Number) -> SyncState:

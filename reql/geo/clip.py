@@ -1,8 +1,8 @@
 """Clips a line against a polygon boundary, to decide whether any segment lies inside or outside.
 
-In RethinkDB a line intersects a polygon if some segment is inside, and is included if none is outside. A segment lies
-between two crossings that are not bit-identical, so the arithmetic follows the S2 of 2011; current S2 snaps nearby
-points together first. This code is slow and is used only for lines that reach the boundary.
+In RethinkDB a line intersects a polygon if some segment is inside, and is included if none is outside. Any two
+crossings that are not bit-identical bound a segment. Current S2 merges nearby crossings, so this code follows the
+arithmetic of the S2 of 2011. It is slow and is used only for lines that reach the boundary.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""The shared memory page on which the server publishes its applied index and lease to its readers.
+"""Shared memory through which readers see the server's applied log index, leader lease, clock offset and memory use.
 
-Invariant: the server updates a value before acknowledging what it stands for, and a reader checks the page when a read
+Invariant: the server updates the page before it acknowledges a write, and a reader checks the page when a read
 begins. Each value has its own 64-bit slot and is written atomically.
 """
 

@@ -42,7 +42,7 @@ FREE_PORTS = ["--driver-port", "0", "--cluster-port", "0", "--http-port", "0"]
 def test_shipped_settings_are_valid(request, tmp_path):
     path = request.config.rootpath / "conf" / "single.yaml"
     result = run("serve", "--config", str(path), "--data-dir", str(tmp_path / "data"), *FREE_PORTS, "--check-config")
-    assert (result.exit_code, result.output) == (0, f"{path}: fine.\n")
+    assert (result.exit_code, result.output) == (0, f"{path}: valid.\n")
     assert not (tmp_path / "data").exists()
 
 

@@ -125,7 +125,7 @@ def test_serve_accepts_rethinkdb_options(tmp_path):
         elif option.metavar in ("", "TAG", "LIST", "CURVE", "VERSION", "URL", "NAME"):
             flags += [option.name, *(["x"] if option.metavar else [])]
     result = CliRunner().invoke(main, ["serve", *flags, "--check-config"])
-    assert (result.exit_code, result.output) == (0, "The settings: fine.\n")
+    assert (result.exit_code, result.output) == (0, "Settings: valid.\n")
 
 
 @pytest.mark.parametrize(

@@ -90,7 +90,7 @@ def test_flags_override_the_file(tmp_path):
             "driver: {tls: {certificate_file: /no/a, key_file: /no/b}}",
             "driver.tls.certificate_file: found '/no/a'; allowed: a file that exists",
         ),
-        ("admin: {initial_password: a, initial_password_file: b}", "are both set; allowed: one of them"),
+        ("admin: {initial_password: a, initial_password_file: b}", "are both set; set only one of them"),
         (
             "server: {readers: some}",
             "server.readers: found the string 'some'; allowed: a whole number from 0 to 256 or auto",

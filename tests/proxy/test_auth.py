@@ -43,9 +43,9 @@ def test_rfc_7677_example():
 @given(st.text(max_size=20), st.text(max_size=20), st.integers(1, 5))
 def test_only_the_password_matches(password, other, iterations):
     credential = make_credential(password, iterations)
-    assert credential.fits(password)
+    assert credential.matches(password)
     # HMAC pads a short key with zeros (RFC 2104), so trailing zeros in a password are insignificant.
-    assert credential.fits(other) == (other.rstrip("\0") == password.rstrip("\0"))
+    assert credential.matches(other) == (other.rstrip("\0") == password.rstrip("\0"))
     assert Credential.from_document(credential.to_document()) == credential
 
 
@@ -56,11 +56,11 @@ def test_only_the_password_matches(password, other, iterations):
 def test_password_matches_in_each_driver_encoding(password, forms):
     credential = make_credential(password)
     assert Credential.from_document(credential.to_document()) == credential
-    assert all(credential.fits(password.encode(form)) for form in forms)
-    assert credential.fits(password)
-    assert not credential.fits(password.encode("latin-1", "replace") + b"x")
-    assert not credential.fits("p?sswort")
-    assert not credential.fits(password.encode("latin-1", "replace")) or "latin-1" in forms or password.isascii()
+    assert all(credential.matches(password.encode(form)) for form in forms)
+    assert credential.matches(password)
+    assert not credential.matches(password.encode("latin-1", "replace") + b"x")
+    assert not credential.matches("p?sswort")
+    assert not credential.matches(password.encode("latin-1", "replace")) or "latin-1" in forms or password.isascii()
 
 
 def test_stale_latin1_keys_are_ignored():
@@ -68,7 +68,7 @@ def test_stale_latin1_keys_are_ignored():
     old, new = make_credential("für"), make_credential("other")
     left = {**old.to_document(), **new.to_document()}
     assert "latin1" in left
-    assert not Credential.from_document(left).fits("für".encode("latin-1"))
+    assert not Credential.from_document(left).matches("für".encode("latin-1"))
     assert new.applied_to(left) == new.to_document()
 
 
@@ -80,7 +80,7 @@ def test_credential_repr_omits_keys():
 def test_initial_admin_credential_matches_rethinkdb():
     credential = passwordless_admin()
     assert credential.iterations == 1
-    assert credential.fits("")
+    assert credential.matches("")
 
 
 def test_unknown_user_gets_a_stable_dummy_credential():
@@ -89,7 +89,7 @@ def test_unknown_user_gets_a_stable_dummy_credential():
     assert first == again
     assert first != users.verifier("somebody")
     assert (len(first.salt), first.iterations) == (16, 4096)
-    assert not first.fits("")
+    assert not first.matches("")
 
 
 def test_authorization_keys():

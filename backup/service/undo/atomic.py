@@ -1,6 +1,6 @@
 """Applies an undo as one log entry, in which each atomic query is reverted completely or not at all.
 
-The undo is itself an atomic query (`server/data/transactions`), so it may yield while it decides. It has the same
+The undo is itself an atomic query (`server/data/transactions`), so it may yield while it checks rows. It has the same
 limits, and starts over if one of its rows is written meanwhile.
 """
 

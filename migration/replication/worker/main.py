@@ -1,5 +1,6 @@
-"""The main loop of the replication worker. `messages` describes its protocol.
+"""The main loop of the worker process that reads the source RethinkDB cluster.
 
+It polls the source's catalog, manages changefeeds, and dispatches the scan and cutover requests of `messages`.
 It exits with an error when the source stops responding. The server then starts another, which resynchronizes.
 """
 

@@ -147,7 +147,7 @@ def restored(world, tmp_path, monkeypatch, look_at):
     assert [path.name for path in (tmp_path / "new" / "data").glob("rows*")] == ["rows"]
     new = FakeServer(tmp_path / "new", monkeypatch)
     try:
-        return look_at(new), made.not_back
+        return look_at(new), made.missing_data
     finally:
         new.stop()
 
@@ -180,10 +180,10 @@ def test_partial_backup_restores_its_database_and_later_tables(world, tmp_path, 
         users = new.ask(SYSTEM.table("users")["id"].coerce_to("array"))
         return ids(new, "test.people"), ids(new, "test.later"), indexed, users
 
-    found, not_back = restored(world, tmp_path, monkeypatch, look_at)
+    found, missing_data = restored(world, tmp_path, monkeypatch, look_at)
     assert found == ([1, 2, 9], [5], 9, ["ann"])
-    assert (not_back.tables, not_back.others, not_back.has_users) == (("shop.t",), 0, True)
-    assert "shop.t" in " ".join(not_back.in_words())
+    assert (missing_data.tables, missing_data.others, missing_data.has_users) == (("shop.t",), 0, True)
+    assert "shop.t" in " ".join(missing_data.in_words())
 
 
 def test_partial_backups_are_combined(world, tmp_path, monkeypatch):
@@ -195,9 +195,11 @@ def test_partial_backups_are_combined(world, tmp_path, monkeypatch):
     world.ask(r.db("shop").table("t").insert({"id": 3}))
     world.ask(r.table("people").get(1).delete())
     world.shipped()
-    found, not_back = restored(world, tmp_path, monkeypatch, lambda new: (ids(new, "test.people"), ids(new, "shop.t")))
+    found, missing_data = restored(
+        world, tmp_path, monkeypatch, lambda new: (ids(new, "test.people"), ids(new, "shop.t"))
+    )
     assert found == ([0, 2, 7], [1, 2, 3])
-    assert not_back.tables == ("logs.t",)
+    assert missing_data.tables == ("logs.t",)
 
 
 def test_full_backup_is_preferred(world, tmp_path, monkeypatch):
@@ -205,8 +207,8 @@ def test_full_backup_is_preferred(world, tmp_path, monkeypatch):
     world.do("backups")
     world.do("backups", database="test")
     world.shipped()
-    found, not_back = restored(world, tmp_path, monkeypatch, lambda new: ids(new, "shop.t"))
-    assert (found, not_back) == ([1], None)
+    found, missing_data = restored(world, tmp_path, monkeypatch, lambda new: ids(new, "shop.t"))
+    assert (found, missing_data) == ([1], None)
 
 
 def test_vault_without_a_backup_is_an_error(world):

@@ -74,7 +74,7 @@ def test_backed_up_and_new_tables_match_model(tmp_path: Path, vault: Vault, seed
         parts = plan_full_restore(vault, LATEST, None, None, ())
         assert isinstance(parts, PartialRestorePlan)
         folder = tmp_path / f"at{history.last_index}"
-        rebuilt, not_back = rebuild_from_partial_backups(parts, folder, ignore_progress)
+        rebuilt, missing_data = rebuild_from_partial_backups(parts, folder, ignore_progress)
         present = history.model.tables
         expected = {
             at
@@ -91,8 +91,8 @@ def test_backed_up_and_new_tables_match_model(tmp_path: Path, vault: Vault, seed
                 assert image.catalog.databases_by_uuid[table.database].name == history.model.databases[table.database]
                 assert (table.name, set(table.indexes)) == (present[at].name, set(present[at].indexes))
                 assert (table.write_hook is not None) == present[at].hook
-        assert len(not_back.tables) == len(present.keys() - expected)
-        assert not_back.others == 0
+        assert len(missing_data.tables) == len(present.keys() - expected)
+        assert missing_data.others == 0
         assert sorted(path.name for path in tmp_path.glob(f"{folder.name}*")) == [folder.name]
         compared += len(expected)
     assert compared
@@ -127,9 +127,9 @@ def test_missing_data_is_reported(tmp_path: Path, vault: Vault, shop: History) -
     shop.ship(vault)
     parts = plan_partial_restore(vault, LATEST)
     assert parts is not None
-    _, not_back = rebuild_from_partial_backups(parts, tmp_path / "back", ignore_progress)
-    assert not_back == MissingData(("shop.notes",), 0, False)
-    assert "shop.notes" in " ".join(not_back.in_words())
+    _, missing_data = rebuild_from_partial_backups(parts, tmp_path / "back", ignore_progress)
+    assert missing_data == MissingData(("shop.notes",), 0, False)
+    assert "shop.notes" in " ".join(missing_data.in_words())
     [image] = list_contents(vault).images
     name = f"images/{image.image}/manifest"
     vault.delete(name)
@@ -138,15 +138,15 @@ def test_missing_data_is_reported(tmp_path: Path, vault: Vault, shop: History) -
     )  # as written by versions that did not record the omitted tables
     parts = plan_partial_restore(vault, LATEST)
     assert parts is not None
-    _, not_back = rebuild_from_partial_backups(parts, tmp_path / "again", ignore_progress)
-    assert not_back == MissingData((), 1, False)
-    assert "1 more" in " ".join(not_back.in_words())
+    _, missing_data = rebuild_from_partial_backups(parts, tmp_path / "again", ignore_progress)
+    assert missing_data == MissingData((), 1, False)
+    assert "1 more" in " ".join(missing_data.in_words())
     shop.write((int(Kind.PUT_SYSTEM), "users", "ann", {"id": "ann"}))
     shop.ship(vault)
     parts = plan_partial_restore(vault, LATEST)
     assert parts is not None
-    _, not_back = rebuild_from_partial_backups(parts, tmp_path / "users", ignore_progress)
-    assert not_back.has_users and "users" not in " ".join(not_back.in_words())
+    _, missing_data = rebuild_from_partial_backups(parts, tmp_path / "users", ignore_progress)
+    assert missing_data.has_users and "users" not in " ".join(missing_data.in_words())
     shop.close()
 
 
@@ -221,11 +221,11 @@ def test_each_table_comes_from_newest_backup(tmp_path: Path) -> None:
     past.ship()
     parts = plan_partial_restore(past.vault, LATEST, without=["image-5"])
     assert parts is not None
-    rebuilt, not_back = rebuild_from_partial_backups(parts, tmp_path / "back", ignore_progress)
+    rebuilt, missing_data = rebuild_from_partial_backups(parts, tmp_path / "back", ignore_progress)
     assert rows_in(tmp_path / "back") == {table_id: past.state(6)[1][table_id] for table_id in (1, 2, 5)}
     assert rebuilt.counts == {1: 3, 2: 2, 5: 0}
     assert (rebuilt.log_index, rebuilt.raft_term, rebuilt.time_ms, rebuilt.entries) == (6, 2, 6000, 4)
-    assert (rebuilt.catalog.next_id, not_back) == (8, MissingData(("shop.events",), 0, False))
+    assert (rebuilt.catalog.next_id, missing_data) == (8, MissingData(("shop.events",), 0, False))
     assert open_in(tmp_path) == []
     earlier = plan_partial_restore(past.vault, parse_recovery_target("index:4", 0))
     assert earlier is not None and [one.plan.image.image for one in earlier.planned] == ["image-4", "image-2"]

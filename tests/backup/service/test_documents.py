@@ -115,6 +115,7 @@ def test_new_vault_is_required_and_unclaimed(catalog):
         ("backups", {"max_bytes_per_s": 1.5}, ["`max_bytes_per_s`"]),
         ("backup_schedules", {**CRON, "parts": 10_001}, ["`parts`", "10000"]),
         ("backup_schedules", {**CRON, "database": "logs"}, ["`logs`"]),
+        ("backup_schedules", {**CRON, "action": "sync"}, ["`to`"]),
         ("backup_tasks", {"task": "verify", "part": [1, 10_001]}, ["`part`", "10000"]),
         ("backup_tasks", {"task": "verify", "part": 2}, ["`part`"]),
         ("backup_tasks", {"task": "verify", "vault": "mian"}, ["`mian`"]),

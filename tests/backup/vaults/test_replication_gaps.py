@@ -10,7 +10,7 @@ from rewinddb.backup.recovery.gap_report import format_gap
 from rewinddb.backup.vaults.access import access_for_url
 from rewinddb.backup.vaults.replication_gaps import (
     COPY_STATES,
-    SEEN,
+    HEARTBEAT_KEY,
     ReplicationGap,
     ReplicationGaps,
     extend_gaps,
@@ -57,7 +57,7 @@ IN_STEP = (1001, put("7", in_step=True, since_ms=1000, lost_ms=0))
 def test_gap_has_the_recorded_times_not_those_of_the_entries(time_ms, expected):
     lost = (8000, put("7", in_step=False, since_ms=5000))
     back = (9001, put("7", in_step=True, since_ms=9000, lost_ms=5000))
-    gaps = gaps_of(FIRST_COPY, IN_STEP, lost, back, (9100, put(SEEN, seen_ms=9100)))
+    gaps = gaps_of(FIRST_COPY, IN_STEP, lost, back, (9100, put(HEARTBEAT_KEY, seen_ms=9100)))
     assert gaps.between(7, time_ms, time_ms) == expected
     assert gaps.between(8, time_ms, time_ms) == []
 
@@ -116,7 +116,7 @@ def test_many_gaps_are_summarized_in_one_line():
     assert "was not complete until 00:00" in first
     assert "4 times from 01:00 to 04:01" in many
     assert "from 05:00 on" in lasting
-    assert "shop.b was not in step with its source from 06:00 to 06:01" in other
+    assert "shop.b was out of sync with its source from 06:00 to 06:01" in other
 
 
 def test_results_report_the_gaps_that_affect_them(tmp_path):
@@ -178,7 +178,7 @@ def deleted(key, collection=COPY_STATES):
         ([IN_STEP[1], IN_STEP[1]], [ReplicationGap(0, 1000)]),
         ([put("7", in_step=False, since_ms=500), IN_STEP[1]], [ReplicationGap(0, 1000)]),
         ([IN_STEP[1], deleted("7")], [ReplicationGap(0, 1000)]),
-        ([deleted("8"), deleted(SEEN), deleted("7", "users")], [ReplicationGap(0)]),
+        ([deleted("8"), deleted(HEARTBEAT_KEY), deleted("7", "users")], [ReplicationGap(0)]),
         ([(int(Kind.PUT_SYSTEM), "users", "7", {}), (int(Kind.DROP_DATABASE), COPY_STATES)], [ReplicationGap(0)]),
         (
             [IN_STEP[1], put("7", in_step=False, since_ms=1500), deleted("7")],

@@ -71,11 +71,11 @@ def test_global_grant_can_be_revoked_globally():
 )
 def test_admin_gets_the_password_of_the_source_unless_it_has_one(local, source, is_known, valid, is_shared):
     users, unshared = after_cutover(None, user(local), source, is_known)
-    assert Credential.from_document(users["admin"]).fits(valid)
+    assert Credential.from_document(users["admin"]).matches(valid)
     assert (users["admin"]["has_password"], "admin" not in unshared) == (bool(valid), is_shared)
 
 
 def test_copied_admin_password_is_replaced_at_the_next_cutover():
     users, _ = after_cutover(source_password="first")
     users, _ = after_cutover(local_admin=users["admin"], source_password="second")
-    assert Credential.from_document(users["admin"]).fits("second")
+    assert Credential.from_document(users["admin"]).matches("second")

@@ -54,7 +54,7 @@ def test_database_grant_excludes_local_tables(catalog):
 
 def test_no_password_is_accepted(catalog):
     sync(catalog, bob=[])
-    assert not Credential.from_document(catalog.documents("users")["bob"]).fits("")
+    assert not Credential.from_document(catalog.documents("users")["bob"]).matches("")
 
 
 def test_local_users_are_kept_and_replicated_ones_are_deleted(catalog):

@@ -42,14 +42,14 @@ def credential(world: SmallWorld, user: str) -> Credential:
 
 def test_set_keep_and_unset_a_password(world: SmallWorld) -> None:
     assert world.run(USERS.insert({"id": "bob", "password": "secret"}))["inserted"] == 1
-    assert credential(world, "bob").fits("secret")
+    assert credential(world, "bob").matches("secret")
     assert world.run(USERS.get("bob")) == {"id": "bob", "password": True}
     assert world.run(USERS.get("bob").update({"password": True}))["unchanged"] == 1
-    assert credential(world, "bob").fits("secret")
+    assert credential(world, "bob").matches("secret")
     assert world.run(USERS.get("bob").update({"password": {"password": "new", "iterations": 5}}))["replaced"] == 1
-    assert (credential(world, "bob").iterations, credential(world, "bob").fits("new")) == (5, True)
+    assert (credential(world, "bob").iterations, credential(world, "bob").matches("new")) == (5, True)
     assert world.run(USERS.get("bob").update({"password": False}))["replaced"] == 1
-    assert credential(world, "bob").fits("")
+    assert credential(world, "bob").matches("")
     assert world.run(USERS.get("bob").delete())["deleted"] == 1
     assert world.run(USERS.order_by("id")["id"]) == ["admin", "ann"]
 
@@ -60,10 +60,10 @@ def test_locked_user_has_a_null_password_until_set(world: SmallWorld) -> None:
     bob = USERS.get("bob")
     assert world.run(bob) == {"id": "bob", "password": None}
     assert world.run(bob.replace(lambda row: row))["unchanged"] == 1
-    assert world.run(bob) == {"id": "bob", "password": None} and credential(world, "bob").fits("nobody knows")
+    assert world.run(bob) == {"id": "bob", "password": None} and credential(world, "bob").matches("nobody knows")
     assert world.run(bob.update({"max_connections": 5}))["replaced"] == 1
     assert world.run(bob.update({"max_connections": None}))["replaced"] == 1
-    assert world.run(bob) == {"id": "bob", "password": None} and credential(world, "bob").fits("nobody knows")
+    assert world.run(bob) == {"id": "bob", "password": None} and credential(world, "bob").matches("nobody knows")
     assert world.run(bob.update({"password": "secret"}))["replaced"] == 1
     assert world.run(bob) == {"id": "bob", "password": True}
     assert "got null" in world.run(bob.update({"password": None}))["first_error"]
@@ -79,7 +79,7 @@ def test_expensive_derivation_runs_in_a_thread(iterations: int | None, monkeypat
 
     monkeypatch.setattr(threads, "deferToThread", maybeDeferred)
     made = derive_in_thread(SimpleNamespace(fibers=SimpleNamespace(wait=wait)), "secret", iterations)
-    assert made.fits("secret") and made.iterations == (iterations or DEFAULT_ITERATIONS)
+    assert made.matches("secret") and made.iterations == (iterations or DEFAULT_ITERATIONS)
     assert len(waited) == ((iterations or 0) > CHEAP_ITERATIONS)
 
 
@@ -143,7 +143,7 @@ def test_user_limits(world: SmallWorld, complaint: Callable[..., str]) -> None:
     assert world.run(USERS.get("bob").update({"max_connections": 20}))["replaced"] == 1
     assert world.run(USERS.get("bob").update({"max_connections": 20}))["unchanged"] == 1
     assert world.run(USERS.get("bob").update({"password": "y"}))["replaced"] == 1
-    assert credential(world, "bob").fits("y")
+    assert credential(world, "bob").matches("y")
     assert world.run(USERS.get("bob").update({"max_query_seconds": None}))["replaced"] == 1
     assert world.run(USERS.get("bob")) == {"id": "bob", "password": True, "max_connections": 20}
     assert world.run(USERS.get("bob").replace(r.row.without("max_connections")))["replaced"] == 1
@@ -169,8 +169,8 @@ def test_credentials_can_be_copied_between_servers(world: SmallWorld, password: 
 def test_stale_latin1_keys_are_dropped(world: SmallWorld) -> None:
     older, newer = make_credential("Schlüssel", 1).to_document(), make_credential("secret", 1).to_document()
     world.run(CREDENTIALS.insert({"id": "ann", **newer, "latin1": older["latin1"]}, conflict="replace"))
-    assert credential(world, "ann").fits("secret")
-    assert not credential(world, "ann").fits("Schlüssel".encode("latin-1"))
+    assert credential(world, "ann").matches("secret")
+    assert not credential(world, "ann").matches("Schlüssel".encode("latin-1"))
     assert "latin1" not in world.run(CREDENTIALS.get("ann"))
 
 
@@ -204,7 +204,7 @@ def test_credentials_need_an_existing_user(complaint: Callable[..., str]) -> Non
 def test_credentials_cannot_be_deleted(world: SmallWorld, complaint: Callable[..., str]) -> None:
     world.run(USERS.insert({"id": "bob", "password": "secret"}))
     assert "deleted with their user" in complaint(CREDENTIALS.get("bob").delete())
-    assert credential(world, "bob").fits("secret")
+    assert credential(world, "bob").matches("secret")
 
 
 def test_permissions_as_rows(world: SmallWorld) -> None:
@@ -299,7 +299,7 @@ def test_true_does_not_set_a_password(world: SmallWorld, complaint: Callable[...
 
 def test_replacing_a_row_sets_the_password_and_drops_limits(world: SmallWorld) -> None:
     assert world.run(USERS.get("admin").update({"password": "secret", "max_connections": None}))["replaced"] == 1
-    assert credential(world, "admin").fits("secret")
+    assert credential(world, "admin").matches("secret")
     for limit in (1, MAX_LIMIT):
         assert world.run(USERS.get("ann").update({"max_connections": limit}))["replaced"] == 1
     world.run(USERS.get("ann").replace({"id": "ann", "password": "new"}))

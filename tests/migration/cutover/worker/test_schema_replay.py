@@ -243,7 +243,7 @@ def test_user_without_write_access_to_system_tables_renames_by_copying():
 
 
 def accepts(world, name, password):
-    return Credential.from_document(world.machine.catalog.documents("users")[name]).fits(password)
+    return Credential.from_document(world.machine.catalog.documents("users")[name]).matches(password)
 
 
 def test_users_passwords_and_grants_are_replicated():
