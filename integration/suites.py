@@ -27,6 +27,7 @@ EXTENDED = (
     "test_query_limits.py*",
     "test_rethinkdb_files.py*",
     "test_reverse_proxy.py*",
+    "test_sharded_source.py*",
     "test_soak.py*",
     "test_user_limits.py*",
 )
@@ -51,7 +52,7 @@ REQUIREMENTS = (
     (
         "a RethinkDB server, named by the environment variable RETHINKDB",
         lambda: BINARY,
-        ("test_cut_over_cluster.py*", "test_following_shards.py*"),
+        ("test_cut_over_cluster.py*", "test_following_shards.py*", "test_sharded_source.py*"),
     ),
     ("chromedriver", _has("chromedriver"), ("test_console*",)),
     ("axe-core: run `make console`", (ROOT / "console/node_modules/axe-core").exists, ("test_console_access.py*",)),

@@ -8,10 +8,11 @@ from __future__ import annotations
 import click
 
 from benchmarks.scale.cluster import cluster
+from benchmarks.scale.disk import disk
 from benchmarks.scale.feeds import feeds
 
 
-@click.group(commands=[feeds, cluster], invoke_without_command=True, help=__doc__)
+@click.group(commands=[disk, feeds, cluster], invoke_without_command=True, help=__doc__)
 @click.pass_context
 def main(context: click.Context) -> None:
     if context.invoked_subcommand is None:

@@ -1,0 +1,46 @@
+/* Preloaded into a server to add latency to its positioned reads, as a network volume would.
+ *
+ * SLOW_READS_FILE names a file with the latency in microseconds, as a native 32-bit integer. It may change while the
+ * server runs. RocksDB's compactions are exempt: they read sequentially, which a real disk serves by reading ahead.
+ */
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <fcntl.h>
+#include <stdint.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <sys/prctl.h>
+#include <sys/uio.h>
+#include <unistd.h>
+
+static const volatile uint32_t *latency_us;
+
+__attribute__((constructor)) static void map_latency(void) {
+    const char *path = getenv("SLOW_READS_FILE");
+    int file = path == NULL ? -1 : open(path, O_RDONLY);
+    void *mapped = file < 0 ? MAP_FAILED : mmap(NULL, sizeof *latency_us, PROT_READ, MAP_SHARED, file, 0);
+    if (mapped == MAP_FAILED) abort();
+    latency_us = mapped;
+    close(file);
+}
+
+static void delay(void) {
+    char thread[16] = "";
+    if (latency_us == NULL || *latency_us == 0) return;
+    prctl(PR_GET_NAME, thread);
+    if (strncmp(thread, "rocksdb:", strlen("rocksdb:")) != 0) usleep(*latency_us);
+}
+
+#define DELAYED(name, Buffer, Count, Offset)                             \
+    ssize_t name(int file, Buffer buffer, Count count, Offset offset) {  \
+        static __typeof__(name) *next;                                   \
+        if (next == NULL) next = dlsym(RTLD_NEXT, #name);                \
+        delay();                                                         \
+        return next(file, buffer, count, offset);                        \
+    }
+
+DELAYED(pread, void *, size_t, off_t)
+DELAYED(pread64, void *, size_t, off64_t)
+DELAYED(preadv, const struct iovec *, int, off_t)
+DELAYED(preadv64, const struct iovec *, int, off64_t)
