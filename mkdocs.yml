@@ -51,6 +51,7 @@ nav:
       - Monitoring: docs/monitoring.md
       - Alerts: docs/alerts.md
       - Sizing: docs/sizing.md
+      - Beyond one machine: docs/beyond-one-machine.md
       - Web console: docs/console.md
       - Reverse proxy: docs/reverse-proxy.md
       - Troubleshooting: docs/troubleshooting.md
