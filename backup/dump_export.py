@@ -48,11 +48,11 @@ class DumpExportOptions:
 
     Attributes:
         file: None for standard output.
-        wanted: databases and tables; empty for everything, including users and permissions.
+        names: databases and tables; empty for everything, including users and permissions.
     """
 
     file: Path | None
-    wanted: tuple[TableName, ...]
+    names: tuple[TableName, ...]
     codec: str
     level: int | None
     threads: int
@@ -87,7 +87,7 @@ def export(
     sys.setrecursionlimit(max(sys.getrecursionlimit(), RECURSION_LIMIT))
     source = planned.source
     surveyed = scan_to_target(source)
-    tables = select_tables(surveyed, options.wanted)
+    tables = select_tables(surveyed, options.names)
     check_definitions([TableDefinition.of(surveyed.state.catalog, table) for table in tables])
     names = {table.table_id: str(surveyed.table_name(table)) for table in tables}
     gaps = format_gaps(
@@ -137,7 +137,7 @@ def _write(
             for table in tables
         }
         manifest = DumpManifest(sums, finished=now_iso())
-        if not options.wanted:
+        if not options.names:
             manifest.users, manifest.permissions = _accounts(catalog)
         output.add(f"{top}/{MANIFEST}", encode_member(manifest))
         output.close()

@@ -20,12 +20,11 @@ def fail_when(trigger):
             raise OSError(errno.EIO, os.strerror(errno.EIO))
         sync(self, handle)
 
-    def telling(self, result):
-        on_result(
-            self, -errno.EIO if trigger.exists() else result
-        )  # a negative errno, as from the kernel and from caio since 1.0
+    def failing_on_result(self, result):
+        # A negative errno, as from the kernel and from caio since 1.0.
+        on_result(self, -errno.EIO if trigger.exists() else result)
 
-    OsFiles.datasync, AioSyncer._on_result = datasync, telling
+    OsFiles.datasync, AioSyncer._on_result = datasync, failing_on_result
 
 
 if __name__ == "__main__":

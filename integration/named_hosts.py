@@ -1,7 +1,7 @@
-"""Machines with names and addresses of their own, as containers are: each one is a network namespace on one bridge.
+"""Hosts with their own names and addresses, like containers: each is a network namespace on one bridge.
 
-Names are in a file of hosts that all see, so they can be unknown at first, and lead elsewhere later. All of it is in a
-namespace that ends with its holder, and reaches nothing outside.
+All share one hosts file, so a name can be unresolvable at first and change its address later. The network is in a
+namespace that ends with the process that holds it, and has no route to the outside.
 """
 
 import functools
@@ -14,13 +14,13 @@ NET = "10.77.0"
 
 @functools.cache
 def can_be_made():
-    """Whether this machine lets us make networks of our own."""
+    """Whether this machine permits creating network namespaces."""
     script = "ip link add name probe type bridge && mount --bind /etc/hosts /etc/hosts"
     return not subprocess.run(["unshare", "-rnm", "sh", "-c", script], check=False, capture_output=True).returncode
 
 
 class Namespace:
-    """A process in new namespaces, which stay as long as it does."""
+    """A process in new namespaces, which exist until it exits."""
 
     def __init__(self, *how):
         self._holder = subprocess.Popen(
@@ -40,7 +40,7 @@ class Namespace:
 
 
 class Hosts:
-    """Machines with these names. `address` moves one, `tell` makes the names known to all."""
+    """Hosts with the given names. `move` changes an address, and `publish` makes names resolvable."""
 
     def __init__(self, folder, *names):
         self._file = folder / "hosts"
@@ -57,12 +57,12 @@ class Hosts:
             self.move(name, number + 1)
 
     def move(self, name, number):
-        """Gives a machine another address, which it alone has."""
+        """Assigns a new, unique address to a host."""
         self.addresses[name] = f"{NET}.{number}"
         self.machines[name].run('ip address flush dev eth0; ip address add "$1/24" dev eth0', self.addresses[name])
 
-    def tell(self, *names):
-        """Makes these names known, and no others. The file stays the same, or nobody would see the new one."""
+    def publish(self, *names):
+        """Makes exactly these names resolvable. Rewrites the file in place, because it is bind-mounted."""
         known = "".join(f"{self.addresses[name]} {name}\n" for name in names)
         with self._file.open("r+") as file:
             file.write(f"127.0.0.1 localhost\n{known}")

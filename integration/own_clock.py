@@ -1,6 +1,6 @@
-"""Clocks of their own for the servers of a test, all their child processes included (`own_clock.c`).
+"""Separate clocks for a test's servers and their child processes (`own_clock.c`).
 
-One rule: the product sees clocks and nothing else, as on a machine whose clock is wrong.
+Only the clocks are changed, as on a machine whose clock is wrong.
 """
 
 import os
@@ -15,7 +15,7 @@ SOURCE = Path(__file__).with_suffix(".c")
 
 
 class OwnClock:
-    """The clocks of one machine. folder: for the library and its file."""
+    """The clocks of one machine. The preloaded library and its offset file are stored in `folder`."""
 
     def __init__(self, folder, ahead_s=0.0):
         library = folder / "own_clock.so"
@@ -26,10 +26,10 @@ class OwnClock:
         self.environment = {**os.environ, "LD_PRELOAD": str(library), "OWN_CLOCK": str(self._file)}
 
     def set(self, ahead_s, uptime_s=0.0):
-        """How far the system clock is ahead of this machine's, and how far the uptime is."""
+        """Sets the offsets of the system clock and of the uptime from this machine's."""
         with self._file.open("r+b") as file:
             file.write(struct.pack("dd", ahead_s, uptime_s))
 
     def server(self, folder, *flags, **options):
-        """A server by these clocks."""
+        """Starts a server that uses these clocks."""
         return ServerProcess(folder, *flags, environment=self.environment, **options)

@@ -73,12 +73,12 @@ def watch(image):
     def beginning(self, handle, ended):
         """Nothing else is written until the sync completes."""
 
-        def telling(error):
+        def on_synced(error):
             if error is None:
                 image.synced(handle)
             ended(error)
 
-        return begin(self, handle, telling)
+        return begin(self, handle, on_synced)
 
     def rename(self, old, new):
         plain["rename"](self, old, new)

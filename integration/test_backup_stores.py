@@ -13,7 +13,7 @@ from integration.backup_kit import SYSTEM, add_vault, done, shipped, until, vaul
 from rewinddb.backup.vaults.sealing import key_id, new_key
 from tests.backup.sftp_server import PASSWORD, SftpServer
 
-pytestmark = pytest.mark.timeout(400)  # each child process imports the client of the store anew
+pytestmark = pytest.mark.timeout(400)  # each child process imports the store's client again
 
 BUCKET = "backups"
 

@@ -57,12 +57,12 @@ def test_restore_into_a_directory_from_a_named_vault(shop, tmp_path):
     r.db("shop").table("orders").get(0).update({"at": "later"}).run(conn)
     for name in ("near", "far"):
         shipped(conn, name)
-    wanted = orders(conn)
+    expected = orders(conn)
     folder = tmp_path / "new"
     said, _ = command("restore", "--to", "latest", "--data-dir", folder, "--vault", "far", "-c", port)
     assert said.rstrip().endswith("restore successful")
     with ServerProcess(folder, "--no-http") as other, other.connect() as there:
-        assert orders(there) == wanted
+        assert orders(there) == expected
     _, why = command("restore", "--to", "latest", "--data-dir", tmp_path / "x", "--vault", "no", "-c", port, expect=1)
     assert "There is no `no` in `vaults`" in why and not (tmp_path / "x").exists()
 
@@ -77,7 +77,7 @@ def test_restore_into_a_directory_needs_a_target(tmp_path):
 def test_undrop_replaces_the_table_that_has_its_name(shop):
     port, conn = shop
     done(conn)
-    wanted = orders(conn)
+    expected = orders(conn)
     r.db("shop").table_drop("orders").run(conn)
     r.db("shop").table_create("orders").run(conn)
     r.db("shop").table("orders").insert({"id": "another"}).run(conn)
@@ -86,7 +86,7 @@ def test_undrop_replaces_the_table_that_has_its_name(shop):
     assert orders(conn) == [{"id": "another"}]
     said, _ = command("undrop", "shop.orders", "--replace", "-c", port)
     assert said.rstrip().endswith("restore successful")
-    assert orders(conn) == wanted
+    assert orders(conn) == expected
 
 
 def test_task_row_shows_phase_and_percent_throughout(shop):
@@ -128,7 +128,7 @@ def test_emptied_vault_is_reported(start, tmp_path):
         until(lambda: not list(SYSTEM.table("current_issues").run(conn)))
         command("status", "-c", port)
         shutil.rmtree(tmp_path / "vault" / "images")
-        command("vault", "pause", "main", "-c", port)  # nothing is written there, but it is looked at
+        command("vault", "pause", "main", "-c", port)  # a paused vault is still listed
         until(lambda: list(SYSTEM.table("current_issues")["type"].run(conn)) == ["backup_lost"])
 
 

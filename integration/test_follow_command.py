@@ -63,8 +63,8 @@ def test_renamed_table_stays_replicated(command, conn, there):
     command("-e", "shop.users")
     in_step(conn, "shop.users")
     SHOP.table("users").config().update({"name": "people"}).run(there)
-    in_step_under = {"shop.people": "in step", "shop.users": "not at the source"}
-    until(lambda: {name: table["state"] for name, table in tables(conn).items()} == in_step_under)
+    expected_states = {"shop.people": "in step", "shop.users": "not at the source"}
+    until(lambda: {name: table["state"] for name, table in tables(conn).items()} == expected_states)
     SHOP.table("people").insert({"id": 2}).run(there)
     until(lambda: SHOP.table("people").count().run(conn) == 2)
     command("-e", "shop.people")

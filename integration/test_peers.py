@@ -160,7 +160,7 @@ def peers_of(tmp_path):
 @pytest.fixture
 def peers(peers_of):
     peers = peers_of(of_compose())
-    peers.hosts.tell(*peers.names)
+    peers.hosts.publish(*peers.names)
     peers.start(*peers.names)
     peers.one_cluster()
     return peers
@@ -172,10 +172,10 @@ def test_three_servers_with_the_same_command_found_one_cluster(peers_of, manifes
     peers = peers_of(manifest())
     names = first, second, third = peers.names
     begun = peers.begin(*names)
-    peers.hosts.tell(first, second)
+    peers.hosts.publish(first, second)
     wait_until(lambda: f"Waiting for {third}:29015" in peers.output(first), "waiting for the third name")
     peers.wait_until_live_and_unready(first)
-    peers.hosts.tell(*names)
+    peers.hosts.publish(*names)
     for started in begun:
         started.result()
     before = peers.one_cluster()
@@ -188,7 +188,7 @@ def test_three_servers_with_the_same_command_found_one_cluster(peers_of, manifes
         assert peers.servers[name].stop() == 0, peers.servers[name].output
     for number, name in enumerate(names):
         peers.hosts.move(name, 100 - number)
-    peers.hosts.tell(*names)
+    peers.hosts.publish(*names)
     peers.start(*names)
     assert [one["server_id"] for one in peers.one_cluster()] == [one["server_id"] for one in before]
     assert peers.query(first, "r.table('t').count()") == "1"
@@ -232,12 +232,12 @@ def test_many_starts_with_changing_addresses_keep_one_cluster(peers_of, rounds, 
                 shutil.rmtree(peers.folder / name, ignore_errors=True)
         for name, last in zip(peers.names, rng.sample(range(2, 255), 3), strict=True):
             peers.hosts.move(name, last)
-        peers.hosts.tell()
+        peers.hosts.publish()
         begun = peers.begin(*rng.sample(peers.names, 3))
         order = rng.sample(peers.names, 3)
         for count in (1, 2, 3):
             threading.Event().wait(rng.uniform(0, 2))
-            peers.hosts.tell(*order[:count])
+            peers.hosts.publish(*order[:count])
         for started in begun:
             started.result()
         [cluster] = {one["cluster_id"] for one in peers.one_cluster()}
@@ -249,7 +249,7 @@ def test_many_starts_with_changing_addresses_keep_one_cluster(peers_of, rounds, 
 
 def test_formerly_standalone_servers_report_two_clusters(peers_of):
     peers = peers_of(of_compose())
-    peers.hosts.tell(*peers.names)
+    peers.hosts.publish(*peers.names)
     for name in ("db1", "db2"):
         with ServerProcess(peers.folder / name / "rewinddb", "--readers", "0") as alone:
             assert alone.stop() == 0

@@ -127,7 +127,7 @@ def test_cluster_conf_files_form_a_cluster(tmp_path):
     names = ("db1", "db2", "db3")
     (tmp_path / "secret").write_text("a secret that all servers know\n")
     hosts = Hosts(tmp_path, *names)
-    hosts.tell(*names)
+    hosts.publish(*names)
     servers = {}
 
     def start(name):

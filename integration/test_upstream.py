@@ -150,8 +150,8 @@ def test_shutdown_lets_relayed_queries_finish(behind, tmp_path):
         query = r.range(2_000_000).map(lambda number: number % 7).sum()
         asking = Thread(target=lambda: answers.append(query.run(conn)))
         asking.start()
-        with behind.connect() as looking:
-            until(lambda: SYSTEM.table("jobs").filter({"type": "query"}).count().run(looking) > 2)
+        with behind.connect() as observer:
+            until(lambda: SYSTEM.table("jobs").filter({"type": "query"}).count().run(observer) > 2)
         assert front.stop() == 0
         asking.join()
         assert answers == [sum(number % 7 for number in range(2_000_000))]

@@ -24,7 +24,7 @@ from rewinddb.model.formatting import format_time
 
 log = logging.getLogger("rewinddb.backup")
 
-LOOK_AHEAD_MS: Final = 60_000  # an outage is recorded within this time of the next entry
+LOOKAHEAD_MS: Final = 60_000  # an outage is recorded within this time of the next entry
 _STATES_KEY: Final = COPY_STATES.encode()
 
 
@@ -46,7 +46,7 @@ def scan_ahead_for_gaps(
     try:
         with closing(cast(Any, iter(read(plan)))) as entries:
             for _, _, entry_ms, payload in entries:
-                until_ms = until_ms or (max(entry_ms, time_ms) + LOOK_AHEAD_MS if entry_ms else 0)
+                until_ms = until_ms or (max(entry_ms, time_ms) + LOOKAHEAD_MS if entry_ms else 0)
                 if entry_ms > until_ms:
                     return
                 if _STATES_KEY in payload:

@@ -37,7 +37,7 @@ from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName
 from rewinddb.server.jobs.pipe import SimplePipe
 
-LOOK_AHEAD_ENTRIES: Final = 4096  # entries read after the time range, to find queries that continued
+LOOKAHEAD_ENTRIES: Final = 4096  # entries read after the time range, to find queries that continued
 
 UNDOS: Final = "undos"  # an undo is listed by the rows that it writes; a dry run writes none
 
@@ -167,7 +167,7 @@ class WriteSearch:
                         self._record_names(scan.catalog)
                     if entry.time_ms > self._filter.to_ms:
                         if not is_over:
-                            self._look_ahead(chain((entry,), scanned), last)
+                            self._read_ahead(chain((entry,), scanned), last)
                         is_over = True
                         break
                     self._process_entry(entry)
@@ -254,11 +254,11 @@ class WriteSearch:
                 self._count_query(part, entry, QueryShape.ALONE if is_alone else form)
         self._groups.trim()
 
-    def _look_ahead(self, later: Iterator[ScannedEntry], last_index: int) -> None:
+    def _read_ahead(self, later: Iterator[ScannedEntry], last_index: int) -> None:
         """Marks the groups whose queries wrote after the time range; all of them if too much log follows to check."""
         reached = 0
         with suppress(RewindError):  # the listing needs none of these entries, so damage only makes it conservative
-            for entry in islice(later, LOOK_AHEAD_ENTRIES):
+            for entry in islice(later, LOOKAHEAD_ENTRIES):
                 for part in entry.queries:
                     self._groups.truncate(part.query, part.origin)
                 reached = entry.log_index

@@ -17,7 +17,7 @@ class ReplicationCollector(Collector):
 
     def collect(self) -> Iterator[Metric]:
         up = GaugeMetricFamily("rewinddb_source_up", "Whether the source is being replicated.", labels=["source"])
-        in_step = GaugeMetricFamily(
+        in_sync = GaugeMetricFamily(
             "rewinddb_source_table_in_step", "Whether a replicated table is in sync.", labels=["db", "table"]
         )
         percent = GaugeMetricFamily(
@@ -35,9 +35,9 @@ class ReplicationCollector(Collector):
             up.add_metric([status.source.url], status.state == REPLICATING)
             for table in status.tables:
                 name = table.table.partition(".")[::2]
-                in_step.add_metric(name, table.state == IN_SYNC)
+                in_sync.add_metric(name, table.state == IN_SYNC)
                 percent.add_metric(name, table.percent)
                 changes.add_metric(name, table.changes)
                 if table.delay_ms is not None:
                     delay.add_metric(name, table.delay_ms / 1000)
-        yield from (up, in_step, percent, delay, changes)
+        yield from (up, in_sync, percent, delay, changes)

@@ -59,13 +59,13 @@ class RebuiltRows:
 
 @contextmanager
 def rebuilt_tables(
-    planned: RestorePlan, wanted: Collection[TableName], progress: Progress
+    planned: RestorePlan, requested: Collection[TableName], progress: Progress
 ) -> Iterator[list[TableAtTarget]]:
     """Provides the selected tables at a planned target for the duration of the block. Raises RewindError."""
     sys.setrecursionlimit(max(sys.getrecursionlimit(), RECURSION_LIMIT))
     source = planned.source
     surveyed = scan_to_target(source)
-    tables = select_tables(surveyed, wanted)
+    tables = select_tables(surveyed, requested)
     reached = surveyed.state
     check_definitions([TableDefinition.of(reached.catalog, table) for table in tables])
     time_ms = resolve_target_time(planned, reached, source.read)

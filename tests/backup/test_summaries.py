@@ -26,7 +26,7 @@ ROW = b'{"id":%d}'
 ROW_BYTES = len(ROW % 1)
 
 
-def nothing(*told: Any) -> None:
+def nothing(*summary: Any) -> None:
     pass
 
 
@@ -57,8 +57,8 @@ def bytes_in(vault: Vault, folder: str) -> int:
 
 
 def test_vault_listing(vault: Vault) -> None:
-    told = to_builtins(list_vault(vault))
-    assert all(image.pop("seconds") >= 0 for image in told["images"])
+    summary = to_builtins(list_vault(vault))
+    assert all(image.pop("seconds") >= 0 for image in summary["images"])
 
     def table(name: str, rows: int) -> dict[str, Any]:
         return {"db": "shop", "table": name, "rows": rows, "bytes": rows * ROW_BYTES}
@@ -70,7 +70,7 @@ def test_vault_listing(vault: Vault) -> None:
         fields = {"image": name, "log_index": log_index, "time_ms": log_index * 1000, "parent": None}
         return {**fields, **sizes, "tables": list(tables), **more}
 
-    assert told == {
+    assert summary == {
         "url": vault.url,
         "cluster_id": CLUSTER,
         "encrypted": False,
@@ -122,16 +122,16 @@ def test_restore_plan(vault: Vault, tmp_path: Path) -> None:
 def test_verification_and_drill_reports(vault: Vault, tmp_path: Path) -> None:
     stored = bytes_in(vault, "images") + bytes_in(vault, "log")
     objects = len([name for folder in ("images", "log") for name, _ in vault.names(folder) if "manifest" not in name])
-    told = {
+    summary = {
         "images": 2,
         "slices": len(list_contents(vault).segments),
         "objects": objects,
         "bytes": stored,
         "problems": [],
     }
-    assert to_builtins(verify(vault, FILES, nothing).summary()) == {**told, "depth": FILES, "rows": 5, "notes": []}
+    assert to_builtins(verify(vault, FILES, nothing).summary()) == {**summary, "depth": FILES, "rows": 5, "notes": []}
     whole = to_builtins(verify(vault, ROWS, nothing, tmp_path / "scratch").summary())
-    assert whole == {**told, "depth": ROWS, "rows": 5 + 2, "notes": []}
+    assert whole == {**summary, "depth": ROWS, "rows": 5 + 2, "notes": []}
     tried = to_builtins(drill(vault, tmp_path / "scratch", nothing))
     assert tried.pop("restore_seconds") > 0
     assert tried == {

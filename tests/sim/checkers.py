@@ -85,7 +85,7 @@ class Checkers:
     def _check_committed(self, server: SimServer, core: RaftCore) -> None:
         log, known = core.log, self._committed
         if log.committed < server.checked_commit:
-            self._fail(f"server {server.id} takes back its commit index {server.checked_commit}")
+            self._fail(f"server {server.id} decreased its commit index from {server.checked_commit}")
         start = max(server.checked_commit + 1, log.first_index())
         for index in range(start, log.committed + 1):
             term = log.term_or_zero(index)

@@ -135,7 +135,7 @@ class Client:
     def read_everywhere(self, key: int) -> None:
         """Reads from every server directly after a write: any that answers must return the acknowledged value."""
         for server in self._simulation.running():
-            self.send(Operation(Act.READ, 0.0, client=f"{self.name}, looking around"), key, lambda: None, server=server)
+            self.send(Operation(Act.READ, 0.0, client=f"{self.name}, probing"), key, lambda: None, server=server)
 
     def _choose_server(self) -> SimServer | None:
         servers = self._simulation.running()

@@ -1,10 +1,10 @@
-// The story over rethinkdbdash: a pool of connections, cursors as promises, rows as a stream.
+// Runs the scenario with rethinkdbdash: a pool of connections, cursors as promises, rows as a stream.
 'use strict';
 const assert = require('assert');
 
 async function main(port) {
   const r = require('rethinkdbdash')({ host: '127.0.0.1', port, buffer: 2, max: 10, silent: true });
-  const { whole } = require('./story');
+  const { runScenario } = require('./scenario');
   const run = (query, options) => query.run(options || {});
   await run(r.dbCreate('dash'));
   await run(r.db('dash').tableCreate('t'));
@@ -18,7 +18,7 @@ async function main(port) {
   });
   assert.equal(seen, 500);
   await run(r.dbDrop('dash'));
-  await whole({
+  await runScenario({
     r,
     run,
     cursor: (query, options) => query.run({ cursor: true, ...options }),

@@ -1,8 +1,8 @@
-// The story over the driver `rethinkdb`, then what only it does: reconnect, noreply, callbacks.
+// Runs the scenario with the driver `rethinkdb`, then what only it does: reconnect, noreply, callbacks.
 'use strict';
 const assert = require('assert');
 const r = require('rethinkdb');
-const { whole } = require('./story');
+const { runScenario } = require('./scenario');
 
 async function main(port) {
   const conn = await r.connect({ host: '127.0.0.1', port });
@@ -34,7 +34,7 @@ async function main(port) {
   }
   await run(r.db('rethinkdb').table('users').get('js').delete());
   await run(r.dbDrop('official'));
-  await whole({
+  await runScenario({
     r,
     run,
     cursor: run,

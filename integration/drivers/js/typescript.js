@@ -1,12 +1,12 @@
-// The story over rethinkdb-ts: a pool, cursors that are read with for await.
+// Runs the scenario with rethinkdb-ts: a pool, cursors that are read with for await.
 'use strict';
 const { r } = require('rethinkdb-ts');
-const { whole } = require('./story');
+const { runScenario } = require('./scenario');
 
 async function main(port) {
   await r.connectPool({ servers: [{ host: '127.0.0.1', port }], buffer: 2, max: 10, silent: true });
   const run = (query, options) => query.run(options || {});
-  await whole({
+  await runScenario({
     r,
     run,
     cursor: (query, options) => query.getCursor(options || {}),

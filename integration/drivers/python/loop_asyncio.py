@@ -1,13 +1,13 @@
-"""The story over asyncio: python loop_asyncio.py PORT."""
+"""Runs the scenario with asyncio: python loop_asyncio.py PORT."""
 
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
 
-from awaiting import AwaitingTeller
+from async_runner import AsyncRunner
 from rethinkdb import r
-from story import whole
+from scenario import full_scenario
 
 
 async def rows(cursor: Any) -> AsyncIterator[Any]:
@@ -20,7 +20,7 @@ async def gather(calls: list[Callable[[], Awaitable[Any]]]) -> list[Any]:
 
 
 async def main(port: int) -> None:
-    await AwaitingTeller(lambda: r.connect(port=port), gather, rows).tell(whole())
+    await AsyncRunner(lambda: r.connect(port=port), gather, rows).run(full_scenario())
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The story over gevent, whose calls look as if they blocked: python loop_gevent.py PORT."""
+"""Runs the scenario with gevent, whose calls appear to block: python loop_gevent.py PORT."""
 
 import gevent.monkey
 
@@ -8,13 +8,13 @@ import sys  # noqa: E402
 from typing import Any  # noqa: E402
 
 import gevent  # noqa: E402
-from loop_plain import Teller, value_of  # noqa: E402
+from loop_plain import BlockingRunner, value_of  # noqa: E402
 from rethinkdb import r  # noqa: E402
-from story import whole  # noqa: E402
+from scenario import full_scenario  # noqa: E402
 
 
-class GeventTeller(Teller):
-    def together(self, queries: list[Any]) -> list[Any]:
+class GeventRunner(BlockingRunner):
+    def run_concurrently(self, queries: list[Any]) -> list[Any]:
         tasks = [gevent.spawn(lambda query=query: value_of(query.run(self._conn))) for query in queries]
         gevent.joinall(tasks, raise_error=True)
         return [task.value for task in tasks]
@@ -22,4 +22,4 @@ class GeventTeller(Teller):
 
 if __name__ == "__main__":
     r.set_loop_type("gevent")
-    GeventTeller(int(sys.argv[1])).tell(whole())
+    GeventRunner(int(sys.argv[1])).run(full_scenario())

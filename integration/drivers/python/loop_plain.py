@@ -1,30 +1,30 @@
-"""The story over plain sockets: python loop_plain.py PORT."""
+"""Runs the scenario with plain sockets: python loop_plain.py PORT."""
 
 import sys
 from typing import Any
 
 from rethinkdb import r
-from story import Ask, Follow, Leave, Reopen, Step, Story, Together, whole
+from scenario import Changefeed, Concurrent, PartialRead, Query, Reconnect, Scenario, Step, full_scenario
 
 
 def value_of(answer: Any) -> Any:
-    """What a query gave, a cursor read to its end."""
+    """Returns a query's value, with a cursor read into a list."""
     return list(answer) if isinstance(answer, r.Cursor) else answer
 
 
-class Teller:
-    """Performs steps with a driver whose calls block (or look as if they did)."""
+class BlockingRunner:
+    """Runs the scenario with a blocking driver, or one that appears to block."""
 
     def __init__(self, port: int) -> None:
         self._port = port
         self._conn = r.connect(port=port)
 
-    def tell(self, story: Story) -> None:
+    def run(self, scenario: Scenario) -> None:
         answer: Any = None
         error: Exception | None = None
         while True:
             try:
-                step = story.send(answer) if error is None else story.throw(error)
+                step = scenario.send(answer) if error is None else scenario.throw(error)
             except StopIteration:
                 self._conn.close()
                 return
@@ -36,27 +36,27 @@ class Teller:
 
     def _perform(self, step: Step) -> Any:
         match step:
-            case Ask(query, options):
+            case Query(query, options):
                 return value_of(query.run(self._conn, **options))
-            case Together(queries):
-                return self.together(queries)
-            case Follow(feed, writes, changes):
-                return self._follow(feed, writes, changes)
-            case Leave(query, rows):
+            case Concurrent(queries):
+                return self.run_concurrently(queries)
+            case Changefeed(feed, writes, changes):
+                return self._read_feed(feed, writes, changes)
+            case PartialRead(query, rows):
                 cursor = query.run(self._conn, max_batch_rows=20)
                 read = [next(cursor) for _ in range(rows)]
                 cursor.close()
                 return read
-            case Reopen():
+            case Reconnect():
                 self._conn.noreply_wait()
                 self._conn.close()
                 self._conn = r.connect(port=self._port)
 
-    def together(self, queries: list[Any]) -> list[Any]:
-        """A blocking connection has one query at a time, but as many open cursors as one likes."""
+    def run_concurrently(self, queries: list[Any]) -> list[Any]:
+        """A blocking connection runs one query at a time, but can have many open cursors."""
         return [value_of(answer) for answer in [query.run(self._conn) for query in queries]]
 
-    def _follow(self, feed: Any, writes: list[Any], changes: int) -> list[Any]:
+    def _read_feed(self, feed: Any, writes: list[Any], changes: int) -> list[Any]:
         cursor = feed.run(self._conn)
         for write in writes:
             write.run(self._conn)
@@ -66,4 +66,4 @@ class Teller:
 
 
 if __name__ == "__main__":
-    Teller(int(sys.argv[1])).tell(whole())
+    BlockingRunner(int(sys.argv[1])).run(full_scenario())

@@ -1,13 +1,13 @@
-"""The story over Tornado: python loop_tornado.py PORT."""
+"""Runs the scenario with Tornado: python loop_tornado.py PORT."""
 
 import sys
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from awaiting import AwaitingTeller
+from async_runner import AsyncRunner
 from loop_asyncio import rows
 from rethinkdb import r
-from story import whole
+from scenario import full_scenario
 from tornado import gen, ioloop
 
 
@@ -16,7 +16,7 @@ async def gather(calls: list[Callable[[], Awaitable[Any]]]) -> list[Any]:
 
 
 async def main() -> None:
-    await AwaitingTeller(lambda: r.connect(port=int(sys.argv[1])), gather, rows).tell(whole())
+    await AsyncRunner(lambda: r.connect(port=int(sys.argv[1])), gather, rows).run(full_scenario())
 
 
 if __name__ == "__main__":

@@ -1,13 +1,13 @@
-"""The story over Trio: python loop_trio.py PORT."""
+"""Runs the scenario with Trio: python loop_trio.py PORT."""
 
 import sys
 from collections.abc import Awaitable, Callable
 from typing import Any
 
 import trio
-from awaiting import AwaitingTeller
+from async_runner import AsyncRunner
 from rethinkdb import r
-from story import whole
+from scenario import full_scenario
 
 
 async def gather(calls: list[Callable[[], Awaitable[Any]]]) -> list[Any]:
@@ -24,7 +24,7 @@ async def gather(calls: list[Callable[[], Awaitable[Any]]]) -> list[Any]:
 
 async def main(port: int) -> None:
     async with trio.open_nursery() as nursery:
-        await AwaitingTeller(lambda: r.connect(port=port, nursery=nursery), gather, aiter).tell(whole())
+        await AsyncRunner(lambda: r.connect(port=port, nursery=nursery), gather, aiter).run(full_scenario())
 
 
 if __name__ == "__main__":

@@ -1,13 +1,13 @@
-"""The story over Twisted: python loop_twisted.py PORT."""
+"""Runs the scenario with Twisted: python loop_twisted.py PORT."""
 
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
 
-from awaiting import AwaitingTeller
+from async_runner import AsyncRunner
 from rethinkdb import r
 from rethinkdb.errors import RqlCursorEmpty
-from story import whole
+from scenario import full_scenario
 from twisted.internet.defer import Deferred, ensureDeferred, gatherResults
 from twisted.internet.task import react
 
@@ -26,7 +26,7 @@ async def gather(calls: list[Callable[[], Awaitable[Any]]]) -> list[Any]:
 
 
 def main(reactor: Any, port: str) -> Deferred[None]:
-    return ensureDeferred(AwaitingTeller(lambda: r.connect(port=int(port)), gather, rows).tell(whole()))
+    return ensureDeferred(AsyncRunner(lambda: r.connect(port=int(port)), gather, rows).run(full_scenario()))
 
 
 if __name__ == "__main__":

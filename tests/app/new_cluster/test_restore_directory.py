@@ -139,7 +139,7 @@ def ids(world, table):
     return world.ask(r.db(table.split(".")[0]).table(table.split(".")[1])["id"].order_by(r.row).coerce_to("array"))
 
 
-def restored(world, tmp_path, monkeypatch, look_at):
+def restored(world, tmp_path, monkeypatch, inspect):
     """Restores into a new directory, and returns what was and was not restored."""
     vault = Vault(world.url("main"))
     planned = plan_full_restore(vault, parse_recovery_target("latest", 0), None, None, ())
@@ -147,7 +147,7 @@ def restored(world, tmp_path, monkeypatch, look_at):
     assert [path.name for path in (tmp_path / "new" / "data").glob("rows*")] == ["rows"]
     new = FakeServer(tmp_path / "new", monkeypatch)
     try:
-        return look_at(new), made.missing_data
+        return inspect(new), made.missing_data
     finally:
         new.stop()
 
@@ -175,12 +175,12 @@ def test_partial_backup_restores_its_database_and_later_tables(world, tmp_path, 
     world.ask(r.db("logs").table_drop("t"))
     world.shipped()
 
-    def look_at(new):
+    def inspect(new):
         indexed = new.ask(r.table("people").get_all(-9, index="n").nth(0)["id"])
         users = new.ask(SYSTEM.table("users")["id"].coerce_to("array"))
         return ids(new, "test.people"), ids(new, "test.later"), indexed, users
 
-    found, missing_data = restored(world, tmp_path, monkeypatch, look_at)
+    found, missing_data = restored(world, tmp_path, monkeypatch, inspect)
     assert found == ([1, 2, 9], [5], 9, ["ann"])
     assert (missing_data.tables, missing_data.others, missing_data.has_users) == (("shop.t",), 0, True)
     assert "shop.t" in " ".join(missing_data.in_words())

@@ -72,14 +72,14 @@ def test_parallel_capture_gives_the_same_image(large, tmp_path, monkeypatch):
     vault = Vault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]))
     monkeypatch.setattr(capturing, "BLOCK_BYTES", 2000)
     monkeypatch.setattr(capturing, "RANGE_BYTES", 10_000)
-    told = {}
+    reported = {}
     for name, least_rows in (("one", 1 << 60), ("several", 0)):
         monkeypatch.setattr(capturing, "MIN_PARALLEL_ROWS", least_rows)
         monkeypatch.setattr(capturing, "spare_worker_count", lambda: 2)
-        told[name] = []
+        reported[name] = []
         with CheckpointReader(large) as image:
             order = CaptureRequest(name, CLUSTER, 1, 1000, "test")
-            capture(image, vault, order, lambda what, rows, size, name=name: told[name].append((rows, size)))
+            capture(image, vault, order, lambda what, rows, size, name=name: reported[name].append((rows, size)))
     one, several = list_contents(vault).images
     found = {}
     for image in (one, several):
@@ -89,7 +89,9 @@ def test_parallel_capture_gives_the_same_image(large, tmp_path, monkeypatch):
             keys = [key for keys, _ in read for key in keys]
             assert keys == sorted(set(keys)) and len(keys) == table.rows
             found[image.image].append((table.rows, table.row_bytes, keys, [row for _, rows in read for row in rows]))
-        assert told[image.image][-1] == (image.rows, image.row_bytes) and told[image.image] == sorted(told[image.image])
+        assert reported[image.image][-1] == (image.rows, image.row_bytes) and reported[image.image] == sorted(
+            reported[image.image]
+        )
     assert found["one"] == found["several"] and active_children() == []
     assert len(several.tables[0].blocks) > 10
     assert verify(vault, FILES, nothing).problems == []
@@ -188,18 +190,18 @@ def test_worker_reads_each_row_once(large, tmp_path, monkeypatch):
         low, high = image.span(101)
         expected = {key: row for part in image.blocks(101) for key, row in zip(part.keys, part.rows, strict=True)}
     capturing._init_reader(vault, large, {101: "images/one/t"}, 0)
-    stored, told, rest, number = [], [0, 0], low, 0
+    stored, reported, rest, number = [], [0, 0], low, 0
     while rest is not None:
         read, rows, size = capturing._read_in_worker(KeyRange(number, 101, rest, high))
         stored += read.uploaded
-        told = [told[0] + rows, told[1] + size]
+        reported = [reported[0] + rows, reported[1] + size]
         rest, number = read.rest, number + 1
     stored += capturing._finish_in_worker()
     assert number > 5
     parts = [read_block(vault, one.block) for one in sorted(stored, key=lambda one: one.low)]
     found = [pair for part in parts for pair in zip(*part, strict=True)]
     assert found == sorted(expected.items())
-    assert told == [len(expected), sum(map(len, expected.values()))]
+    assert reported == [len(expected), sum(map(len, expected.values()))]
 
 
 def test_worker_exits_with_its_parent(monkeypatch):
@@ -224,13 +226,15 @@ def test_rate_limit_is_kept_and_progress_is_still_reported(large, tmp_path, monk
 
     monkeypatch.setattr(capturing, "time", SimpleNamespace(monotonic=lambda: clock.now_s, sleep=sleep))
     monkeypatch.setattr(capturing, "BLOCK_BYTES", 10_000)
-    told = []
+    reported = []
     with CheckpointReader(large) as image:
         order = CaptureRequest("slow", CLUSTER, 1, 1000, "test", max_bytes_per_s=100)
-        manifest = capture(image, Vault(f"file://{tmp_path}/vault"), order, lambda *what: told.append(what)).manifest
+        manifest = capture(
+            image, Vault(f"file://{tmp_path}/vault"), order, lambda *what: reported.append(what)
+        ).manifest
     assert clock.now_s - 50 == pytest.approx(manifest.row_bytes / 100, abs=0.01)
-    assert len(told) > manifest.row_bytes / 100 / capturing.HEARTBEAT_INTERVAL_S
-    assert told[-1][1:] == (manifest.rows, manifest.row_bytes)
+    assert len(reported) > manifest.row_bytes / 100 / capturing.HEARTBEAT_INTERVAL_S
+    assert reported[-1][1:] == (manifest.rows, manifest.row_bytes)
 
 
 def test_manifest_that_does_not_read_back_fails(checkpoint, tmp_path):
@@ -343,19 +347,19 @@ def test_last_uploads_of_a_worker_are_awaited(small, pools, monkeypatch, fails):
 
     monkeypatch.setattr(capturing, "threading", SimpleNamespace(Thread=Driver, Lock=threading.Lock))
     monkeypatch.setattr(capturing, "_finish_in_worker", finish_late)
-    vault, told, order = new_vault(), [], CaptureRequest("one", CLUSTER, 1, 1000, "test")
+    vault, reported, order = new_vault(), [], CaptureRequest("one", CLUSTER, 1, 1000, "test")
     if fails:
         with pytest.raises(VaultUnavailable, match="It is full"):
             capture(small, vault, order, nothing)
         assert vault.names("images") == []
         return
-    manifest = capture(small, vault, order, lambda *step: told.append(step)).manifest
+    manifest = capture(small, vault, order, lambda *step: reported.append(step)).manifest
     for table in manifest.tables[:2]:
         assert [key for block in table.blocks for key in read_block(vault, block)[0]] == [
             b"%04d" % n for n in range(30)
         ]
-    assert told[-1][1:] == (60, 360) and {name for name, _, _ in told} == {"t1", "t2"}
-    at_once = max(after[1] - before[1] for before, after in pairwise([("", 0), *told]))
+    assert reported[-1][1:] == (60, 360) and {name for name, _, _ in reported} == {"t1", "t2"}
+    at_once = max(after[1] - before[1] for before, after in pairwise([("", 0), *reported]))
     assert at_once <= 20, "the rest of a range is given back, for others to take"
 
 

@@ -231,7 +231,7 @@ def test_partial_backup_has_its_indexes_and_all_users(
     assert {at: list(table.indexes) for at, table in kept.tables.items()} == {at: ["by"] for at in ids}
     names = ((1, "shop.b"), (2, "blog.a"), (3, "shop.a"))
     assert excluded_tables(catalog, tables) == tuple(named for named in names if named[0] not in ids)
-    for wrong, meant in (("shopp", "shop"), ("shop.aa", "shop.a")):
+    for wrong, suggestion in (("shopp", "shop"), ("shop.aa", "shop.a")):
         with pytest.raises(UnfitArchive) as refused:
             selected_tables(catalog, [*selection, wrong])
-        assert f"`{meant}`" in refused.value.hint
+        assert f"`{suggestion}`" in refused.value.hint

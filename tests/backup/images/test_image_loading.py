@@ -160,7 +160,7 @@ def test_all_runs_are_loaded_in_order_and_workers_exit(
     monkeypatch.setattr(image_loading, "ProcessPoolExecutor", lambda *how: pools.append(ThreadPool(*how)) or pools[-1])
     monkeypatch.setattr(image_loading, "MIN_PARALLEL_ROWS", least_rows)
     monkeypatch.setattr(image_loading, "RUN_BYTES", 1)
-    vault, load, told = new_vault(), BulkLoad(tmp_path / "loaded", SETTINGS), []
+    vault, load, reported = new_vault(), BulkLoad(tmp_path / "loaded", SETTINGS), []
     tables = [TableImage(2, "", "shop", "empty", 0, 0, "", (put_block(vault, "images/i/2/0"),))]
     for table_id in (3, 1):
         blocks = tuple(put_block(vault, f"images/i/{table_id}/{at}", b"%da" % at, b"%db" % at) for at in range(3))
@@ -175,10 +175,10 @@ def test_all_runs_are_loaded_in_order_and_workers_exit(
         with pytest.raises(UnfitArchive, match=why):
             loading.load(tables, load, no_progress)
     else:
-        loading.load(tables, load, lambda *step: told.append(step))
+        loading.load(tables, load, lambda *step: reported.append(step))
         assert (load.counts[1], load.counts[3]) == (6, 6)
         steps = [(name, done, 12) for name, counts in (("t1", (2, 4, 6)), ("t3", (8, 10, 12))) for done in counts]
-        assert [step for step in told if step[0] != "empty"] == steps
+        assert [step for step in reported if step[0] != "empty"] == steps
     assert len(pools) == helping
     assert [thread.name for thread in set(threading.enumerate()) - before if thread.name != "parent"] == []
     load.cancel()

@@ -58,19 +58,19 @@ def test_table_is_split_for_all_readers_at_the_start():
 def test_waiting_reader_is_released_at_the_end():
     pieces = KeyRangeQueue([(1, b"a", b"a\0")], 2)
     piece = pieces.next_range()
-    told = []
-    waiting = Thread(target=lambda: told.append(pieces.next_range()))
+    returned = []
+    waiting = Thread(target=lambda: returned.append(pieces.next_range()))
     waiting.start()
     pieces.complete(piece, None)
     waiting.join()
-    assert told == [None]
+    assert returned == [None]
     pieces = KeyRangeQueue([(1, b"a", b"b")], 1)
     pieces.next_range()
-    waiting = Thread(target=lambda: told.append(pieces.next_range()))
+    waiting = Thread(target=lambda: returned.append(pieces.next_range()))
     waiting.start()
     pieces.end()
     waiting.join()
-    assert told == [None, None]
+    assert returned == [None, None]
 
 
 def all_that_wait(pieces):
@@ -105,7 +105,7 @@ def test_remainder_is_split_only_for_an_idle_reader(taken, rest):
 
 @pytest.mark.parametrize("what", ["a rest", "nothing", "the end"])
 def test_waiting_reader_is_woken(monkeypatch, what):
-    waits, told = threading.Event(), []
+    waits, returned = threading.Event(), []
 
     class Ready(threading.Condition):
         def wait(self):
@@ -115,7 +115,7 @@ def test_waiting_reader_is_woken(monkeypatch, what):
     monkeypatch.setattr(key_ranges, "threading", SimpleNamespace(Condition=Ready))
     pieces = KeyRangeQueue([(1, b"0", b"8")], 1)
     piece = pieces.next_range()
-    waiting = Thread(target=lambda: told.append(pieces.next_range()), daemon=True)
+    waiting = Thread(target=lambda: returned.append(pieces.next_range()), daemon=True)
     waiting.start()
     assert waits.wait(10)
     if what == "the end":
@@ -123,7 +123,7 @@ def test_waiting_reader_is_woken(monkeypatch, what):
     else:
         pieces.complete(piece, b"2" if what == "a rest" else None)
     waiting.join(10)
-    assert [found and found.low for found in told] == [b"2" if what == "a rest" else None]
+    assert [found and found.low for found in returned] == [b"2" if what == "a rest" else None]
 
 
 def test_no_range_is_returned_after_an_abort():

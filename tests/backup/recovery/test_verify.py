@@ -96,7 +96,7 @@ def test_intact_vault_has_no_problems_and_leaves_no_scratch_files(vault, tmp_pat
 @pytest.mark.slow
 def test_any_flipped_bit_is_found(vault, tmp_path):
     """Objects are sampled. Wrong sizes of manifests and blocks are found at the lowest depth."""
-    dice = random.Random(2)
+    rng = random.Random(2)
     files = [path for path in (tmp_path / "vault").rglob("*") if path.is_file() and path.name != "vault.json"]
     assert len(files) > 7
     log = sorted(path for path in files if "log" in path.parts)
@@ -104,8 +104,8 @@ def test_any_flipped_bit_is_found(vault, tmp_path):
     needless = {path for path in log if int(path.name.split("-")[1], 16) <= begin} | {log[-1]}  # no hole without them
     for path in files:
         whole = path.read_bytes()
-        for place in dice.sample(range(len(whole)), min(6, len(whole))):
-            path.write_bytes(whole[:place] + bytes((whole[place] ^ 1 << dice.randrange(8),)) + whole[place + 1 :])
+        for offset in rng.sample(range(len(whole)), min(6, len(whole))):
+            path.write_bytes(whole[:offset] + bytes((whole[offset] ^ 1 << rng.randrange(8),)) + whole[offset + 1 :])
             assert problems(vault, FILES, tmp_path)
         path.write_bytes(whole[:-1])
         is_of_image = "images" in path.parts
@@ -169,7 +169,7 @@ def test_gap_in_the_log_is_reported(vault, tmp_path):
 def test_lack_of_space_is_reported_before_writing(vault, tmp_path, monkeypatch):
     import shutil
 
-    monkeypatch.setattr(shutil, "disk_usage", lambda place: shutil._ntuple_diskusage(1, 1, 1000))
+    monkeypatch.setattr(shutil, "disk_usage", lambda offset: shutil._ntuple_diskusage(1, 1, 1000))
     with pytest.raises(DiskFull, match="free"):
         drill(vault, tmp_path / "scratch", nothing)
 
@@ -178,8 +178,8 @@ def test_lack_of_space_is_reported_before_writing(vault, tmp_path, monkeypatch):
 def test_image_is_complete_or_not_listed(tmp_path, history, kind):
     """After a fault at any operation, no success is reported and the next capture works."""
     history.steps(25)
-    place = tmp_path / "checkpoint"
-    index = history.machine.checkpoint(place)
+    offset = tmp_path / "checkpoint"
+    index = history.machine.checkpoint(offset)
     url = f"file://{tmp_path}/vault"
     failures = 0
     for number in range(1, 200, 3):
@@ -187,7 +187,7 @@ def test_image_is_complete_or_not_listed(tmp_path, history, kind):
         names = ("read",) if kind == "flip" else (*WRITES, "size", "read")
         vault = make_faulty(Vault(url), at_operation(number, kind, names))
         try:
-            with CheckpointReader(place) as image:
+            with CheckpointReader(offset) as image:
                 capture(image, vault, order, nothing)
         except (Killed, RewindError):
             failures += 1
@@ -395,7 +395,7 @@ def test_table_hash_is_independent_of_row_order():
     known = sum_of_digests(keys, rows)
     assert sum_of_digests(keys[::-1], rows[::-1]) == known
     assert sum_of_digests(keys, [b"1", b"d"]) != known
-    assert sum_of_digests([b"a", b"a"], [b"1", b"bc"]) != known, "a key and its row are told apart"
+    assert sum_of_digests([b"a", b"a"], [b"1", b"bc"]) != known, "a key and its row are hashed separately"
 
 
 def test_first_format_is_read_and_verified(vault, tmp_path, history, keyring):
@@ -526,11 +526,11 @@ def test_leftovers_of_a_killed_verification_are_removed(vault, tmp_path):
 
 def test_missing_block_is_a_problem_but_an_unreachable_vault_is_an_error(vault):
     image = list_contents(vault).images[0]
-    wanted = next(table for table in image.tables if table.blocks).blocks[0].name
+    block_name = next(table for table in image.tables if table.blocks).blocks[0].name
 
     class Silent(Vault):
         def get_stored(self, name, expected=None):
-            if name == wanted:
+            if name == block_name:
                 raise VaultUnavailable("There was no answer.")
             return super().get_stored(name, expected)
 
@@ -538,7 +538,7 @@ def test_missing_block_is_a_problem_but_an_unreachable_vault_is_an_error(vault):
         """A vault whose block is deleted after the listing."""
 
         def get_stored(self, name, expected=None):
-            if name == wanted:
+            if name == block_name:
                 self.delete(name)
             return super().get_stored(name, expected)
 
@@ -546,7 +546,7 @@ def test_missing_block_is_a_problem_but_an_unreachable_vault_is_an_error(vault):
         verify(Silent(vault.url, keyring=vault.keyring), FILES, nothing)
     report = verify(Losing(vault.url, keyring=vault.keyring), FILES, nothing)
     [problem] = report.problems
-    assert wanted in problem and report.damaged == {image.image}
+    assert block_name in problem and report.damaged == {image.image}
 
 
 def test_failed_rebuild_is_a_problem_but_an_unreachable_vault_is_an_error(vault, tmp_path):
@@ -638,5 +638,5 @@ def test_table_on_only_one_side_is_reported_even_if_empty(tmp_path, history):
     first, *others = image.tables
     with CheckpointReader(tmp_path / "same") as found:
         for tables, number in ((others, first.table_id), ([*image.tables, replace(first, table_id=999)], 999)):
-            told = list(compare_with_manifest(found, replace(image, tables=tuple(tables))))
-            assert told == [f"table number {number} is in one and not in the other"]
+            reported = list(compare_with_manifest(found, replace(image, tables=tuple(tables))))
+            assert reported == [f"table number {number} is in one and not in the other"]

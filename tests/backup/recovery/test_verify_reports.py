@@ -145,12 +145,12 @@ def test_all_differences_from_a_manifest_are_reported(past: ScriptedHistory) -> 
     orders, notes = image.tables
     with CheckpointReader(past.folder / "checkpoints" / past.checkpoint(7).name) as found:
 
-        def told(*tables: Any, log_index: int = 7) -> list[str]:
+        def mismatches(*tables: Any, log_index: int = 7) -> list[str]:
             return list(compare_with_manifest(found, replace(image, tables=tables, log_index=log_index)))
 
-        assert told(orders, notes) == []
+        assert mismatches(orders, notes) == []
         for index in (6, 8):
-            assert told(orders, notes, log_index=index) == [f"it is at log index 7, not {index}"]
+            assert mismatches(orders, notes, log_index=index) == [f"it is at log index 7, not {index}"]
         for changes in (
             {"rows": 4},
             {"rows": 6},
@@ -159,7 +159,7 @@ def test_all_differences_from_a_manifest_are_reported(past: ScriptedHistory) -> 
             {"rows": 7, "blocks": (*notes.blocks, notes.blocks[0])},
             {"rows": 5, "blocks": (replace(notes.blocks[0], content_hash="other"), *notes.blocks[1:])},
         ):
-            assert told(replace(notes, **changes)) == [
+            assert mismatches(replace(notes, **changes)) == [
                 "table number 1 is in one and not in the other",
                 f"table shop.notes has 5 rows for {changes['rows']}, or other contents",
             ]

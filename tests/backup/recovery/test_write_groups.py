@@ -47,7 +47,7 @@ def write_history(past: ScriptedHistory, rng: random.Random) -> dict[int, tuple[
 @pytest.mark.parametrize("seed", range(6))
 def test_id_covers_exactly_the_writes_of_its_group(tmp_path, monkeypatch, seed):
     rng, past = random.Random(seed), ScriptedHistory(tmp_path)
-    monkeypatch.setattr(write_search, "LOOK_AHEAD_ENTRIES", rng.choice([3, ENTRIES]))
+    monkeypatch.setattr(write_search, "LOOKAHEAD_ENTRIES", rng.choice([3, ENTRIES]))
     monkeypatch.setattr(write_groups, "MAX_ACTIVE", rng.choice([2, 1000]))
     past.image(1)
     writes = write_history(past, rng)

@@ -131,7 +131,7 @@ class FakeMember(FakeServer):
             issues=self.issues,
             documents=self.service.documents,
         )
-        self.tell_alarms = start_alerting(context, self.clock.seconds)  # type: ignore[arg-type]
+        self.send_alerts = start_alerting(context, self.clock.seconds)  # type: ignore[arg-type]
 
     def turn(self, wait_s: float = THREAD_WAIT_S, step_s: float = STEP_S) -> None:
         self._members.turn(wait_s, step_s)
@@ -140,7 +140,7 @@ class FakeMember(FakeServer):
         """Called once per second."""
         self.cluster.every_second()
         self.shared_status.tick()
-        self.tell_alarms()
+        self.send_alerts()
 
 
 class FakeCluster:

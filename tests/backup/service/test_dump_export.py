@@ -49,14 +49,14 @@ def source(world):
     return world
 
 
-def exported(world, tmp_path, *wanted, codec="gz", to="latest"):
+def exported(world, tmp_path, *names, codec="gz", to="latest"):
     """Exports, and returns the summary and the text of each archive member by name."""
     vault = Vault(world.url("main"))
-    planned = plan_from_vault(vault, parse_recovery_target(to, world.now_ms), names=wanted)
+    planned = plan_from_vault(vault, parse_recovery_target(to, world.now_ms), names=names)
     temp = tmp_path / "temp"
     temp.mkdir(exist_ok=True)
     options = DumpExportOptions(
-        tmp_path / "archive", tuple(TableName(*name.split(".")) for name in wanted), codec, None, 1, temp
+        tmp_path / "archive", tuple(TableName(*name.split(".")) for name in names), codec, None, 1, temp
     )
     before = sys.getrecursionlimit()
     try:
@@ -94,7 +94,7 @@ def test_full_export(source, tmp_path):
     [ann] = [user for user in manifest["users"] if user["id"] == "ann"]
     assert {"salt", "iterations", "stored_key", "server_key"} <= ann["credentials"].keys()
     assert contents["rows"] == {"shop.t": 3, "test.t": 4, "test.u": 3}
-    assert {name: told["rows"] for name, told in manifest["tables"].items()} == contents["rows"]
+    assert {name: table_entry["rows"] for name, table_entry in manifest["tables"].items()} == contents["rows"]
     assert {user["id"] for user in manifest["users"]} == {"ann"}
     assert all("credentials" in user for user in manifest["users"] if user["id"] == "ann")
     assert any(row["user"] == "ann" and row["permissions"] == {"read": True} for row in manifest["permissions"])

@@ -63,8 +63,7 @@ def test_exceeding_the_log_limit_is_reported(backed):
     assert "was too far behind, so the log it needs was released" in alarms(world)["backup_log_limit"]
 
 
-def begin_anew(world):
-    """Makes the server reopen its vault."""
+def reopen_vault(world):
     world.ask(SYSTEM.table("vaults").update({"pause": True}))
     world.until(lambda: world.vault()["state"] == "paused")
     world.ask(SYSTEM.table("vaults").update({"pause": False}))
@@ -73,10 +72,10 @@ def begin_anew(world):
 def test_vault_readable_by_others_is_reported(backed):
     world = backed
     (world.path / "main").chmod(0o755)
-    begin_anew(world)
+    reopen_vault(world)
     world.until(lambda: "chmod -R go-rwx" in alarms(world).get("backup_vault_exposed", ""))
     (world.path / "main").chmod(0o700)
-    begin_anew(world)
+    reopen_vault(world)
     world.until(lambda: alarms(world) == {})
 
 

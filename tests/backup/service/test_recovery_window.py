@@ -57,19 +57,19 @@ def test_duration_is_described_in_natural_units(ago_ms, said):
 
 
 def test_window_shorter_than_desired_is_an_issue():
-    wanted_ms = NOW_MS - DAY_MS
-    assert list(recovery_window_issues(RecoveryWindow(NOW_MS - DAY_MS), NOW_MS, wanted_ms)) == []
-    assert list(recovery_window_issues(RecoveryWindow(NOW_MS - 23 * HOUR_MS), NOW_MS, wanted_ms)) == []
-    [issue] = recovery_window_issues(RecoveryWindow(NOW_MS - 5 * HOUR_MS), NOW_MS, wanted_ms)
+    required_ms = NOW_MS - DAY_MS
+    assert list(recovery_window_issues(RecoveryWindow(NOW_MS - DAY_MS), NOW_MS, required_ms)) == []
+    assert list(recovery_window_issues(RecoveryWindow(NOW_MS - 23 * HOUR_MS), NOW_MS, required_ms)) == []
+    [issue] = recovery_window_issues(RecoveryWindow(NOW_MS - 5 * HOUR_MS), NOW_MS, required_ms)
     assert "last 5 hours" in issue.description and "checkpoints.disk_percent" in issue.description
     assert (issue.about, issue.is_critical, issue.info["since"]["epoch_time"]) == (
         "everything",
         False,
         (NOW_MS - 5 * HOUR_MS) // 1000,
     )
-    [issue] = recovery_window_issues(RecoveryWindow(None), NOW_MS, wanted_ms)
+    [issue] = recovery_window_issues(RecoveryWindow(None), NOW_MS, required_ms)
     assert issue.description.startswith("Nothing can be undone")
-    [issue] = recovery_window_issues(RecoveryWindow(NOW_MS - 9 * DAY_MS, {"logs.events": None}), NOW_MS, wanted_ms)
+    [issue] = recovery_window_issues(RecoveryWindow(NOW_MS - 9 * DAY_MS, {"logs.events": None}), NOW_MS, required_ms)
     assert issue.description.startswith("Queries on logs.events cannot") and issue.info["table"] == "logs.events"
     assert (issue.about, issue.is_critical) == ("logs.events", False)
     assert list(recovery_window_issues(RecoveryWindow(None), NOW_MS, NOW_MS)) != [], "nothing at all is known"

@@ -53,10 +53,10 @@ def test_backup_and_restore_of_later_writes(filled):
     assert (restored["state"], restored["rows"], restored["restored"]) == ("successful", 6, ["test.t"])
     assert [row["id"] for row in world.rows("t")] == list(range(6))
     assert events(world) == ["backup successful", "restore successful"]
-    [told, told_too] = world.ask(SYSTEM.table("backup_log").order_by("id").coerce_to("array"))
-    assert (told["backup"], told_too["restore"]) == (row["id"], restored["id"])
-    assert told["message"].startswith("backup successful: first of the whole server: 5 rows, ")
-    assert f"in main ({world.url('main')})" in told["message"]
+    [reported, restore_entry] = world.ask(SYSTEM.table("backup_log").order_by("id").coerce_to("array"))
+    assert (reported["backup"], restore_entry["restore"]) == (row["id"], restored["id"])
+    assert reported["message"].startswith("backup successful: first of the whole server: 5 rows, ")
+    assert f"in main ({world.url('main')})" in reported["message"]
 
 
 def test_event_log_lists_previews_and_failures(filled):
@@ -69,7 +69,7 @@ def test_event_log_lists_previews_and_failures(filled):
     for chunk in (world.path / "main" / "images").glob("*/*/00000000"):
         chunk.unlink()
     assert isinstance(world.do("backup_tasks", name="again", task="verify"), str)
-    told = world.ask(SYSTEM.table("backup_log").order_by("id")["message"].coerce_to("array"))
+    reported = world.ask(SYSTEM.table("backup_log").order_by("id")["message"].coerce_to("array"))
     beginnings = [
         "backup successful: first of the whole server: 5 rows",
         "restore planned: try",
@@ -78,7 +78,9 @@ def test_event_log_lists_previews_and_failures(filled):
         "verify successful: look in main, ",
         "verify failed: again in main, ",
     ]
-    assert [line.startswith(beginning) for line, beginning in zip(told, beginnings, strict=True)] == [True] * 6, told
+    assert [line.startswith(beginning) for line, beginning in zip(reported, beginnings, strict=True)] == [True] * 6, (
+        reported
+    )
 
 
 def test_restore_from_a_named_image(filled):
@@ -366,12 +368,12 @@ def test_summary_reaches_other_members(filled):
     [vault] = summary.vaults
     assert (vault.name, vault.url, vault.state, vault.is_up, vault.images) == ("main", world.url("main"), "ok", True, 1)
     assert vault.shipped_index > 0 and vault.label["cluster_id"] == world.folder.identity.cluster_id
-    told = decode_summary(encode_summary(summary))
-    assert told == summary and decode_summary(encode_summary(None)) is None
+    reported = decode_summary(encode_summary(summary))
+    assert reported == summary and decode_summary(encode_summary(None)) is None
     world.log.can_serve = False
     assert world.service.summary() is None
-    world.service.peers.summary_of_leader = lambda: told
-    assert world.service.summary() is told and world.service.issues() == told.issues
+    world.service.peers.summary_of_leader = lambda: reported
+    assert world.service.summary() is reported and world.service.issues() == reported.issues
 
 
 def test_log_limit_is_the_lower_of_the_setting_and_free_space(world):
@@ -380,7 +382,7 @@ def test_log_limit_is_the_lower_of_the_setting_and_free_space(world):
     assert world.service.archiver.log_limit() == 5_000
 
 
-def figures(world):
+def metric_values(world):
     """Returns the metrics by name and label."""
     return {
         (sample.name, *sample.labels.values()): sample.value
@@ -395,14 +397,14 @@ def test_metrics_of_a_healthy_server(filled):
     world.do("backup_tasks", task="drill")
     world.do("backups", table="test.t")
     world.shipped()
-    found = figures(world)
+    found = metric_values(world)
     assert found["rewinddb_backups", "successful"] == 2 and found["rewinddb_backups", "failed"] == 0
     assert (found["rewinddb_vault_up", "main"], found["rewinddb_vault_images", "main"]) == (1, 1)
     assert found["rewinddb_vault_gap_seconds", "main"] == 0 and found["rewinddb_vault_shipped_bytes", "main"] > 100
     assert found["rewinddb_vault_shipped_index", "main"] == world.log.applied_index
     assert (found[("rewinddb_drill_success",)], found[("rewinddb_backup_alarms",)]) == (1, 0)
     world.pass_time(20)
-    assert 20 <= figures(world)[("rewinddb_restorable_seconds",)] < 600
+    assert 20 <= metric_values(world)[("rewinddb_restorable_seconds",)] < 600
     assert found[("rewinddb_drill_restore_seconds",)] > 0 and 0 <= found[("rewinddb_backup_age_seconds",)] < 600
 
 
@@ -418,7 +420,7 @@ def test_metrics_of_a_failing_server(filled):
     world.until(lambda: world.vault()["state"] in ("unavailable", "refused"))
     assert isinstance(world.do("backups"), str)
     world.pass_time(20)
-    found = figures(world)
+    found = metric_values(world)
     assert (found["rewinddb_backups", "successful"], found["rewinddb_backups", "failed"]) == (1, 1)
     assert (found["rewinddb_vault_up", "main"], found[("rewinddb_drill_success",)]) == (0, 0)
     assert found["rewinddb_vault_gap_seconds", "main"] >= 20 and found[("rewinddb_backup_alarms",)] >= 3
@@ -440,23 +442,23 @@ def test_tables_of_a_running_restore_are_no_leftovers(filled, monkeypatch):
     world = filled
     world.ask(r.table("t").insert([{"id": 100 + at, "text": "x" * 2000} for at in range(3000)]))
     assert world.do("backups")["state"] == "successful"
-    seen, looked, tell = [], threading.Event(), ThreadWorker.say
+    seen, swept, send = [], threading.Event(), ThreadWorker.say
 
-    def look_again(_):
+    def sweep_again(_):
         running = world.service.restores._tables
         under_way = [database.uuid for database in scratch_databases(world.machine.catalog)]
         if running is not None and under_way:
             seen.append(under_way == [running.scratch_uuid])
             world.service.restores._has_swept = False
             world.service.restores.tick()
-            looked.set()
+            swept.set()
 
-    def tell_slowly(worker, message):
-        tell(worker, message)
-        assert to_wire(message)["event"] != "chunk" or looked.wait(60)
+    def send_slowly(worker, message):
+        send(worker, message)
+        assert to_wire(message)["event"] != "chunk" or swept.wait(60)
 
-    monkeypatch.setattr(world, "before_iteration", look_again)
-    monkeypatch.setattr(ThreadWorker, "say", tell_slowly)
+    monkeypatch.setattr(world, "before_iteration", sweep_again)
+    monkeypatch.setattr(ThreadWorker, "say", send_slowly)
     row = world.do("restores", to="latest", table="test.t", **{"as": {"test.t": "test.u"}})
     assert (row["state"], row["rows"]) == ("successful", 3005) and all(seen) and seen
     assert len(world.rows("u")) == 3005
@@ -500,12 +502,12 @@ def ship(world, name, event):
 def listed(world, seconds, last_index=None, images=()):
     """Advances the clock, answers the listings with that log and those images, and returns the vaults listed."""
     world.turn(0, seconds)
-    looks = [worker for worker in world.launcher.of("look") if not worker.is_over]
+    listings = [worker for worker in world.launcher.of("look") if not worker.is_over]
     found = [ListedImage(image=str(index), log_index=index, time_ms=0) for index in images]
-    for worker in looks:
+    for worker in listings:
         worker.answer(VaultListing(url="", images=found, log=ListedLog(last_index=last_index)))
     world.clock.advance(0.1)
-    return [worker.request.vault.access.name for worker in looks]
+    return [worker.request.vault.access.name for worker in listings]
 
 
 def test_vault_is_listed_on_state_changes_and_periodically(world):

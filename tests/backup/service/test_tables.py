@@ -163,12 +163,12 @@ def test_write_returns_the_row_that_the_table_shows(quiet, table, row, change):
     """Except for computed fields, such as a vault's state."""
     rows = SYSTEM.table(table)
 
-    def written(query, wanted):
-        [told] = quiet.ask(query)["changes"]
+    def written(query, fields):
+        [returned] = quiet.ask(query)["changes"]
         shown = quiet.ask(rows.get("one"))
-        assert told["new_val"] == {name: shown[name] for name in told["new_val"]}
-        assert {name: told["new_val"].get(name) for name in wanted} == wanted
-        return told["old_val"]
+        assert returned["new_val"] == {name: shown[name] for name in returned["new_val"]}
+        assert {name: returned["new_val"].get(name) for name in fields} == fields
+        return returned["old_val"]
 
     named = {name: value for name, value in row.items() if name not in ("table", "to")}
     assert written(rows.insert({"id": "one", **row}, return_changes=True), named) is None
@@ -187,12 +187,12 @@ def test_initial_row_of_a_job(quiet):
     assert world.ask(SYSTEM.table("backups").get(key).update({"hold": False}))["first_error"].startswith(
         "A row of `backups`"
     )
-    for wanted, name in (
+    for fields, name in (
         ({}, "all-"),
         ({"databases": ["test"]}, "test-"),
         ({"tables": ["test.t"], "database": "test"}, "several-"),
     ):
-        [key] = world.ask(SYSTEM.table("backups").insert(wanted))["generated_keys"]
+        [key] = world.ask(SYSTEM.table("backups").insert(fields))["generated_keys"]
         assert world.ask(SYSTEM.table("backups").get(key))["name"].startswith(name)
     [key] = world.ask(SYSTEM.table("backup_tasks").insert({"task": "verify", "vaults": ["main"]}))["generated_keys"]
     row = world.ask(SYSTEM.table("backup_tasks").get(key))

@@ -150,7 +150,7 @@ def test_unlistable_directory_is_not_empty():
         def ls(self, path, detail=True, **options):
             if broken in path:
                 raise OSError(errno.EIO, "Input/output error")
-            itself = {"name": path, "type": "directory", "size": 0}  # as S3 tells of folders that somebody made
+            itself = {"name": path, "type": "directory", "size": 0}  # as S3 lists explicitly created directories
             return [itself, *super().ls(path, detail=detail, **options)]
 
     broken = "nothing"
@@ -165,32 +165,32 @@ def test_unlistable_directory_is_not_empty():
 
 
 def test_file_deleted_during_a_listing_hides_no_other(tmp_path, monkeypatch):
-    vault, look = Vault(f"file://{tmp_path}/vault"), os.stat
+    vault, real_stat = Vault(f"file://{tmp_path}/vault"), os.stat
     for number in range(20):
         vault.put_stored(f"log/{number}", b"")
         vault.put_stored(f"log/{number}-goes", b"")
 
-    def look_late(path, **options):
+    def late_stat(path, **options):
         if str(path).endswith("-goes"):
             Path(path).unlink(missing_ok=True)
-        return look(path, **options)
+        return real_stat(path, **options)
 
-    monkeypatch.setattr(os, "stat", look_late)
+    monkeypatch.setattr(os, "stat", late_stat)
     assert sorted(vault.names("log")) == sorted((f"log/{number}", 0) for number in range(20))
 
 
 def test_directory_deleted_during_a_listing_hides_no_other(tmp_path, monkeypatch):
-    look = os.lstat
+    real_stat = os.lstat
     for name in ("a", "goes", "z"):
         (tmp_path / name).mkdir()
 
-    def look_late(path, **options):
+    def late_stat(path, **options):
         if str(path).endswith("/goes"):
             with suppress(FileNotFoundError):
                 Path(path).rmdir()
-        return look(path, **options)
+        return real_stat(path, **options)
 
-    monkeypatch.setattr(os, "lstat", look_late)
+    monkeypatch.setattr(os, "lstat", late_stat)
     assert sorted(DirectoryStore(str(tmp_path)).directories(str(tmp_path))) == ["a", "z"]
 
 

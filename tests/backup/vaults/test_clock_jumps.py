@@ -40,7 +40,7 @@ class Log:
         for first in range(1, len(times) + 1, per_slice):
             part = self.times[first - 1 : first - 1 + per_slice]
             segments.append(SliceName(first, first + len(part) - 1, part[0], max(part)))
-        catalog = tuple(told(step) for step in steps)
+        catalog = tuple(step_effect(step) for step in steps)
         image = ImageManifest("first", "c", 0, 1, 1, 1, 1, "", (), catalog, ())
         self.contents = VaultContents((image,), tuple(segments), frozenset(), (), ())
 
@@ -64,7 +64,7 @@ class Log:
         return last
 
 
-def told(step: ClockStep) -> Effect:
+def step_effect(step: ClockStep) -> Effect:
     return (int(Kind.PUT_SYSTEM), CLOCK_STEPS, f"{step.last_index:016x}", asdict(step))
 
 
@@ -110,8 +110,8 @@ def test_logged_clock_step_corrects_a_week():
     times = [*(at * HOUR + week for at in range(1, 169)), *(at * HOUR for at in range(169, 200))]
     step = ClockStep(1, 168, 168, -week)
     for log in (
-        Log(times, {169: [told(step)]}),  # in the log
-        Log(times, {169: [told(step)]}, per_slice=5),  # in the middle of a slice, as after a merge
+        Log(times, {169: [step_effect(step)]}),  # in the log
+        Log(times, {169: [step_effect(step)]}, per_slice=5),  # in the middle of a slice, as after a merge
         Log(times, steps=[step]),  # in the newest image
     ):
         assert [log.last_at(at * HOUR + 1) for at in (1, 2, 100, 168, 169, 198)] == [1, 2, 100, 168, 169, 198]
@@ -169,7 +169,7 @@ def test_logged_steps_resolve_every_time_for_any_segmentation(where, by, per_sli
     """Segment names do not show the step that ends a period in which the clock was behind."""
     times = [10 * at * SECOND + by * (9 <= at <= 16) for at in range(1, 31)]
     steps = [ClockStep(1, 8, 8, by), ClockStep(9, 16, 16, -by)]
-    effects = {step.last_index + 1: [told(step)] for step in steps}
+    effects = {step.last_index + 1: [step_effect(step)] for step in steps}
     log = Log(times, effects if where == "log" else None, per_slice, steps if where == "image" else ())
     [image] = log.contents.images
     others = (replace(image, log_index=-1, catalog=()), replace(image, log_index=99, selection=("shop",), catalog=()))
@@ -182,7 +182,7 @@ def test_logged_steps_resolve_every_time_for_any_segmentation(where, by, per_sli
 
 def test_steps_are_searched_in_the_log_after_the_newest_image():
     times = [at * HOUR + 7 * DAY * (at <= 20) for at in range(1, 41)]
-    log = Log(times, {21: [told(ClockStep(1, 20, 20, -7 * DAY))]})
+    log = Log(times, {21: [step_effect(ClockStep(1, 20, 20, -7 * DAY))]})
     [image] = log.contents.images
     for index in (5, 16, 19, 20):
         log.contents = replace(log.contents, images=(image, replace(image, log_index=index, time_ms=BEGAN + 9 * DAY)))

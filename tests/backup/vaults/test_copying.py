@@ -46,10 +46,10 @@ def test_missing_objects_are_copied_and_counted(source, target, there, images):
     lacking = []
     for name, stored in objects(source).items():
         target.put_stored(name, stored) if name.startswith(there) else lacking.append(stored)
-    told = []
-    copied = copy_vault(source, target, lambda *step: told.append(step))
+    reported = []
+    copied = copy_vault(source, target, lambda *step: reported.append(step))
     assert copied == CopyResult(images, len(lacking), sum(map(len, lacking)))
-    assert told == [("objects", done + 1, len(lacking)) for done in range(len(lacking))]
+    assert reported == [("objects", done + 1, len(lacking)) for done in range(len(lacking))]
     assert objects(target) == objects(source)
     assert (target.label()["cluster_id"], target.label()["created_ms"]) == (CLUSTER, 1)
 

@@ -91,8 +91,8 @@ def mixed(vault):
 
 def test_each_history_has_its_own_entries_and_images(vault, mixed):
     contents = list_contents(vault)
-    told = {one.last_index: (one.after_index, {image.image for image in one.images}) for one in contents.histories}
-    assert told == {42: (FORK, {"common", "copy"}), 21: (FORK, {"common", "original"})}
+    reported = {one.last_index: (one.after_index, {image.image for image in one.images}) for one in contents.histories}
+    assert reported == {42: (FORK, {"common", "copy"}), 21: (FORK, {"common", "original"})}
     for history, server in zip(sorted(contents.histories, key=lambda one: one.last_index), mixed, strict=True):
         own = select_history(contents, history.history)
         plan = plan_from_vault(vault, parse_recovery_target("latest", 0), "common", history=history.history).plan
@@ -104,8 +104,8 @@ def test_each_history_has_its_own_entries_and_images(vault, mixed):
 def test_target_after_the_fork_needs_a_history(vault, mixed, moment):
     with pytest.raises(AmbiguousHistory, match="--history") as raised:
         plan_from_vault(vault, parse_recovery_target(moment, 0))
-    for told in ("entries 13 to 21, until 1970-01-01T00:00:21.002Z, newest image original", "newest image copy"):
-        assert told in str(raised.value)
+    for reported in ("entries 13 to 21, until 1970-01-01T00:00:21.002Z, newest image original", "newest image copy"):
+        assert reported in str(raised.value)
 
 
 @pytest.mark.parametrize("moment", ["index:12", "1970-01-01T00:00:12.500Z", "image:copy", "image:common"])
@@ -141,9 +141,9 @@ def test_merged_segment_belongs_to_the_history_of_its_parts(vault, mixed):
 
 
 def test_ranges_of_each_history_are_listed(vault, mixed):
-    told = to_builtins(list_vault(vault))
-    assert sorted((one["first_index"], one["last_index"]) for one in told["ranges"]) == [(FORK, 21), (FORK, 42)]
-    assert {one["last_index"]: one["images"] for one in told["histories"]} == {21: ["original"], 42: ["copy"]}
+    reported = to_builtins(list_vault(vault))
+    assert sorted((one["first_index"], one["last_index"]) for one in reported["ranges"]) == [(FORK, 21), (FORK, 42)]
+    assert {one["last_index"]: one["images"] for one in reported["histories"]} == {21: ["original"], 42: ["copy"]}
 
 
 def test_history_cannot_be_named_without_a_fork(vault):
@@ -246,8 +246,15 @@ def test_histories_are_what_each_server_wrote_after_the_fork(terms):
             ahead_ms, last = 100_000 * (at + 1), fork + rng.randrange(1, 12)
             own = written.add(ahead_ms, raft_term, *cut(rng, fork + 1, last))
             images.append(image_at(last, image=f"of-{at}", raft_term=raft_term, time_ms=last * 1000 + ahead_ms))
-            told = (fork, fork * 1000 + 101_000, last, last * 1000 + ahead_ms, (*common, *own), (shared, images[-1]))
-            expected.add(LogHistory("", *told))
+            reported = (
+                fork,
+                fork * 1000 + 101_000,
+                last,
+                last * 1000 + ahead_ms,
+                (*common, *own),
+                (shared, images[-1]),
+            )
+            expected.add(LogHistory("", *reported))
         found = written.histories(*images)
         assert {replace(one, history="") for one in found} == expected
         assert len({one.history for one in found}) == len(terms)

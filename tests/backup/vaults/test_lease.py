@@ -349,7 +349,7 @@ def test_tokens_are_ordered_numerically_and_other_names_are_ignored(small):
 
 
 @pytest.mark.parametrize(
-    ("newest", "is_remembered", "is_told"),
+    ("newest", "is_remembered", "is_token_passed"),
     [
         (TOKEN, True, True),
         (replace(TOKEN, renewal=16 + MAX_MISSED_RENEWALS), True, True),
@@ -360,7 +360,7 @@ def test_tokens_are_ordered_numerically_and_other_names_are_ignored(small):
         (replace(TOKEN, writer="cd" * 8), False, False),
     ],
 )
-def test_owner_of_the_newest_token(small, newest, is_remembered, is_told):
+def test_owner_of_the_newest_token(small, newest, is_remembered, is_token_passed):
     """It is recognized from the data directory, or from the token that the leader passes to a job."""
     vault, folder, empty = Vault(small.url), small.folder("a"), small.folder("b")
     lease = small.server(folder)
@@ -379,7 +379,11 @@ def test_owner_of_the_newest_token(small, newest, is_remembered, is_told):
     LastToken(folder, vault.label()).save(TOKEN)
     for token, host in ((LeaseToken(1, "0" * 16, 0), "old"), (LeaseToken(2, "0" * 16, 0), "older"), (newest, "far")):
         vault.put(token.name, json.dumps({"host": host, "data_dir": "/data"}).encode())
-    assert (may_write(folder), may_write(empty, TOKEN.name), may_write(empty)) == (is_remembered, is_told, False)
+    assert (may_write(folder), may_write(empty, TOKEN.name), may_write(empty)) == (
+        is_remembered,
+        is_token_passed,
+        False,
+    )
     assert lease.is_last_writer() == is_remembered
     other = "Another server, on far with the data directory /data,"
     assert lease.other_writer() == ("" if is_remembered else other)

@@ -84,8 +84,8 @@ def test_localhost_is_accepted():
 
 @pytest.mark.parametrize("field", FILE_FIELDS)
 def test_file_paths_become_absolute(tmp_path, home, field):
-    for given, meant in (("~/x", home / "x"), ("x", tmp_path / "started" / "x"), ("/x", "/x")):
-        assert getattr(parse_access({"name": "v", "url": "file:///v", field: given}), field) == str(meant)
+    for given, expected in (("~/x", home / "x"), ("x", tmp_path / "started" / "x"), ("/x", "/x")):
+        assert getattr(parse_access({"name": "v", "url": "file:///v", field: given}), field) == str(expected)
 
 
 @pytest.mark.parametrize("name", ["my backups", "100%20", "a#b?c", "ä"])
@@ -98,14 +98,14 @@ def test_directory_url_round_trips(tmp_path, name):
 def test_paths_stored_by_earlier_versions_keep_their_meaning(tmp_path, home):
     """Those versions stored paths as typed, and resolved them against the working directory."""
     started = tmp_path / "started"
-    for url, meant in (
+    for url, expected in (
         ("file://srv/backups", f"{started}/srv/backups"),
         ("file://~/backups", f"{home}/backups"),
         ("file:///~/backups", "/./~/backups"),
         ("file:///srv", "/srv"),
     ):
         access = stored_access({"name": "v", "url": url, "key_file": "~/key", "options_file": "options"})
-        assert open_store(access.url, {})[1] == meant
+        assert open_store(access.url, {})[1] == expected
         assert parse_access(access.as_plain()) == access
         assert (access.key_file, access.options_file) == (f"{started}/~/key", f"{started}/options")
     assert stored_access({"name": "v", "url": "s3://b/x"}).url == "s3://b/x"

@@ -56,8 +56,8 @@ def has_plan(images: list[ImageManifest], segments: list[SliceName], index: int)
 def test_ranges_cover_every_restorable_target(seed: int) -> None:
     images, segments = random_vault(random.Random(seed))
     ranges = restorable_ranges(images, segments)
-    told = [index for found in ranges for index in range(found.first_index, found.last_index + 1)]
-    assert told == [index for index in range(1, LAST + 1) if has_plan(images, segments, index)]
+    covered = [index for found in ranges for index in range(found.first_index, found.last_index + 1)]
+    assert covered == [index for index in range(1, LAST + 1) if has_plan(images, segments, index)]
     assert [(found.first_ms, found.last_ms) for found in ranges] == [
         (1000 * found.first_index, 1000 * found.last_index) for found in ranges
     ]

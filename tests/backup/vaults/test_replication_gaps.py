@@ -40,7 +40,7 @@ def gaps_of(*entries, catalog=()):
 
 
 FIRST_COPY = (10, put("7", in_step=False, since_ms=0))
-IN_STEP = (1001, put("7", in_step=True, since_ms=1000, lost_ms=0))
+IN_SYNC = (1001, put("7", in_step=True, since_ms=1000, lost_ms=0))
 
 
 @pytest.mark.parametrize(
@@ -49,7 +49,7 @@ IN_STEP = (1001, put("7", in_step=True, since_ms=1000, lost_ms=0))
         (500, [ReplicationGap(0, 1000)]),
         (1000, []),
         (4999, []),
-        (5000, [ReplicationGap(5000, 9000)]),  # that the connection was dead was told at 8000
+        (5000, [ReplicationGap(5000, 9000)]),  # the dead connection was recorded at 8000
         (8999, [ReplicationGap(5000, 9000)]),
         (9000, []),
     ],
@@ -57,13 +57,13 @@ IN_STEP = (1001, put("7", in_step=True, since_ms=1000, lost_ms=0))
 def test_gap_has_the_recorded_times_not_those_of_the_entries(time_ms, expected):
     lost = (8000, put("7", in_step=False, since_ms=5000))
     back = (9001, put("7", in_step=True, since_ms=9000, lost_ms=5000))
-    gaps = gaps_of(FIRST_COPY, IN_STEP, lost, back, (9100, put(HEARTBEAT_KEY, seen_ms=9100)))
+    gaps = gaps_of(FIRST_COPY, IN_SYNC, lost, back, (9100, put(HEARTBEAT_KEY, seen_ms=9100)))
     assert gaps.between(7, time_ms, time_ms) == expected
     assert gaps.between(8, time_ms, time_ms) == []
 
 
 def test_gap_recorded_after_its_end_counts():
-    gaps = gaps_of(FIRST_COPY, IN_STEP, (4000, put("7", in_step=True, since_ms=3500, lost_ms=3000)))
+    gaps = gaps_of(FIRST_COPY, IN_SYNC, (4000, put("7", in_step=True, since_ms=3500, lost_ms=3000)))
     assert gaps.between(7, 2000, 9999) == [ReplicationGap(3000, 3500)]
 
 
@@ -125,9 +125,9 @@ def test_results_report_the_gaps_that_affect_them(tmp_path):
     history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
     history.write((int(Kind.CREATE_TABLE), 1, "t1", "d", "orders", "id", {}))
     history.image(vault)
-    in_step, lost = put("1", in_step=True, since_ms=3000, lost_ms=2000), put("1", in_step=False, since_ms=5000)
+    in_sync, lost = put("1", in_step=True, since_ms=3000, lost_ms=2000), put("1", in_step=False, since_ms=5000)
     back = put("1", in_step=True, since_ms=8000, lost_ms=5000)
-    for number, effect in enumerate((in_step, lost, None, None, back, None, None)):
+    for number, effect in enumerate((in_sync, lost, None, None, back, None, None)):
         row = b'{"id":7,"v":%d}' % number
         history.write(effect or (PUT_ROW, 1, primary_key_bytes(7), row))
     history.ship(vault)
@@ -141,17 +141,17 @@ def test_results_report_the_gaps_that_affect_them(tmp_path):
     gap = {"since": "1970-01-01T00:00:05.000Z", "until": "1970-01-01T00:00:08.000Z"}
     first = {"since": "1970-01-01T00:00:02.000Z", "until": "1970-01-01T00:00:03.000Z"}
 
-    def told(found):
-        return [{name: told[name] for name in ("since", "until")} for told in found.get("not_in_step", ())]
+    def reported_gaps(found):
+        return [{name: item[name] for name in ("since", "until")} for item in found.get("not_in_step", ())]
 
     for index, expected in ((6, [gap]), (9, [])):
         at = {**job, "to": f"index:{index}"}
-        assert told(read_tables(at)) == expected
+        assert reported_gaps(read_tables(at)) == expected
         marks = [effect[2] for effect in read_catalog(at)["effects"] if effect[0] == Kind.ALTER_TABLE]
         assert [mark["not_in_step"] for mark in marks] == expected
     for first_index, expected in ((4, [gap]), (6, [gap]), (8, [])):
-        assert told(diff_targets({**job, "from": f"index:{first_index}", "to": "index:9"})) == expected
-    assert told(find_versions({**job, "table": "shop.orders", "key": 7})) == [first, gap]
+        assert reported_gaps(diff_targets({**job, "from": f"index:{first_index}", "to": "index:9"})) == expected
+    assert reported_gaps(find_versions({**job, "table": "shop.orders", "key": 7})) == [first, gap]
 
 
 def test_drill_reports_gaps(tmp_path):
@@ -164,7 +164,7 @@ def test_drill_reports_gaps(tmp_path):
     history.write((PUT_ROW, 2, primary_key_bytes(7), b'{"id":7}'))
     history.ship(vault)
     history.close()
-    found = to_builtins(drill(vault, tmp_path / "scratch", lambda *told: None))
+    found = to_builtins(drill(vault, tmp_path / "scratch", lambda *_: None))
     assert found["not_in_step"] == [{"table": "shop.orders", "since": "1970-01-01T00:00:02.000Z", "until": None}]
 
 
@@ -175,17 +175,17 @@ def deleted(key, collection=COPY_STATES):
 @pytest.mark.parametrize(
     ("effects", "expected"),
     [
-        ([IN_STEP[1], IN_STEP[1]], [ReplicationGap(0, 1000)]),
-        ([put("7", in_step=False, since_ms=500), IN_STEP[1]], [ReplicationGap(0, 1000)]),
-        ([IN_STEP[1], deleted("7")], [ReplicationGap(0, 1000)]),
+        ([IN_SYNC[1], IN_SYNC[1]], [ReplicationGap(0, 1000)]),
+        ([put("7", in_step=False, since_ms=500), IN_SYNC[1]], [ReplicationGap(0, 1000)]),
+        ([IN_SYNC[1], deleted("7")], [ReplicationGap(0, 1000)]),
         ([deleted("8"), deleted(HEARTBEAT_KEY), deleted("7", "users")], [ReplicationGap(0)]),
         ([(int(Kind.PUT_SYSTEM), "users", "7", {}), (int(Kind.DROP_DATABASE), COPY_STATES)], [ReplicationGap(0)]),
         (
-            [IN_STEP[1], put("7", in_step=False, since_ms=1500), deleted("7")],
+            [IN_SYNC[1], put("7", in_step=False, since_ms=1500), deleted("7")],
             [ReplicationGap(0, 1000), ReplicationGap(1500, 2000)],
         ),
         (
-            [IN_STEP[1], *[put("7", in_step=True, since_ms=1800, lost_ms=1500)] * 2],
+            [IN_SYNC[1], *[put("7", in_step=True, since_ms=1800, lost_ms=1500)] * 2],
             [ReplicationGap(0, 1000), ReplicationGap(1500, 1800)],
         ),
     ],

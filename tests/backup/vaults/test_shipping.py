@@ -380,8 +380,8 @@ def test_lost_segments_in_the_middle_are_repaired(tmp_path, befell):
         path.unlink() if content is None else path.write_bytes(content)
     for _ in range(6):
         shipper.merge()  # which comes upon what is damaged
-        while mended := shipper.mend(log.known):
-            assert read_segment(vault, mended).entries[0][0] == mended.first_index
+        while repaired := shipper.mend(log.known):
+            assert read_segment(vault, repaired).entries[0][0] == repaired.first_index
         time.s += REMOVAL_DELAY_S
     assert shipped_entries(vault) == MIN_MERGE_SEGMENTS + 5
     assert [entry[0] for piece in list_segments(vault) for entry in read_segment(vault, piece).entries] == list(
@@ -774,7 +774,7 @@ LARGE, THIRD = MERGED_BYTES // 2, MERGED_BYTES // 3
         ([THIRD] * 3, None),  # the next one may fit in as well
         ([THIRD] * 4, (1, 3)),
         ([THIRD, THIRD, LARGE + 9], (1, 2)),
-        ([THIRD, THIRD, None, THIRD], None),  # the hole may be mended
+        ([THIRD, THIRD, None, THIRD], None),  # the hole may be repaired
         ([9, None, THIRD, THIRD, THIRD, THIRD], (3, 5)),
         ([LARGE + 9] * 3, None),
     ],
@@ -794,10 +794,10 @@ def test_segment_has_the_timestamps_of_its_entries():
     written = [(batch, b""), (batch, encode([], 5000)), (batch, encode([], 9000)), (batch, encode([], 7000))]
     written += [(conf, b"members"), (batch, b""), (batch, encode([], 9500))]
     log.records = [Record(kind, 3, at, payload) for at, (kind, payload) in enumerate(written, 1)]
-    told = [begun(vault, log).ship(log.known._replace(last_index=last)) for last in (4, 6, 7)]
+    shipped = [begun(vault, log).ship(log.known._replace(last_index=last)) for last in (4, 6, 7)]
     segments = list_segments(vault)
     assert [(one.first_ms, one.last_ms) for one in segments] == [(5000, 9000), (9000, 9000), (9500, 9500)]
-    assert told == [ShippedSegment(one.last_index, one.last_ms, one.stored_bytes) for one in segments]
+    assert shipped == [ShippedSegment(one.last_index, one.last_ms, one.stored_bytes) for one in segments]
     assert read_segment(vault, segments[1]) == ArchivedSegment("c1", [(5, 3, 2, b"members"), (6, 3, 0, b"")])
     vault.delete(segments[1].name)
     assert begun(vault, log).mend(log.known).name == segments[1].name
@@ -926,8 +926,8 @@ def test_mark_covers_only_archived_entries_and_replaces_an_earlier_one(log):
         assert list_marks(vault) == (IdleMark(19, 90_000), IdleMark(20, left_ms))
 
 
-@pytest.mark.parametrize(("first", "mended"), [(4, [(4, 5), (6, 6)]), (5, [(5, 6)]), (6, [(6, 6)]), (7, [])])
-def test_truncated_segment_is_replaced_only_if_the_wal_has_all_of_it(log, first, mended):
+@pytest.mark.parametrize(("first", "repaired"), [(4, [(4, 5), (6, 6)]), (5, [(5, 6)]), (6, [(6, 6)]), (7, [])])
+def test_truncated_segment_is_replaced_only_if_the_wal_has_all_of_it(log, first, repaired):
     vault = new_vault()
     for span in ((1, 3), (4, 6), (7, 9)):
         put_segment(vault, *span)
@@ -942,7 +942,7 @@ def test_truncated_segment_is_replaced_only_if_the_wal_has_all_of_it(log, first,
     while shipper.mend(known):
         pass
     cut_off = [(4, 6)] * (first > 4)
-    assert sorted(spans(list_segments(vault))) == sorted([(1, 3), *cut_off, *mended, (7, 9), (10, 12)])
+    assert sorted(spans(list_segments(vault))) == sorted([(1, 3), *cut_off, *repaired, (7, 9), (10, 12)])
 
 
 @pytest.fixture

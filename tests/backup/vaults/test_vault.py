@@ -150,5 +150,5 @@ def test_label_is_unencrypted_and_unique():
 def test_any_permission_for_others_gives_a_warning(tmp_path, mode):
     (tmp_path / "vault").mkdir()
     (tmp_path / "vault").chmod(0o2000 | mode)
-    told = Vault(f"file://{tmp_path}/vault").permissions_warning()
-    assert f"(mode {mode:04o})" in told if mode & 0o077 else told == ""
+    warning = Vault(f"file://{tmp_path}/vault").permissions_warning()
+    assert f"(mode {mode:04o})" in warning if mode & 0o077 else warning == ""

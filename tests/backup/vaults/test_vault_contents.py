@@ -186,8 +186,8 @@ def test_vault_without_a_label_can_be_listed():
     vault.put("images/torn/manifest", b"")
     for mark in (IdleMark(4, 50_000), IdleMark(6, 5500)):
         vault.put(mark_name(mark), b"")
-    told = to_builtins(list_vault(vault))
-    assert told["cluster_id"] is None
-    assert told["log"] == {"slices": 2, "bytes": size, "first_index": 3, "last_index": 6}
-    assert told["ranges"] == [{"first_index": 2, "last_index": 6, "first_ms": 2000, "last_ms": 6000}]
-    assert told["damaged"] == [{"name": "images/torn/manifest", "why": list_contents(vault).damaged[0][1]}]
+    listing = to_builtins(list_vault(vault))
+    assert listing["cluster_id"] is None
+    assert listing["log"] == {"slices": 2, "bytes": size, "first_index": 3, "last_index": 6}
+    assert listing["ranges"] == [{"first_index": 2, "last_index": 6, "first_ms": 2000, "last_ms": 6000}]
+    assert listing["damaged"] == [{"name": "images/torn/manifest", "why": list_contents(vault).damaged[0][1]}]

@@ -178,16 +178,16 @@ def test_copy_needs_the_key_at_the_target(filled, tmp_path):
 def test_options_from_variables_and_files(tmp_path, monkeypatch):
     """They are read again for each connection. An unset or empty variable is an error."""
     (tmp_path / "options").write_text('{"auto_mkdir": true}')
-    monkeypatch.setenv("TOLD", "x")
+    monkeypatch.setenv("STORE_KEY", "x")
     plain = {"name": "v", "url": f"file://{tmp_path}/v", "options_file": str(tmp_path / "options")}
-    told = {**plain, "environment": {"key": "TOLD"}, "options": {"anon": False}}
-    assert _client_options(parse_access(told)) == {"auto_mkdir": True, "key": "x", "anon": False}
+    configured = {**plain, "environment": {"key": "STORE_KEY"}, "options": {"anon": False}}
+    assert _client_options(parse_access(configured)) == {"auto_mkdir": True, "key": "x", "anon": False}
     for value in (None, ""):
-        monkeypatch.delenv("TOLD") if value is None else monkeypatch.setenv("TOLD", value)
+        monkeypatch.delenv("STORE_KEY") if value is None else monkeypatch.setenv("STORE_KEY", value)
         with pytest.raises(
-            BadSetting, match=r"^The vault v takes `key` from the environment variable TOLD, which is not"
+            BadSetting, match=r"^The vault v takes `key` from the environment variable STORE_KEY, which is not"
         ):
-            open_vault(parse_access(told))
+            open_vault(parse_access(configured))
     for text, why in (("", "is not JSON"), ("[]", "must hold a JSON object"), (None, "cannot be read")):
         (tmp_path / "options").unlink()
         if text is not None:

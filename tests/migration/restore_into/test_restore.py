@@ -21,7 +21,7 @@ from rewinddb.model.errors import ToolFailed
 from rewinddb.model.keys import key_from_bytes, primary_key_bytes
 from rewinddb.model.selection import Selection, TableName
 from tests.backup.service.fake_server import FakeServer
-from tests.backup.small_peer import SmallPeer
+from tests.migration.fake_remote_server import FakeRemoteServer
 from tests.whole_server import in_thread, whole_server
 
 USERS = r.db("shop").table("users")
@@ -201,7 +201,7 @@ THEN = [{"key": at, "n": at} for at in range(12)]
 @pytest.fixture
 def then():
     """The server at the recovery target: `test.t` with the rows THEN, an index and a hook."""
-    peer = SmallPeer()
+    peer = FakeRemoteServer()
     peer.make_table("t", THEN, primary_key="key")
     peer.run(T.index_create("n"))
     peer.run(T.set_write_hook(hook))
@@ -217,7 +217,7 @@ def past(then, monkeypatch):
 
 
 def now_with(rows):
-    peer = SmallPeer()
+    peer = FakeRemoteServer()
     peer.make_table("t", rows, primary_key="key")
     return peer
 
@@ -242,7 +242,7 @@ def test_adjacent_ranges_are_merged_and_table_is_synced(past):
     assert [tuple(end and key_from_bytes(end) for end in ends) for ends in plan.ranges] == [(1, 5), (7, 9), (11, None)]
     assert (plan.inserted, plan.changed, plan.deleted) == (0, 3, 1)
     assert now.run(T.order_by("key")) == THEN
-    assert now.asked_of("sync") == now.asked[-1:]
+    assert now.queries_ending_in("sync") == now.queries[-1:]
     assert now.open_connections == 0
     assert (now.run(T.index_list()), now.run(T.get_write_hook())) == ([], None), "a table with rows keeps what it has"
 
@@ -271,30 +271,34 @@ def test_key_restore_writes_only_those_rows(past):
 
 def test_read_failure_raises_and_stops_writers(past, then):
     now, threads, tries = now_with([]), set(threading.enumerate()), []
-    then.loses = lambda query: query.statement == "get_all" and not tries.append(query)
+    then.should_disconnect = lambda query: query.statement == "get_all" and not tries.append(query)
     with pytest.raises(ToolFailed, match=r"test\.t.*Connection is closed"):
         apply_plan(past, now)
     assert len(tries) == MAX_ATTEMPTS
     assert [thread for thread in set(threading.enumerate()) - threads if thread.name == "write rows"] == []
-    assert now.asked_of("sync") == []
+    assert now.queries_ending_in("sync") == []
 
 
 def test_read_is_retried_after_lost_connection(past, then):
     losses = [True] * (MAX_ATTEMPTS - 1)
-    then.loses = lambda query: bool(losses) and losses.pop()
+    then.should_disconnect = lambda query: bool(losses) and losses.pop()
     assert past.side.rows([primary_key_bytes(3)]) == [b'{"key":3,"n":3}']
 
 
 def test_past_table_has_row_count_and_sync_gap(past, then):
     assert (past.name, past.primary_key, past.rows, past.gap) == (TableName("test", "t"), "key", len(THEN), None)
-    then.tells = lambda query, value: {**value, "not_in_step": {"since": 5}} if query.statement == "info" else value
+    then.rewrite_result = lambda query, value: (
+        {**value, "not_in_step": {"since": 5}} if query.statement == "info" else value
+    )
     [behind] = tables_at(then, "then", Selection.parse([]))
     assert behind.gap == {"table": "test.t", "since": 5}
 
 
 def test_refused_insert_raises(past):
     now = now_with([THEN[0]])
-    now.tells = lambda query, value: {"errors": 1, "first_error": "No room."} if query.statement == "insert" else value
+    now.rewrite_result = lambda query, value: (
+        {"errors": 1, "first_error": "No room."} if query.statement == "insert" else value
+    )
     with pytest.raises(ToolFailed, match="No room"):
         apply_plan(past, now, keys=[3])
-    assert now.asked_of("sync") == []
+    assert now.queries_ending_in("sync") == []

@@ -5,7 +5,7 @@ from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
 from rewinddb.migration.upstream.discovery import ProxyAddress, advertise_proxy
-from tests.backup.small_peer import SmallPeer
+from tests.migration.fake_remote_server import FakeRemoteServer
 
 STATUS = r.db("rethinkdb").table("server_status")
 
@@ -28,7 +28,7 @@ def rewritten(query, **options):
     ],
 )
 def test_rows_have_the_address_of_the_proxy_and_are_otherwise_unchanged(row):
-    source = SmallPeer()
+    source = FakeRemoteServer()
     [original] = source.run(STATUS)
     address = {"hostname": "proxy", "reql_port": 1234, "canonical_addresses": [{"host": "10.0.0.1", "port": 1235}]}
     found = source.value_of(rewritten(row(original["id"]), db=r.db("rethinkdb")))
@@ -40,7 +40,7 @@ def test_rows_have_the_address_of_the_proxy_and_are_otherwise_unchanged(row):
 
 
 def test_missing_row_stays_null():
-    assert SmallPeer().value_of(rewritten(STATUS.get("nobody"))) is None
+    assert FakeRemoteServer().value_of(rewritten(STATUS.get("nobody"))) is None
 
 
 @pytest.mark.parametrize(

@@ -6,14 +6,14 @@ from rethinkdb import r
 from rewinddb.migration.cutover.worker.connections import POOL_SIZE, SourcePool
 from rewinddb.migration.cutover.worker.fence import fence, hook_of, is_fenced, remove_fence
 from rewinddb.model.errors import ToolFailed
-from tests.backup.small_peer import SmallPeer
+from tests.migration.fake_remote_server import FakeRemoteServer
 
 CONFIGS = r.db("rethinkdb").table("table_config")
 
 
 def with_tables(number):
     """Returns a cluster with the tables t0, t1, ..., and their IDs."""
-    peer = SmallPeer()
+    peer = FakeRemoteServer()
     for at in range(number):
         peer.make_table(f"t{at}", [])
     return peer, [table.uuid for table in peer.machine.catalog.tables.values()]
@@ -29,7 +29,7 @@ def lose_replicas(peer, key):
     def unavailable(row):
         return {"id": key, "db": row["db"], "name": row["name"], "error": "None of the replicas can be reached."}
 
-    peer.tells = lambda query, value: (
+    peer.rewrite_result = lambda query, value: (
         [unavailable(row) if row["id"] == key else row for row in value] if isinstance(value, list) else value
     )
 
@@ -40,7 +40,7 @@ def test_only_listed_tables_are_fenced_once():
     former = dict.fromkeys(ids)
     fence(connections, former, "new:28015")
     assert fenced(peer) == sorted(f"t{at}" for at in range(1, POOL_SIZE + 3))
-    assert len(peer.asked_of("set_write_hook")) == len(ids)
+    assert len(peer.queries_ending_in("set_write_hook")) == len(ids)
     remove_fence(connections, dict.fromkeys(ids[1:]), restores_missing=False)
     assert fenced(peer) == ["t1"]
     assert len(peer.connections) == POOL_SIZE, "no connection is opened while clients are held"

@@ -26,7 +26,7 @@ from rewinddb.migration.cutover.worker.request_handler import SourceRequestHandl
 from rewinddb.migration.replication.source_requests import SourceRequests
 from rewinddb.model.errors import RewindError
 from rewinddb.server.jobs.messages import from_wire, to_wire
-from tests.backup.small_peer import SmallPeer
+from tests.migration.fake_remote_server import FakeRemoteServer
 from tests.whole_server import WholeServer, in_thread, whole_server
 
 ROWS, PLAIN = r.table("rows"), r.table("plain")
@@ -147,7 +147,7 @@ def test_refused_fence_is_an_error(source):
 
 
 def test_requests_run_in_order_on_pooled_connections():
-    peer, results = SmallPeer(), SimpleQueue()
+    peer, results = FakeRemoteServer(), SimpleQueue()
     handler = SourceRequestHandler(peer, lambda result: results.put((result, len(peer.connections))), set)
 
     for number, request in enumerate((Connect(), Flush(["unknown"]), Flush([]), Connect())):

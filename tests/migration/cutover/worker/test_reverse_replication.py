@@ -33,7 +33,7 @@ from rewinddb.model.errors import ToolFailed
 from rewinddb.server.jobs.documents import replace
 from rewinddb.wal.log_tail import Known
 from tests.backup.service.fake_server import FakeServer
-from tests.backup.small_peer import SmallPeer
+from tests.migration.fake_remote_server import FakeRemoteServer
 from tests.whole_server import WholeServer, in_thread, whole_server
 
 NOTHING = ReverseState(index=0)
@@ -285,8 +285,8 @@ def test_crash_at_any_point_converges(here):
         return value
 
     for killed_at in count():
-        peer, pipe, steps_done = SmallPeer(), Pipe(whole_log(here)), count()
-        peer.tells = lambda query, value: step(value)
+        peer, pipe, steps_done = FakeRemoteServer(), Pipe(whole_log(here)), count()
+        peer.rewrite_result = lambda query, value: step(value)
         pipe.next_command = lambda timeout_s, pipe=pipe: Pipe.next_command(pipe, step(timeout_s))
         run(first, pipe)
         if next(steps_done) <= killed_at:
@@ -298,7 +298,7 @@ def test_crash_at_any_point_converges(here):
 
 
 def test_commands_received_during_save_run_afterwards(here, monkeypatch):
-    early, peer = [RunRequest(1, Connect())], SmallPeer()
+    early, peer = [RunRequest(1, Connect())], FakeRemoteServer()
     in_turn = Stream.next_command
     monkeypatch.setattr(
         Stream,
@@ -314,19 +314,19 @@ def test_commands_received_during_save_run_afterwards(here, monkeypatch):
 def test_batches_are_bounded_by_rows_and_bytes(here, monkeypatch, max_rows, max_bytes, queries):
     for name, value in (("MAX_BATCH_ROWS", max_rows), ("MAX_BATCH_BYTES", max_bytes), ("CLIENTS", 2)):
         monkeypatch.setattr(module, name, value)
-    peer, items = SmallPeer(), SHOP.table("items")
+    peer, items = FakeRemoteServer(), SHOP.table("items")
     rows = [{"id": at} for at in range(7)]
     run_steps(peer, here, [r.db_create("shop"), SHOP.table_create("items"), items.insert(rows)])
     assert peer.run(items.order_by("id")) == rows
-    inserts = [query for query in peer.asked_of("insert") if "conflict" in query.optargs]
+    inserts = [query for query in peer.queries_ending_in("insert") if "conflict" in query.optargs]
     assert [query.optargs["durability"].data for query in inserts] == ["hard"] * queries
 
 
 def test_write_failure_raises_and_local_tables_are_skipped(here, monkeypatch):
-    peer = SmallPeer()
+    peer = FakeRemoteServer()
     here.ask(r.table_create("own"))
     [events] = run_steps(peer, here, [r.table("own").insert({"id": 1})])
-    assert (events.rows, peer.asked_of("insert")) == (0, [])
-    peer.loses = lambda query: "conflict" in str(query)
+    assert (events.rows, peer.queries_ending_in("insert")) == (0, [])
+    peer.should_disconnect = lambda query: "conflict" in str(query)
     with pytest.raises(ToolFailed, match=r"shop\.items.*Connection is closed"):
         run_steps(peer, here, [r.db_create("shop"), SHOP.table_create("items"), SHOP.table("items").insert({})])

@@ -16,7 +16,7 @@ from rewinddb.migration.cutover.worker.user_replay import apply_user_change, is_
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ToolFailed
 from rewinddb.proxy.auth import Credential
-from tests.backup.small_peer import SmallPeer
+from tests.migration.fake_remote_server import FakeRemoteServer
 from tests.reql.conftest import SmallWorld
 
 NOTHING = ReverseState(index=0)
@@ -29,7 +29,7 @@ class Pair:
     """Two clusters. Changes made `here` are replayed `there`."""
 
     def __init__(self, version=(2, 4, 4)):
-        self.here, self.there, self.version = SmallWorld(), SmallPeer(), version
+        self.here, self.there, self.version = SmallWorld(), FakeRemoteServer(), version
         self.effects, self.passwords = [], {}
         self.local = local_catalog(self.here.machine.catalog)
         self.here.system.on_password = lambda made, text: self.passwords.update({made.to_document()["salt"]: text})
@@ -202,7 +202,7 @@ def test_refused_change_succeeds_on_retry():
 def test_lost_connection_never_skips_a_change():
     pair = Pair()
     pair.local.next_id = 100  # as if the table had been dropped since
-    pair.there.loses = lambda query: "table_create" in str(query)
+    pair.there.should_disconnect = lambda query: "table_create" in str(query)
     with pytest.raises(ToolFailed):
         pair.replay.apply((Kind.CREATE_TABLE, 1, "uuid", next(iter(pair.local.databases)), "items", "id", {}))
 

@@ -9,7 +9,7 @@ from rewinddb.migration.cutover.worker.messages import DirectClient
 from rewinddb.migration.cutover.worker.survey import SAMPLE_INTERVAL_S, survey
 from rewinddb.model.errors import ToolFailed
 from rewinddb.server.system_tables import SystemTable
-from tests.backup.small_peer import ADDRESS, SmallPeer
+from tests.migration.fake_remote_server import ADDRESS, FakeRemoteServer
 
 SAMPLES = 3
 SURVEY_S = (SAMPLES - 0.5) * SAMPLE_INTERVAL_S
@@ -24,7 +24,7 @@ def _clock(monkeypatch):
 
 def source(*queries, connections=None, version="2.4.4"):
     """`queries` are the running (address, port, user); `connections` are the counts per server, if available."""
-    peer = SmallPeer(version)
+    peer = FakeRemoteServer(version)
     jobs = [{"id": ["index", 0], "type": "index_construction", "info": {}}]
     for at, (address, port, user) in enumerate(queries):
         info = {"client_address": address, "client_port": port, **({} if user is None else {"user": user})}
@@ -71,7 +71,7 @@ def test_fence_requires_write_hooks(version, can_fence):
 
 
 def test_failed_survey_closes_its_connection():
-    peer = SmallPeer()
+    peer = FakeRemoteServer()
     with pytest.raises(ToolFailed, match="jobs"):
         survey(peer, set, SURVEY_S)
     assert (len(peer.connections), peer.open_connections) == (1, 0)

@@ -8,7 +8,7 @@ from rewinddb.migration.cutover.worker.fence import FENCE_MARKER
 from rewinddb.migration.replication.worker.catalog_reader import INDEX_REFRESH_S, CatalogReader
 from rewinddb.migration.replication.worker.messages import Delays, ReadSource, TableRef, TableSchema
 from rewinddb.model.errors import ToolFailed
-from tests.backup.small_peer import SmallPeer
+from tests.migration.fake_remote_server import FakeRemoteServer
 from tests.whole_server import in_thread, whole_server
 
 
@@ -217,7 +217,7 @@ def test_permissions_are_sorted_and_skip_unlisted_users(source):
 
 
 def test_indexes_are_cached_until_config_changes_or_expiry():
-    now_s, peer, table = 100.0, SmallPeer(), r.table("t")
+    now_s, peer, table = 100.0, FakeRemoteServer(), r.table("t")
     for name in ("t", "plain"):
         peer.make_table(name, [])
     peer.run(table.index_create("a"))
@@ -227,7 +227,7 @@ def test_indexes_are_cached_until_config_changes_or_expiry():
         listing = reader.read().tables[0].indexes
         present = peer.run(table.index_status())
         expected = {index["index"]: index["function"]["data"] for index in present}
-        return listing == expected, len(peer.asked_of("index_status"))
+        return listing == expected, len(peer.queries_ending_in("index_status"))
 
     assert [poll(), poll()] == [(True, 1)] * 2
     peer.run(table.index_create("b"))
@@ -238,7 +238,7 @@ def test_indexes_are_cached_until_config_changes_or_expiry():
     assert poll() == (False, 2)
     now_s += 1
     assert poll() == (True, 3)
-    assert sum("'sources'" in str(query) for query in peer.asked) == 1
+    assert sum("'sources'" in str(query) for query in peer.queries) == 1
 
 
 @pytest.fixture

@@ -9,8 +9,8 @@ from rewinddb.dump.driver_client import ConnectionParams, ServerUnreachable
 from rewinddb.migration.replication.worker.connect import find_reachable_server
 from rewinddb.model.errors import ToolFailed
 from tests import pem
-from tests.backup.small_peer import SmallPeer
 from tests.dump.test_driver_client import ClosingPort, Port, short_timeouts  # noqa: F401  (a fixture)
+from tests.migration.fake_remote_server import FakeRemoteServer
 from tests.whole_server import in_thread, whole_server
 
 
@@ -106,7 +106,7 @@ def test_errors_of_all_servers_are_reported(tmp_path, monkeypatch, reason, has_t
 
 
 def test_first_reachable_server_is_returned_without_open_connection(tmp_path, monkeypatch):
-    peer = SmallPeer()
+    peer = FakeRemoteServer()
     monkeypatch.setattr(ConnectionParams, "connect", lambda target: peer.connect())
     (tmp_path / "empty").touch()
     empty = str(tmp_path / "empty")

@@ -12,7 +12,7 @@ from rewinddb.migration.replication.worker import main, messages
 from rewinddb.migration.replication.worker.main import follow, server_ids
 from rewinddb.model.errors import RewindError, ToolFailed
 from rewinddb.server.system_tables import SystemTable
-from tests.backup.small_peer import SmallPeer
+from tests.migration.fake_remote_server import FakeRemoteServer
 from tests.migration.replication.worker.kit import Events, fetch, key_range
 from tests.whole_server import in_thread, whole_server
 
@@ -76,7 +76,7 @@ def test_user_who_may_not_list_tables_gets_a_hint(source):
 
 
 def test_server_ids_include_members_if_they_are_listed():
-    peer = SmallPeer()
+    peer = FakeRemoteServer()
     connection = peer.connect()
     connection.server = lambda: {"id": "own"}
     assert server_ids(connection) == {"own"}

@@ -23,7 +23,7 @@ from rewinddb.migration.replication.worker.range_reader import RETHINKDB_CPU_SHA
 from rewinddb.migration.replication.worker.throttle import MIN_SAMPLES
 from rewinddb.model.errors import RewindError
 from rewinddb.model.keys import key_from_bytes
-from tests.backup.small_peer import SmallPeer
+from tests.migration.fake_remote_server import FakeRemoteServer
 from tests.migration.replication.worker.kit import WAIT_S, Events, fetch, key_range, range_end
 
 FEED = 7
@@ -35,7 +35,7 @@ class Harness(Events):
 
     def __init__(self, monkeypatch, keys=range(30), is_used=None, max_bytes_per_s=0):
         super().__init__()
-        self.peer, self.restarts = SmallPeer(), queue.SimpleQueue()
+        self.peer, self.restarts = FakeRemoteServer(), queue.SimpleQueue()
         self.peer.sent = SimpleNamespace(total=0)
         self.peer.make_table("t", [{"key": key} for key in keys], primary_key="key")
         self.may_continue, self.failure, self.now_s = threading.Event(), None, 0.0
@@ -78,8 +78,8 @@ class Harness(Events):
 
     def end_after(self, after):
         """Returns where the next five rows end, and whether the source was queried for that."""
-        self.peer.asked.clear()
-        return key_from_bytes(self.read(range_end(after)).last), bool(self.peer.asked)
+        self.peer.queries.clear()
+        return key_from_bytes(self.read(range_end(after)).last), bool(self.peer.queries)
 
 
 def test_range_ends_have_priority_and_stale_reads_are_dropped(monkeypatch):
@@ -155,7 +155,7 @@ def test_probe_targets_the_shard_being_read(monkeypatch, read, key):
 
     assert [harness.read(read), harness.next()] == [ThrottleChanged(True), COMPLETE]
 
-    probes = harness.peer.asked_of("get")
+    probes = harness.peer.queries_ending_in("get")
     assert len(probes) > MIN_SAMPLES and str(probes[-1]) == str(r.table("t").get(key))
     assert len(harness.peer.connections) == 2
 

@@ -1,4 +1,4 @@
-"""Performs steps with a driver whose calls are awaited: asyncio, Tornado and Trio differ in a few words only."""
+"""Runs the scenario with an asynchronous driver. The event loops differ only in a few calls."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
 
 from rethinkdb import r
-from story import Ask, Follow, Leave, Reopen, Step, Story, Together
+from scenario import Changefeed, Concurrent, PartialRead, Query, Reconnect, Scenario, Step
 
 Gather = Callable[[list[Callable[[], Awaitable[Any]]]], Awaitable[list[Any]]]
 
 
-class AwaitingTeller:
-    """connect: opens a connection. gather: runs at once what it is given. rows: iterates over a cursor."""
+class AsyncRunner:
+    """`connect` opens a connection, `gather` awaits calls concurrently, and `rows` iterates over a cursor."""
 
     def __init__(
         self,
@@ -25,13 +25,13 @@ class AwaitingTeller:
         self._rows = rows
         self._conn: Any = None
 
-    async def tell(self, story: Story) -> None:
+    async def run(self, scenario: Scenario) -> None:
         self._conn = await self._connect()
         answer: Any = None
         error: Exception | None = None
         while True:
             try:
-                step = story.send(answer) if error is None else story.throw(error)
+                step = scenario.send(answer) if error is None else scenario.throw(error)
             except StopIteration:
                 await self._conn.close()
                 return
@@ -41,7 +41,7 @@ class AwaitingTeller:
             except r.errors.ReqlError as refused:
                 error = refused
 
-    async def _ask(self, query: Any, options: dict[str, Any]) -> Any:
+    async def _query(self, query: Any, options: dict[str, Any]) -> Any:
         answer = await query.run(self._conn, **options)
         if not hasattr(answer, "fetch_next"):
             return answer
@@ -49,18 +49,18 @@ class AwaitingTeller:
 
     async def _perform(self, step: Step) -> Any:
         match step:
-            case Ask(query, options):
-                return await self._ask(query, options)
-            case Together(queries):
-                return await self._gather([lambda query=query: self._ask(query, {}) for query in queries])
-            case Follow(feed, writes, changes):
+            case Query(query, options):
+                return await self._query(query, options)
+            case Concurrent(queries):
+                return await self._gather([lambda query=query: self._query(query, {}) for query in queries])
+            case Changefeed(feed, writes, changes):
                 cursor = await feed.run(self._conn)
                 for write in writes:
                     await write.run(self._conn)
                 return await self._first(cursor, changes)
-            case Leave(query, rows):
+            case PartialRead(query, rows):
                 return await self._first(await query.run(self._conn, max_batch_rows=20), rows)
-            case Reopen():
+            case Reconnect():
                 await self._conn.noreply_wait()
                 await self._conn.close()
                 self._conn = await self._connect()
@@ -71,7 +71,7 @@ class AwaitingTeller:
             read.append(row)
             if len(read) == count:
                 break
-        closed = cursor.close()  # Tornado's and Twisted's say no more about it
+        closed = cursor.close()  # returns None with Tornado and Twisted
         if closed is not None:
             await closed
         return read

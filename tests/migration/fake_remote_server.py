@@ -1,9 +1,9 @@
-"""Another server, for code that asks it through the driver: the small world of the terms' tests, without a network.
+"""A fake remote server for code that uses the driver: the term tests' `SmallWorld`, without a network.
 
-One rule: only the wire is stood in for. Each query is evaluated, and noted, and a test may have it fail.
+Only the transport is faked. Each query is evaluated and recorded, and a test can make it fail.
 
-    peer = SmallPeer()
-    Session(peer).run("", r.db_list())          # it is its own `Target`
+    peer = FakeRemoteServer()
+    DriverSession(peer).run("", r.db_list())     # it also serves as the `Target`
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ FOR_THE_DRIVER = ("json_decoder", "time_format", "binary_format")
 
 
 class Connection:
-    """What the driver's queries need of one. Values come as they are on the wire; a stream comes as a list."""
+    """The part of a driver connection that queries use. Values keep their wire form; streams become lists."""
 
-    def __init__(self, peer: SmallPeer, port: int) -> None:
+    def __init__(self, peer: FakeRemoteServer, port: int) -> None:
         self._peer = peer
         self._port = port
         self._is_open = True
@@ -48,36 +48,41 @@ class Connection:
     def _start(self, query: Any, json_encoder: Any = ReQLEncoder, **options: Any) -> Any:
         peer = self._peer
         options = {name: value for name, value in options.items() if name not in FOR_THE_DRIVER}
-        with peer.turn:
-            if peer.loses(query):
+        with peer._lock:
+            if peer.should_disconnect(query):
                 self.close()
             if not self._is_open:
                 raise ReqlDriverError("Connection is closed.")
-            peer.asked.append(query)
+            peer.queries.append(query)
             try:
-                return peer.tells(query, peer.value_of(json_encoder().encode([1, query, options]).encode()))
+                return peer.rewrite_result(query, peer.value_of(json_encoder().encode([1, query, options]).encode()))
             except ReqlError as error:
                 raise ReqlOpFailedError(error.message) from error
 
 
-class SmallPeer(SmallWorld):
-    """loses(query): whether the connection breaks before it. tells(query, value): what is answered."""
+class FakeRemoteServer(SmallWorld):
+    """An in-process server that records its queries.
+
+    Attributes:
+        should_disconnect: Returns whether the connection breaks before the given query.
+        rewrite_result: Given a query and its value, returns the value to send.
+    """
 
     def __init__(self, version: str = "2.4.4") -> None:
         super().__init__()
         self.system.site = replace(self.system.site, version=f"rethinkdb {version}")
-        self.turn = threading.RLock()
+        self._lock = threading.RLock()
         self.connections: list[Connection] = []
-        self.asked: list[Any] = []
-        self.loses: Callable[[Any], bool] = lambda query: False
-        self.tells: Callable[[Any, Any], Any] = lambda query, value: value
+        self.queries: list[Any] = []
+        self.should_disconnect: Callable[[Any], bool] = lambda query: False
+        self.rewrite_result: Callable[[Any, Any], Any] = lambda query, value: value
 
     def new_uuid(self) -> str:
-        """None that another small world has."""
+        """Returns a UUID that no other `SmallWorld` generates."""
         return "9ee" + super().new_uuid()[3:]
 
     def connect(self) -> Connection:
-        with self.turn:
+        with self._lock:
             self.connections.append(Connection(self, 50_000 + len(self.connections)))
             return self.connections[-1]
 
@@ -85,9 +90,9 @@ class SmallPeer(SmallWorld):
     def open_connections(self) -> int:
         return sum(connection.is_open() for connection in self.connections)
 
-    def asked_of(self, term: str) -> list[Any]:
-        """The queries that end with a term, such as "sync"."""
-        return [query for query in self.asked if getattr(query, "statement", None) == term]
+    def queries_ending_in(self, term: str) -> list[Any]:
+        """Returns the recorded queries whose outermost term is `term`, such as "sync"."""
+        return [query for query in self.queries if getattr(query, "statement", None) == term]
 
     def value_of(self, body: bytes) -> Any:
         while self.machine.build_step():
