@@ -9,8 +9,8 @@ part that ends inside an entry carries the previous entry's index. Replaying the
 because counts and index entries are derived from the stored rows. Checkpoints are blocked meanwhile.
 
 If the engine stalls, `apply` raises Overloaded and keeps its staged work; call it again with the same entries,
-optionally followed by later ones. While writing packed rows, it raises Unfinished every `time_slice_s` seconds, to
-be handled in the same way.
+optionally followed by later ones. While writing packed rows or a large entry, it raises Unfinished every `time_slice_s`
+seconds, to be handled in the same way. Until a large entry is complete, `store` shows the state before it.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
 from operator import lt
@@ -60,6 +61,8 @@ from rewinddb.storage.sindex import IndexedTable, Sindex, SindexBuilder
 PART_ROWS: Final = 900  # engine keys per write; a write of more than 1000 would hold the GIL too long
 PART_BYTES: Final = 4 << 20
 PREFETCH_EFFECTS: Final = 8  # from this many effects, an entry's old rows are prefetched
+LARGE_EFFECTS: Final = 1024  # an entry with more row effects, as of a large atomic query, is applied in time slices
+STEP_EFFECTS: Final = 128  # effects of a large entry between two checks of the time
 
 
 _DecodedBatch = tuple[int, list[Effect]]
@@ -93,12 +96,23 @@ class _Part(NamedTuple):
     has_packed_rows: bool  # holds packed rows, so `apply` may yield after it
 
 
+@dataclass(slots=True)
+class _LargeEntry:
+    """An entry that is applied in time slices. The first `staged` effects are done, and have made `changes`."""
+
+    log_index: int
+    time_ms: int
+    effects: list[Effect]
+    staged: int = 0
+    changes: list[AppliedChange] = field(default_factory=list)
+
+
 class Machine:
     """Applies entries to one engine. Only `flush` and `checkpoint` may be called from another thread.
 
     Args:
         watched: The tables whose row changes are reported to listeners.
-        turn_s: The time slice for writing packed rows, or None for no limit.
+        time_slice_s: The time slice for writing packed rows and large entries, or None for no limit.
     """
 
     def __init__(
@@ -147,6 +161,7 @@ class Machine:
         self._touched: set[int] = set()  # tables whose count changed since the last part was sealed
         self._parts: list[_Part] = []  # to be written
         self._checkpoint_block: AbstractContextManager[object] | None = None  # open while an entry is written in parts
+        self._large: _LargeEntry | None = None
         self._has_unpacked = False  # the last step unpacked rows, which uses up a time slice
         self._events: list[Callable[[], None]] = []  # reports to listeners, once the parts are written
         self._staged_index = engine.applied_index
@@ -172,7 +187,7 @@ class Machine:
     @property
     def has_partial_entry(self) -> bool:
         """Whether `apply` was interrupted with parts still to be written."""
-        return bool(self._parts)
+        return bool(self._parts) or self._large is not None
 
     # --- applying
 
@@ -201,7 +216,9 @@ class Machine:
         Raises Overloaded if the engine stalls; nothing is lost and the call can be repeated. Every entry must already
         be synced in the local log, because the engine may flush at any time and must not get ahead of the log.
         """
-        if self._parts:
+        if self._large is not None:
+            self._continue_large(self._large)
+        elif self._parts:
             self._write_parts()
         staged_index = self._staged_index
         for log_index, payload in entries:
@@ -229,9 +246,46 @@ class Machine:
             if self._put_new_rows(log_index, effects[0]):
                 return
             effects = expand_packed(effects[0])
+        elif len(effects) > LARGE_EFFECTS and self.time_slice_s is not None and effects[0][0] in (PUT_ROW, DELETE_ROW):
+            self._begin_large(_LargeEntry(log_index, time_ms, effects))
+            return
+        changes: list[AppliedChange] = []
+        self._stage_effects(log_index, time_ms, effects, changes)
+        if changes:
+            self._events.append(partial(self._report_changes, log_index, time_ms, changes))
+
+    def _begin_large(self, entry: _LargeEntry) -> None:
+        """Completes the earlier entries, and keeps readers at that state while this one is written."""
+        self._seal(entry.log_index - 1)
+        self._write_parts()
+        self._block_checkpoints()
+        self.store.freeze()
+        self._large = entry
+        self._continue_large(entry)
+
+    def _continue_large(self, entry: _LargeEntry) -> None:
+        """Applies the entry for one time slice. Raises Unfinished if that does not complete it."""
+        until = self._clock() + (self.time_slice_s or 0)
+        while True:
+            self._write_parts()
+            step = entry.effects[entry.staged : entry.staged + STEP_EFFECTS]
+            self._stage_effects(entry.log_index, entry.time_ms, step, entry.changes)
+            entry.staged += len(step)
+            if entry.staged == len(entry.effects):
+                break
+            if self._clock() >= until:
+                raise Unfinished("more effects are to be applied")
+        if entry.changes:
+            self._events.append(partial(self._report_changes, entry.log_index, entry.time_ms, entry.changes))
+        self._large, self._staged_index = None, entry.log_index
+        self._seal(entry.log_index)
+        self._write_parts()
+
+    def _stage_effects(self, log_index: int, time_ms: int, effects: list[Effect], changes: list[AppliedChange]) -> None:
+        """Stages effects of one entry, and adds those of watched tables to `changes`."""
+        between_steps = self.between_steps
         rows, ranges = self._staged.rows, self._staged.ranges
         parts, get, stored, tables = self._parts, self.engine.get, self._stored, self._tables
-        changes: list[AppliedChange] = []
         if between_steps is not None:
             between_steps()
         ahead = self._prefetch(effects) if len(effects) >= PREFETCH_EFFECTS and not (parts or ranges) else {}
@@ -283,8 +337,6 @@ class Machine:
             if len(rows) >= PART_ROWS or self._staged_bytes >= PART_BYTES:
                 self._seal(log_index - 1)
                 rows, ranges = self._staged.rows, self._staged.ranges
-        if changes:
-            self._events.append(partial(self._report_changes, log_index, time_ms, changes))
 
     def _put_new_rows(self, log_index: int, effect: Effect) -> bool:
         """Fast path for packed rows that replace nothing and have no index or watcher. False if it does not apply."""
@@ -371,9 +423,8 @@ class Machine:
         if self._has_unpacked:
             self._has_unpacked = False
             raise Unfinished("rows were unpacked and are to be written")
-        if self._checkpoint_block is None and len(parts) > 1:  # a single write is atomic anyway
-            self._checkpoint_block = self.engine.block_checkpoints()
-            self._checkpoint_block.__enter__()
+        if len(parts) > 1:  # a single write is atomic anyway
+            self._block_checkpoints()
         try:
             while parts:
                 part = parts[0]
@@ -392,16 +443,23 @@ class Machine:
                     elif self._clock() >= until:
                         raise Unfinished("more rows are to be written")
         finally:
-            if not parts:
+            if not parts and self._large is None:
                 self._unblock_checkpoints()
         if self._events:
             events, self._events = self._events, []
             for notify in events:
                 notify()
 
+    def _block_checkpoints(self) -> None:
+        if self._checkpoint_block is None:
+            self._checkpoint_block = self.engine.block_checkpoints()
+            self._checkpoint_block.__enter__()
+
     def _unblock_checkpoints(self) -> None:
+        """Ends the writing of an entry in parts."""
         whole, self._checkpoint_block = self._checkpoint_block, None
         if whole is not None:
+            self.store.thaw()
             whole.__exit__(None, None, None)
 
     def _report_changes(self, log_index: int, time_ms: int, changes: list[AppliedChange]) -> None:
@@ -482,7 +540,7 @@ class Machine:
 
         Call between applies, on the same thread. Does nothing while no index functions are set.
         """
-        if self._parts:
+        if self.has_partial_entry:
             return True
         for sindex in self._builder.waiting.values():
             if sindex.function is None and not self._compile_index(sindex):
@@ -510,7 +568,7 @@ class Machine:
 
     def checkpoint(self, directory: Path) -> int:
         """Writes a checkpoint to a new directory and returns its log index. Blocks, so run it in a thread."""
-        if self._parts:
+        if self.has_partial_entry:
             raise Overloaded("storage has entries to write before a checkpoint can be taken")
         return self.engine.checkpoint(directory)
 

@@ -176,14 +176,23 @@ class Store(ABC):
 
 
 class StoreView(Store):
-    """An immutable snapshot of a `Store`."""
+    """An immutable snapshot of a `Store`. If `is_shared`, the engine's view is freed with its last user."""
 
-    def __init__(self, view: View, catalog: Catalog, counts: Mapping[int, int], sindexes: Mapping[int, Sindex]) -> None:
+    def __init__(
+        self,
+        view: View,
+        catalog: Catalog,
+        counts: Mapping[int, int],
+        sindexes: Mapping[int, Sindex],
+        is_shared: bool = False,
+    ) -> None:
         super().__init__(view, catalog, counts, sindexes)
         self._view = view
+        self._is_shared = is_shared
 
     def close(self) -> None:
-        self._view.close()
+        if not self._is_shared:
+            self._view.close()
 
     def view(self) -> StoreView:
         return self
@@ -203,7 +212,18 @@ class LiveStore(Store):
         super().__init__(engine, catalog, counts, sindexes)
         self.replaced = replaced
         self._engine = engine
+        self._live_counts = counts
+        self._frozen: View | None = None
         self._copy: Catalog | None = None
+
+    def freeze(self) -> None:
+        """Keeps all reads and new views at the current state until `thaw`, while the engine is written."""
+        self._reader = self._frozen = self._engine.view()
+        self._read, self._counts = self._frozen.get, dict(self._live_counts)
+
+    def thaw(self) -> None:
+        self._frozen, self._counts = None, self._live_counts
+        self.switch(self._engine)
 
     def switch(self, engine: Engine) -> None:
         """Switches to another engine. Views of the old one are closed when it is."""
@@ -214,4 +234,5 @@ class LiveStore(Store):
         if self._copy is None or self._copy.revision != self.catalog.revision:
             self._copy = copy_catalog(self.catalog)  # once per change of the catalog, not per view
         ready = {index_id: sindex for index_id, sindex in self._sindexes.items() if sindex.is_ready}
-        return StoreView(self._engine.view(), self._copy, dict(self._counts), ready)
+        view = self._engine.view() if self._frozen is None else self._frozen
+        return StoreView(view, self._copy, dict(self._counts), ready, is_shared=view is self._frozen)

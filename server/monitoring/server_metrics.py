@@ -67,12 +67,20 @@ class ServerCollector(Collector):
         yield _gauge("is_leader", "Whether this server is the leader.", int(node.is_leader))
         yield _gauge("indexes_in_construction", "Secondary indexes being built.", len(machine.indexes_waiting))
         atomic = self._context.replica.transactions.counters
-        yield _counter("atomic_attempts", "Attempts of atomic queries, including retries.", atomic.attempts)
-        yield _counter(
-            "atomic_conflicts", "Attempts of atomic queries that another write invalidated.", atomic.conflicts
+        yield CounterMetricFamily(
+            "rewinddb_atomic_attempts", "Attempts of atomic queries, including retries.", value=atomic.attempts
         )
-        yield _counter("atomic_aborts", "Atomic queries that failed and wrote nothing.", atomic.aborts)
-        yield _counter("atomic_reservations", "Atomic queries that made other writers wait.", atomic.reservations)
+        yield CounterMetricFamily(
+            "rewinddb_atomic_conflicts",
+            "Attempts of atomic queries that another write invalidated.",
+            value=atomic.conflicts,
+        )
+        yield CounterMetricFamily(
+            "rewinddb_atomic_aborts", "Atomic queries that failed and wrote nothing.", value=atomic.aborts
+        )
+        yield CounterMetricFamily(
+            "rewinddb_atomic_reservations", "Atomic queries that made other writers wait.", value=atomic.reservations
+        )
         for name, value in machine.engine.sizes().items():
             yield _gauge(f"storage_{name}", f"RocksDB: {name.replace('_', ' ')}.", value)
         rows = GaugeMetricFamily("rewinddb_table_rows", "Number of rows in a table.", labels=["db", "table"])
@@ -125,10 +133,6 @@ class HealthCollector(Collector):
                 if row["lag_entries"] is not None:
                     lag.add_metric([member.name], row["lag_entries"])
         yield from (up, lag)
-
-
-def _counter(name: str, text: str, value: float) -> CounterMetricFamily:
-    return CounterMetricFamily(f"rewinddb_{name}", text, value=value)
 
 
 def _gauge(name: str, text: str, value: float) -> GaugeMetricFamily:

@@ -196,7 +196,7 @@ class TransactionSimulation(Simulation):
         if not self.is_busy:
             return
         world, leader = self.world, self.leader()
-        server = leader if leader is not None and world.chance(0.8) else self.any_server()
+        server: Any = leader if leader is not None and world.chance(0.8) else self.any_server()
         timeout = world.after(TIMEOUT_S, self._send_program)
         if not server.is_running or not server.machine.catalog.tables:
             return
@@ -217,7 +217,7 @@ class TransactionSimulation(Simulation):
                 timeout.cancel()
                 world.after(world.rng.expovariate(25.0), self._send_program)
 
-        server.clock.arrive("programs", lambda: server.fibers.run(server.execute, program, done))  # type: ignore[attr-defined]
+        server.clock.arrive("programs", lambda: server.fibers.run(server.execute, program, done))
 
 
 def check_serializable(programs: list[Program], payloads: list[bytes]) -> None:

@@ -219,7 +219,7 @@ def test_large_entry_prefetches_old_rows() -> None:
     assert engine.reads == [len(KEYS)]
 
 
-def test_only_packed_rows_are_time_sliced() -> None:
+def test_packed_rows_are_time_sliced_and_small_entries_are_not() -> None:
     engine = Watched()
     machine = Machine(engine, clock=lambda: 100.0 + len(engine.moments), time_slice_s=1.5)  # a write takes a second
     log = AppliedLog(machine)
@@ -230,6 +230,45 @@ def test_only_packed_rows_are_time_sliced() -> None:
             machine.apply([(2, encode([packed(1, KEYS)], 0))])
         counts.append(machine.store.count(1))
     assert counts == [0, 12, 24, 24], "unpacking takes its own time slice"
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_large_entry_is_time_sliced_and_invisible_until_it_is_complete(
+    seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(machine_module, "LARGE_EFFECTS", 10)
+    monkeypatch.setattr(machine_module, "STEP_EFFECTS", 3)
+    engine, reports = Watched(), []
+    listeners = MachineListeners(lambda log_index, time_ms, changes: reports.append((log_index, len(changes))))
+    log = AppliedLog(Machine(engine, index_function, listeners=listeners, watched={1}, time_slice_s=0.0))
+    machine, store = log.machine, log.machine.store
+    log.add(NEW_DATABASE, new_table(1), new_index(1, 2, "n"))
+    while machine.build_step():
+        pass
+    entries = [(2, encode([put(1, KEYS[0], n=1)], 0)), (3, encode([put(1, key, n=2) for key in KEYS], 0))]
+    engine.stalls, engine.moments, seen = random.Random(seed), [], []
+
+    while machine.applied_index < 3:
+        with suppress(Overloaded):
+            machine.apply(entries)
+        view = store.view()
+        for rows in (store, view):
+            counts = (
+                rows.count(1),
+                len(rows.scan_rows(1, None, None, 99)[0]),
+                len(rows.scan_index_chunk(2, None, None, 99)[0]),
+            )
+            seen.append((rows.applied_index, *counts))
+        view.close()
+
+    assert set(seen) <= {(1, 0, 0, 0), (2, 1, 1, 1), (3, 24, 24, 24)}
+    assert seen.count((2, 1, 1, 1)) > 10
+    assert (reports, engine.holds, machine.has_partial_entry) == ([(2, 1), (3, 24)], 0, False)
+    for left, may_checkpoint in engine.moments:  # a crash after any write
+        recovered = Machine(left, index_function)
+        assert not may_checkpoint or recovered.store.count(1) == 1
+        recovered.apply(entries)
+        assert (recovered.store.count(1), len(recovered.store.scan_index_chunk(2, None, None, 99)[0])) == (24, 24)
 
 
 def test_close_during_partial_entry_unblocks_checkpoints() -> None:
