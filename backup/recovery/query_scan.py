@@ -110,7 +110,10 @@ def count_rows(query: QueryEffects, includes: Callable[[int], bool], key: bytes 
     new = query.new
     for effect in query.effects:
         kind = effect[0]
-        if kind >= Kind.CREATE_DATABASE or not includes(effect[1]):
+        if kind >= Kind.CREATE_DATABASE:
+            continue
+        if not includes(effect[1]):
+            new -= kind == PUT_ROW and new > 0
             continue
         if kind == PUT_ROWS:
             keys = packed_contents(effect)[0]

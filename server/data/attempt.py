@@ -205,16 +205,18 @@ class Attempt(AttemptData):
         layer.put(key, row)
 
     def net_effects(self) -> tuple[list[Effect], int]:
-        """Returns one effect for each changed row, by table in the order of writing, and the number of new rows."""
-        effects: list[Effect] = []
-        new = 0
-        for table_id, layer in self._writes.items():
-            for key, row in layer.rows.items():
-                original = self._originals[table_id, key]
-                if row != original:
-                    effects.append((DELETE_ROW, table_id, key) if row is None else (PUT_ROW, table_id, key, row))
-                    new += original is None
-        return effects + self._documents, new
+        """Returns one effect for each changed row, and the number of new rows.
+
+        New rows come first, since the log records only their number. Otherwise the order is that of writing.
+        """
+        new: list[Effect] = []
+        others: list[Effect] = []
+        for (table_id, key), original in self._originals.items():
+            row = self._writes[table_id].rows[key]
+            if row != original:
+                effect = (DELETE_ROW, table_id, key) if row is None else (PUT_ROW, table_id, key, row)
+                (new if original is None else others).append(effect)
+        return new + others + self._documents, len(new)
 
 
 class HeldAttempt(AttemptData):

@@ -73,7 +73,8 @@ class AtomicUndo(RowUndo):
                     histories.append(self._history(table, key, encoded, now))
                 self._fibers.maybe_yield()
         results, kept = undo_units(histories, job.overwrite, job.delta, incomplete, self._fibers.maybe_yield)
-        for (table, key, now), result in zip(rows, results, strict=True):
+        # The record of what was reverted is in the order of the entry, which begins with the new rows.
+        for (table, key, now), result in sorted(zip(rows, results, strict=True), key=lambda one: one[0][2] is not None):
             batch.add(data, table, key, now, result)
             self._fibers.maybe_yield()
         listed = sorted(kept, key=QueryId.parse)[:MAX_LISTED]

@@ -57,6 +57,14 @@ def test_transfer_is_reverted_once_and_can_be_reinstated(bank):
     assert books(bank) == ([90, 110, 100, 100], 1)
 
 
+@pytest.mark.parametrize(("table", "counts"), [("accounts", [0, 2, 0]), ("ledger", [1, 0, 0])])
+def test_query_history_attributes_new_rows_to_their_table(bank, table, counts):
+    query = transfer(bank, 0, 1)
+    lines = bank.ask(SYSTEM.table("writes").get(["-1h", "latest", {"tables": [f"test.{table}"]}]))["writes"]
+    [line] = [line for line in lines if line["query"].startswith(f"{query}:")]
+    assert [line[name] for name in ("inserted", "changed", "deleted")] == counts
+
+
 @pytest.mark.parametrize("later_amount", [5, 10], ids=["another value", "the old value by coincidence"])
 def test_conflict_in_one_row_keeps_the_whole_query(bank, later_amount):
     query = transfer(bank, 0, 1)
