@@ -54,6 +54,7 @@ REQUIREMENTS = (
         lambda: BINARY,
         ("test_cut_over_cluster.py*", "test_following_shards.py*", "test_sharded_source.py*"),
     ),
+    ("a C compiler, to slow down a server's disk", _has("cc"), ("test_slow_disk.py*",)),
     ("chromedriver", _has("chromedriver"), ("test_console*",)),
     ("axe-core: run `make console`", (ROOT / "console/node_modules/axe-core").exists, ("test_console_access.py*",)),
     ("nginx and caddy", _has("nginx", "caddy"), ("test_reverse_proxy.py*",)),

@@ -8,13 +8,16 @@ from __future__ import annotations
 
 import resource
 from collections.abc import Callable
-from time import perf_counter
+from time import perf_counter, thread_time
 from typing import Any, Final, TypeVar
 
 T = TypeVar("T")
 
+Usage = tuple[int, float]
+"""How often a thread has blocked, and its CPU seconds."""
+
 SLOW_READ_S: Final = 200e-6
-EXAMINED_READS: Final = 1024  # after a slow read, this many are checked for sleeping, which costs a system call each
+EXAMINED_READS: Final = 256  # after a slow read, this many are checked for sleeping, at two system calls each
 HOLD_FACTOR: Final = 100  # a wait keeps misses in threads for this multiple of its length: at most 1% of the time waits
 MAX_HOLD_S: Final = 5.0
 FAST_STREAK: Final = 8  # consecutive fast reads in threads that show the disk to be fast
@@ -22,9 +25,13 @@ QUIET_S: Final = 60.0  # without a miss for this long, the data in use is taken 
 _THIS_THREAD: Final = getattr(resource, "RUSAGE_THREAD", resource.RUSAGE_SELF)
 
 
-def sleep_count() -> int:
-    """How often this thread has blocked. Being preempted on a busy machine does not count."""
-    return resource.getrusage(_THIS_THREAD).ru_nvcsw
+def thread_usage() -> Usage:
+    return resource.getrusage(_THIS_THREAD).ru_nvcsw, thread_time()
+
+
+def blocked_s(took_s: float, before: Usage, after: Usage) -> float:
+    """The part of `took_s` that a thread spent off the CPU, or 0 if it was only preempted and never blocked."""
+    return took_s - (after[1] - before[1]) if after[0] > before[0] else 0.0
 
 
 class DiskLatency:
@@ -36,13 +43,13 @@ class DiskLatency:
     """
 
     __slots__ = (
-        "_examined_reads", "_fast_streak", "_hold_until_s", "_missed_s", "_seconds", "_sleep_count", "is_slow",
+        "_examined_reads", "_fast_streak", "_hold_until_s", "_missed_s", "_seconds", "_usage", "is_slow",
         "stall_count",
     )  # fmt: skip
 
-    def __init__(self, seconds: Callable[[], float] = perf_counter, sleeps: Callable[[], int] = sleep_count) -> None:
+    def __init__(self, seconds: Callable[[], float] = perf_counter, usage: Callable[[], Usage] = thread_usage) -> None:
         self._seconds = seconds
-        self._sleep_count = sleeps
+        self._usage = usage
         self._examined_reads = EXAMINED_READS
         self._fast_streak = 0
         self._hold_until_s = self._missed_s = seconds()
@@ -51,19 +58,20 @@ class DiskLatency:
 
     def timed(self, read: Callable[..., T], *arguments: Any) -> T:
         """Runs a read on the serving thread, and notices if it waits for the disk."""
-        sleeps = None
+        before = None
         if self._examined_reads:
             self._examined_reads -= 1
-            sleeps = self._sleep_count()
+            before = self._usage()
         seconds = self._seconds
         began_s = seconds()
         result = read(*arguments)
         took_s = seconds() - began_s
         if took_s > SLOW_READ_S:
             self._examined_reads = EXAMINED_READS
-            if sleeps is not None and self._sleep_count() > sleeps:
+            waited_s = 0.0 if before is None else blocked_s(took_s, before, self._usage())
+            if waited_s > SLOW_READ_S:
                 self.stall_count += 1
-                self.assume_slow(min(took_s * HOLD_FACTOR, MAX_HOLD_S))
+                self.assume_slow(min(waited_s * HOLD_FACTOR, MAX_HOLD_S))
         return result
 
     def assume_slow(self, hold_s: float = 0.0) -> None:

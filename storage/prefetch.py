@@ -18,12 +18,12 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from itertools import chain
 from pathlib import Path
-from time import perf_counter, thread_time
+from time import perf_counter
 from typing import Any, Final
 
 from rocksdict import AccessType, Rdict, ReadOptions
 
-from rewinddb.storage.disk_latency import DiskLatency
+from rewinddb.storage.disk_latency import DiskLatency, blocked_s, thread_usage
 from rewinddb.storage.engine_caches import EngineCaches
 from rewinddb.storage.layout import PREFIX_BYTES
 from rewinddb.storage.rocks_options import unfiltered_options
@@ -155,9 +155,9 @@ class Prefetcher:
             for keys in batches:
                 if self._is_closed:
                     break
-                began_s = perf_counter() - thread_time()
+                before, began_s = thread_usage(), perf_counter()
                 db.get(keys)
-                waited_s += perf_counter() - thread_time() - began_s
+                waited_s += blocked_s(perf_counter() - began_s, before, thread_usage())
                 count += len(keys)
         except Exception as error:  # the read that follows reports it, unless the file was merely compacted away
             log.debug("a prefetch failed: %s", error)

@@ -9,8 +9,6 @@ from __future__ import annotations
 import base64
 import os
 import random
-import struct
-import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -29,6 +27,7 @@ from benchmarks import app_user
 from benchmarks.closed_loop import encode, run
 from benchmarks.scale.serving import RETHINKDB, REWINDDB, Endpoint, in_turns, products
 from integration.rethinkdb_process import RethinkDB
+from integration.slow_disk import SlowDisk
 from rewinddb.app.server_process import ServerProcess
 
 TABLE: Final = r.table("docs")
@@ -45,21 +44,6 @@ WORKLOADS: Final[dict[str, Callable[[int, int], Any]]] = {
     "range": lambda key, rows: TABLE.between(key, key + RANGE_ROWS).pluck("id"),
     "update": lambda key, rows: TABLE.get(key).update({"n": r.row["n"] + 1}),
 }
-
-
-class SlowDisk:
-    """Adds an adjustable latency to the reads of the processes that are started with `environment`."""
-
-    def __init__(self, directory: Path) -> None:
-        library, self._file = directory / "slow_reads.so", directory / "latency"
-        source = Path(__file__).with_name("slow_reads.c")
-        subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
-        self._file.write_bytes(struct.pack("I", 0))
-        self.environment = {"LD_PRELOAD": str(library), "SLOW_READS_FILE": str(self._file)}
-
-    def set_latency(self, milliseconds: float) -> None:
-        with self._file.open("r+b") as file:  # not truncated, because the servers have mapped it
-            file.write(struct.pack("I", round(milliseconds * 1000)))
 
 
 @contextmanager

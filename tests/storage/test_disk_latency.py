@@ -7,14 +7,15 @@ class Thread:
     """A clock, and reads that take time on it."""
 
     def __init__(self):
-        self.now_s = 0.0
+        self.now_s = self.cpu_s = 0.0
         self.sleeps = 0
-        self.latency = DiskLatency(lambda: self.now_s, lambda: self.sleeps)
+        self.latency = DiskLatency(lambda: self.now_s, lambda: (self.sleeps, self.cpu_s))
 
-    def read(self, seconds, sleeps):
+    def read(self, seconds, sleeps, cpu_s=0.0):
         def work(value):
             self.now_s += seconds
             self.sleeps += sleeps
+            self.cpu_s += cpu_s
             return value
 
         assert self.latency.timed(work, b"row") == b"row"
@@ -28,6 +29,7 @@ def test_only_a_long_read_that_sleeps_shows_a_slow_disk():
     thread = Thread()
     thread.read(0.05, sleeps=0)
     thread.read(20e-6, sleeps=1)
+    thread.read(0.002, sleeps=1, cpu_s=0.0019)
     assert not thread.latency.is_slow
     thread.read(0.002, sleeps=1)
     assert thread.latency.is_slow

@@ -1,7 +1,8 @@
 /* Preloaded into a server to add latency to its positioned reads, as a network volume would.
  *
  * SLOW_READS_FILE names a file with the latency in microseconds, as a native 32-bit integer. It may change while the
- * server runs. RocksDB's compactions are exempt: they read sequentially, which a real disk serves by reading ahead.
+ * server runs, and its largest value pauses all reads. RocksDB's compactions are exempt: they read sequentially, which
+ * a real disk serves by reading ahead.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -29,7 +30,10 @@ static void delay(void) {
     char thread[16] = "";
     if (latency_us == NULL || *latency_us == 0) return;
     prctl(PR_GET_NAME, thread);
-    if (strncmp(thread, "rocksdb:", strlen("rocksdb:")) != 0) usleep(*latency_us);
+    if (strncmp(thread, "rocksdb:", strlen("rocksdb:")) == 0) return;
+    uint32_t latency;
+    while ((latency = *latency_us) == UINT32_MAX) usleep(10000);
+    usleep(latency);
 }
 
 #define DELAYED(name, Buffer, Count, Offset)                             \
