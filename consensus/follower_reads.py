@@ -96,14 +96,15 @@ class FollowerReads:
 
         With `needs_quorum`, the leader confirms its leadership with a quorum instead of relying on its lease.
         """
-        if not self._can_request():
+        if not self.can_confirm():
             done(NotLeader("This member cannot serve consistent reads at the moment."))
             return
         self._next.callbacks.append(done)
         self._next.needs_quorum |= needs_quorum
         self._schedule_request()
 
-    def _can_request(self) -> bool:
+    def can_confirm(self) -> bool:
+        """Whether `confirm` has a chance to succeed."""
         core = self._core
         return (
             not self._is_stopped
@@ -127,7 +128,7 @@ class FollowerReads:
     def _request(self) -> None:
         self._is_request_due, self._gather_timer = False, None
         batch, self._next = self._next, _Batch()
-        if not self._can_request():
+        if not self.can_confirm():
             _fail(batch)
             return
         core = self._core

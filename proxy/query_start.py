@@ -6,6 +6,7 @@ fiber. Only then is it visible to the rest of the server.
     start ──► try_inline ──► the result as JSON                       most queries; never registered
                   │
                   ├──► a write that waits for the log ──► adopt ──► promise ──► answered
+                  ├──► a read that waits for its read index ──► adopt ──► promise ──► answered, or run in a fiber
                   └──► None ──► adopt ──► run in a fiber ──► answered, or a promise, then answered
 """
 
@@ -15,7 +16,7 @@ from typing import Any
 
 from rewinddb.model.errors import ReqlError
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.reql.responses import DeferredResponse, Evaluator, Interrupted, QueryContext, Response
+from rewinddb.reql.responses import DeferredRead, DeferredResponse, Evaluator, Interrupted, QueryContext, Response
 
 
 class QueryEntryPoint:
@@ -46,6 +47,8 @@ class QueryEntryPoint:
             query.started_s = start_s
         if promised is None:
             self._run(query)
+        elif promised.__class__ is DeferredRead:
+            self._pool.promise(query, promised, self._on_read_finished)
         else:
             self.write_count += 1
             self._pool.promise(query, promised, self._answered)
@@ -54,6 +57,12 @@ class QueryEntryPoint:
     def _run(self, query: Any) -> None:
         """Runs an adopted query in a fiber until it first suspends."""
         self._pool.run(self._evaluate, query, self._on_run_finished)
+
+    def _on_read_finished(self, query: Any, answer: Response | None, error: ReqlError | Interrupted | None) -> None:
+        if isinstance(error, ReqlError):
+            self._pool.run(self._evaluate, query, self._on_run_finished)
+        else:
+            self._answered(query, answer, error)
 
     def _on_run_finished(
         self, query: Any, answer: Response | DeferredResponse | None, error: ReqlError | Interrupted | None

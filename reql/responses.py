@@ -143,6 +143,12 @@ class DeferredResponse:
         self.begin = begin
 
 
+class DeferredRead(DeferredResponse):
+    """A read that waits without a fiber. `begin` fills in the response; after an error, the query runs in a fiber."""
+
+    __slots__ = ()
+
+
 class Fibers(Protocol):
     """The scheduler interface available to evaluator code. Every call may raise `Interrupted`."""
 
@@ -234,6 +240,6 @@ class Evaluator(Protocol):
     def try_inline(self, body: bytes, context: QueryContext) -> bytes | DeferredResponse | None:
         """Runs a query without a fiber if possible. Never raises.
 
-        Returns the result as JSON, or a `DeferredResponse` for a write that only waits for the log. None means that
+        Returns the result as JSON, or a `DeferredResponse` for a query that only waits for the log. None means that
         nothing was executed; call `start`.
         """

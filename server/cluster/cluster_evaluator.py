@@ -6,13 +6,16 @@ yet. `on_follower` gets the other queries. A query that has already written is n
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
+from rewinddb.consensus.core import Role
 from rewinddb.consensus.node import Node
 from rewinddb.model.errors import NotLeader, ReqlOpIndeterminateError
 from rewinddb.proxy.query_analysis import accepts_outdated
 from rewinddb.reql.responses import DeferredResponse, Evaluator, QueryContext, Response
 from rewinddb.server.data.replica import Replica
+
+_LEADER: Final = Role.LEADER
 
 
 class ClusterEvaluator:
@@ -23,10 +26,17 @@ class ClusterEvaluator:
     ) -> None:
         self._start = evaluator.start
         self._start_on_follower = on_follower.start
-        self.try_inline = evaluator.try_inline  # returns nothing if rows may not be read here
+        self._try_inline = evaluator.try_inline  # returns nothing if rows may not be read here
+        self._try_inline_on_follower = on_follower.try_inline
+        self._core = leads.core
         self._leads = leads
         self._writers = replica.writers
         self._fibers = fibers
+
+    def try_inline(self, body: bytes, context: QueryContext) -> bytes | DeferredResponse | None:
+        if self._core.role is _LEADER:
+            return self._try_inline(body, context)
+        return self._try_inline_on_follower(body, context)
 
     def start(self, body: bytes, context: QueryContext) -> Response | DeferredResponse:
         if not self._leads.can_serve and not accepts_outdated(body, self._fibers.maybe_yield):

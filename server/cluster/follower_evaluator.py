@@ -18,10 +18,10 @@ from rewinddb.proxy.query_analysis import BEYOND_READS, is_table_read, root_has_
 from rewinddb.reql.atomic import split_atomic_option
 from rewinddb.reql.compiler import Compiler
 from rewinddb.reql.env import World
-from rewinddb.reql.evaluator import MAX_INLINE_QUERY_BYTES, CompiledQuery, ReqlEvaluator
+from rewinddb.reql.evaluator import MAX_CACHED_QUERY_BYTES, MAX_INLINE_QUERY_BYTES, CompiledQuery, ReqlEvaluator
 from rewinddb.reql.nodes import constant_node
 from rewinddb.reql.query_parser import parse_query
-from rewinddb.reql.responses import ATOM, DeferredResponse, QueryContext, Response
+from rewinddb.reql.responses import ATOM, DeferredRead, DeferredResponse, DoneCallback, QueryContext, Response
 from rewinddb.server.data.ports import FiberWaiter, LiveRows
 from rewinddb.server.data.read_only_data import ReadOnlyData
 
@@ -73,8 +73,30 @@ class FollowerEvaluator(ReqlEvaluator):
         confirmed.data = ConfirmedData(rows, reads, fibers)
         confirmed.system = _NoSystemTables()
         super().__init__(confirmed)
-        self._confirm = reads.confirm
+        self._reads = reads
         self._live = world.data
+
+    def try_inline(self, body: bytes, context: QueryContext) -> DeferredRead | None:
+        """Defers a point get or short read, so that it waits for the confirmation without a fiber."""
+        if len(body) > MAX_CACHED_QUERY_BYTES or not self._reads.can_confirm():
+            return None
+        shape, _ = self._cache.get(body) or self._find_compiled(body) or (_FOR_THE_LEADER, None)
+        if shape is _FOR_THE_LEADER or (shape.point_get is None and shape.short_reads is None):
+            return None
+        items: list[bytes] = []
+
+        def read(done: DoneCallback, error: Exception | None) -> None:
+            try:
+                text = None if error is not None else ReqlEvaluator.try_inline(self, body, context)
+            except Exception as failure:  # the query must get a response
+                text, error = None, failure
+            if isinstance(text, bytes):
+                items.append(text)
+                done(None)
+            else:
+                done(error or _leader_required())
+
+        return DeferredRead(Response(ATOM, items), lambda done: self._reads.confirm(partial(read, done)))
 
     def start(self, body: bytes, context: QueryContext) -> Response | DeferredResponse:
         if b'"atomic"' in body:
@@ -85,9 +107,8 @@ class FollowerEvaluator(ReqlEvaluator):
         shape, parameters = self._cache.get(body) or self._parse_and_compile(body, fibers.maybe_yield)
         if shape is _FOR_THE_LEADER:
             raise _leader_required()
-        fibers.wait_for(self._confirm)
-        text = None if shape.point_get is None else shape.point_get(self._world, context.user, parameters)
-        return self._run(shape, parameters, context, None) if text is None else Response(ATOM, [text])
+        fibers.wait_for(self._reads.confirm)
+        return self._run(shape, parameters, context, None)
 
     def _check_atomic(self, body: bytes, context: QueryContext) -> None:
         """Refuses an atomic query with the reason, which a leader of an older version could not give."""

@@ -52,6 +52,7 @@ MUTATIONS: list[Mutation] = []
 
 FOUND_BY = {
     "votes_twice": 4,
+    "commits_older_terms": 19,
     "half_is_enough": 2,
     "ignores_outgoing_voters": 36,
     "ignores_newer_terms": 11,
@@ -62,7 +63,7 @@ FOUND_BY = {
     "reads_behind_followers": 4,
     "keeps_old_votes": 44,
     "hides_gathered_rows": 4,
-    "confirms_refused_writes": 10,
+    "confirms_refused_writes": 64,
     "proposes_gathered_writes_late": 4,
     "trusts_a_failed_sync": 22,
     "believes_the_page_cache": 22,

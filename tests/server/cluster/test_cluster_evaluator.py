@@ -27,6 +27,7 @@ class FakeServer:
     """Stands in for the node, the replica and the fiber pool."""
 
     can_serve = True
+    core = None
     current = "fiber"
 
     def __init__(self):
@@ -41,6 +42,9 @@ class Forwarding:
 
     def start(self, body, context):
         raise NotLeader("forwarded")
+
+    def try_inline(self, body, context):
+        return None
 
 
 @pytest.fixture

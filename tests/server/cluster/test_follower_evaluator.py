@@ -1,11 +1,16 @@
 """Which queries a follower runs itself, and that it runs them only after the leader's confirmation."""
 
+from types import SimpleNamespace
+
 import orjson
 import pytest
 from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
+from twisted.internet.task import Clock
 
-from rewinddb.model.errors import NotLeader, ReqlPermissionError
+from rewinddb.model.errors import NotLeader, ReqlNonExistenceError, ReqlPermissionError
+from rewinddb.proxy.fibers import FiberPool
+from rewinddb.proxy.query_start import QueryEntryPoint
 from rewinddb.reql.responses import ATOM
 from rewinddb.server.cluster.follower_evaluator import FollowerEvaluator
 from tests.reql.conftest import SmallWorld
@@ -24,6 +29,9 @@ class Follower:
         self.confirmations = []
         self.catch_up = lambda: None
         self.evaluator = FollowerEvaluator(world, world.machine.store, self, world.fibers)
+
+    def can_confirm(self):
+        return True
 
     def confirm(self, done, needs_quorum=False):
         self.confirmations.append(needs_quorum)
@@ -49,6 +57,45 @@ def follower():
 def test_read_has_the_leaders_result(follower, query):
     assert follower.run(query) == follower.run(query) == follower.world.run(query)
     assert follower.confirmations == [False, False]
+
+
+class Client(QueryEntryPoint):
+    """Starts queries as a connection does, and counts those that need a fiber."""
+
+    def __init__(self, follower):
+        super().__init__(follower.evaluator, FiberPool(Clock()))
+        self.follower = follower
+        self.fiber_count = 0
+
+    def run(self, query):
+        """Returns the result, or the class of the error."""
+        self.start(1, ReQLEncoder().encode([1, query, {}]).encode(), self.follower.world.context("admin"))
+        return self.outcome
+
+    def _adopt(self, token, body, context):
+        return SimpleNamespace(body=body, context=context, fiber=None)
+
+    def _evaluate(self, query):
+        self.fiber_count += 1
+        return self.follower.evaluator.start(query.body, query.context)
+
+    def _answered(self, query, answer, error):
+        self.outcome = type(error) if answer is None else orjson.loads(answer.items[0])
+
+
+@pytest.mark.parametrize("query", [T.get(1), T.get(1)["a"], T.get_all(1, index="a").count()], ids=str)
+def test_compiled_short_read_runs_after_the_confirmation_without_a_fiber(follower, query):
+    client = Client(follower)
+    before = client.run(query)
+    follower.catch_up = lambda: follower.world.run(T.get(1).update({"a": 7}))
+    assert client.run(query) == follower.world.run(query) != before
+    assert client.fiber_count == 1
+
+
+def test_short_read_that_fails_gets_its_error_from_a_fiber(follower):
+    client = Client(follower)
+    assert client.run(T.get(1)["a"]) == 1
+    assert issubclass(client.run(T.get(9)["a"]), ReqlNonExistenceError)
 
 
 def test_names_are_resolved_after_the_confirmation(follower):
