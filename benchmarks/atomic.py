@@ -1,7 +1,7 @@
 """Compares the server's CPU time for atomic and plain queries: python -m benchmarks.atomic [--pairs N].
 
 Both variants run in turns on one server, and the result is the median of the pairs' ratios. What other queries lose
-is measured by `benchmarks.in_turns`.
+is measured by `benchmarks.compare_checkouts`.
 """
 
 from __future__ import annotations

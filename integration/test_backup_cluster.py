@@ -93,7 +93,7 @@ def test_follower_takes_the_backup(cluster, tmp_path):
     assert (row["rows"], row["warnings"], row["state"]) == (3000, [], "successful")
     logged = SYSTEM.table("backup_log").filter({"event": "backup successful"}).nth(0).run(conn)
     assert logged["server"] == row["server"] and f"by server {row['server']}" in logged["message"]
-    for member in cluster.members:  # whoever is asked
+    for member in cluster.members:  # every member gives the same answer
         with member.connect() as other:
             assert SYSTEM.table("backups").get(row["id"]).run(other) == row
     until(lambda: not list(tmp_path.glob("s*/backup/checkpoint-*")))

@@ -108,7 +108,7 @@ class LoginClient:
 
 
 class DelegatedLogin:
-    """Continues a `Handshake` that ended with `Elsewhere`. Reading from the client must be paused initially."""
+    """Continues a `Handshake` that ended with `DelegateLogin`. Reading from the client must be paused initially."""
 
     def __init__(self, start: DelegateLogin, servers: AuthServers, client: LoginClient) -> None:
         self._start = start

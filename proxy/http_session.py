@@ -51,7 +51,7 @@ class SessionResource:
         self._environment = environment
 
     def render(self, request: Any, origin: RequestOrigin) -> Any:
-        """Returns the response body, or NOT_DONE_YET. Raises Refused."""
+        """Returns the response body, or NOT_DONE_YET. Raises HttpError."""
         if request.method in (b"GET", b"HEAD"):
             return self._describe(request, origin, session_key(request))
         if header(request, TOKEN_HEADER) is None:  # a cross-site request cannot set this header

@@ -135,7 +135,7 @@ class WebLogin:
         self.sessions = WebSessions(clients.login.verifier, clients.random_bytes, clients.seconds)
 
     def origin(self, request: Any) -> RequestOrigin:
-        """Determines a request's origin. Raises Refused for a bad host or a cross-site request."""
+        """Determines a request's origin. Raises HttpError for a bad host or a cross-site request."""
         try:
             return request_origin(request, self._own_names, self._configured_names)
         except BadHost as error:
@@ -148,7 +148,7 @@ class WebLogin:
         return self._is_public or not origin.is_direct or self._login.needs_password()
 
     def user(self, request: RequestCredentials) -> Any:
-        """Returns the user that the request runs as, or a Deferred of it. Raises Refused."""
+        """Returns the user that the request runs as, or a Deferred of it. Raises HttpError."""
         session = None if request.authorization is not None else self.sessions.find(request.session_key)
         if session is not None:
             if request.may_change and not hmac.compare_digest(session.token.encode(), (request.token or "").encode()):
@@ -161,7 +161,7 @@ class WebLogin:
         return self.check(request.origin, *_parse_basic_auth(request.authorization))
 
     def check(self, origin: RequestOrigin, user: str, password: bytes) -> Any:
-        """Verifies a password, with throttling. Returns the user or a Deferred of it. Raises Refused."""
+        """Verifies a password, with throttling. Returns the user or a Deferred of it. Raises HttpError."""
         if not password:  # with a password, the host name and route do not matter
             if not origin.has_own_name:
                 raise _unknown_host_error()

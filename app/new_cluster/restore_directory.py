@@ -43,7 +43,7 @@ class NewCluster:
 
     Attributes:
         seconds: duration of the whole restore.
-        not_back: what could not be restored, if the vault has no full backup.
+        missing_data: what could not be restored, if the vault has no full backup.
     """
 
     data_dir: Path

@@ -37,7 +37,7 @@ NO_ADDRESS: Final = ("127.0.0.1", 0)
 
 
 class ImmediateLog:
-    """The `Log` port: an entry is applied as soon as it is proposed."""
+    """The `ReplicatedLog` port: an entry is applied as soon as it is proposed."""
 
     can_serve = accepts_proposals = True
 

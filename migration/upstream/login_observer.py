@@ -32,7 +32,7 @@ class LoginObserver:
 
     @property
     def is_one_at_a_time(self) -> bool:
-        """See `handshake.Ready`."""
+        """See `handshake.HandshakeDone`."""
         return self._magic == MAGIC_V0_3
 
     def skip(self) -> None:

@@ -240,7 +240,7 @@ class LogTime:
             yield Issue("clock_leap", "", False, text, {"ahead": round(apart_s, 1)})
 
     def _persist(self) -> None:
-        """Persists the state when the offset has changed, and at least every KEEP_S."""
+        """Persists the state when the offset has changed, and at least every PERSIST_INTERVAL_S."""
         clock, now = self.clock, self._uptime()
         if self._persisted is not None:
             offset, persisted = self._persisted

@@ -41,7 +41,7 @@ def is_divisible(raw: Any, optargs: dict[str, Any]) -> bool:
 
 
 class ScanningEvaluator(ReqlEvaluator):
-    """Splits long scans between this process and others; implements `split.Process`.
+    """Splits long scans between this process and others; implements `parallel_scan.ScanHost`.
 
     Args:
         point_read_count: Returns this process's count of point reads, which a scan would delay.
@@ -68,14 +68,14 @@ class ScanningEvaluator(ReqlEvaluator):
         self.on_long_scan = on_long_scan
 
     def has_capacity(self) -> bool:
-        """See `split.Process`."""
+        """See `parallel_scan.ScanHost`."""
         return True
 
     def forward_long_scan(self, body: bytes) -> None:
-        """See `split.Process`."""
+        """See `parallel_scan.ScanHost`."""
 
     def is_divisible(self, body: bytes) -> bool:
-        """See `split.Process`."""
+        """See `parallel_scan.ScanHost`."""
         return is_divisible(*_terms(body))
 
     def start(self, body: bytes, context: QueryContext) -> Response | DeferredResponse:

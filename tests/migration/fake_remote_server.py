@@ -3,7 +3,7 @@
 Only the transport is faked. Each query is evaluated and recorded, and a test can make it fail.
 
     peer = FakeRemoteServer()
-    DriverSession(peer).run("", r.db_list())     # it also serves as the `Target`
+    DriverSession(peer).run("", r.db_list())     # it stands in for `ConnectionParams`
 """
 
 from __future__ import annotations

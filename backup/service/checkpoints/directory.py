@@ -151,13 +151,13 @@ class CheckpointDirectory:
     # -- the log
 
     def record_terms(self, terms: TermRuns) -> None:
-        """Records the raft_terms from some entry on. They are needed to read retained segments reliably."""
+        """Records the Raft terms from some entry on. They are needed to read retained segments reliably."""
         before = [run for run in self.terms if run[0] < terms[0][0]]
         goes_on = bool(before) and before[-1][1] == terms[0][1]
         self.terms = [*before, *terms[goes_on:]]
 
     def discard_terms(self, log_index: int) -> None:
-        """Discards the raft_terms of entries before `log_index`."""
+        """Discards the Raft terms of entries before `log_index`."""
         self.terms = self.terms[max(bisect_right(self.terms, log_index, key=itemgetter(0)) - 1, 0) :]
 
     def _save_terms(self) -> None:
@@ -214,7 +214,7 @@ def _entries(folder: Path) -> list[Path]:
 
 
 def _read_terms(file: Path) -> TermRuns:
-    """Reads the stored raft_terms. Returns [] if they are unreadable, which makes the retained segments unusable."""
+    """Reads the stored Raft terms. Returns [] if they are unreadable, which makes the retained segments unusable."""
     try:
         return [(int(first), int(raft_term)) for first, raft_term in json.loads(file.read_text(encoding="ascii"))]
     except FileNotFoundError:

@@ -64,7 +64,7 @@ class CheckpointClocks:
 
     Attributes:
         seconds: a monotonic clock.
-        aged_ms: the time used for retention.
+        retention_ms: the time used for retention.
         written_ms: returns the newest timestamp up to a log index, or 0 if unknown.
         began_ms: when the data directory was created.
     """

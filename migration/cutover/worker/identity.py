@@ -22,7 +22,7 @@ from rewinddb.model.selection import SYSTEM_DATABASE
 
 
 class SourceUnavailable(ToolFailed):
-    """The source cannot be reached, or another cluster answers at its address. `Session` does not retry this."""
+    """The source cannot be reached, or another cluster answers at its address. `DriverSession` does not retry this."""
 
 
 @dataclass(frozen=True)

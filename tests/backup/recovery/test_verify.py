@@ -192,7 +192,7 @@ def test_image_is_complete_or_not_listed(tmp_path, history, kind):
         except (Killed, RewindError):
             failures += 1
             listed = [image.image for image in list_contents(Vault(url)).images]
-            is_killed = kind.startswith("kill")  # nobody was left to take it back
+            is_killed = kind.startswith("kill")  # no process was left to clean up
             assert f"i{number}" not in listed or is_killed
             assert is_killed or not [file for file in (tmp_path / "vault").rglob("*") if file.is_file()]
             continue

@@ -25,7 +25,7 @@ from rewinddb.storage.rocks_options import RocksSettings
 
 
 def nothing(*_):
-    """Nobody wants to know how far it is."""
+    """Ignores progress reports."""
 
 
 @pytest.fixture
@@ -78,7 +78,7 @@ def test_no_more_blocks_are_read_than_a_page_needs(most):
     assert len(list(blocks)) == 1
 
 
-def test_the_copy_is_gone_at_the_end(source, tmp_path, monkeypatch, request):
+def test_temporary_copy_is_deleted(source, tmp_path, monkeypatch, request):
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "temp"))
     (tmp_path / "temp").mkdir()
     limit = sys.getrecursionlimit()
@@ -91,7 +91,7 @@ def test_the_copy_is_gone_at_the_end(source, tmp_path, monkeypatch, request):
     assert not list((tmp_path / "temp").iterdir())
 
 
-def test_a_moment_is_served_from_a_copy_that_goes(source, tmp_path, monkeypatch):
+def test_recovery_target_is_served_from_a_temporary_copy(source, tmp_path, monkeypatch):
     """Read-only, with its indexes, at the asked place; the server itself is stood in for."""
     served = []
 

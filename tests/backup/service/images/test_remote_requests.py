@@ -70,7 +70,7 @@ class Follower(CaptureServer):
         return ensureDeferred(self.remote.take_image("an-image", 5_000, progress))
 
     def start_writing(self):
-        """Goes on until the backup is being written, and returns the Deferred of its outcomes."""
+        """Runs until the backup is being written, and returns the Deferred of its outcomes."""
         prepared = self.prepare()
         open_vault(self.workers[-1])
         self.wait(1)
