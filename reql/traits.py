@@ -1,6 +1,6 @@
 """Term traits: static properties of terms, as bit flags set in their declarations.
 
-Other modules query traits with `registry.has_trait` instead of keeping lists of terms. A new property is a new bit here.
+Other modules query traits with `registry.has_trait` instead of keeping lists of terms. A new property is a new bit.
 """
 
 from __future__ import annotations
