@@ -4,7 +4,7 @@ import pytest
 
 from integration.replication_kit import SHOP
 from integration.rethinkdb_process import RethinkDB
-from integration.test_cut_over_crashes import BACK, OVER, VICTIMS, kill_at_each, make_tables
+from integration.test_cutover_crashes import BACK, OVER, VICTIMS, kill_at_each, make_tables
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ from rethinkdb import r
 from integration.backup_kit import SYSTEM, until
 from integration.replication_kit import SHOP, in_step, rewinddb, same, status
 from integration.rethinkdb_process import RethinkDB
-from integration.test_following_storm import COUNTED, DELETED, KEYS, WRITERS, write
+from integration.test_replication_stress import COUNTED, DELETED, KEYS, WRITERS, write
 
 
 def test_sharded_table_with_moving_primaries(conn, server, tmp_path):

@@ -15,7 +15,7 @@ from rethinkdb import r
 from integration import DEADLINE_S, ROOT
 from integration.backup_kit import until
 from integration.cluster_kit import free_port
-from integration.test_companion import command
+from integration.test_dump_commands import command
 
 ROWS = [{"id": n, "text": "x" * 200} for n in range(20000)]
 
