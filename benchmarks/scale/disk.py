@@ -37,6 +37,9 @@ GROUP_ROWS: Final = 5  # rows with the same index key, far apart in the table
 RANGE_ROWS: Final = 50
 QUERY_COUNT: Final = 50_000  # prepared for each workload; each measurement takes them in another order
 BYSTANDER_PAUSE_S: Final = 0.02
+COLUMNS: Final = (
+    "query", "added ms", "clients", "server", "queries/s", "CPU µs", "p99 ms", "bystander: median ms", "longest ms",
+)  # fmt: skip
 
 WORKLOADS: Final[dict[str, Callable[[int, int], Any]]] = {
     "get": lambda key, rows: TABLE.get(key),
@@ -92,8 +95,8 @@ def _evict(directory: Path) -> None:
 
 def _measure(
     server: Endpoint, directory: Path, queries: list[bytes], clients: int, seconds: float
-) -> tuple[float, float, float, float]:
-    """Returns (queries per second, their 99th percentile in ms, the bystander's median and longest wait in ms)."""
+) -> tuple[float, ...]:
+    """Returns (queries per second, CPU µs per query, p99 in ms, the bystander's median and longest wait in ms)."""
     random.shuffle(queries)
     _evict(directory)
     waits_ms = []
@@ -107,7 +110,7 @@ def _measure(
         cost = load.result()
     loaded_from_s = time.perf_counter() - cost.wall_s  # before that, the clients were logging in
     waits = sorted(wait_ms for began_s, wait_ms in waits_ms if began_s >= loaded_from_s) or [waits_ms[-1][1]]
-    return cost.per_second, cost.p99_ms, waits[len(waits) // 2], waits[-1]
+    return cost.per_second, cost.cpu_us, cost.p99_ms, waits[len(waits) // 2], waits[-1]
 
 
 @click.command()
@@ -148,8 +151,8 @@ def disk(
             with r.connect("127.0.0.1", servers[name].port) as conn:
                 TABLE.wait().run(conn)
         click.echo(f"{rows:,} rows of {row_bytes:,} bytes, a cache of {cache_mb} MB\n")
-        click.echo("| query | added ms | clients | server | queries/s | p99 ms | bystander: median ms | longest ms |")
-        click.echo("| --- " * 8 + "|")
+        click.echo("| " + " | ".join(COLUMNS) + " |")
+        click.echo("| --- " * len(COLUMNS) + "|")
         for workload in workloads:
             keys = random.sample(range(rows), min(rows, QUERY_COUNT))
             queries = [encode(WORKLOADS[workload](key, rows)) for key in keys]
@@ -160,9 +163,9 @@ def disk(
                         name: partial(_measure, server, directories[name], queries, clients, seconds)
                         for name, server in servers.items()
                     }
-                    for name, (rate, *times_ms) in in_turns(measures, rounds).items():
-                        times = " | ".join(f"{time_ms:.1f}" for time_ms in times_ms)
-                        click.echo(f"| {workload} | {latency_ms:g} | {clients} | {name} | {rate:,.0f} | {times} |")
+                    for name, (rate, *times) in in_turns(measures, rounds).items():
+                        cells = " | ".join(f"{value:,.1f}" for value in times)
+                        click.echo(f"| {workload} | {latency_ms:g} | {clients} | {name} | {rate:,.0f} | {cells} |")
         slow_disk.set_latency(0)
 
 
