@@ -1,7 +1,7 @@
 """Suspends a query until the data that it is about to read is cached, so that other queries do not wait for the disk.
 
-Call these functions only if `env.world.disk.is_slow`, before the read and where other queries may run. They never
-change what a read returns.
+Call these functions before the read, where other queries may run, and only if `env.world.disk.is_slow` (for one row)
+or `is_cold` (for many). They never change what a read returns.
 """
 
 from __future__ import annotations
@@ -36,6 +36,9 @@ class Disk(Protocol):
 
     @property
     def is_slow(self) -> bool: ...
+    def is_cold(self, table_id: int) -> bool:
+        """Whether the disk is slow and the table was not just read from the cache alone, so that scans should check."""
+
     def is_cached(self, table_id: int, key: bytes) -> bool: ...
     def plan_rows(self, table_id: int, keys: Sequence[bytes], is_view: bool, is_write: bool) -> Load | None: ...
     def plan_scan(self, table_id: int, chunk: ScanChunk) -> Load | None: ...
@@ -45,6 +48,9 @@ class Disk(Protocol):
 
 class _NoDisk:
     is_slow = False
+
+    def is_cold(self, table_id: int) -> bool:
+        return False
 
     def is_cached(self, table_id: int, key: bytes) -> bool:
         return True

@@ -58,7 +58,7 @@ class StoredTable:
     def get_many(self, env: Env, keys: Sequence[Any]) -> list[bytes | None]:
         encoded = [primary_key_bytes(key) for key in keys]
         self.prepare_read(env)
-        if env.world.disk.is_slow:
+        if env.world.disk.is_cold(self.table.table_id):
             prefetch_rows(env, self.table, encoded)
         return self.read_rows(env, encoded)
 
@@ -74,7 +74,7 @@ class StoredTable:
         self, env: Env, index_id: int, keys: Range, limit: int, reverse: bool = False, with_rows: bool = False
     ) -> None:
         """Waits until a chunk of a scan is cached, if the disk is slow. Other queries may run meanwhile."""
-        if env.world.disk.is_slow:
+        if env.world.disk.is_cold(self.table.table_id):
             prefetch_scan(env, self.table, ScanChunk(index_id, [keys], limit, reverse), with_rows)
 
     def count(self, env: Env) -> int:
@@ -250,7 +250,7 @@ class TableScan(RangeScan):
             return None
         table_id, traffic = self.source.table.table_id, self.source.traffic
         self._limit = min(self._limit, traffic.chunk_rows)
-        if env.world.disk.is_slow:
+        if env.world.disk.is_cold(table_id):
             self.prefetch(env)
         rows, last = env.data.scan_rows(table_id, self._low, self._high, self._limit, self.is_reverse)
         traffic.add_chunk(rows)
@@ -296,7 +296,7 @@ class IndexScan(RangeScan):
             return None
         traffic = self.source.traffic
         self._limit = min(self._limit, traffic.chunk_rows)
-        if env.world.disk.is_slow:
+        if env.world.disk.is_cold(self.source.table.table_id):
             self.prefetch(env)
         rows, count, last = env.data.scan_index_rows(
             self.index.index_id, self.source.table.table_id, self._low, self._high, self._limit, self.is_reverse
@@ -332,7 +332,7 @@ class PrimaryKeyLookup(Stream):
             return None
         self.source.prepare_read(env)
         keys = self._encoded[at : at + min(self.chunk_size.rows, self.source.traffic.chunk_rows)]
-        if env.world.disk.is_slow:
+        if env.world.disk.is_cold(self.source.table.table_id):
             prefetch_rows(env, self.source.table, keys)
         self._at = at + len(keys)
         return list(filter(None, self.source.read_rows(env, keys)))
@@ -411,8 +411,8 @@ class IndexLookup(Stream):
         rows: list[bytes] = []
         max_rows = min(self.chunk_size.rows, source.traffic.chunk_rows)
         target_rows = min(self._target_rows, max_rows)
-        range_count = self._prefetch(env, target_rows, max_rows) if env.world.disk.is_slow else RANGES_PER_YIELD
-        for _ in range(range_count):
+        is_cold = env.world.disk.is_cold(table_id)
+        for _ in range(self._prefetch(env, target_rows, max_rows) if is_cold else RANGES_PER_YIELD):
             if not self._low:
                 if not self._ranges:
                     break

@@ -12,7 +12,6 @@ so probes go to a secondary instance of the database that ignores the filters an
 from __future__ import annotations
 
 import logging
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -25,7 +24,6 @@ from rocksdict import AccessType, Rdict, ReadOptions
 
 from rewinddb.storage.disk_latency import DiskLatency, blocked_s, thread_usage
 from rewinddb.storage.engine_caches import EngineCaches
-from rewinddb.storage.layout import PREFIX_BYTES
 from rewinddb.storage.rocks_options import unfiltered_options
 from rewinddb.storage.row_cache import LOOKUP_KEYS
 from rewinddb.storage.tombstone_ranges import TombstoneRanges
@@ -35,8 +33,6 @@ log = logging.getLogger("rewinddb.storage")
 THREADS: Final = 64  # started on demand
 JOBS_PER_READ: Final = 16  # a read of many keys is divided into this many jobs,
 MAX_JOB_KEYS: Final = 16  # or into more if they would be larger than this
-WARM_HITS: Final = 2000  # a table or index with this many hits and no miss in a period is not checked for ranges
-WARM_PERIOD_TICKS: Final = 5
 SECONDARY_DIR: Final = "secondary"  # holds only the secondary instance's info log
 VERSION_PROPERTY: Final = "rocksdb.current-super-version-number"  # changes with the set of files
 
@@ -59,10 +55,6 @@ class Prefetcher:
         self._secondary: Any = None
         self._secondary_version: int | None = None
         self._is_closed = False
-        self._warm: set[bytes] = set()  # prefixes of the tables and indexes that are read from the cache alone
-        self._hits: Counter[bytes] = Counter()  # by prefix, in this period
-        self._missed: set[bytes] = set()
-        self._ticks = self._stall_count = 0
 
     # -- planning
 
@@ -73,7 +65,6 @@ class Prefetcher:
             return True
         may_exist, value = self._db.key_may_exist(key, True)
         if may_exist and not value:
-            self._note_miss(key)
             return False
         if keeps:
             rows.add(key, value if may_exist else None)
@@ -81,33 +72,22 @@ class Prefetcher:
 
     def key_jobs(self, keys: Sequence[bytes], is_view: bool = False) -> list[Job]:
         """The jobs that load these keys. A view reads keys with its iterator, and so needs more blocks."""
-        if not keys or ((is_view or len(keys) > 1) and self._is_warm(keys[0])):
-            return []
-        self._hits[keys[0][:PREFIX_BYTES]] += len(keys)
         if not is_view:
             keeps = len(keys) <= LOOKUP_KEYS
             return self._divided(self._db, [key for key in keys if not self.is_cached(key, keeps)])
         if not self._catch_up():
             return []
-        missing = list(self._uncached(probe for key in keys for probe in (key, key + b"\0")))
-        if missing:
-            self._note_miss(keys[0])
-        return self._divided(self._secondary, missing)
-
-    def scattered_key_jobs(self, keys: Sequence[bytes]) -> list[Job]:
-        """Like `key_jobs`, for keys of any tables."""
-        return self._divided(self._db, [key for key in keys if not self.is_cached(key, keeps=False)])
+        probes = (probe for key in keys for probe in (key, key + b"\0"))
+        return self._divided(self._secondary, list(self._uncached(probes)))
 
     def range_jobs(self, low: bytes, high: bytes, limit: int, reverse: bool = False) -> list[Job]:
         """The job that loads the first `limit` keys of [low, high), or none if they are cached."""
-        if low >= high or self._is_warm(low) or not self._catch_up():
+        if low >= high or not self._catch_up():
             return []
         missing = self._uncached(self._probes(list(self._tombstones.subranges(low, high, reverse)), limit, reverse))
         first = next(missing, None)
         if first is None:
-            self._hits[low[:PREFIX_BYTES]] += limit
             return []
-        self._note_miss(low)
         return [partial(self._load, self._secondary, ([probe] for probe in chain([first], missing)))]
 
     def _divided(self, db: Any, keys: list[bytes]) -> list[Job]:
@@ -163,17 +143,7 @@ class Prefetcher:
             log.debug("a prefetch failed: %s", error)
         return waited_s / max(count, 1)
 
-    # -- state
-
-    def _is_warm(self, key: bytes) -> bool:
-        if self._stall_count != self._latency.stall_count:
-            self._stall_count = self._latency.stall_count
-            self._warm.clear()
-        return key[:PREFIX_BYTES] in self._warm
-
-    def _note_miss(self, key: bytes) -> None:
-        self._missed.add(key[:PREFIX_BYTES])
-        self._warm.discard(key[:PREFIX_BYTES])
+    # -- the secondary instance
 
     def _catch_up(self) -> bool:
         """Opens the secondary instance, or updates its list of files. Returns whether it can be used."""
@@ -195,12 +165,6 @@ class Prefetcher:
         """Call every second."""
         if self._secondary is not None:
             self._catch_up()  # closes deleted files, which frees their space
-        self._ticks += 1
-        if self._ticks % WARM_PERIOD_TICKS == 0:
-            self._warm.update(prefix for prefix, hits in self._hits.items() if hits >= WARM_HITS)
-            self._warm -= self._missed
-            self._hits.clear()
-            self._missed.clear()
 
     def close(self) -> None:
         """Waits for the reads in progress. Jobs that have not started finish without reading."""

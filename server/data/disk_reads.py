@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final, cast
@@ -20,6 +20,8 @@ from rewinddb.storage.machine import Machine
 from rewinddb.storage.prefetch import Job
 from rewinddb.storage.rocks import RocksEngine
 
+WARM_HITS: Final = 2000  # a table with this many cached rows and no miss in a period counts as warm
+WARM_PERIOD_TICKS: Final = 5
 LOOKAHEAD_BYTES: Final = 256 << 10  # of log entries; rows loaded much earlier could be evicted before their use
 
 
@@ -30,6 +32,10 @@ class DiskReads:
         self._machine = machine
         self._soon = soon
         self._order = WriteOrder()
+        self._warm: set[int] = set()  # table IDs
+        self._hits: Counter[int] = Counter()  # by table ID, in this period
+        self._missed: set[int] = set()
+        self._ticks = self._stall_count = 0
         if self._engine.files():  # nothing of them is cached yet
             self._engine.latency.assume_slow()
 
@@ -42,6 +48,16 @@ class DiskReads:
         engine: Any = self._machine.engine  # `_engine`, inlined because every read comes here
         return bool(engine.latency.is_slow or self._order.waiting)
 
+    def is_cold(self, table_id: int) -> bool:
+        engine: Any = self._machine.engine
+        latency = engine.latency
+        if not latency.is_slow and not self._order.waiting:
+            return False
+        if latency.stall_count != self._stall_count:
+            self._stall_count = latency.stall_count
+            self._warm.clear()
+        return table_id not in self._warm
+
     def is_cached(self, table_id: int, key: bytes) -> bool:
         key = table_prefix(table_id) + key
         return key not in self._order.waiting and self._engine.prefetcher.is_cached(key)
@@ -49,7 +65,9 @@ class DiskReads:
     def plan_rows(self, table_id: int, keys: Sequence[bytes], is_view: bool, is_write: bool) -> Load | None:
         prefix = table_prefix(table_id)
         keys = [prefix + key for key in keys]
-        return self._order.ordered(self._load(self._engine.prefetcher.key_jobs(keys, is_view)), keys, is_write)
+        jobs = [] if is_view and not self.is_cold(table_id) else self._engine.prefetcher.key_jobs(keys, is_view)
+        self._count(table_id, len(keys), jobs)
+        return self._order.ordered(self._load(jobs), keys, is_write)
 
     def plan_scan(self, table_id: int, chunk: ScanChunk) -> Load | None:
         engine = self._engine
@@ -58,6 +76,7 @@ class DiskReads:
         for low, high in chunk.ranges:
             if chunk.reverse or not engine.has_cached_lookup(prefix + low, prefix + high, chunk.limit):
                 jobs += engine.prefetcher.range_jobs(prefix + low, prefix + high, chunk.limit, chunk.reverse)
+        self._count(table_id, chunk.limit, jobs)
         return self._load(jobs)
 
     def primary_keys(self, chunk: ScanChunk) -> list[bytes]:
@@ -84,11 +103,25 @@ class DiskReads:
             for effect in decode_stored(payload)[1]
             if effect[0] in (PUT_ROW, DELETE_ROW)
         ]
-        return self._load(self._engine.prefetcher.scattered_key_jobs(keys))
+        return self._load(self._engine.prefetcher.key_jobs(keys))
 
     def tick(self) -> None:
+        """Call every second."""
         self._engine.latency.tick()
         self._engine.prefetcher.tick()
+        self._ticks += 1
+        if self._ticks % WARM_PERIOD_TICKS == 0:
+            self._warm.update(table_id for table_id, hits in self._hits.items() if hits >= WARM_HITS)
+            self._warm -= self._missed
+            self._hits.clear()
+            self._missed.clear()
+
+    def _count(self, table_id: int, rows: int, jobs: list[Job]) -> None:
+        if jobs:
+            self._missed.add(table_id)
+            self._warm.discard(table_id)
+        else:
+            self._hits[table_id] += rows
 
     def _load(self, jobs: list[Job]) -> Load | None:
         return partial(self._start, jobs) if jobs else None

@@ -16,7 +16,7 @@ from rewinddb.model.errors import Overloaded, ReqlOpFailedError
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.reql.index_functions import index_function
-from rewinddb.server.data.disk_reads import DiskReads, PrefetchingMachine
+from rewinddb.server.data.disk_reads import WARM_PERIOD_TICKS, DiskReads, PrefetchingMachine
 from rewinddb.server.data.index_building import IndexBuildScheduler
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
@@ -146,6 +146,18 @@ def test_cached_query_does_not_wait_for_an_uncached_one(cold):
     assert server.start(table.get(300)["id"]) == [300] and not waiting
     server.serve_until(lambda: waiting)
     assert waiting == [900]
+
+
+def test_scans_of_a_table_are_checked_unless_it_had_only_hits_for_a_period(cold):
+    server = cold()
+    for is_cold in (True, False):
+        for _ in range(20):
+            server.run(table.between(0, 200).sum("id"))
+        for _ in range(WARM_PERIOD_TICKS):
+            server.disk.tick()
+        assert server.disk.is_cold(server.table_id) == is_cold
+    server.run(table.get(900))
+    assert server.disk.is_cold(server.table_id)
 
 
 @pytest.mark.parametrize("seed", range(5))
