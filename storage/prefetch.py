@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from itertools import chain
 from pathlib import Path
@@ -24,6 +23,7 @@ from rocksdict import AccessType, Rdict, ReadOptions
 
 from rewinddb.storage.disk_latency import DiskLatency, blocked_s, thread_usage
 from rewinddb.storage.engine_caches import EngineCaches
+from rewinddb.storage.read_threads import ReadThreads, Soon
 from rewinddb.storage.rocks_options import unfiltered_options
 from rewinddb.storage.row_cache import LOOKUP_KEYS
 from rewinddb.storage.tombstone_ranges import TombstoneRanges
@@ -51,7 +51,7 @@ class Prefetcher:
         self._caches = caches
         self._tombstones = tombstones
         self._latency = latency
-        self._threads = ThreadPoolExecutor(THREADS, thread_name_prefix="disk")
+        self._threads: ReadThreads[float] = ReadThreads(THREADS)
         self._secondary: Any = None
         self._secondary_version: int | None = None
         self._is_closed = False
@@ -115,8 +115,8 @@ class Prefetcher:
 
     # -- running
 
-    def start(self, jobs: Sequence[Job], soon: Callable[..., object], done: Callable[[], object]) -> None:
-        """Runs the jobs, then calls `done`. `soon` schedules a call on the serving thread from any thread."""
+    def start(self, jobs: Sequence[Job], soon: Soon, done: Callable[[], object]) -> None:
+        """Runs the jobs, then calls `done` on the serving thread."""
         left = len(jobs)
 
         def finished(waited_s: float) -> None:
@@ -127,7 +127,7 @@ class Prefetcher:
                 done()
 
         for job in jobs:
-            self._threads.submit(lambda job: soon(finished, job()), job)
+            self._threads.submit(job, soon, finished)
 
     def _load(self, db: Any, batches: Iterable[list[bytes]]) -> float:
         waited_s, count = 0.0, 0
@@ -169,7 +169,7 @@ class Prefetcher:
     def close(self) -> None:
         """Waits for the reads in progress. Jobs that have not started finish without reading."""
         self._is_closed = True
-        self._threads.shutdown()
+        self._threads.close()
         secondary, self._secondary = self._secondary, None
         if secondary is not None:
             secondary.close()

@@ -18,6 +18,7 @@ from rewinddb.server.data.write_order import WriteOrder
 from rewinddb.storage.layout import sindex_prefix, table_prefix
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.prefetch import Job
+from rewinddb.storage.read_threads import Soon
 from rewinddb.storage.rocks import RocksEngine
 
 WARM_HITS: Final = 2000  # a table with this many cached rows and no miss in a period counts as warm
@@ -26,9 +27,9 @@ LOOKAHEAD_BYTES: Final = 256 << 10  # of log entries; rows loaded much earlier c
 
 
 class DiskReads:
-    """Implements `reql.prefetch.Disk` on a machine's current engine. `soon` is like `loop.call_soon_threadsafe`."""
+    """Implements `reql.prefetch.Disk` on a machine's current engine."""
 
-    def __init__(self, machine: Machine, soon: Callable[..., object]) -> None:
+    def __init__(self, machine: Machine, soon: Soon) -> None:
         self._machine = machine
         self._soon = soon
         self._order = WriteOrder()

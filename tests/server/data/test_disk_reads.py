@@ -65,7 +65,7 @@ class ColdServer:
         self.calls = queue.SimpleQueue()
         self.table_id = next(iter(self.machine.catalog.tables))
         if is_slow:
-            self.world.disk = self.disk = DiskReads(self.machine, lambda *call: self.calls.put(call))
+            self.world.disk = self.disk = DiskReads(self.machine, self.calls.put)
             self.machine.engine.latency.assume_slow(3600)
             # The first scan opens the files for probes.
             self.run(table.between(-2, -1).count())
@@ -80,8 +80,7 @@ class ColdServer:
             if self.clock.getDelayedCalls():
                 self.clock.advance(0)
             else:
-                call, *arguments = self.calls.get(timeout=60)
-                call(*arguments)
+                self.calls.get(timeout=60)()
 
     def run(self, query):
         outcome = self.start(query)
@@ -161,10 +160,12 @@ def test_scans_of_a_table_are_checked_unless_it_had_only_hits_for_a_period(cold)
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_queries_on_a_row_keep_their_order_whichever_load_ends_first(cold, seed):
+def test_queries_on_a_row_keep_their_order_whichever_load_ends_first(cold, monkeypatch, seed):
     server, rng = cold(), random.Random(seed)
     expected = {key: [] for key in SCATTERED[:6]}
-    outcomes, reads = [], []
+    outcomes, reads, loads = [], [], []
+    start = server.machine.engine.prefetcher.start
+    monkeypatch.setattr(server.machine.engine.prefetcher, "start", lambda *load: loads.append(load))
     for number in range(40):
         key, other = rng.sample(sorted(expected), 2)
         if number % 4 == 0:
@@ -176,11 +177,12 @@ def test_queries_on_a_row_keep_their_order_whichever_load_ends_first(cold, seed)
             outcomes.append(server.start(table.get(key).update({"seen": r.row["seen"].default([]).append(number)})))
         expected[key].append(number)
         reads.append((server.start(table.get(key)["seen"]), number))
-    server.machine.engine.prefetcher.close()  # waits for all loads
-    finished = [server.calls.get() for _ in range(server.calls.qsize())]
-    rng.shuffle(finished)
-    for call in finished:
-        server.calls.put(call)
+    rng.shuffle(loads)
+    for load in loads:
+        ended = []
+        start(*load[:2], lambda ended=ended: ended.append(True))
+        server.serve_until(lambda ended=ended: ended)
+        load[2]()
     server.serve_until(lambda: all(outcomes) and all(outcome for outcome, _ in reads))
     assert {key: server.run(table.get(key)["seen"].default([])) for key in expected} == expected
     assert all(number in outcome[0] for outcome, number in reads)
@@ -219,17 +221,22 @@ class Log:
         return [entry for entry in self.all if low <= entry.index < high][:4]
 
 
-def test_follower_loads_the_old_rows_of_later_entries_together(cold):
-    server = cold()
+def test_follower_loads_the_old_rows_of_later_entries_together(cold, monkeypatch):
+    server, loads, ended = cold(), [], []
+    start = server.machine.engine.prefetcher.start
+
+    def counted(jobs, soon, done):
+        loads.append(jobs)
+        start(jobs, soon, lambda: ended.append(done()))
+
+    monkeypatch.setattr(server.machine.engine.prefetcher, "start", counted)
     payloads = [encode([(DELETE_ROW, server.table_id, primary_key_bytes(key))], 0) for key in SCATTERED]
     log = Log(server.machine.applied_index + 1, payloads)
     follower = PrefetchingMachine(server.machine, server.disk, log, lambda: False)
     before = read_bytes()
     with pytest.raises(Overloaded):
         follower.apply([(log.all[0].index, payloads[0])])
-    for _ in SCATTERED:  # every load has been started by that one call
-        call, *arguments = server.calls.get(timeout=60)
-        call(*arguments)
+    server.serve_until(lambda: len(ended) == len(loads))  # that one call has started them all
     for entry in log.all:
         follower.apply([(entry.index, entry.data)])
     assert read_bytes() - before < BLOCK_BYTES // 2

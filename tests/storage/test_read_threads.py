@@ -1,0 +1,34 @@
+"""The thread pool of prefetches."""
+
+import threading
+from queue import SimpleQueue
+
+from rewinddb.storage.read_threads import ReadThreads
+
+
+def results_of(threads, jobs):
+    calls, results = SimpleQueue(), []
+    for job in jobs:
+        threads.submit(job, calls.put, results.append)
+    while len(results) < len(jobs):
+        calls.get(timeout=60)()
+    threads.close()
+    return sorted(results)
+
+
+def test_jobs_run_together_up_to_the_limit():
+    barrier = threading.Barrier(4, timeout=60)
+
+    def job():
+        barrier.wait()
+        return threading.get_ident()
+
+    assert len(set(results_of(ReadThreads(4), [job] * 12))) == 4
+
+
+def test_jobs_run_although_no_thread_can_be_started(monkeypatch):
+    def refuse(thread):
+        raise RuntimeError("can't start new thread")
+
+    monkeypatch.setattr(threading.Thread, "start", refuse)
+    assert results_of(ReadThreads(4), [lambda: 1, lambda: 2]) == [1, 2]
