@@ -142,7 +142,8 @@ limits:
   # The most rows and bytes that an atomic query or an atomic undo may write (docs/atomic-queries.md#limits).
   atomic_rows: 10_000
   atomic_bytes: 16_777_216
-  # How long an attempt of an atomic query may run, and so how long it can delay other writes.
+  # How long an attempt of an atomic query may run, and so how long it can delay other writes. Time in which the
+  # server gets no CPU or only waits counts one third.
   atomic_time_ms: 10_000
 
 # Features that RethinkDB and earlier releases lack, such as atomic queries, are refused while the data may still pass

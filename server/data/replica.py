@@ -19,7 +19,6 @@ from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind, encode
 from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlOpFailedError
 from rewinddb.model.origin import UNKNOWN_MARK, OriginMarks, WritingQuery, catalog_mark
-from rewinddb.os_calls import monotonic_seconds
 from rewinddb.reql.env import CatalogChange
 from rewinddb.reql.historical_permissions import with_permission_effects
 from rewinddb.reql.responses import DoneCallback
@@ -27,7 +26,7 @@ from rewinddb.server.data.attempt import DEFAULT_LIMITS, AtomicLimits
 from rewinddb.server.data.catalog_lock import CatalogLock
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows, ReplicatedLog, RetainedEntries, SnapshotRows
 from rewinddb.server.data.read_only_data import DirectReads
-from rewinddb.server.data.transactions import Subscribe, Transactions
+from rewinddb.server.data.transactions import Subscribe, Transactions, attempt_seconds
 
 MAX_SOFT_UNAPPLIED_BYTES: Final = 32 << 20  # with more unapplied bytes, a soft write waits like a hard one
 
@@ -164,7 +163,7 @@ class Replica:
         followed: Collection[int] = frozenset(),
         require_feature: Callable[[str], None] = lambda feature: None,
         atomic_limits: AtomicLimits = DEFAULT_LIMITS,
-        seconds: MonotonicClock = monotonic_seconds,
+        seconds: MonotonicClock = attempt_seconds,
     ) -> None:
         """Connects the log, the applied rows and the pending writes.
 
@@ -175,6 +174,7 @@ class Replica:
             on_soft_write: Called with a soft write's log index before it is acknowledged.
             followed: The tables with open changefeeds.
             require_feature: See `Data.require_feature`.
+            seconds: The clock for the time limit of atomic queries.
         """
         self._log = log
         self.writers: set[Any] = set()  # fibers whose current query has written

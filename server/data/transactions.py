@@ -11,18 +11,20 @@ no deadlock. Reservations serve progress only: safety never depends on them.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from math import inf
 from typing import Any, Final, Protocol, TypeVar
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.clocks import MonotonicClock
+from rewinddb.model.clocks import MonotonicClock, MonotonicSeconds
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import NotLeader, ReqlError, ReqlOpFailedError
 from rewinddb.model.features import ATOMIC_QUERIES
 from rewinddb.model.index_function import IndexFunction
 from rewinddb.model.origin import WritingQuery
+from rewinddb.os_calls import monotonic_seconds
 from rewinddb.reql.atomic import AtomicAbort
 from rewinddb.reql.index_functions import index_function
 from rewinddb.reql.responses import DoneCallback
@@ -35,6 +37,7 @@ from rewinddb.storage.sindex import entry_keys
 
 FREE_ATTEMPTS: Final = 2  # before a query reserves its tables
 MAX_ATTEMPTS: Final = 10
+IDLE_WEIGHT: Final = 1 / 3  # see `attempt_seconds`
 
 T = TypeVar("T")
 
@@ -46,6 +49,14 @@ CommitCheck = Callable[[Attempt, list[Effect]], None]
 
 It may yield. Its reads of the attempt show the query's writes, and are validated like those of the query.
 """
+
+
+def attempt_seconds() -> MonotonicSeconds:
+    """The clock of the time limit. Time in which the reactor thread gets no CPU counts only with IDLE_WEIGHT.
+
+    A busy host then does not fail queries that are well within the limit, and one that only waits still ends.
+    """
+    return MonotonicSeconds(IDLE_WEIGHT * monotonic_seconds() + (1 - IDLE_WEIGHT) * time.thread_time())
 
 
 class Leader(Protocol):

@@ -272,6 +272,7 @@ class SimServer:
             self.fibers,
             lambda: self.time.now_ms(),
             on_proposed=self.machine.note_proposed,
+            seconds=self.clock.seconds,
         )
         self.node.follower_reads.newest_soft = lambda: self.replica.newest_soft
 

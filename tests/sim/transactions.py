@@ -21,7 +21,7 @@ from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
 from rewinddb.model.effect import PUT_ROW, Kind, decode
-from rewinddb.model.errors import ReqlOpFailedError, ReqlOpIndeterminateError, ReqlUserError
+from rewinddb.model.errors import ReqlOpFailedError, ReqlOpIndeterminateError, ReqlResourceLimitError, ReqlUserError
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.reql.evaluator import ReqlEvaluator
 from rewinddb.reql.ids import Term
@@ -209,7 +209,7 @@ class TransactionSimulation(Simulation):
             if error is None or isinstance(error, ReqlUserError):
                 program.answer = REFUSED if error else answer
                 self._acknowledged_index = max(self._acknowledged_index, program.newest)
-            elif isinstance(error, ReqlOpFailedError):
+            elif isinstance(error, ReqlOpFailedError | ReqlResourceLimitError):  # a pause can exceed the time limit
                 program.has_failed = True
             elif not isinstance(error, ReqlOpIndeterminateError):
                 world.fail(f"program {program.number} ends with {error!r}")
