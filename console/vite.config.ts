@@ -1,7 +1,7 @@
 import { defineConfig } from 'vite';
 
-// One rule: two builds from one lock file are equal, since the built files are committed (see `make console`). Their names
-// never change, so that a change of one page touches the files of that page; the server adds a version to their address.
+// Builds must be reproducible, because the built files are committed (see `make console`). File names have no hashes,
+// so a change to one page touches only that page's files; the server adds a version to their URLs.
 export default defineConfig({
   base: './',
   oxc: { jsx: { runtime: 'automatic', importSource: 'preact' } },

@@ -1,5 +1,6 @@
-"""What the console's tests have in common: a browser, its address, and some people in a table."""
+"""Fixtures and helpers for the console's browser tests."""
 
+import os
 import re
 import time
 from datetime import UTC, datetime
@@ -12,7 +13,7 @@ from integration.backup_kit import until
 from integration.browser import Browser
 
 AXE = Path(__file__).parents[1] / "console/node_modules/axe-core/axe.min.js"
-FAULTS = """
+VIOLATIONS = """
 const found = await axe.run(document, {resultTypes: ['violations'], ...arguments[0]});
 return found.violations.filter(one => ['serious', 'critical'].includes(one.impact))
   .map(one => `${one.id}: ${one.nodes.map(node => node.target.join(' ')).slice(0, 3)}`);
@@ -33,7 +34,7 @@ def address(server):
 
 @pytest.fixture
 def page(server, browser):
-    """Opens a page of the console, with nothing remembered of earlier ones."""
+    """A function that opens a console page. Cookies and local storage start empty."""
     base = address(server)
 
     def page(path=""):
@@ -42,23 +43,23 @@ def page(server, browser):
         browser.until("nav, form")
         return browser
 
-    browser.looks()
+    browser.emulate()
     browser.open(base)
     browser.devtools("Network.clearBrowserCookies")
     browser.js("localStorage.clear()")
-    browser.complaints()
+    browser.errors()
     return page
 
 
 def now():
-    """This moment, and a little later nothing else can have happened in it."""
-    moment = datetime.now(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    """Returns the current timestamp, and waits so that later writes get a later one."""
+    timestamp = datetime.now(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
     time.sleep(0.005)
-    return moment
+    return timestamp
 
 
 def paste(browser, text, editor="#main .editor"):
-    """Puts a text into an editor, in place of what is there."""
+    """Replaces the text of an editor."""
     until(lambda: browser.js("return Boolean(find(arguments[0])?.shadowRoot?.querySelector('.cm-content'))", editor))
     browser.js("find(arguments[0]).shadowRoot.querySelector('.cm-content').focus()", editor)
     browser.press("\ue009", "a")
@@ -71,10 +72,10 @@ def paste(browser, text, editor="#main .editor"):
     )
 
 
-def faults(browser, options=None):
-    """What is serious on the page that is shown, for those who use a keyboard or a program that reads it out."""
-    browser.tell("/execute/sync", script=AXE.read_text(encoding="utf-8"), args=[])
-    return browser.js_later(FAULTS, options or {})
+def violations(browser, options=None):
+    """Returns the serious and critical accessibility violations that axe finds on the current page."""
+    browser.send("/execute/sync", script=AXE.read_text(encoding="utf-8"), args=[])
+    return browser.js_async(VIOLATIONS, options or {})
 
 
 @pytest.fixture
@@ -82,3 +83,13 @@ def people(conn):
     r.table_create("people").run(conn)
     r.table("people").insert([{"id": n, "age": 20 + n, "name": f"P{n}"} for n in range(30)]).run(conn)
     return r.table("people")
+
+
+def capture(browser, name):
+    """Checks that the page fits a wide and a narrow window. Saves screenshots in $CONSOLE_SCREENSHOTS, if it is set."""
+    for width in (400, 1400):
+        browser.emulate(width, 900)
+        browser.js_async("await new Promise(done => requestAnimationFrame(() => requestAnimationFrame(done)))")
+        if directory := os.environ.get("CONSOLE_SCREENSHOTS"):
+            browser.screenshot(Path(directory) / f"{name}-{width}.png")
+        assert browser.js("return document.documentElement.scrollWidth") <= width

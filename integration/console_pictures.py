@@ -1,7 +1,7 @@
-"""Takes the pictures of the console that the documentation shows: `make pictures`.
+"""Takes the manual's screenshots of the console: `make pictures`.
 
-A server gets a shop's history of three weeks, with busy days and quiet nights, nightly images, drills, and a table that
-somebody dropped.
+A server gets a shop's history of three weeks, with busy days and quiet nights, nightly backups, drills, and a
+dropped table.
 """
 
 import math
@@ -28,19 +28,19 @@ STATES = ("open", "paid", "sent", "returned")
 
 
 class Shop:
-    """A server whose clock is behind, and the data that come into it."""
+    """A server whose clock starts in the past, with a simulated workload."""
 
-    def __init__(self, folder, dice):
-        self.folder = folder
-        self.dice = dice
-        self.clock = OwnClock(folder, -DAYS * 24 * HOUR_S)
-        self.server = self.clock.server(folder / "data", "--name", "berlin")
+    def __init__(self, directory, rng):
+        self.directory = directory
+        self.rng = rng
+        self.clock = OwnClock(directory, -DAYS * 24 * HOUR_S)
+        self.server = self.clock.server(directory / "data", "--name", "berlin")
         self.conn = self.server.connect()
         self.conn.use("shop")
         self.orders = 0
 
     def set_clock(self, hours):
-        """So many hours behind, as if the machine had run since the start."""
+        """Sets the clock to `hours` ago, as if the machine had been running since the start."""
         self.clock.set(-hours * HOUR_S, (DAYS * 24 - hours) * HOUR_S)
 
     def open(self):
@@ -67,52 +67,52 @@ class Shop:
         r.table("products").insert(goods).run(self.conn)
         r.db("rethinkdb").table("users").insert({"id": "anna", "password": False}).run(self.conn)
         r.db("shop").grant("anna", {"read": True, "write": True}).run(self.conn)
-        add_vault(self.conn, (self.folder / "vault").as_uri())
+        add_vault(self.conn, (self.directory / "vault").as_uri())
         done(self.conn)
 
     def person(self, number):
-        dice = self.dice
+        rng = self.rng
         return {
             "id": number,
-            "name": f"{dice.choice(FIRST.split())} {dice.choice(LAST.split())}",
-            "city": dice.choice(CITIES),
-            "balance": round(dice.random() * 900, 2),
-            "address": {"street": f"{dice.randrange(1, 99)} Main Street", "zip": str(dice.randrange(10000, 99999))},
+            "name": f"{rng.choice(FIRST.split())} {rng.choice(LAST.split())}",
+            "city": rng.choice(CITIES),
+            "balance": round(rng.random() * 900, 2),
+            "address": {"street": f"{rng.randrange(1, 99)} Main Street", "zip": str(rng.randrange(10000, 99999))},
         }
 
     def order(self):
         self.orders += 1
-        product = self.dice.randrange(40)
+        product = self.rng.randrange(40)
         return {
             "id": self.orders,
-            "customer": self.dice.randrange(3000),
+            "customer": self.rng.randrange(3000),
             "status": "open",
             "product": product,
             "total": 20 + 7 * product,
         }
 
     def hour(self, busy):
-        """What happens in an hour."""
-        count = int(busy * self.dice.uniform(0.7, 1.3))
+        """Writes one hour of orders."""
+        count = int(busy * self.rng.uniform(0.7, 1.3))
         r.table("orders").insert([self.order() for _ in range(count)]).run(self.conn)
-        some = [self.dice.randrange(1, self.orders + 1) for _ in range(count // 2)]
+        some = [self.rng.randrange(1, self.orders + 1) for _ in range(count // 2)]
         if some:
-            r.table("orders").get_all(*some).update({"status": self.dice.choice(STATES)}).run(self.conn)
+            r.table("orders").get_all(*some).update({"status": self.rng.choice(STATES)}).run(self.conn)
 
     def mistake(self):
-        """Anna's filter matches too much; later somebody puts two prices right by hand."""
+        """Anna's filter matches too much; two prices are then corrected manually."""
         with self.server.connect(user="anna", db="shop") as conn:
             r.table("products").filter({"group": "lamps"}).update({"price": 0, "sale": True}).run(conn)
         for key, price in ((8, 35), (12, 15)):
             r.table("products").get(key).update({"price": price}).run(self.conn)
 
-    def live(self):
-        """Three weeks."""
+    def write_history(self):
+        """Writes three weeks of history."""
         for hours in range(DAYS * 24, 0, -2):
             self.set_clock(hours)
-            moment = datetime.now(UTC) - timedelta(hours=hours)
-            sun = max(0.0, math.sin((moment.hour - 6) / 24 * 2 * math.pi))
-            self.hour(4 + 90 * sun * (0.4 if moment.weekday() > 4 else 1.0))
+            timestamp = datetime.now(UTC) - timedelta(hours=hours)
+            sun = max(0.0, math.sin((timestamp.hour - 6) / 24 * 2 * math.pi))
+            self.hour(4 + 90 * sun * (0.4 if timestamp.weekday() > 4 else 1.0))
             if hours % 24 == 0:
                 done(self.conn)
             if hours % 96 == 0:
@@ -131,34 +131,34 @@ class Shop:
             r.table("customers").get(7).update({"balance": balance}).run(self.conn)
         shipped(self.conn)
 
-    def bustle(self, seconds):
-        """Customers come and go, so that there is something to see."""
+    def generate_traffic(self, seconds):
+        """Reads and updates customers, to fill the chart."""
         until = time.monotonic() + seconds
         while time.monotonic() < until:
-            key = self.dice.randrange(3000)
+            key = self.rng.randrange(3000)
             r.table("customers").get(key).run(self.conn)
-            if self.dice.random() < 0.4:
-                r.table("customers").get(key).update({"balance": round(self.dice.random() * 900, 2)}).run(self.conn)
-            time.sleep(self.dice.expovariate(60 + 40 * math.sin(time.monotonic() / 3)))
+            if self.rng.random() < 0.4:
+                r.table("customers").get(key).update({"balance": round(self.rng.random() * 900, 2)}).run(self.conn)
+            time.sleep(self.rng.expovariate(60 + 40 * math.sin(time.monotonic() / 3)))
 
 
-def pictures(shop, browser, folder):
+def pictures(shop, browser, directory):
     port = re.search(r"administrative HTTP connections on port (\d+)", shop.server.output)[1]
     base = f"http://127.0.0.1:{port}"
-    folder.mkdir(parents=True, exist_ok=True)
+    directory.mkdir(parents=True, exist_ok=True)
 
-    def look(name, path, wait, is_dark=False):
-        browser.looks(1280, 800, is_dark)
+    def capture(name, path, wait, is_dark=False):
+        browser.emulate(1280, 800, is_dark)
         browser.open("about:blank")
         browser.open(f"{base}/#/{path}")
         wait()
         time.sleep(0.5)
-        browser.picture(folder / f"{name}.png")
+        browser.screenshot(directory / f"{name}.png")
 
     def overview():
-        browser.until(".sentence", "All good")
+        browser.until(".headline", "All good")
         browser.until(".strip .writes")
-        shop.bustle(30)
+        shop.generate_traffic(30)
 
     at = (datetime.now(UTC) - timedelta(hours=53)).isoformat(timespec="seconds").replace("+00:00", "Z")
 
@@ -172,23 +172,23 @@ def pictures(shop, browser, folder):
 
     def accident():
         browser.click(".marks a[title*=anna]")
-        browser.until(".takes-back button", "Take back 2,300 rows")
+        browser.until(".undo-summary button", "Undo 2,300 rows")
 
-    look("overview", "", overview)
-    look("accident", "", accident)
-    look("past", f"data/shop/coupons?at={at}", lambda: browser.until(".grid .line:nth-child(5)"))
-    look("document", "data/shop/customers", document)
-    look("time", f"time?from={at}", lambda: browser.until("tbody", "shop.orders"), is_dark=True)
+    capture("overview", "", overview)
+    capture("accident", "", accident)
+    capture("past", f"data/shop/coupons?at={at}", lambda: browser.until(".grid .line:nth-child(5)"))
+    capture("document", "data/shop/customers", document)
+    capture("time", f"time?from={at}", lambda: browser.until("tbody", "shop.orders"), is_dark=True)
 
 
-def main(folder):
+def main(directory):
     with tempfile.TemporaryDirectory() as scratch:
         shop = Shop(Path(scratch), random.Random(4))
         browser = Browser()
         try:
             shop.open()
-            shop.live()
-            pictures(shop, browser, folder)
+            shop.write_history()
+            pictures(shop, browser, directory)
         finally:
             browser.close()
             shop.server.kill()

@@ -1,4 +1,4 @@
-"""The console in a browser, against a real server: what a person does there, and what comes of it."""
+"""Browser tests of the console against a real server: login, data, explorer, backups and cluster."""
 
 import json
 import re
@@ -16,7 +16,7 @@ EVIL = '<img src=x onerror="document.title=1"><b>Jo</b>'
 
 @pytest.fixture
 def vault(conn, tmp_path):
-    """The server keeps its past from here on."""
+    """Adds a vault with a base backup."""
     add_vault(conn, tmp_path.as_uri())
     done(conn)
     shipped(conn)
@@ -30,7 +30,7 @@ def run(page, text):
     page.press("\ue009", "Enter")
 
 
-def test_texts_from_the_database_stay_texts(conn, people, page):
+def test_stored_html_is_rendered_as_text(conn, people, page):
     people.insert({"id": EVIL, "name": EVIL}).run(conn)
     browser = page("data/test/people")
     browser.until(".grid", "Jo")
@@ -44,10 +44,10 @@ def test_texts_from_the_database_stay_texts(conn, people, page):
     browser.until("[role=alert]", "<b>Jo</b>")
     assert browser.js("return document.querySelectorAll('img, b').length") == 0
     assert browser.js("return document.title").startswith("Explore")
-    assert browser.complaints() == []
+    assert browser.errors() == []
 
 
-def test_a_login_is_refused_and_slowed_down_and_then_let_in(conn, people, page):
+def test_failed_logins_are_throttled(conn, people, page):
     system = r.db("rethinkdb")
     system.table("users").insert({"id": "eve", "password": "right"}).run(conn)
     r.db("test").grant("eve", {"read": True}).run(conn)
@@ -58,23 +58,23 @@ def test_a_login_is_refused_and_slowed_down_and_then_let_in(conn, people, page):
         browser.fill("[name=password]", password)
         browser.click("form .main")
 
-    said = "Wrong user or password"
+    shown = "Wrong user or password"
     for _ in range(12):  # each wait is twice as long, until one is longer than it takes to try again
         enter("wrong")
         browser.until("form .main:not(:disabled)")
-        said = browser.until("[role=alert]", "Wrong user or password|Too many")
-        if "Too many" in said:
+        shown = browser.until("[role=alert]", "Wrong user or password|Too many")
+        if "Too many" in shown:
             break
-    assert "Too many failed logins; try again in" in said
+    assert "Too many failed logins; try again in" in shown
     time.sleep(float(re.search(r"in ([\d.]+) s", browser.text("[role=alert]"))[1]))
     enter("right")
     browser.until("#main", "Welcome, eve")
     page("data/test/people")
     browser.until(".grid", "P3")
-    assert not browser.is_there(".time")
+    assert not browser.exists(".time")
     assert browser.js("return find('#main').getBoundingClientRect().bottom - innerHeight") == 0  # it fills the window
     page("logs")
-    browser.until("#main", "You may not see the logs")
+    browser.until("#main", "permission to view logs")
     page("cluster")
     browser.until("#main", "Only admin")
     browser.click("[aria-label='User eve']")
@@ -82,64 +82,64 @@ def test_a_login_is_refused_and_slowed_down_and_then_let_in(conn, people, page):
     browser.until("[aria-label='User admin']")
 
 
-def test_a_document_is_put_back(conn, people, vault, page):
+def test_document_version_is_restored(conn, people, vault, page):
     people.get(3).update({"name": "spoilt", "age": None}).run(conn)
     browser = page("data/test/people")
     browser.fill("[type=search]", "3")
     browser.until("[role=status]", "^1 document$")
     browser.click(".grid .line")
-    browser.until(".versions li:nth-child(2) .version", "created|already there")
+    browser.until(".versions li:nth-child(2) .version", "created|already existed")
     browser.click(".versions li:nth-child(2) .version")
-    browser.click("text=Put this version back")
+    browser.click("text=Restore this version")
     assert '"spoilt"' not in browser.until(".dialog .change", "P3")
     assert people.get(3)["name"].run(conn) == "spoilt"
-    browser.click("text=Put it back")
+    browser.click("text=Apply")
     browser.until_gone(".dialog")
     assert people.get(3).run(conn) == {"id": 3, "age": 23, "name": "P3"}
 
 
-def test_a_dropped_table_comes_back(conn, people, vault, page):
+def test_dropped_table_is_undropped(conn, people, vault, page):
     browser = page("data/test/people/settings")
     browser.click("text=Drop this table")
     browser.until(".dialog", "30 documents are deleted")
-    assert browser.js("return find('.dialog .grave').disabled")
+    assert browser.js("return find('.dialog .danger').disabled")
     browser.fill(".dialog input", "people")
-    browser.click(".dialog .grave")
+    browser.click(".dialog .danger")
     browser.until(".toast", "test.people was dropped")
     assert r.table_list().run(conn) == []
     browser.until(".tables .gone", "test.people")
     browser.click(".tables .gone button")
-    browser.until("text=test.people is back.")
+    browser.until("text=test.people was restored.")
     assert people.count().run(conn) == 30
 
 
-def test_looking_at_a_moment_and_restoring_it(conn, people, vault, page):
-    moment = now()
+def test_past_time_is_viewed_and_restored(conn, people, vault, page):
+    timestamp = now()
     people.filter(r.row["id"] < 10).delete().run(conn)
     people.filter(r.row["id"] > 27).update({"age": 0}).run(conn)
     people.insert({"id": 100}).run(conn)
-    browser = page(f"data/test/people?at={moment}")
-    browser.until(".looking", "You are looking at .*, read-only")
-    browser.until("[role=status].quiet", "^30 documents$")
-    assert not browser.is_there("text=Document")
-    page(f"time?at={moment}")
+    browser = page(f"data/test/people?at={timestamp}")
+    browser.until(".viewing", "Viewing .*, read-only")
+    browser.until("[role=status].muted", "^30 documents$")
+    assert not browser.exists("text=Document")
+    page(f"time?at={timestamp}")
     browser.click("#main a.main + button")
     browser.until(".dialog option:nth-child(3)")
     browser.fill(".dialog select", "test.people")
-    browser.click("text=In its place")
-    browser.until(".dialog [aria-live]", "come back: 10, that change: 2, that are deleted: 1")
+    browser.click("text=In place")
+    browser.until(".dialog [aria-live]", "to insert: 10, to change: 2, to delete: 1")
     assert people.count().run(conn) == 21
-    browser.click("text=Replace what is there")
+    browser.click("text=Replace")
     browser.until(".dialog a", "test.people")
     assert people.count().run(conn) == 30
     assert people.get(29)["age"].run(conn) == 49
 
 
-def test_two_moments_compared_down_to_fields(conn, people, vault, page):
-    moment = now()
+def test_comparison_shows_changed_fields(conn, people, vault, page):
+    timestamp = now()
     people.get(7).update({"age": 99}).run(conn)
     people.get(8).delete().run(conn)
-    browser = page(f"time?from={moment}")
+    browser = page(f"time?from={timestamp}")
     browser.js("return 0")
     browser.until("table", "test.people")
     assert re.search(r"test\.people\s+0\s+1\s+1", browser.text("table"))
@@ -147,18 +147,18 @@ def test_two_moments_compared_down_to_fields(conn, people, vault, page):
     assert re.search(r"7\s*changed\s*age\s*27 99", browser.until("td li", "changed"))
     browser.until(".time .writes")
     people.insert({"id": 100}).run(conn)
-    browser.until("table", r"test\.people\s+1\s+1\s+1")  # it is compared until now, and so again
-    browser.js("document.dispatchEvent(new Event('visibilitychange'))")  # as when one comes back to the page
+    browser.until("table", r"test\.people\s+1\s+1\s+1")  # the comparison is reloaded
+    browser.js("document.dispatchEvent(new Event('visibilitychange'))")  # triggers a reload
     bars = "return find('.time .writes').getAttribute('d').split('M').length"
     until(lambda: browser.js(bars) > 2)  # the seconds in which something was written
 
 
-def test_a_feed_goes_on_after_a_restart(start, tmp_path, browser):
+def test_changefeed_reconnects_after_restart(start, tmp_path, browser):
     server = start()
     port = address(server).rpartition(":")[2]
     with server.connect() as conn:
         r.table_create("t").run(conn)
-    browser.looks()
+    browser.emulate()
     browser.open(f"{address(server)}/#/data/test/t/changes")
     browser.until("#main", "Waiting for changes")
     with server.connect() as conn:
@@ -178,13 +178,13 @@ def test_a_feed_goes_on_after_a_restart(start, tmp_path, browser):
     assert "before" in browser.text("#main")
 
 
-def test_queries_and_what_is_wrong_with_them(conn, people, page):
+def test_explorer_shows_results_and_marks_errors(conn, people, page):
     browser = page("explore")
     run(browser, "r.table('people').orderBy({index: 'id'})")
     browser.until(".results [role=status]", "^30 rows in")
     run(browser, "r.table('people').filter(p => p('age').gt(3) && true)")
     browser.until("[role=alert]", r"write \.and")
-    assert browser.text(".results [role=status]").startswith("30 rows")  # a failure wipes nothing
+    assert browser.text(".results [role=status]").startswith("30 rows")  # the previous result stays
     run(browser, "r.table('people').get(1)('gone')")
     browser.until("[role=alert]", "No attribute `gone`")
     marked = "return find('.editor').shadowRoot.querySelector('.cm-lintRange').textContent"
@@ -196,7 +196,7 @@ def test_queries_and_what_is_wrong_with_them(conn, people, page):
     browser.until("#row-99999", "99999")
     assert time.monotonic() - began < 3
     assert browser.js("return document.querySelectorAll('.grid .line').length") < 100
-    browser.tell("/refresh")
+    browser.send("/refresh")
     browser.until(".tabs .name", "r.range")
 
 
@@ -225,7 +225,7 @@ JAVASCRIPT = {
 }
 
 
-def test_a_large_query_runs_and_a_secret_one_is_forgotten(conn, people, page):
+def test_large_query_runs_and_secret_query_is_not_stored(conn, people, page):
     browser = page("explore")
     run(browser, f"r.expr('{'x' * 6_000_000}').count()")
     browser.until(".grid .line", "^6000000$")
@@ -240,7 +240,7 @@ def test_a_large_query_runs_and_a_secret_one_is_forgotten(conn, people, page):
     assert "password" not in browser.js("return JSON.stringify(localStorage)")
 
 
-def test_queries_as_javascript_writes_them(conn, people, page):
+def test_explorer_interprets_javascript_queries(conn, people, page):
     browser = page("explore")
     start = "const two = 2; // a comment; with a mark\nfunction next(x) { return x.add(1); }\n"
     run(browser, f"{start}r.expr(0); [{', '.join(JAVASCRIPT)}]")
@@ -255,28 +255,28 @@ WRONG = {
     "r.expr([1]).map(x => undefined)": "`undefined`|return",
     "r.expr([1]).filter(x => x > 3)": r"write \.gt",
     "r.expr([1]).map(x => `${x}`)": r"use \.add",
-    "r.expr(0 / 0)": "cannot hold `NaN`",
+    "r.expr(0 / 0)": "cannot contain `NaN`",
     "for (const x of [1]) r.expr(x)": "Loops run on the server",
-    "r.expr(gone)": "`gone` is not known",
-    "[].constructor.constructor('return 1')()": "not to be used",
-    "r.expr(1": "missing|cannot be read",
+    "r.expr(gone)": "`gone` is not defined",
+    "[].constructor.constructor('return 1')()": "is not allowed",
+    "r.expr(1": "Syntax error",
     "// nothing": "no query in this text",
     "r.expr(1); r.table('nobody'); r.expr(2)": "Query 2 of 3: Table `test.nobody` does not exist",
 }
 
 
-def test_what_is_wrong_is_said(conn, page):
+def test_invalid_queries_are_reported(conn, page):
     browser = page("explore")
-    for text, said in WRONG.items():
+    for text, shown in WRONG.items():
         run(browser, text)
-        browser.until("[role=alert]", said)
+        browser.until("[role=alert]", shown)
 
 
-def test_the_first_vault_in_three_fields(start, tmp_path, browser):
+def test_first_vault_is_added_and_drilled(start, tmp_path, browser):
     server = start()
-    browser.looks()
+    browser.emulate()
     browser.open(f"{address(server)}/#/")
-    browser.until(".sentence", "A vault keeps the past elsewhere")
+    browser.until(".headline", "A vault stores the history elsewhere")
     browser.click("text=Add a vault")
     browser.click("text=Add the first vault")
     browser.fill(".dialog label:nth-of-type(2) input", str(tmp_path / "vault"))
@@ -287,15 +287,15 @@ def test_the_first_vault_in_three_fields(start, tmp_path, browser):
     browser.click("text=Run a drill now")
     browser.until(".dialog [role=status]", "Done in")
     browser.open(f"{address(server)}/#/")
-    browser.until(".sentence", "All good.*Recovery was tested and took")
+    browser.until(".headline", "All good.*Recovery was tested and took")
 
 
-def test_the_first_page_is_small_and_an_idle_console_asks_little(conn, people, vault, page):
+def test_first_page_is_small_and_idle_console_polls_rarely(conn, people, vault, page):
     browser = page()
-    browser.until("#main", "All good. You can go back to any moment since .*Recovery is not tested yet")
+    browser.until("#main", "All good. You can restore any point in time since .*Recovery is not tested yet")
     loaded = "return performance.getEntries().reduce((sum, one) => sum + (one.encodedBodySize ?? 0), 0)"
     browser.devtools("Network.clearBrowserCache")
-    browser.tell("/refresh")
+    browser.send("/refresh")
     browser.until("#main", "All good")
     assert 20_000 < browser.js(loaded) < 100_000
     browser.js("performance.clearResourceTimings()")
@@ -303,11 +303,11 @@ def test_the_first_page_is_small_and_an_idle_console_asks_little(conn, people, v
     assert browser.js("return performance.getEntriesByType('resource').length") <= 5
 
 
-def test_a_cluster_grows_by_invitation_and_says_what_it_bears(start, tmp_path, browser):
+def test_cluster_grows_by_invitation_and_shows_fault_tolerance(start, tmp_path, browser):
     servers = [start("--name", "s1", data_dir=tmp_path / "s1")]
-    browser.looks()
+    browser.emulate()
     browser.open(f"{address(servers[0])}/#/cluster")
-    browser.until("#main", "This server is on its own")
+    browser.until("#main", "Single server")
     for name in ("s2", "s3"):
         browser.click("text=Invite a server")
         browser.click("text=Invite")
@@ -316,12 +316,12 @@ def test_a_cluster_grows_by_invitation_and_says_what_it_bears(start, tmp_path, b
         browser.click("text=Close")
         browser.until_gone(".dialog")
         servers.append(start("--name", name, "--join", token, data_dir=tmp_path / name))
-    browser.until("#main", "One more server may fail")
-    assert len(re.findall("leads|follows", browser.text("#main .cards"))) == 3
+    browser.until("#main", "One server failure can be tolerated")
+    assert len(re.findall("leader|follower", browser.text("#main .cards"))) == 3
     servers[2].kill()
-    browser.until("#main [role=alert]", "No further server may fail")
+    browser.until("#main [role=alert]", "No further failure")
     servers[1].kill()
-    browser.until("#main [role=alert]", "Nothing can be written")
-    browser.until(".top .bad", "alarm")
+    browser.until("#main [role=alert]", "No quorum")
+    browser.until(".top .bad", "issue")
     browser.open(f"{address(servers[0])}/#/")
     browser.until("#main [role=alert]", "not up-to-date reads or writes|majority")

@@ -1,47 +1,48 @@
-"""Branches in the console: made, reached, made anew and deleted, by those who may."""
+"""Branches in the console."""
 
 import re
 
+import pytest
 from rethinkdb import r
 
-from integration.console_kit import now
+from integration.console_kit import capture, now
 
 BRANCHES = r.db("rethinkdb").table("branches")
 
 
-def test_a_branch_is_made_reached_and_deleted(conn, people, page):
+def test_branch_is_created_reset_and_deleted(conn, people, page):
     browser = page("branches")
     browser.until("#main", "There are no branches")
     browser.click("text=New branch")
     browser.fill(".dialog input", "incident")
-    browser.click("text=Make it")
+    browser.click("text=Create")
     [port] = re.findall(r"port=(\d+)\)", browser.until(".dialog pre", "port="))
     with r.connect(host="127.0.0.1", port=int(port)) as branch:
         assert people.delete().run(branch)["deleted"] == people.count().run(conn) == 30
         browser.click("text=Close")
-        browser.until("[aria-label=incident]", r"made .*, deleted in 7 days[\s\S]*shared with the server")
-        browser.click("[aria-label='More on incident']")
-        browser.click("text=Make it anew")
-        browser.click(".dialog .grave")
-        browser.until(".toast", "incident is made anew")
+        browser.until("[aria-label=incident]", r"created .*, expires in 7 days[\s\S]*shared with the server")
+        browser.click("[aria-label='Actions for incident']")
+        browser.click("text=Reset")
+        browser.click(".dialog .danger")
+        browser.until(".toast", "incident was reset")
     with r.connect(host="127.0.0.1", port=int(port)) as branch:
         assert people.count().run(branch) == 30
-    browser.click("[aria-label='More on incident']")
+    browser.click("[aria-label='Actions for incident']")
     browser.click("[aria-label=incident] .menu .bad")
-    browser.click(".dialog .grave")
+    browser.click(".dialog .danger")
     browser.until("#main", "There are no branches")
     assert BRANCHES.count().run(conn) == 0
-    assert browser.complaints() == []
+    assert browser.errors() == []
 
 
-def test_a_branch_of_the_moment_that_is_looked_at(conn, people, page):
-    moment = now()
+def test_branch_is_created_from_the_viewed_time(conn, people, page):
+    timestamp = now()
     people.delete().run(conn)
-    browser = page(f"time?at={moment}")
+    browser = page(f"time?at={timestamp}")
     browser.click("text=Branch …")
     browser.fill(".dialog input", "before")
     browser.until(".dialog [aria-pressed=true]", "As of")
-    browser.click("text=Make it")
+    browser.click("text=Create")
     [port] = re.findall(r"port=(\d+)\)", browser.until(".dialog pre", "port="))
     try:
         with r.connect(host="127.0.0.1", port=int(port)) as branch:
@@ -50,12 +51,29 @@ def test_a_branch_of_the_moment_that_is_looked_at(conn, people, page):
         BRANCHES.delete().run(conn)
 
 
-def test_what_is_wrong_with_a_name_is_said(conn, people, page):
+def test_duplicate_branch_name_is_reported(conn, people, page):
     browser = page("branches?new=")
     BRANCHES.insert({"name": "staging"}).run(conn)
     try:
         browser.fill(".dialog input", "staging")
-        browser.click("text=Make it")
+        browser.click("text=Create")
         browser.until(".dialog [role=alert]", "staging")
+    finally:
+        BRANCHES.delete().run(conn)
+
+
+@pytest.mark.parametrize("runs_hooks", [False, True])
+def test_disabled_write_hooks_are_reported(conn, people, page, runs_hooks):
+    people.set_write_hook(lambda _context, _old, new: new).run(conn)
+    browser = page("branches?new=")
+    try:
+        browser.fill(".dialog input", "hooks")
+        if runs_hooks:
+            browser.click(".dialog [name=hooks]")
+        browser.click("text=Create")
+        browser.until(".dialog pre", "port=")
+        assert ("test.people" in browser.text(".dialog [role=note]")) != runs_hooks
+        assert ("Write hooks" in browser.until("[aria-label=hooks]", "Disk")) != runs_hooks
+        capture(browser, f"branch-hooks-{runs_hooks}")
     finally:
         BRANCHES.delete().run(conn)

@@ -1,4 +1,4 @@
-"""What is found and changed in the console: documents, users, write hooks, and what an alarm tells of."""
+"""Editing documents, users and write hooks in the console, and resolving issues."""
 
 import pytest
 from rethinkdb import r
@@ -12,7 +12,7 @@ F2 = "\ue032"
 RIGHT = "\ue014"
 
 
-def test_a_value_is_changed_in_place_and_never_over_another_one(conn, people, page):
+def test_cell_edit_detects_a_concurrent_change(conn, people, page):
     browser = page("data/test/people")
     browser.until(".grid .line")
     browser.js("find('.grid').focus()")
@@ -23,21 +23,21 @@ def test_a_value_is_changed_in_place_and_never_over_another_one(conn, people, pa
     browser.until(".grid [role=alert]", "Write JSON")
     browser.fill(".grid input", "77")
     browser.press("Enter")
-    browser.until("text=age is saved.")
+    browser.until("text=Saved age.")
     assert people.get(0).run(conn) == {"id": 0, "age": 77, "name": "P0"}
     browser.press(F2)
     browser.until(".grid input")
     people.get(0).update({"age": 78, "city": "Oslo"}).run(conn)
     browser.fill(".grid input", "79")
     browser.press("Enter")
-    browser.until(".grid [role=alert]", "Somebody else has changed this to 78")
+    browser.until(".grid [role=alert]", "Someone else changed this to 78")
     assert people.get(0)["age"].run(conn) == 78
     browser.press("Enter")
     browser.until_gone(".grid input")
     assert people.get(0).run(conn) == {"id": 0, "age": 79, "name": "P0", "city": "Oslo"}
 
 
-def test_a_document_is_not_saved_over_another_change(conn, people, page):
+def test_document_edit_detects_a_concurrent_change(conn, people, page):
     browser = page("data/test/people")
     browser.click(".grid .line")
     browser.click("text=Edit")
@@ -45,16 +45,16 @@ def test_a_document_is_not_saved_over_another_change(conn, people, page):
     people.get(0).update({"age": 1}).run(conn)
     browser.fill(".drawer textarea", '{"id": 0, "name": "Mine"}')
     browser.click("text=Save")
-    assert "20 1" in browser.until(".drawer [role=alert]", "Somebody else has changed this")
+    assert "20 1" in browser.until(".drawer [role=alert]", "changed by someone else")
     assert people.get(0)["name"].run(conn) == "P0"
     browser.click("text=Save")
     browser.until(".drawer .tree", "Mine")
     assert people.get(0).run(conn) == {"id": 0, "name": "Mine"}
 
 
-def test_users_and_what_they_may_do(server, conn, people, page):
+def test_user_is_created_with_permissions(server, conn, people, page):
     browser = page("users")
-    browser.until("[aria-label=admin]", "May do everything")
+    browser.until("[aria-label=admin]", "Has all permissions")
     browser.click("text=User")
     browser.fill(".dialog input", "eve")
     browser.fill(".dialog [type=password]", "right")
@@ -73,9 +73,9 @@ def test_users_and_what_they_may_do(server, conn, people, page):
     browser.until(".dialog [role=alert]", "Duplicate primary key")
 
 
-def test_a_write_hook_is_written(conn, people, page):
+def test_write_hook_is_added(conn, people, page):
     browser = page("data/test/people/settings")
-    browser.click("text=Write one")
+    browser.click("text=Add a hook")
     paste(browser, "(context, before, after) => after.merg({seen: true})", ".dialog .editor")
     browser.click("text=Save")
     browser.until(".dialog [role=alert]", "ReQL has no term `merg`")
@@ -90,7 +90,7 @@ def test_a_write_hook_is_written(conn, people, page):
         raise ReqlOpFailedError(people.insert({"id": 1000, "age": 100}).run(conn)["first_error"])
 
 
-def test_an_alarm_has_the_button_that_mends_it(conn, people, page, tmp_path):
+def test_issue_has_a_button_that_resolves_it(conn, people, page, tmp_path):
     add_vault(conn, tmp_path.as_uri())
     try:
         browser = page()
@@ -103,12 +103,12 @@ def test_an_alarm_has_the_button_that_mends_it(conn, people, page, tmp_path):
         SYSTEM.table("vaults").delete().run(conn)
 
 
-def test_a_table_with_another_primary_key_at_a_moment(conn, page):
+def test_past_document_opens_with_a_custom_primary_key(conn, page):
     r.table_create("books", primary_key="isbn").run(conn)
     r.table("books").insert({"isbn": "1-23", "title": "Before"}).run(conn)
-    moment = now()
+    timestamp = now()
     r.table("books").get("1-23").update({"title": "After"}).run(conn)
-    browser = page(f"data/test/books?at={moment}")
+    browser = page(f"data/test/books?at={timestamp}")
     browser.click(".grid .line")
     browser.until(".drawer .tree", "Before")
 
@@ -118,39 +118,39 @@ def test_documents_are_found_by_any_field(conn, people, page):
     browser.until(".grid .line")
     browser.fill(".content select", "field:name")
     browser.fill("[type=search]", "p1")
-    browser.until("[role=status].quiet", "^11 documents$")
+    browser.until("[role=status].muted", "^11 documents$")
     browser.fill(".content select", "field:age")
     browser.fill("[type=search]", "20..22")
-    browser.until("[role=status].quiet", "^3 documents$")
+    browser.until("[role=status].muted", "^3 documents$")
     browser.fill("[type=search]", "1e999..2")
-    browser.until(".content [role=alert]", "cannot hold `Infinity`")
+    browser.until(".content [role=alert]", "cannot contain `Infinity`")
 
 
-def test_a_field_that_was_changed_and_changed_back_stays(conn, people, page):
+def test_revert_keeps_a_field_that_was_changed_and_changed_back(conn, people, page):
     people.get(5).update({"age": 99, "name": "Wrong"}).run(conn)
     for name in ("Other", "Wrong"):
         people.get(5).update({"name": name}).run(conn)
     browser = page("data/test/people?doc=5")
     browser.until(".versions li:nth-child(3)", "99")
     browser.click(".versions li:nth-child(3) button.link")
-    browser.click("text=Put it back")
+    browser.click("text=Apply")
     browser.until_gone(".dialog")
     assert people.get(5).run(conn) == {"id": 5, "age": 25, "name": "Wrong"}
 
 
-def test_one_change_of_a_document_is_taken_back(conn, people, page):
-    """What was changed later stays, unless just that field is wanted."""
+def test_one_change_of_a_document_is_reverted(conn, people, page):
+    """A field that was changed again is kept, unless only that field is reverted."""
     people.get(4).update({"age": 99, "name": "Wrong", "city": "Oslo"}).run(conn)
     people.get(4).update({"name": "Right"}).run(conn)
     browser = page("data/test/people?doc=4")
     browser.until(".versions li:nth-child(2)", "Wrong")
     browser.click(".versions li:nth-child(2) button.link")
-    browser.until(".dialog", r"age[\s\S]*99[\s\S]*24[\s\S]*Changed again since[\s\S]*name[\s\S]*P4[\s\S]*Right")
-    browser.click("text=Put it back")
+    browser.until(".dialog", r"age[\s\S]*99[\s\S]*24[\s\S]*Conflicts[\s\S]*name[\s\S]*P4[\s\S]*Right")
+    browser.click("text=Apply")
     browser.until_gone(".dialog")
     assert people.get(4).run(conn) == {"id": 4, "age": 24, "name": "Right"}
     browser.until(".versions li:nth-child(4)")
-    browser.click(".versions li:nth-child(3) [aria-label='Take back name']")
-    browser.click("text=Put it back")
+    browser.click(".versions li:nth-child(3) [aria-label='Revert name']")
+    browser.click("text=Apply")
     browser.until_gone(".dialog")
     assert people.get(4).run(conn) == {"id": 4, "age": 24, "name": "P4"}

@@ -1,17 +1,17 @@
-// The frame around all pages: where one can go, who one is, what is wrong, and which moment one looks at.
+// The application shell: navigation, current user, issue count and time bar.
 import type { ComponentType } from 'preact';
 import { useEffect, useErrorBoundary, useRef, useState } from 'preact/hooks';
 import { ZONE } from './format';
-import { Dialog, Toasts, Trouble } from './parts/controls';
-import { Icon, type IconName } from './parts/icons';
-import { Search } from './parts/search';
-import { useOneStop } from './parts/stops';
-import { TimeBar } from './parts/timebar';
+import { Dialog, Toasts, ErrorMessage } from './components/controls';
+import { Icon, type IconName } from './components/icons';
+import { Search } from './components/search';
+import { useRovingFocus } from './components/roving_focus';
+import { TimeBar } from './components/timebar';
 import { Login } from './pages/login';
-import { go, href, page } from './state/moment';
-import { isFor } from './state/rights';
-import { alarms } from './state/server';
-import { isReachable, logOut, session, whoAmI } from './state/session';
+import { go, href, page } from './state/route';
+import { canOpen } from './state/permissions';
+import { issues } from './state/server';
+import { isReachable, logOut, session, loadSession } from './state/session';
 
 const PAGES: Record<string, { title: string; load: () => Promise<{ default: ComponentType }> }> = {
   overview: { title: 'Overview', load: () => import('./pages/overview') },
@@ -25,67 +25,65 @@ const PAGES: Record<string, { title: string; load: () => Promise<{ default: Comp
   logs: { title: 'Logs', load: () => import('./pages/logs') },
 };
 
-/** A colour for a word, always the same; neither red nor amber, which mean something else. */
+/** A stable hue for a label. Red and amber are avoided, because they mean errors and the past. */
 const hueOf = (word: string): number =>
   110 + ([...word].reduce((sum, letter) => (sum * 31 + letter.codePointAt(0)!) % 997, 7) % 11) * 20;
 
-function Current({ name }: { name: string }) {
-  const [loaded, setLoaded] = useState<{ name: string; Part: ComponentType }>();
+function CurrentPage({ name }: { name: string }) {
+  const [loaded, setLoaded] = useState<{ name: string; Page: ComponentType }>();
   const [error, setError] = useState<Error>();
-  const [fault, forget] = useErrorBoundary();
+  const [crash, resetCrash] = useErrorBoundary();
   useEffect(() => {
     setError(undefined);
-    forget();
-    PAGES[name]?.load().then(({ default: Part }) => setLoaded({ name, Part }), setError);
+    resetCrash();
+    PAGES[name]?.load().then(({ default: Page }) => setLoaded({ name, Page }), setError);
   }, [name]);
   if (PAGES[name] === undefined)
     return (
       <div class="page">
-        <h1>There is no such page.</h1>
-        <a href={href(['overview'])}>To the overview</a>
+        <h1>Page not found</h1>
+        <a href={href(['overview'])}>Go to the overview</a>
       </div>
     );
-  if (fault)
+  if (crash)
     return (
       <div class="page">
-        <Trouble error={new Error(`This page has a fault: ${(fault as Error).message}. Load it again.`)} />
+        <ErrorMessage error={new Error(`This page failed: ${(crash as Error).message}. Reload the page.`)} />
       </div>
     );
   if (error)
     return (
       <div class="page">
-        <Trouble
+        <ErrorMessage
           error={
-            new Error(
-              'This page could not be loaded: the server does not answer, or has another version by now. Load it again.',
-            )
+            new Error('This page could not be loaded: the server is not responding or was upgraded. Reload the page.')
           }
         />
       </div>
     );
-  return loaded?.name === name ? <loaded.Part /> : <div class="page" aria-busy="true" />;
+  return loaded?.name === name ? <loaded.Page /> : <div class="page" aria-busy="true" />;
 }
 
 function User() {
-  const [isAsking, setAsking] = useState(false);
+  const [isOpen, setOpen] = useState(false);
   const { user, token } = session.value!;
   return (
     <>
-      <button class="button plain" onClick={() => setAsking(true)} aria-label={`User ${user}`}>
+      <button class="button plain" onClick={() => setOpen(true)} aria-label={`User ${user}`}>
         <Icon name="user" />
         <span class="wide-only">{user}</span>
       </button>
-      {isAsking && (
-        <Dialog title={`You are ${user}`} onClose={() => setAsking(false)}>
-          <p class="quiet">
+      {isOpen && (
+        <Dialog title={`Logged in as ${user}`} onClose={() => setOpen(false)}>
+          <p class="muted">
             {token
-              ? 'What you see and may do is what this database user was granted.'
-              : 'Everybody on this machine may use this server as admin, until admin has a password.'}
+              ? 'The console has the permissions of this database user.'
+              : 'Anyone on this machine can use this server as admin until admin has a password.'}
           </p>
-          <p class="quiet">Times in {ZONE}</p>
+          <p class="muted">Times in {ZONE}</p>
           <div class="row wrap">
             {!token && (
-              <a class="button" href={href(['users'])} onClick={() => setAsking(false)}>
+              <a class="button" href={href(['users'])} onClick={() => setOpen(false)}>
                 Set a password
               </a>
             )}
@@ -93,11 +91,11 @@ function User() {
               type="button"
               class="button"
               onClick={() => {
-                setAsking(false);
+                setOpen(false);
                 go(['login']);
               }}
             >
-              Log in as somebody else
+              Log in as another user
             </button>
             {token && (
               <button type="button" class="button" onClick={() => void logOut()}>
@@ -111,29 +109,29 @@ function User() {
   );
 }
 
-function Rail() {
+function Sidebar() {
   const pages = useRef<HTMLElement>(null);
-  useOneStop(pages);
+  useRovingFocus(pages);
   return (
-    <aside class="rail">
+    <aside class="sidebar">
       <a class="brand" href={href(['overview'])}>
         <Icon name="time" size={22} />
         <span>RewindDB</span>
       </a>
       <nav aria-label="Pages" ref={pages}>
         {Object.entries(PAGES)
-          .filter(([name]) => isFor(name))
+          .filter(([name]) => canOpen(name))
           .map(([name, { title: text }]) => (
             <a key={name} href={href([name])} aria-current={name === page.value ? 'page' : undefined} title={text}>
               <Icon name={name as IconName} size={20} />
               <span>{text}</span>
-              {name === 'overview' && alarms.value.length > 0 && (
-                <i class="dot bad mark" title={`${alarms.value.length} alarms`} />
+              {name === 'overview' && issues.value.length > 0 && (
+                <i class="dot bad mark" title={`${issues.value.length} issues`} />
               )}
             </a>
           ))}
       </nav>
-      <p class="quiet zone">Times in {ZONE}</p>
+      <p class="muted zone">Times in {ZONE}</p>
     </aside>
   );
 }
@@ -142,7 +140,7 @@ export function App() {
   const [isSearching, setSearching] = useState(false);
   const [error, setError] = useState<Error>();
   useEffect(() => {
-    whoAmI().catch(setError);
+    loadSession().catch(setError);
     const listen = (event: KeyboardEvent): void => {
       if ((event.ctrlKey || event.metaKey) && event.key.toLowerCase() === 'k') {
         event.preventDefault();
@@ -158,8 +156,8 @@ export function App() {
   }, [title, session.value?.server]);
   if (error)
     return (
-      <div class="door">
-        <Trouble error={error} />
+      <div class="login">
+        <ErrorMessage error={error} />
       </div>
     );
   if (session.value === null) return null;
@@ -174,9 +172,9 @@ export function App() {
           (document.querySelector<HTMLElement>('#main .grid') ?? document.getElementById('main'))?.focus();
         }}
       >
-        Skip to the page
+        Skip to content
       </a>
-      <Rail />
+      <Sidebar />
       <header class="top">
         <button class="button find" onClick={() => setSearching(true)}>
           <Icon name="search" size={16} />
@@ -185,26 +183,26 @@ export function App() {
         <span class="grow" />
         {!isReachable.value && (
           <span class="pill bad" role="alert">
-            The server does not answer
+            The server is not responding
           </span>
         )}
-        {alarms.value.length > 0 && page.value !== 'overview' && (
+        {issues.value.length > 0 && page.value !== 'overview' && (
           <a class="pill bad" href={href(['overview'])}>
-            <Icon name="alarm" size={14} />
-            {alarms.value.length === 1 ? '1 alarm' : `${alarms.value.length} alarms`}
+            <Icon name="warning" size={14} />
+            {issues.value.length === 1 ? '1 issue' : `${issues.value.length} issues`}
           </a>
         )}
         {session.value.environment && (
-          <span class="environment cut" style={{ '--hue': hueOf(session.value.environment) }}>
+          <span class="environment truncate" style={{ '--hue': hueOf(session.value.environment) }}>
             {session.value.environment}
           </span>
         )}
-        <span class="server quiet cut">{session.value.server}</span>
+        <span class="server muted truncate">{session.value.server}</span>
         <User />
       </header>
       <TimeBar />
       <main class="main" id="main" tabIndex={-1}>
-        <Current name={page.value} key={session.value.user} />
+        <CurrentPage name={page.value} key={session.value.user} />
       </main>
       {isSearching && <Search onClose={() => setSearching(false)} />}
       <Toasts />

@@ -1,21 +1,21 @@
-// How figures, times and values are written.
+// Formats numbers, times and values.
 const DAY = 86_400_000;
 const number = new Intl.NumberFormat('en');
 const rate = new Intl.NumberFormat('en', { maximumFractionDigits: 1 });
 
 export const count = (value: number): string => number.format(value);
-export const many = (value: number, one: string, more = `${one}s`): string =>
+export const plural = (value: number, one: string, more = `${one}s`): string =>
   `${count(value)} ${value === 1 ? one : more}`;
 export const perSecond = (value: number): string => (value >= 100 ? count(Math.round(value)) : rate.format(value));
 
 export function bytes(value: number): string {
   const units = ['bytes', 'KB', 'MB', 'GB', 'TB'];
-  let place = 0;
-  while (value >= 1000 && place < units.length - 1) {
+  let unit = 0;
+  while (value >= 1000 && unit < units.length - 1) {
     value /= 1000;
-    place += 1;
+    unit += 1;
   }
-  return `${place ? rate.format(value) : count(value)} ${units[place]}`;
+  return `${unit ? rate.format(value) : count(value)} ${units[unit]}`;
 }
 
 export function seconds(value: number): string {
@@ -29,11 +29,11 @@ export function seconds(value: number): string {
 
 const pad = (value: number): string => String(value).padStart(2, '0');
 
-/** In which all pages tell times; a document's own times have their zone with them. */
+/** The browser's time zone, in which all times are shown. */
 export const ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone;
 
-/** A time of this browser's zone, as short as it can be understood; with seconds if wanted. */
-export function when(ms: number, withSeconds = false): string {
+/** Formats a time in the browser's zone. The date is omitted for today. */
+export function formatTime(ms: number, withSeconds = false): string {
   const date = new Date(ms),
     today = new Date();
   const clock = `${pad(date.getHours())}:${pad(date.getMinutes())}${withSeconds ? `:${pad(date.getSeconds())}` : ''}`;
@@ -62,7 +62,7 @@ interface Pseudo {
   data?: string | [unknown, unknown][];
 }
 
-/** Milliseconds of a ReQL time, or of ISO text. */
+/** Milliseconds since the epoch, from a ReQL time or ISO 8601 text. */
 export function msOf(value: unknown): number {
   if (typeof value === 'string') return Date.parse(value);
   return ((value as Pseudo | null)?.epoch_time ?? NaN) * 1000;
@@ -77,8 +77,8 @@ export function isoOf({ epoch_time: at = NaN, timezone = '+00:00' }: Pseudo): st
   return Number.isNaN(date.getTime()) ? `${at} s` : date.toISOString().replace('Z', timezone.replace('+00:00', 'Z'));
 }
 
-/** A value as people read it, with what is in it as it was: pseudo-types are text. */
-export function opened(value: unknown): unknown {
+/** Converts a pseudo-type to a readable value, without descending into objects and arrays. */
+export function decodePseudoType(value: unknown): unknown {
   if (value === null || typeof value !== 'object' || Array.isArray(value)) return value;
   const pseudo = value as Pseudo;
   if (pseudo.$reql_type$ === 'TIME') return isoOf(pseudo);
@@ -88,9 +88,9 @@ export function opened(value: unknown): unknown {
   return value;
 }
 
-/** A value as people read it, and all that is in it. */
+/** Converts pseudo-types to readable values at any depth. */
 export function plain(value: unknown): unknown {
-  const shown = opened(value);
+  const shown = decodePseudoType(value);
   if (shown === null || typeof shown !== 'object') return shown;
   if (Array.isArray(shown)) return shown.map(plain);
   return Object.fromEntries(Object.entries(shown).map(([key, item]) => [key, plain(item)]));
@@ -98,8 +98,8 @@ export function plain(value: unknown): unknown {
 
 const SHOWN = 400;
 
-/** A value in one line. */
-export function inLine(value: unknown): string {
+/** Formats a value as one line of limited length. */
+export function formatLine(value: unknown): string {
   if (value === undefined) return '';
   const shown = plain(value);
   const text = typeof shown === 'string' ? shown : JSON.stringify(shown);

@@ -4,7 +4,7 @@ import './styles/base.css';
 import './styles/controls.css';
 import './styles/frame.css';
 import './styles/timebar.css';
-import './styles/parts.css';
+import './styles/components.css';
 import './styles/grid.css';
 import './styles/document.css';
 import './styles/dialogs.css';

@@ -1,10 +1,10 @@
-// A new user, or a new password.
+// Dialog that creates a user or changes a password.
 import { useState } from 'preact/hooks';
-import { Dialog, Field } from '../parts/controls';
+import { Dialog, Field } from '../components/controls';
 import { system } from '../reql/terms';
 import { session, write } from '../state/session';
 
-/** user: whose password is changed; none: somebody new. */
+/** user: the user whose password is changed; undefined creates a new user. */
 export function AccountDialog({
   user,
   onClose,
@@ -42,7 +42,7 @@ export function AccountDialog({
           />
         </Field>
       )}
-      <Field label="Password" hint="If it is empty, the name alone is enough to log in.">
+      <Field label="Password" hint="Without a password, the name alone is enough to log in.">
         <input
           type="password"
           autoFocus={user !== undefined}
@@ -51,7 +51,7 @@ export function AccountDialog({
           onInput={event => setPassword(event.currentTarget.value)}
         />
       </Field>
-      {user === session.value?.user && <p>You are asked for the new password next.</p>}
+      {user === session.value?.user && <p>You will have to log in again with the new password.</p>}
     </Dialog>
   );
 }

@@ -1,6 +1,6 @@
-// Vaults, the days of their images, and drills.
-import { ago, bytes, many, msOf, seconds, when } from '../format';
-import { Pill } from '../parts/controls';
+// Cards of the Backups page: vaults, the backup calendar and drill durations.
+import { ago, bytes, plural, msOf, seconds, formatTime } from '../format';
+import { Pill } from '../components/controls';
 import { type Job, type Task, type Vault } from '../state/server';
 
 export function VaultCard({
@@ -21,29 +21,29 @@ export function VaultCard({
   const last = (task: string): Task | undefined =>
     tasks.find(one => one.task === task && one.vaults.includes(vault.name));
   const verified = last('verify');
-  const isWell = vault.state === 'ok';
+  const isHealthy = vault.state === 'ok';
   return (
     <section class="card">
       <header>
         <h2 class="row">
-          <i class={`dot ${isWell ? 'good' : 'bad'}`} />
+          <i class={`dot ${isHealthy ? 'good' : 'bad'}`} />
           {vault.name}
         </h2>
-        <Pill mood={isWell ? 'good' : 'bad'}>{vault.state}</Pill>
+        <Pill tone={isHealthy ? 'good' : 'bad'}>{vault.state}</Pill>
       </header>
-      <p class="quiet cut" title={vault.url}>
+      <p class="muted truncate" title={vault.url}>
         {vault.url}
       </p>
       {vault.error && <p class="bad">{vault.error}</p>}
       <dl class="facts" style={{ margin: '12px 0' }}>
-        <dt>Missing changes</dt>
-        <dd>
-          {vault.gap === null ? 'not known' : vault.gap < 1 ? 'less than a second' : `the last ${seconds(vault.gap)}`}
-        </dd>
-        <dt>Reaches back to</dt>
-        <dd>{since ? when(since) : 'nothing yet: it has no backup'}</dd>
+        <dt>Archive lag</dt>
+        <dd>{vault.gap === null ? 'unknown' : vault.gap < 1 ? 'less than a second' : seconds(vault.gap)}</dd>
+        <dt>Earliest restore</dt>
+        <dd>{since ? formatTime(since) : 'none: no backup yet'}</dd>
         <dt>Size</dt>
-        <dd>{inventory ? `${bytes(inventory.stored_bytes)}, ${many(inventory.images.length, 'image')}` : '–'}</dd>
+        <dd>
+          {inventory ? `${bytes(inventory.stored_bytes)}, ${plural(inventory.images.length, 'base backup')}` : '–'}
+        </dd>
         <dt>Verified</dt>
         <dd>
           {verified ? (
@@ -63,7 +63,7 @@ export function VaultCard({
         <button class="button" onClick={onPause}>
           {vault.pause ? 'Resume' : 'Pause'}
         </button>
-        <button class="button plain grave" onClick={onRemove}>
+        <button class="button plain danger" onClick={onRemove}>
           Remove
         </button>
       </div>
@@ -71,7 +71,7 @@ export function VaultCard({
   );
 }
 
-/** Five weeks of backups: a day is good, failed or without any. */
+/** Five weeks of backups, with the outcome for each day. */
 export function Calendar({ backups }: { backups: Job[] }) {
   const today = new Date();
   today.setHours(0, 0, 0, 0);
@@ -82,13 +82,13 @@ export function Calendar({ backups }: { backups: Job[] }) {
     (_, at) => new Date(first.getFullYear(), first.getMonth(), first.getDate() + at),
   );
   return (
-    <div class="calendar" role="list" aria-label="Backups of the last weeks">
+    <div class="calendar" role="list" aria-label="Backups of the last five weeks">
       {days.map(day => {
         const found = backups.filter(one => new Date(msOf(one.requested)).toDateString() === day.toDateString());
         const failed = found.filter(one => one.state === 'failed').length,
           good = found.filter(one => one.state === 'successful').length;
         const kind = day > today ? 'later' : failed && !good ? 'failed' : good ? 'fine' : 'none';
-        const text = `${day.toLocaleDateString('en', { day: 'numeric', month: 'short' })}: ${found.length ? `${good} good${failed ? `, ${failed} failed` : ''}` : 'no backup'}`;
+        const text = `${day.toLocaleDateString('en', { day: 'numeric', month: 'short' })}: ${found.length ? `${good} successful${failed ? `, ${failed} failed` : ''}` : 'no backup'}`;
         return (
           <span role="listitem" class={kind} key={day.getTime()} title={text} aria-label={text}>
             {day.getDate()}
@@ -104,21 +104,21 @@ export function Drills({ drills }: { drills: Task[] }) {
   const took = shown.map(one =>
     Math.max(0, ...Object.values(one.result ?? {}).map(each => Number(each.restore_seconds ?? 0))),
   );
-  const most = Math.max(...took, 0.1);
+  const limit = Math.max(...took, 0.1);
   return (
     <>
-      <div class="bars" role="img" aria-label={`Time to recover: ${took.map(one => seconds(one)).join(', ')}`}>
+      <div class="bars" role="img" aria-label={`Recovery time: ${took.map(one => seconds(one)).join(', ')}`}>
         {shown.map((one, at) => (
           <i
             key={one.id}
             class={one.state === 'failed' ? 'failed' : ''}
-            style={{ height: `${one.state === 'failed' ? 100 : Math.max(4, (100 * took[at]!) / most)}%` }}
-            title={`${when(msOf(one.requested))}: ${one.state === 'failed' ? one.error : seconds(took[at]!)}`}
+            style={{ height: `${one.state === 'failed' ? 100 : Math.max(4, (100 * took[at]!) / limit)}%` }}
+            title={`${formatTime(msOf(one.requested))}: ${one.state === 'failed' ? one.error : seconds(took[at]!)}`}
           />
         ))}
       </div>
-      <p class="quiet">
-        The last one took {seconds(took.at(-1) ?? 0)}, {ago(msOf(drills[0]!.requested))}.
+      <p class="muted">
+        The last drill took {seconds(took.at(-1) ?? 0)}, {ago(msOf(drills[0]!.requested))}.
       </p>
     </>
   );

@@ -1,26 +1,26 @@
-// What is asked for a new vault or schedule.
+// Dialogs that add a vault or a schedule.
 import { useState } from 'preact/hooks';
 import { ZONE } from '../format';
-import { Dialog, Field } from '../parts/controls';
-import { type JobTable, begin } from '../parts/jobs';
+import { Dialog, Field } from '../components/controls';
+import { type JobTable, startJob } from '../components/jobs';
 import { system } from '../reql/terms';
-import { refreshPast } from '../state/past';
-import { refresh, vitals } from '../state/server';
-import { Refused, write } from '../state/session';
+import { refreshActivity } from '../state/activity';
+import { refresh, serverStatus } from '../state/server';
+import { WriteRejected, write } from '../state/session';
 
 const DAYS = ['Sunday', 'Monday', 'Tuesday', 'Wednesday', 'Thursday', 'Friday', 'Saturday'];
-export const WORK: Record<string, string> = {
-  backup: 'A backup',
-  verify: 'A verification',
-  drill: 'A drill',
-  expire: 'A clean-up',
-  sync: 'A copy to another vault',
-  synthesise: 'A new image made of the log',
-  look: 'A look into the vault',
+export const JOB_LABELS: Record<string, string> = {
+  backup: 'Backup',
+  verify: 'Verification',
+  drill: 'Drill',
+  expire: 'Expiration',
+  sync: 'Copy to another vault',
+  synthesise: 'Synthetic backup',
+  look: 'Vault inventory',
 };
 
-/** When a schedule runs, in words; what these cannot say stays as it is. */
-export function sentence(cron: string): string {
+/** Describes a cron expression in English. An unusual expression is shown as it is. */
+export function describeCron(cron: string): string {
   const [minute = '', hour = '', day, month, weekday = ''] = cron.trim().split(/\s+/);
   const isNumber = (text: string): boolean => /^\d+$/.test(text);
   const clock = `${Number(hour)}:${minute.padStart(2, '0')}`;
@@ -33,7 +33,7 @@ export function sentence(cron: string): string {
   }
   if (isNumber(minute) && isNumber(hour) && month === '*') {
     if (day === '*' && isNumber(weekday)) return `every ${DAYS[Number(weekday) % 7]} at ${clock}`;
-    if (day === '*' && weekday === '1-5') return `on working days at ${clock}`;
+    if (day === '*' && weekday === '1-5') return `on weekdays at ${clock}`;
     if (day !== undefined && isNumber(day) && weekday === '*') return `on day ${day} of every month at ${clock}`;
   }
   return `at ${cron}`;
@@ -52,20 +52,20 @@ export function AddVault({
   const [url, setUrl] = useState('');
   const [days, setDays] = useState(isFirst ? '30' : '');
   const [refused, setRefused] = useState<{ url: string; why: string }>();
-  const isTaken = (vitals.value?.vaults ?? []).some(vault => vault.name === name);
+  const isTaken = (serverStatus.value?.vaults ?? []).some(vault => vault.name === name);
   const add = async (): Promise<unknown> => {
-    const place = url.startsWith('/') ? `file://${url}` : url;
+    const location = url.startsWith('/') ? `file://${url}` : url;
     const retention = days ? { window_days: Number(days) } : null;
     try {
-      await write(system('vaults').insert({ id: name, name, url: place, retention, check_place: true }));
+      await write(system('vaults').insert({ id: name, name, url: location, retention, check_place: true }));
     } catch (failure) {
-      if (!(failure instanceof Refused)) throw failure;
+      if (!(failure instanceof WriteRejected)) throw failure;
       setRefused({ url, why: failure.message });
       return false;
     }
-    onJob('backups', await begin('backups', { vaults: [name] }));
+    onJob('backups', await startJob('backups', { vaults: [name] }));
     refresh();
-    refreshPast();
+    refreshActivity();
     return undefined;
   };
   return (
@@ -76,16 +76,16 @@ export function AddVault({
       onClose={onClose}
       onAction={add}
     >
-      <p class="quiet">
-        A vault gets each change within a second. From its first backup on, you can go back to any moment.
+      <p class="muted">
+        Changes are archived in the vault within a second. You can restore any point in time after its first backup.
       </p>
-      <Field label="Name" trouble={isTaken ? `There is a vault ${name} already.` : undefined}>
+      <Field label="Name" problem={isTaken ? `A vault named ${name} already exists.` : undefined}>
         <input required pattern="[A-Za-z0-9_\-]+" value={name} onInput={event => setName(event.currentTarget.value)} />
       </Field>
       <Field
-        label="Place"
-        trouble={refused?.url === url ? refused.why : undefined}
-        hint="A folder on another disk than the data, such as /mnt/backup, or s3://bucket/folder, sftp://user@host/folder"
+        label="Location"
+        problem={refused?.url === url ? refused.why : undefined}
+        hint="A directory on a different disk from the data, such as /mnt/backup, or s3://bucket/prefix or sftp://user@host/path"
       >
         <input
           required
@@ -96,7 +96,7 @@ export function AddVault({
           onInput={event => setUrl(event.currentTarget.value)}
         />
       </Field>
-      <Field label="How many days back" hint="If it is empty, everything is kept.">
+      <Field label="Retention in days" hint="Leave empty to keep everything.">
         <input type="number" min={1} value={days} onInput={event => setDays(event.currentTarget.value)} />
       </Field>
     </Dialog>
@@ -123,17 +123,17 @@ export function AddSchedule({ onClose, onDone }: { onClose: () => void; onDone: 
   };
   return (
     <Dialog title="New schedule" action="Add" onClose={onClose} onAction={add}>
-      <Field label="What">
+      <Field label="Job">
         <select value={action} onChange={event => setAction(event.currentTarget.value)}>
           {['backup', 'drill', 'verify'].map(one => (
             <option key={one} value={one}>
-              {WORK[one]}
+              {JOB_LABELS[one]}
             </option>
           ))}
         </select>
       </Field>
       <div class="row wrap">
-        <Field label="How often">
+        <Field label="Frequency">
           <select value={often} onChange={event => setOften(event.currentTarget.value)}>
             <option value="* * *">Every day</option>
             <option value="hour">Every hour</option>
@@ -150,7 +150,7 @@ export function AddSchedule({ onClose, onDone }: { onClose: () => void; onDone: 
         </Field>
         <Field label="Name">
           <input
-            placeholder="made up"
+            placeholder="automatic"
             pattern="[A-Za-z0-9_\-]*"
             value={name}
             onInput={event => setName(event.currentTarget.value)}
@@ -159,7 +159,7 @@ export function AddSchedule({ onClose, onDone }: { onClose: () => void; onDone: 
       </div>
       <p>
         <strong>
-          {WORK[action]} {sentence(cron)}, {ZONE}.
+          {JOB_LABELS[action]} {describeCron(cron)}, {ZONE}.
         </strong>
       </p>
     </Dialog>

@@ -1,7 +1,7 @@
 // A row of the system table `branches`.
-import { msOf, when } from '../format';
+import { msOf, formatTime } from '../format';
 
-/** One that is being made has no more than its name and state. */
+/** A branch that is still being created has only `name` and `state`. */
 export interface Branch {
   name: string;
   state: string;
@@ -14,8 +14,12 @@ export interface Branch {
   own_bytes?: number;
   shared_bytes?: number;
   password?: string;
+  allow: string[];
+  read_only: boolean;
+  /** Only in the result of a create or reset. */
+  disabled_write_hooks?: string[];
 }
 
-/** Whose data it has, and of when. */
-export const madeOf = ({ from, moment }: Branch): string =>
-  `${from ? `of the branch ${from}, ` : ''}as of ${when(msOf(moment), true)}`;
+/** Describes the source and time of a branch's data. */
+export const describeOrigin = ({ from, moment }: Branch): string =>
+  `${from ? `from branch ${from}, ` : ''}as of ${formatTime(msOf(moment), true)}`;

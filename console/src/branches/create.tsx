@@ -1,47 +1,63 @@
-// Makes a branch: of now, or of the moment that the console looks at.
+// Dialog that creates a branch from the current data or from the viewed time.
 import { useState } from 'preact/hooks';
-import { when } from '../format';
-import { Choice, Dialog, Field } from '../parts/controls';
+import { formatTime } from '../format';
+import { Choice, Dialog, Field } from '../components/controls';
 import { type Term, r, system } from '../reql/terms';
-import { moment, momentMs } from '../state/moment';
+import { viewedTime, viewedMs } from '../state/route';
 import { write } from '../state/session';
 import type { Branch } from './branch';
-import { Reach } from './reach';
+import { ConnectSnippet } from './connect';
 
 const HOUR_S = 3600;
-const KEPT = { day: 24 * HOUR_S, week: 7 * 24 * HOUR_S, ever: null } as const;
+const LIFETIMES_S = { day: 24 * HOUR_S, week: 7 * 24 * HOUR_S, ever: null } as const;
+
+export const HookWarning = ({ tables }: { tables: string[] }) => (
+  <p class="note" role="note">
+    The write hooks of {tables.join(', ')} do not run in this branch, so writes may succeed here that fail on the
+    server. To run them, create a branch with "Run write hooks".
+  </p>
+);
 
 export function NewBranch({ onClose, onDone }: { onClose: () => void; onDone: () => void }) {
   const [name, setName] = useState('');
-  const [of, setOf] = useState<'now' | 'then'>(moment.value === null ? 'now' : 'then');
-  const [kept, setKept] = useState<keyof typeof KEPT>('week');
+  const [of, setOf] = useState<'now' | 'then'>(viewedTime.value === null ? 'now' : 'then');
+  const [lifetime, setLifetime] = useState<keyof typeof LIFETIMES_S>('week');
   const [keepsPasswords, setKeepsPasswords] = useState(false);
-  const [made, setMade] = useState<Branch>();
-  if (made)
+  const [runsHooks, setRunsHooks] = useState(false);
+  const [created, setCreated] = useState<Branch>();
+  if (created)
     return (
-      <Dialog key="made" title={`${made.name} is ready`} onClose={onClose}>
-        {made.password && (
+      <Dialog key="made" title={`${created.name} is ready`} onClose={onClose}>
+        {created.password && (
           <p>
-            All users who have a password have this one there: <code>{made.password}</code>. It is shown only once.
+            In the branch, all users who have a password have this one: <code>{created.password}</code>. It is shown
+            only once.
           </p>
         )}
-        <Reach port={made.port!} password={made.password} />
+        {created.disabled_write_hooks && <HookWarning tables={created.disabled_write_hooks} />}
+        <ConnectSnippet port={created.port!} password={created.password} />
       </Dialog>
     );
-  const at = momentMs();
+  const at = viewedMs();
   const create = async (): Promise<unknown> => {
-    const seconds = KEPT[kept];
+    const seconds = LIFETIMES_S[lifetime];
     const expires: Term | null = seconds === null ? null : r.now().add(seconds);
-    const row = { name, expires, keep_passwords: keepsPasswords, ...(of === 'then' ? { at: moment.value } : {}) };
-    const answer = await write<{ changes: { new_val: Branch }[] }>(
+    const row = {
+      name,
+      expires,
+      keep_passwords: keepsPasswords,
+      allow: runsHooks ? ['write_hooks'] : [],
+      ...(of === 'then' ? { at: viewedTime.value } : {}),
+    };
+    const response = await write<{ changes: { new_val: Branch }[] }>(
       system('branches').insert(row, { returnChanges: true }),
     );
-    setMade(answer.changes[0]!.new_val);
+    setCreated(response.changes[0]!.new_val);
     onDone();
     return new Promise(() => undefined);
   };
   return (
-    <Dialog title="New branch" action="Make it" onClose={onClose} onAction={create}>
+    <Dialog title="New branch" action="Create" onClose={onClose} onAction={create}>
       <Field label="Name" hint="Letters, digits, - and _">
         <input
           autoFocus
@@ -52,7 +68,7 @@ export function NewBranch({ onClose, onDone }: { onClose: () => void; onDone: ()
           onInput={event => setName(event.currentTarget.value)}
         />
       </Field>
-      {moment.value !== null && (
+      {viewedTime.value !== null && (
         <div class="field">
           <span>Data</span>
           <Choice
@@ -60,22 +76,22 @@ export function NewBranch({ onClose, onDone }: { onClose: () => void; onDone: ()
             value={of}
             onChange={setOf}
             options={[
-              ['then', `As of ${at === null ? moment.value : when(at, true)}`],
+              ['then', `As of ${at === null ? viewedTime.value : formatTime(at, true)}`],
               ['now', 'As of now'],
             ]}
           />
         </div>
       )}
       <div class="field">
-        <span>Kept for</span>
+        <span>Lifetime</span>
         <Choice
-          label="Kept for"
-          value={kept}
-          onChange={setKept}
+          label="Lifetime"
+          value={lifetime}
+          onChange={setLifetime}
           options={[
             ['day', 'A day'],
             ['week', 'A week'],
-            ['ever', 'Until I delete it'],
+            ['ever', 'Unlimited'],
           ]}
         />
       </div>
@@ -85,7 +101,16 @@ export function NewBranch({ onClose, onDone }: { onClose: () => void; onDone: ()
           checked={keepsPasswords}
           onChange={event => setKeepsPasswords(event.currentTarget.checked)}
         />
-        Users log in with the passwords that they have here
+        Keep this server's passwords
+      </label>
+      <label class="check">
+        <input
+          type="checkbox"
+          name="hooks"
+          checked={runsHooks}
+          onChange={event => setRunsHooks(event.currentTarget.checked)}
+        />
+        Run write hooks
       </label>
     </Dialog>
   );

@@ -1,10 +1,10 @@
-// Who is told of alarms while nobody looks at this page.
+// Alert targets: where notifications about issues are sent.
 import { useState } from 'preact/hooks';
-import { Dialog, Field, Pill, Trouble, tell, tellFailure } from '../parts/controls';
-import { Icon } from '../parts/icons';
+import { Dialog, Field, Pill, ErrorMessage, notify, notifyError } from '../components/controls';
+import { Icon } from '../components/icons';
 import { system } from '../reql/terms';
-import { useAsked } from '../state/asked';
-import { askNow, write } from '../state/session';
+import { useQuery } from '../state/query';
+import { fetchNow, write } from '../state/session';
 
 interface Target {
   name: string;
@@ -17,31 +17,31 @@ interface Target {
   error: string | null;
 }
 
-const KINDS: Record<string, { title: string; place: string; hint: string; example: string }> = {
+const KINDS: Record<string, { title: string; urlLabel: string; hint: string; example: string }> = {
   slack: {
     title: 'Slack',
-    place: 'Address of the incoming webhook',
-    hint: 'Mattermost, Rocket.Chat and Discord take the same: for Discord add /slack to its address.',
+    urlLabel: 'Incoming webhook URL',
+    hint: 'Also works with Mattermost, Rocket.Chat and Discord. For Discord, append /slack to the URL.',
     example: 'https://hooks.slack.com/services/…',
   },
   mail: {
     title: 'Mail',
-    place: 'Mail server',
-    hint: 'With a user if it wants a login: smtp://user@mail.example.com:587',
+    urlLabel: 'Mail server',
+    hint: 'To log in, include the user: smtp://user@mail.example.com:587',
     example: 'smtp://mail.example.com',
   },
-  pagerduty: { title: 'PagerDuty', place: '', hint: '', example: '' },
-  alertmanager: { title: 'Alertmanager', place: 'Address', hint: '', example: 'http://alertmanager:9093' },
+  pagerduty: { title: 'PagerDuty', urlLabel: '', hint: '', example: '' },
+  alertmanager: { title: 'Alertmanager', urlLabel: 'URL', hint: '', example: 'http://alertmanager:9093' },
   webhook: {
-    title: 'Another service',
-    place: 'Address',
-    hint: 'It gets plain JSON.',
-    example: 'https://example.com/alarms',
+    title: 'Webhook',
+    urlLabel: 'URL',
+    hint: 'Receives plain JSON.',
+    example: 'https://example.com/alerts',
   },
 };
 
-/** Where it goes, without the part of an address that is a secret. */
-const whereTo = ({ kind, url, to }: Target): string =>
+/** The destination, without the parts of a URL that may be secret. */
+const destinationOf = ({ kind, url, to }: Target): string =>
   kind === 'mail' ? to.join(', ') : kind === 'pagerduty' ? '' : new URL(url).host;
 
 function AddTarget({ taken, onClose, onDone }: { taken: string[]; onClose: () => void; onDone: () => void }) {
@@ -51,30 +51,26 @@ function AddTarget({ taken, onClose, onDone }: { taken: string[]; onClose: () =>
   const [key, setKey] = useState('');
   const [to, setTo] = useState('');
   const [file, setFile] = useState('');
+  const [proxy, setProxy] = useState('');
+  const [usesStarttls, setUsesStarttls] = useState(true);
   const [isCritical, setCritical] = useState(false);
-  const { place, hint, example } = KINDS[kind]!;
+  const { urlLabel, hint, example } = KINDS[kind]!;
   const isTaken = taken.includes(name);
   const add = async (): Promise<void> => {
     const more =
       kind === 'mail'
-        ? { to: to.split(/[\s,]+/).filter(Boolean), password_file: file }
+        ? { to: to.split(/[\s,]+/).filter(Boolean), password_file: file, starttls: usesStarttls }
         : kind === 'pagerduty'
-          ? { routing_key: key }
-          : {};
+          ? { routing_key: key, proxy }
+          : { proxy };
     await write(
-      system('alert_targets').insert({ name, kind, critical_only: isCritical, ...(place ? { url } : {}), ...more }),
+      system('alert_targets').insert({ name, kind, critical_only: isCritical, ...(urlLabel ? { url } : {}), ...more }),
     );
     onDone();
   };
   return (
-    <Dialog
-      title="Tell somebody of alarms"
-      action="Add"
-      isReady={name !== '' && !isTaken}
-      onClose={onClose}
-      onAction={add}
-    >
-      <Field label="By">
+    <Dialog title="New alert target" action="Add" isReady={name !== '' && !isTaken} onClose={onClose} onAction={add}>
+      <Field label="Type">
         <select value={kind} onChange={event => setKind(event.currentTarget.value)}>
           {Object.entries(KINDS).map(([one, { title }]) => (
             <option key={one} value={one}>
@@ -83,7 +79,7 @@ function AddTarget({ taken, onClose, onDone }: { taken: string[]; onClose: () =>
           ))}
         </select>
       </Field>
-      <Field label="Name" trouble={isTaken ? `There is a ${name} already.` : undefined}>
+      <Field label="Name" problem={isTaken ? `A target named ${name} already exists.` : undefined}>
         <input
           required
           autoFocus
@@ -93,8 +89,8 @@ function AddTarget({ taken, onClose, onDone }: { taken: string[]; onClose: () =>
           onInput={event => setName(event.currentTarget.value)}
         />
       </Field>
-      {place && (
-        <Field label={place} hint={hint}>
+      {urlLabel && (
+        <Field label={urlLabel} hint={hint}>
           <input
             required
             spellcheck={false}
@@ -105,13 +101,13 @@ function AddTarget({ taken, onClose, onDone }: { taken: string[]; onClose: () =>
         </Field>
       )}
       {kind === 'pagerduty' && (
-        <Field label="Integration key" hint="Of an integration with the Events API v2.">
+        <Field label="Integration key" hint="The key of an Events API v2 integration.">
           <input required spellcheck={false} value={key} onInput={event => setKey(event.currentTarget.value)} />
         </Field>
       )}
       {kind === 'mail' && (
         <>
-          <Field label="To" hint="Several addresses are separated by commas.">
+          <Field label="To" hint="Separate addresses with commas.">
             <input
               required
               placeholder="ops@example.com"
@@ -119,33 +115,50 @@ function AddTarget({ taken, onClose, onDone }: { taken: string[]; onClose: () =>
               onInput={event => setTo(event.currentTarget.value)}
             />
           </Field>
-          <Field label="File with the password" hint="On each server. Only for a login.">
+          <Field label="Password file" hint="A path on each server. Only needed to log in.">
             <input spellcheck={false} value={file} onInput={event => setFile(event.currentTarget.value)} />
           </Field>
+          <label class="check">
+            <input
+              type="checkbox"
+              name="starttls"
+              checked={usesStarttls}
+              onChange={event => setUsesStarttls(event.currentTarget.checked)}
+            />
+            Use STARTTLS if it is offered (required to log in)
+          </label>
         </>
+      )}
+      {kind !== 'mail' && (
+        <Field
+          label="Proxy"
+          hint="An http://, https://, socks5:// or socks5h:// URL, or none. Leave empty to use the server's proxy variables."
+        >
+          <input name="proxy" spellcheck={false} value={proxy} onInput={event => setProxy(event.currentTarget.value)} />
+        </Field>
       )}
       <label class="check">
         <input type="checkbox" checked={isCritical} onChange={event => setCritical(event.currentTarget.checked)} />
-        Critical alarms only
+        Critical issues only
       </label>
     </Dialog>
   );
 }
 
 export function Alerts() {
-  const { value, error, reload } = useAsked(
-    signal => askNow<Target[]>(system('alert_targets').coerceTo('array').orderBy('name'), {}, signal),
+  const { value, error, reload } = useQuery(
+    signal => fetchNow<Target[]>(system('alert_targets').coerceTo('array').orderBy('name'), {}, signal),
     [],
     5,
   );
   const [isAdding, setAdding] = useState(false);
-  const [gone, setGone] = useState<Target>();
+  const [target, setTarget] = useState<Target>();
   const [tested, setTested] = useState('');
   const change = (name: string, fields: Record<string, boolean>): Promise<unknown> =>
     write(system('alert_targets').get(name).update(fields));
   const test = async (name: string): Promise<void> => {
     setTested(name);
-    await change(name, { test: true }).then(() => tell(`${name} has taken the test.`), tellFailure);
+    await change(name, { test: true }).then(() => notify(`${name} accepted the test message.`), notifyError);
     setTested('');
     reload();
   };
@@ -155,13 +168,13 @@ export function Alerts() {
         <h2>Alerts</h2>
         <button class="button" onClick={() => setAdding(true)}>
           <Icon name="plus" size={16} />
-          Tell somebody
+          Add a target
         </button>
       </header>
-      <Trouble error={error} />
+      <ErrorMessage error={error} />
       {value && !value.length && (
-        <p class="quiet">
-          Nobody is told of alarms. They can go to Slack, PagerDuty, Alertmanager, another service, or by mail.
+        <p class="muted">
+          There are no alert targets. Issues can be sent to Slack, PagerDuty, Alertmanager, a webhook or by mail.
         </p>
       )}
       {value?.map(target => (
@@ -170,9 +183,9 @@ export function Alerts() {
             <div class="row" style={{ flex: '1 1 260px', minWidth: 0 }}>
               <i class={`dot ${target.state === 'ok' ? 'good' : target.error ? 'bad' : ''}`} />
               <strong>{target.name}</strong>
-              <span class="cut quiet">
-                {[KINDS[target.kind]?.title, whereTo(target)].filter(Boolean).join(', ')}
-                {target.critical_only && ', critical alarms only'}
+              <span class="truncate muted">
+                {[KINDS[target.kind]?.title, destinationOf(target)].filter(Boolean).join(', ')}
+                {target.critical_only && ', critical issues only'}
               </span>
               {!target.enabled && <Pill>paused</Pill>}
             </div>
@@ -181,11 +194,11 @@ export function Alerts() {
             </button>
             <button
               class="button plain"
-              onClick={() => void change(target.name, { enabled: !target.enabled }).then(reload, tellFailure)}
+              onClick={() => void change(target.name, { enabled: !target.enabled }).then(reload, notifyError)}
             >
               {target.enabled ? 'Pause' : 'Resume'}
             </button>
-            <button class="button plain grave" onClick={() => setGone(target)}>
+            <button class="button plain danger" onClick={() => setTarget(target)}>
               Remove
             </button>
           </div>
@@ -195,18 +208,18 @@ export function Alerts() {
       {isAdding && (
         <AddTarget taken={(value ?? []).map(({ name }) => name)} onClose={() => setAdding(false)} onDone={reload} />
       )}
-      {gone && (
+      {target && (
         <Dialog
-          title={`Remove ${gone.name}?`}
-          isGrave
+          title={`Remove ${target.name}?`}
+          isDestructive
           action="Remove"
-          onClose={() => setGone(undefined)}
+          onClose={() => setTarget(undefined)}
           onAction={async () => {
-            await write(system('alert_targets').get(gone.name).delete());
+            await write(system('alert_targets').get(target.name).delete());
             reload();
           }}
         >
-          <p>It is told of no more alarms.</p>
+          <p>It will receive no more alerts.</p>
         </Dialog>
       )}
     </section>

@@ -1,7 +1,7 @@
-// An invitation for a new server.
+// Dialog that creates a join token for a new server.
 import { useState } from 'preact/hooks';
-import { Dialog, Field, tell } from '../parts/controls';
-import { Icon } from '../parts/icons';
+import { Dialog, Field, notify } from '../components/controls';
+import { Icon } from '../components/icons';
 import { system } from '../reql/terms';
 import { write } from '../state/session';
 
@@ -10,10 +10,10 @@ export function Invite({ onClose }: { onClose: () => void }) {
   const [hours, setHours] = useState(24);
   const [learner, setLearner] = useState(false);
   if (token !== undefined) {
-    const command = `rewinddb serve --data-dir EMPTY_FOLDER --join ${token}`;
+    const command = `rewinddb serve --data-dir EMPTY_DIRECTORY --join ${token}`;
     return (
       <Dialog key="token" title="Run this on the new server" isWide onClose={onClose}>
-        <p>It works once, within {hours} hours. Keep it secret: it lets a server join the cluster.</p>
+        <p>The token can be used once, within {hours} hours. Keep it secret: it lets a server join the cluster.</p>
         <textarea
           class="code"
           readOnly
@@ -26,7 +26,7 @@ export function Invite({ onClose }: { onClose: () => void }) {
           type="button"
           class="button"
           style={{ alignSelf: 'start' }}
-          onClick={() => void navigator.clipboard?.writeText(command).then(() => tell('Copied.'))}
+          onClick={() => void navigator.clipboard?.writeText(command).then(() => notify('Copied.'))}
         >
           <Icon name="copy" size={16} />
           Copy
@@ -35,15 +35,15 @@ export function Invite({ onClose }: { onClose: () => void }) {
     );
   }
   const invite = async (): Promise<unknown> => {
-    const answer = await write<{ changes: { new_val: { token: string } }[] }>(
+    const response = await write<{ changes: { new_val: { token: string } }[] }>(
       system('invitations').insert({ hours, learner }, { returnChanges: true }),
     );
-    setToken(answer.changes[0]!.new_val.token);
+    setToken(response.changes[0]!.new_val.token);
     return new Promise(() => undefined);
   };
   return (
     <Dialog title="Invite a server" action="Invite" onClose={onClose} onAction={invite}>
-      <Field label="Valid for how many hours">
+      <Field label="Validity in hours">
         <input
           type="number"
           min={1}
@@ -55,7 +55,7 @@ export function Invite({ onClose }: { onClose: () => void }) {
       </Field>
       <label class="check">
         <input type="checkbox" checked={learner} onChange={event => setLearner(event.currentTarget.checked)} />
-        It only keeps a copy, and never votes
+        Join as a learner, which replicates the data but does not vote
       </label>
     </Dialog>
   );

@@ -1,6 +1,6 @@
-// A server of the cluster: how it is, and what can be done with it.
-import { bytes, count, msOf, when } from '../format';
-import { Pill } from '../parts/controls';
+// The status and actions of one cluster member.
+import { bytes, count, msOf, formatTime } from '../format';
+import { Pill } from '../components/controls';
 import { system } from '../reql/terms';
 import { write } from '../state/session';
 
@@ -19,64 +19,70 @@ export interface Member {
   joined: unknown;
 }
 
-/** In how far the cluster bears that servers fail. */
-export function standing(members: Member[]): { text: string; more: string; isBad: boolean } {
+/** Describes how many more servers can fail before the quorum is lost. */
+export function faultTolerance(members: Member[]): { text: string; more: string; isBad: boolean } {
   const voters = members.filter(one => one.role === 'voter');
   const up = voters.filter(one => one.health === 'ok').length;
   const needed = Math.floor(voters.length / 2) + 1;
   const spare = up - needed;
   if (!members.some(one => one.is_leader) || spare < 0)
     return {
-      text: 'Nothing can be written',
-      more: `${up} of ${voters.length} voting servers answer; ${needed} have to.`,
+      text: 'No quorum: writes are unavailable',
+      more: `${up} of ${voters.length} voters are responding, and ${needed} are needed.`,
       isBad: true,
     };
   if (voters.length === 1)
     return {
-      text: 'This server is on its own',
-      more: 'While it is down, nobody can read or write. Invite two more, and any one of them may fail.',
+      text: 'Single server',
+      more: 'The database is unavailable while this server is down. Invite two more to tolerate one failure.',
       isBad: false,
     };
   if (spare === 0)
     return {
-      text: 'No further server may fail',
-      more: `${up} of ${voters.length} voting servers answer, and ${needed} are needed.`,
+      text: 'No further failure can be tolerated',
+      more: `${up} of ${voters.length} voters are responding, and ${needed} are needed.`,
       isBad: up < voters.length,
     };
   return {
-    text: spare === 1 ? 'One more server may fail' : `${spare} more servers may fail`,
-    more: `${up} of ${voters.length} voting servers answer.`,
+    text: spare === 1 ? 'One server failure can be tolerated' : `${spare} server failures can be tolerated`,
+    more: `${up} of ${voters.length} voters are responding.`,
     isBad: up < voters.length,
   };
 }
 
-export type Step = { title: string; text: string; action: string; isGrave?: boolean; change: () => Promise<unknown> };
+export type Step = {
+  title: string;
+  text: string;
+  action: string;
+  isDestructive?: boolean;
+  change: () => Promise<unknown>;
+};
 
 export function Card({ member, isAlone, onStep }: { member: Member; isAlone: boolean; onStep: (step: Step) => void }) {
   const row = system('members').get(member.id);
-  const isWell = member.health === 'ok';
+  const isHealthy = member.health === 'ok';
   return (
     <section class="card">
       <header>
         <h2 class="row">
-          <i class={`dot ${isWell ? 'good' : 'bad'}`} />
-          <span class="cut">{member.name}</span>
+          <i class={`dot ${isHealthy ? 'good' : 'bad'}`} />
+          <span class="truncate">{member.name}</span>
         </h2>
         {member.is_leader ? (
-          <Pill mood="good">leads</Pill>
+          <Pill tone="good">leader</Pill>
         ) : (
-          <Pill>{member.role === 'voter' ? 'follows' : member.role}</Pill>
+          <Pill>{member.role === 'voter' ? 'follower' : member.role}</Pill>
         )}
       </header>
       <dl class="facts">
         <dt>Health</dt>
-        <dd class={isWell ? '' : 'bad'}>{member.health}</dd>
+        <dd class={isHealthy ? '' : 'bad'}>{member.health}</dd>
         <dt>Address</dt>
         <dd>{member.address}</dd>
         <dt>Data</dt>
         <dd>
           {member.lag_entries === null
-            ? 'not known'
+            ? 'unknown'
             : member.lag_entries
               ? `${count(member.lag_entries)} log entries behind`
               : 'up to date'}
@@ -89,30 +95,30 @@ export function Card({ member, isAlone, onStep }: { member: Member; isAlone: boo
         )}
         {member.longest_stall_ms !== undefined && (
           <>
-            <dt>Longest pause</dt>
+            <dt>Longest stall</dt>
             <dd>{Math.round(member.longest_stall_ms)} ms</dd>
           </>
         )}
         <dt>Version</dt>
         <dd>{member.version}</dd>
         <dt>Joined</dt>
-        <dd>{when(msOf(member.joined))}</dd>
+        <dd>{formatTime(msOf(member.joined))}</dd>
       </dl>
       {!isAlone && (
         <div class="row wrap" style={{ marginTop: '12px' }}>
-          {member.role === 'voter' && !member.is_leader && isWell && (
+          {member.role === 'voter' && !member.is_leader && isHealthy && (
             <button
               class="button"
               onClick={() =>
                 onStep({
-                  title: `Let ${member.name} lead?`,
-                  text: 'Writes pause for a moment while the lead is handed over.',
-                  action: 'Hand over',
+                  title: `Transfer leadership to ${member.name}?`,
+                  text: 'Writes pause briefly during the transfer.',
+                  action: 'Transfer',
                   change: () => write(row.update({ is_leader: true })),
                 })
               }
             >
-              Let it lead
+              Make leader
             </button>
           )}
           {member.wanted === 'learner' && (
@@ -120,8 +126,8 @@ export function Card({ member, isAlone, onStep }: { member: Member; isAlone: boo
               class="button"
               onClick={() =>
                 onStep({
-                  title: `Let ${member.name} vote?`,
-                  text: 'It votes as soon as it has all data.',
+                  title: `Promote ${member.name} to voter?`,
+                  text: 'It becomes a voter when it has caught up.',
                   action: 'Promote',
                   change: () => write(row.update({ wanted: 'voter' })),
                 })
@@ -131,13 +137,13 @@ export function Card({ member, isAlone, onStep }: { member: Member; isAlone: boo
             </button>
           )}
           <button
-            class="button grave"
+            class="button danger"
             onClick={() =>
               onStep({
                 title: `Remove ${member.name}?`,
-                text: 'It leaves the cluster for good. To come back it needs an empty data folder and a new invitation.',
+                text: 'It leaves the cluster permanently. To rejoin, it needs an empty data directory and a new invitation.',
                 action: 'Remove',
-                isGrave: true,
+                isDestructive: true,
                 change: () => write(row.delete()),
               })
             }

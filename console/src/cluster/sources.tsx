@@ -1,14 +1,14 @@
-// The live copy of a running RethinkDB: how it goes, and how one begins and ends it.
+// Live replication from a RethinkDB cluster: status, start and stop.
 import { useState } from 'preact/hooks';
-import { count, many, seconds } from '../format';
-import { Dialog, Field, Meter, Pill, Trouble, tell, tellFailure } from '../parts/controls';
-import { Icon } from '../parts/icons';
+import { count, plural, seconds } from '../format';
+import { Dialog, Field, Meter, Pill, ErrorMessage, notify, notifyError } from '../components/controls';
+import { Icon } from '../components/icons';
 import { system } from '../reql/terms';
-import { useAsked } from '../state/asked';
-import { askNow, write } from '../state/session';
-import { Place, type Replaced } from './cut_over';
+import { useQuery } from '../state/query';
+import { fetchNow, write } from '../state/session';
+import { CutoverControls, type Replaced } from './cutover';
 
-interface Followed {
+interface ReplicatedTable {
   table: string;
   state: string;
   percent: number;
@@ -27,20 +27,20 @@ interface Source {
   in_step: boolean;
   held_back: boolean;
   users_error: string | null;
-  tables: Followed[];
+  tables: ReplicatedTable[];
   replaced?: Replaced;
 }
 
-function stateOf({ state, in_step: isInStep, held_back: isHeldBack, tables }: Source): string {
-  if (state === 'replaced') return 'answered here';
+function stateOf({ state, in_step: isInSync, held_back: isHeldBack, tables }: Source): string {
+  if (state === 'replaced') return 'cut over';
   if (state !== 'following') return state;
   const late = tables.filter(table => table.state !== 'in step').length;
-  return isInStep
-    ? `${many(tables.length, 'table')} up to date`
-    : `${late} of ${many(tables.length, 'table')} not up to date${isHeldBack ? ', held back for other clients' : ''}`;
+  return isInSync
+    ? `${plural(tables.length, 'table')} in sync`
+    : `${late} of ${plural(tables.length, 'table')} out of sync${isHeldBack ? ', throttled for other clients' : ''}`;
 }
 
-function Tables({ tables }: { tables: Followed[] }) {
+function Tables({ tables }: { tables: ReplicatedTable[] }) {
   return (
     <div class="scroll">
       <table class="plain">
@@ -49,7 +49,7 @@ function Tables({ tables }: { tables: Followed[] }) {
             <th>Table</th>
             <th>State</th>
             <th class="right">Changes</th>
-            <th class="right">Delay</th>
+            <th class="right">Lag</th>
             <th>Last comparison</th>
           </tr>
         </thead>
@@ -59,7 +59,7 @@ function Tables({ tables }: { tables: Followed[] }) {
               <td>{table.table}</td>
               <td>
                 {table.state === 'in step' ? (
-                  <Pill mood="good">up to date</Pill>
+                  <Pill tone="good">in sync</Pill>
                 ) : (
                   <>
                     {table.state}
@@ -88,11 +88,11 @@ function Tables({ tables }: { tables: Followed[] }) {
   );
 }
 
-function FollowDialog({ onClose, onDone }: { onClose: () => void; onDone: () => void }) {
+function ReplicateDialog({ onClose, onDone }: { onClose: () => void; onDone: () => void }) {
   const [url, setUrl] = useState('');
   const [file, setFile] = useState('');
   const [only, setOnly] = useState('');
-  const begin = async (): Promise<void> => {
+  const start = async (): Promise<void> => {
     const names = only.split(/[\s,]+/).filter(Boolean);
     await write(
       system('sources').insert({
@@ -104,12 +104,12 @@ function FollowDialog({ onClose, onDone }: { onClose: () => void; onDone: () => 
     onDone();
   };
   return (
-    <Dialog title="Follow a RethinkDB" action="Follow" isReady={url !== ''} onClose={onClose} onAction={begin}>
+    <Dialog title="Replicate a RethinkDB" action="Replicate" isReady={url !== ''} onClose={onClose} onAction={start}>
       <p>
-        This server copies all of its tables and keeps the copy up to date. Nothing is written there. Here, these tables
-        can only be read.
+        This server copies the source's tables and keeps them in sync. Nothing is written to the source, and the copies
+        are read-only.
       </p>
-      <Field label="Address" hint="Several servers of one cluster are separated by commas.">
+      <Field label="Address" hint="Separate the servers of a cluster with commas.">
         <input
           autoFocus
           required
@@ -119,12 +119,12 @@ function FollowDialog({ onClose, onDone }: { onClose: () => void; onDone: () => 
           onInput={event => setUrl(event.currentTarget.value)}
         />
       </Field>
-      <Field label="File with the password" hint="On the machine of this server. If it is empty, there is no password.">
+      <Field label="Password file" hint="A path on this server. Leave empty if there is no password.">
         <input spellcheck={false} value={file} onInput={event => setFile(event.currentTarget.value)} />
       </Field>
       <Field
         label="Only these databases and tables"
-        hint="Such as: shop users.accounts. If it is empty, all are followed."
+        hint="For example: shop users.accounts. Leave empty to replicate everything."
       >
         <input spellcheck={false} value={only} onInput={event => setOnly(event.currentTarget.value)} />
       </Field>
@@ -133,43 +133,43 @@ function FollowDialog({ onClose, onDone }: { onClose: () => void; onDone: () => 
 }
 
 export function Sources() {
-  const { value, error, reload } = useAsked(
-    signal => askNow<Source[]>(system('sources').coerceTo('array'), {}, signal),
+  const { value, error, reload } = useQuery(
+    signal => fetchNow<Source[]>(system('sources').coerceTo('array'), {}, signal),
     [],
     5,
   );
-  const [isAsking, setAsking] = useState(false);
-  const [gone, setGone] = useState<Source>();
+  const [isAdding, setAdding] = useState(false);
+  const [target, setTarget] = useState<Source>();
   const compare = (source: Source): void => {
     write(
       system('sources')
         .get(source.id)
         .update({ compare: ['*'] }),
     ).then(() => {
-      tell('Every row is compared with its original. This can take a while.');
+      notify('Comparing all rows with the source. This can take a while.');
       reload();
-    }, tellFailure);
+    }, notifyError);
   };
   return (
     <section class="card stack">
       <header class="row wrap apart">
-        <h2>Copy of a running RethinkDB</h2>
+        <h2>Replication from RethinkDB</h2>
         {value && !value.length && (
-          <button class="button" onClick={() => setAsking(true)}>
+          <button class="button" onClick={() => setAdding(true)}>
             <Icon name="plus" size={16} />
-            Follow a RethinkDB
+            Replicate a RethinkDB
           </button>
         )}
       </header>
-      <Trouble error={error} />
+      <ErrorMessage error={error} />
       {value && !value.length && (
-        <p class="quiet">None. A live copy gives a RethinkDB in production backups, and a way back to any moment.</p>
+        <p class="muted">None. A live replica adds backups and point-in-time recovery to a running RethinkDB.</p>
       )}
       {value?.map(source => (
         <div class="stack" key={source.id}>
           <div class="row wrap">
             <i class={`dot ${source.in_step ? 'good' : source.error ? 'bad' : ''}`} />
-            <strong class="cut">{source.url}</strong>
+            <strong class="truncate">{source.url}</strong>
             <span class="grow" role="status">
               {stateOf(source)}
             </span>
@@ -178,13 +178,13 @@ export function Sources() {
                 <button class="button" disabled={source.state !== 'following'} onClick={() => compare(source)}>
                   Compare all rows
                 </button>
-                <button class="button plain grave" onClick={() => setGone(source)}>
-                  Stop following
+                <button class="button plain danger" onClick={() => setTarget(source)}>
+                  Stop replication
                 </button>
               </>
             )}
           </div>
-          <Place isInStep={source.in_step} replaced={source.replaced} onDone={reload} />
+          <CutoverControls isInSync={source.in_step} replaced={source.replaced} onDone={reload} />
           {[source.error, source.users_error].filter(Boolean).map(text => (
             <p class="bad" key={text}>
               {text}
@@ -193,19 +193,19 @@ export function Sources() {
           {source.tables.length > 0 && <Tables tables={source.tables} />}
         </div>
       ))}
-      {isAsking && <FollowDialog onClose={() => setAsking(false)} onDone={reload} />}
-      {gone && (
+      {isAdding && <ReplicateDialog onClose={() => setAdding(false)} onDone={reload} />}
+      {target && (
         <Dialog
-          title="Stop following?"
-          isGrave
+          title="Stop replication?"
+          isDestructive
           action="Stop"
-          onClose={() => setGone(undefined)}
+          onClose={() => setTarget(undefined)}
           onAction={async () => {
-            await write(system('sources').get(gone.id).delete());
+            await write(system('sources').get(target.id).delete());
             reload();
           }}
         >
-          <p>The copied tables stay here as they are, and can be written from then on.</p>
+          <p>The replicated tables are kept and become writable.</p>
         </Dialog>
       )}
     </section>

@@ -1,14 +1,14 @@
-// What is asked before a database or table is made, renamed or dropped.
+// Dialogs that create, rename or drop a database or table.
 import { useState } from 'preact/hooks';
 import { count } from '../format';
-import { Dialog, Field, tell } from '../parts/controls';
+import { Dialog, Field, notify } from '../components/controls';
 import { r, system } from '../reql/terms';
-import { asking } from '../state/asking';
-import { go } from '../state/moment';
-import type { DatabaseName } from '../state/names';
-import { refreshPast } from '../state/past';
-import { reach } from '../state/server';
-import { askNow, write } from '../state/session';
+import { dialog } from '../state/data_dialog';
+import { go } from '../state/route';
+import type { DatabaseName } from '../state/catalog';
+import { refreshActivity } from '../state/activity';
+import { recoveryWindow } from '../state/server';
+import { fetchNow, write } from '../state/session';
 import { keptUntil, undrop } from './undrop';
 
 const NAME = {
@@ -20,21 +20,21 @@ const NAME = {
   title: 'Letters, digits, _ and -',
 } as const;
 
-export function Asked({ databases, reload }: { databases: DatabaseName[]; reload: () => void }) {
+export function DataDialog({ databases, reload }: { databases: DatabaseName[]; reload: () => void }) {
   const [name, setName] = useState('');
   const [key, setKey] = useState('id');
-  const now = asking.value;
+  const request = dialog.value;
   const close = (): void => {
-    asking.value = null;
+    dialog.value = null;
     setName('');
     setKey('id');
   };
-  if (now === null) return null;
+  if (request === null) return null;
   const after = (): void => {
     reload();
-    refreshPast();
+    refreshActivity();
   };
-  if (now.kind === 'database') {
+  if (request.kind === 'database') {
     return (
       <Dialog
         title="New database"
@@ -42,7 +42,7 @@ export function Asked({ databases, reload }: { databases: DatabaseName[]; reload
         isReady={name !== ''}
         onClose={close}
         onAction={async () => {
-          await askNow(r.dbCreate(name));
+          await fetchNow(r.dbCreate(name));
           after();
           go(['data', name]);
         }}
@@ -53,17 +53,17 @@ export function Asked({ databases, reload }: { databases: DatabaseName[]; reload
       </Dialog>
     );
   }
-  if (now.kind === 'table') {
+  if (request.kind === 'table') {
     return (
       <Dialog
-        title={`New table in ${now.db}`}
+        title={`New table in ${request.db}`}
         action="Create"
         isReady={name !== ''}
         onClose={close}
         onAction={async () => {
-          await askNow(r.db(now.db).tableCreate(name, { primaryKey: key }));
+          await fetchNow(r.db(request.db).tableCreate(name, { primaryKey: key }));
           after();
-          go(['data', now.db, name]);
+          go(['data', request.db, name]);
         }}
       >
         <Field label="Name">
@@ -75,15 +75,15 @@ export function Asked({ databases, reload }: { databases: DatabaseName[]; reload
       </Dialog>
     );
   }
-  if (now.kind === 'rename') {
+  if (request.kind === 'rename') {
     return (
       <Dialog
-        title={`Rename ${now.db}`}
+        title={`Rename ${request.db}`}
         action="Rename"
         isReady={name !== ''}
         onClose={close}
         onAction={async () => {
-          await write(system('db_config').filter({ name: now.db }).update({ name }));
+          await write(system('db_config').filter({ name: request.db }).update({ name }));
           after();
           go(['data', name]);
         }}
@@ -94,43 +94,43 @@ export function Asked({ databases, reload }: { databases: DatabaseName[]; reload
       </Dialog>
     );
   }
-  const what = now.table === undefined ? now.db : `${now.db}.${now.table}`;
+  const what = request.table === undefined ? request.db : `${request.db}.${request.table}`;
   const tables =
     databases
-      .find(one => one.name === now.db)
-      ?.tables.filter(one => now.table === undefined || one.name === now.table) ?? [];
+      .find(one => one.name === request.db)
+      ?.tables.filter(one => request.table === undefined || one.name === request.table) ?? [];
   const areCounted = tables.every(one => one.rows !== undefined);
   const rows = tables.reduce((sum, one) => sum + (one.rows ?? 0), 0);
   return (
     <Dialog
       title={`Drop ${what}?`}
-      isGrave
+      isDestructive
       action="Drop"
-      isReady={name === (now.table ?? now.db)}
+      isReady={name === (request.table ?? request.db)}
       onClose={close}
       onAction={async () => {
-        await askNow(now.table === undefined ? r.dbDrop(now.db) : r.db(now.db).tableDrop(now.table));
+        await fetchNow(request.table === undefined ? r.dbDrop(request.db) : r.db(request.db).tableDrop(request.table));
         after();
         go(['data']);
-        tell(
+        notify(
           `${what} was dropped.`,
-          reach.value && tables.length ? 'Undrop' : undefined,
+          recoveryWindow.value && tables.length ? 'Undrop' : undefined,
           () => void undrop(what, reload),
         );
       }}
     >
       <p>
-        {now.table === undefined ? `${count(tables.length)} tables with ` : ''}
-        {areCounted ? count(rows) : now.table === undefined ? 'all' : 'All'} documents are deleted.{' '}
-        {reach.value ? (
-          <>Undrop can bring them back {keptUntil()}.</>
+        {request.table === undefined ? `${count(tables.length)} tables with ` : ''}
+        {areCounted ? count(rows) : request.table === undefined ? 'all' : 'All'} documents are deleted.{' '}
+        {recoveryWindow.value ? (
+          <>Undrop can restore them {keptUntil()}.</>
         ) : (
           <strong class="bad">
-            There is no vault. They can be brought back only while the server's own log has them.
+            There is no vault. They can be restored only while the local log still covers them.
           </strong>
         )}
       </p>
-      <Field label={`Type ${now.table ?? now.db} to confirm`}>
+      <Field label={`Type ${request.table ?? request.db} to confirm`}>
         <input
           autoFocus
           autocapitalize="off"

@@ -1,34 +1,34 @@
-// The databases and tables that there are, and those that were dropped.
+// The sidebar of the Data page: databases, tables and dropped tables.
 import { useRef, useState } from 'preact/hooks';
-import { count, when } from '../format';
-import { Trouble } from '../parts/controls';
-import { Icon } from '../parts/icons';
-import { Menu } from '../parts/menu';
-import { useOneStop } from '../parts/stops';
-import type { Asked } from '../state/asked';
-import { asking } from '../state/asking';
-import { href, moment, path } from '../state/moment';
-import type { DatabaseName } from '../state/names';
-import { goneTables, undrop } from './undrop';
+import { count, formatTime } from '../format';
+import { ErrorMessage } from '../components/controls';
+import { Icon } from '../components/icons';
+import { Menu } from '../components/menu';
+import { useRovingFocus } from '../components/roving_focus';
+import type { QueryState } from '../state/query';
+import { dialog } from '../state/data_dialog';
+import { href, viewedTime, path } from '../state/route';
+import type { DatabaseName } from '../state/catalog';
+import { droppedTables, undrop } from './undrop';
 
-export function Databases({ asked, canCreate }: { asked: Asked<DatabaseName[]>; canCreate: boolean }) {
+export function Databases({ catalog, canCreate }: { catalog: QueryState<DatabaseName[]>; canCreate: boolean }) {
   const [text, setText] = useState('');
-  const place = useRef<HTMLElement>(null);
-  useOneStop(place);
+  const container = useRef<HTMLElement>(null);
+  useRovingFocus(container);
   const [, db, table] = path.value;
-  const isNow = moment.value === null;
-  const databases = asked.value ?? [];
+  const isNow = viewedTime.value === null;
+  const databases = catalog.value ?? [];
   const total = databases.reduce((sum, one) => sum + one.tables.length, 0);
-  const gone = isNow ? goneTables(asked.value) : [];
+  const dropped = isNow ? droppedTables(catalog.value) : [];
   return (
-    <nav class="tables" ref={place} aria-label="Databases and tables">
+    <nav class="tables" ref={container} aria-label="Databases and tables">
       <div class="row apart">
         <h1>Data</h1>
         {isNow && canCreate && (
           <button
             class="button"
             onClick={() => {
-              asking.value = { kind: 'database' };
+              dialog.value = { kind: 'database' };
             }}
           >
             <Icon name="plus" size={16} />
@@ -45,13 +45,13 @@ export function Databases({ asked, canCreate }: { asked: Asked<DatabaseName[]>; 
           onInput={event => setText(event.currentTarget.value.toLowerCase())}
         />
       )}
-      <Trouble error={asked.error} />
+      <ErrorMessage error={catalog.error} />
       {databases.map(one => {
         const shown = one.tables.filter(({ name }) => `${one.name}.${name}`.toLowerCase().includes(text));
         return (
           <section key={one.name}>
             <div class="row apart base">
-              <h2 class="cut">{one.name}</h2>
+              <h2 class="truncate">{one.name}</h2>
               {isNow && one.canConfigure && (
                 <span class="row">
                   <button
@@ -59,15 +59,15 @@ export function Databases({ asked, canCreate }: { asked: Asked<DatabaseName[]>; 
                     title={`New table in ${one.name}`}
                     aria-label={`New table in ${one.name}`}
                     onClick={() => {
-                      asking.value = { kind: 'table', db: one.name };
+                      dialog.value = { kind: 'table', db: one.name };
                     }}
                   >
                     <Icon name="plus" size={16} />
                   </button>
-                  <Menu label={`More on ${one.name}`}>
+                  <Menu label={`Actions for ${one.name}`}>
                     <button
                       onClick={() => {
-                        asking.value = { kind: 'rename', db: one.name };
+                        dialog.value = { kind: 'rename', db: one.name };
                       }}
                     >
                       Rename
@@ -75,7 +75,7 @@ export function Databases({ asked, canCreate }: { asked: Asked<DatabaseName[]>; 
                     <button
                       class="bad"
                       onClick={() => {
-                        asking.value = { kind: 'drop', db: one.name };
+                        dialog.value = { kind: 'drop', db: one.name };
                       }}
                     >
                       Drop
@@ -92,30 +92,30 @@ export function Databases({ asked, canCreate }: { asked: Asked<DatabaseName[]>; 
                     aria-current={db === one.name && table === name ? 'page' : undefined}
                   >
                     <Icon name="table" size={16} />
-                    <span class="grow cut">{name}</span>
-                    {rows !== undefined && <span class="quiet">{count(rows)}</span>}
+                    <span class="grow truncate">{name}</span>
+                    {rows !== undefined && <span class="muted">{count(rows)}</span>}
                   </a>
                 </li>
               ))}
-              {!one.tables.length && <li class="quiet none">no tables</li>}
+              {!one.tables.length && <li class="muted none">no tables</li>}
             </ul>
           </section>
         );
       })}
-      {gone.length > 0 && (
+      {dropped.length > 0 && (
         <section>
           <div class="base">
-            <h2 class="quiet">Dropped</h2>
+            <h2 class="muted">Dropped</h2>
           </div>
           <ul>
-            {gone.slice(0, 20).map(drop => (
+            {dropped.slice(0, 20).map(drop => (
               <li key={drop.uuid} class="row gone">
-                <span class="grow cut quiet" title={`dropped ${when(Date.parse(drop.time), true)}`}>
+                <span class="grow truncate muted" title={`dropped ${formatTime(Date.parse(drop.time), true)}`}>
                   {drop.table}
                   <br />
-                  <small>{when(Date.parse(drop.time))}</small>
+                  <small>{formatTime(Date.parse(drop.time))}</small>
                 </span>
-                <button class="button" onClick={() => void undrop(drop.table, asked.reload, drop.log_index)}>
+                <button class="button" onClick={() => void undrop(drop.table, catalog.reload, drop.log_index)}>
                   <Icon name="undo" size={16} />
                   Undrop
                 </button>

@@ -1,4 +1,4 @@
-// The editor: CodeMirror in a shadow of its own, where the page's policy lets its styles be.
+// The CodeMirror editor. It lives in a shadow root, where the Content Security Policy allows its styles.
 import {
   type Completion,
   type CompletionContext,
@@ -17,8 +17,8 @@ import { EditorView, drawSelection, highlightActiveLine, keymap, lineNumbers, pl
 import { tags } from '@lezer/highlight';
 import type { TermRow } from '../reql/terms';
 
-/** What completion knows of the data. */
-export interface Known {
+/** The names that completion offers. */
+export interface CompletionSource {
   databases: () => string[];
   tables: (db: string) => string[];
   indexes: (db: string, table: string) => string[];
@@ -31,16 +31,16 @@ const colors = HighlightStyle.define([
   { tag: [tags.number, tags.bool, tags.null], color: 'light-dark(#7a3e9d, #d3a4ef)' },
   { tag: [tags.keyword, tags.operatorKeyword], color: 'light-dark(#7a3e9d, #d3a4ef)' },
   { tag: [tags.function(tags.propertyName), tags.function(tags.variableName)], color: 'var(--accent)' },
-  { tag: tags.comment, color: 'var(--quiet)', fontStyle: 'italic' },
+  { tag: tags.comment, color: 'var(--muted)', fontStyle: 'italic' },
 ]);
 
-const look = EditorView.theme({
+const theme = EditorView.theme({
   '&': { height: '100%', backgroundColor: 'var(--surface)', color: 'var(--ink)', fontSize: '13px' },
   '&.cm-focused': { outline: 'none' },
   '.cm-scroller': { fontFamily: 'var(--mono)', lineHeight: '20px' },
   '.cm-content': { padding: '12px 0', caretColor: 'var(--ink)' },
   '.cm-cursor': { borderLeftColor: 'var(--ink)' },
-  '.cm-gutters': { backgroundColor: 'var(--surface)', color: 'var(--quiet)', border: 'none' },
+  '.cm-gutters': { backgroundColor: 'var(--surface)', color: 'var(--muted)', border: 'none' },
   '.cm-activeLine': { backgroundColor: 'transparent' },
   '&.cm-focused .cm-selectionBackground, .cm-selectionBackground': {
     backgroundColor: 'light-dark(#cfdcfb, #2d4170) !important',
@@ -53,24 +53,24 @@ const look = EditorView.theme({
     borderRadius: '8px',
   },
   '.cm-tooltip-autocomplete ul li[aria-selected]': { backgroundColor: 'var(--tint)', color: 'var(--ink)' },
-  '.cm-completionDetail': { color: 'var(--quiet)', fontStyle: 'normal' },
+  '.cm-completionDetail': { color: 'var(--muted)', fontStyle: 'normal' },
   '.cm-completionInfo': { whiteSpace: 'pre-line', padding: '8px 12px', maxWidth: '360px', fontFamily: 'var(--sans)' },
-  '.cm-placeholder': { color: 'var(--quiet)' },
+  '.cm-placeholder': { color: 'var(--muted)' },
   '.cm-diagnostic-error': { borderLeftColor: 'var(--bad)' },
 });
 
 const camel = (name: string): string =>
   name.toLowerCase().replace(/_([a-z])/g, (_, letter: string) => letter.toUpperCase());
-const WRITTEN: Record<string, string> = { FUNCALL: 'do', IMPLICIT_VAR: 'row', JAVASCRIPT: 'js' };
+const METHOD_NAMES: Record<string, string> = { FUNCALL: 'do', IMPLICIT_VAR: 'row', JAVASCRIPT: 'js' };
 const CONSTANT =
   /^[A-Z]+DAY$|^(JANUARY|FEBRUARY|MARCH|APRIL|MAY|JUNE|JULY|AUGUST|SEPTEMBER|OCTOBER|NOVEMBER|DECEMBER)$/;
 
 function optionsOf(terms: TermRow[]): Completion[] {
   const known = terms.filter(([, , , , , text]) => text !== undefined);
   return [
-    { label: 'expr', type: 'function', detail: '(value)', info: 'A value of JavaScript as one of ReQL.' },
+    { label: 'expr', type: 'function', detail: '(value)', info: 'Converts a JavaScript value to a ReQL term.' },
     ...known.map(([term, , , options, signature, text]) => ({
-      label: WRITTEN[term] ?? (CONSTANT.test(term) ? term.toLowerCase() : camel(term)),
+      label: METHOD_NAMES[term] ?? (CONSTANT.test(term) ? term.toLowerCase() : camel(term)),
       type: 'function',
       detail: signature,
       info: [text, options.length ? `Options: ${options.map(camel).join(', ')}` : ''].filter(Boolean).join('\n'),
@@ -78,13 +78,16 @@ function optionsOf(terms: TermRow[]): Completion[] {
   ];
 }
 
-/** The table that a text before a place is about: [database, table]. */
-function tableBefore(text: string, known: Known): [string, string] | undefined {
+/** The [database, table] that the text mentions last. */
+function tableBefore(text: string, known: CompletionSource): [string, string] | undefined {
   const found = [...text.matchAll(/(?:\.db\(\s*['"]([\w-]+)['"]\s*\)\s*)?\.table\(\s*['"]([\w-]+)['"]/g)].at(-1);
   return found && [found[1] ?? known.database(), found[2]!];
 }
 
-function complete(terms: TermRow[], known: Known): (context: CompletionContext) => Promise<CompletionResult | null> {
+function complete(
+  terms: TermRow[],
+  known: CompletionSource,
+): (context: CompletionContext) => Promise<CompletionResult | null> {
   const methods = optionsOf(terms);
   return async context => {
     const node = syntaxTree(context.state).resolveInner(context.pos, -1);
@@ -118,33 +121,39 @@ function complete(terms: TermRow[], known: Known): (context: CompletionContext) 
 export interface Editor {
   text: () => string;
   setText: (text: string) => void;
-  mark: (faults: { from: number; to: number; message: string }[]) => void;
+  mark: (errors: { from: number; to: number; message: string }[]) => void;
   focus: () => void;
   destroy: () => void;
 }
 
 export interface Handlers {
   run: () => void;
-  /** Whether there was something to stop. */
+  /** Returns whether a query was running. */
   stop: () => boolean;
   earlier: () => void;
   later: () => void;
   changed: (text: string) => void;
-  /** What the text is, for those who hear the page; with it, the editor is a field of a form. */
+  /** The accessible name. If it is set, the editor behaves as a form field. */
   label?: string;
 }
 
-export function makeEditor(parent: HTMLElement, text: string, terms: TermRow[], known: Known, on: Handlers): Editor {
+export function makeEditor(
+  parent: HTMLElement,
+  text: string,
+  terms: TermRow[],
+  known: CompletionSource,
+  on: Handlers,
+): Editor {
   const root = parent.shadowRoot ?? parent.attachShadow({ mode: 'open' });
-  const home = document.createElement('div');
-  home.style.height = '100%';
-  root.replaceChildren(home);
+  const container = document.createElement('div');
+  container.style.height = '100%';
+  root.replaceChildren(container);
   const command = (work: () => void) => () => {
     work();
     return true;
   };
   const view = new EditorView({
-    parent: home,
+    parent: container,
     root,
     state: EditorState.create({
       doc: text,
@@ -167,7 +176,7 @@ export function makeEditor(parent: HTMLElement, text: string, terms: TermRow[], 
         autocompletion({ override: [complete(terms, known)], icons: false }),
         javascript(),
         syntaxHighlighting(colors),
-        look,
+        theme,
         EditorView.lineWrapping,
         placeholder(on.label ? '' : "r.table('people').filter({name: 'Ada'})"),
         EditorView.contentAttributes.of({ 'aria-label': on.label ?? 'Query' }),
@@ -178,7 +187,7 @@ export function makeEditor(parent: HTMLElement, text: string, terms: TermRow[], 
           ...lintKeymap,
           ...historyKeymap,
           ...defaultKeymap,
-          ...(on.label ? [] : [indentWithTab]), // in a form, Tab goes to the next field; elsewhere, Escape and Tab do
+          ...(on.label ? [] : [indentWithTab]), // in a form, Tab moves the focus; elsewhere, Escape then Tab does
         ]),
         EditorView.updateListener.of(update => {
           if (update.docChanged) on.changed(update.state.doc.toString());
@@ -193,9 +202,9 @@ export function makeEditor(parent: HTMLElement, text: string, terms: TermRow[], 
         changes: { from: 0, to: view.state.doc.length, insert: next },
         selection: { anchor: next.length },
       }),
-    mark: faults => {
+    mark: errors => {
       const end = view.state.doc.length;
-      const diagnostics: Diagnostic[] = faults.map(({ from, to, message }) => ({
+      const diagnostics: Diagnostic[] = errors.map(({ from, to, message }) => ({
         from: Math.min(from, end),
         to: Math.min(to, end),
         message,

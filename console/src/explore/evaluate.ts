@@ -1,31 +1,30 @@
-// Works out an expression of JavaScript that builds a query.
+// Evaluates a JavaScript expression that builds a query.
 //
-// One rule: what only seems to mean the same as in a driver (operators between terms, which would give wrong answers
-// silently) is a fault with its place.
+// An operator applied to a ReQL term would silently give a wrong result, so it is reported as an error.
 import type { SyntaxNode } from '@lezer/common';
 import { type Term, isTerm } from '../reql/terms';
-import { BINARY, CLOSED, GLOBALS, OPERATORS, unescape } from './operators';
+import { BINARY, FORBIDDEN_PROPERTIES, GLOBALS, OPERATORS, unescape } from './operators';
 import { type Source, children } from './source';
 
 export type Scope = Map<string, unknown>;
 export type Evaluate = (node: SyntaxNode, scope: Scope) => unknown;
 
-/** run: does the statements of a function's body, and gives what they return. */
+/** run: executes the statements of a function body and returns its result. */
 export function evaluator(
   source: Source,
   r: Term,
   run: (statements: SyntaxNode[], scope: Scope) => unknown,
 ): { evaluate: Evaluate; closure: Evaluate } {
-  const { text, textOf, fault, placed, at } = source;
+  const { text, textOf, errorAt, withPosition, at } = source;
 
   function operator(node: SyntaxNode, sign: string, operands: unknown[]): void {
     if (!operands.some(isTerm)) return;
     const name = OPERATORS[sign];
-    throw fault(
+    throw errorAt(
       node,
       name
-        ? `\`${sign}\` does not work on what the server computes: write .${name}(…) instead.`
-        : `\`${sign}\` does not work on what the server computes.`,
+        ? `\`${sign}\` cannot be applied to a ReQL term: write .${name}(…) instead.`
+        : `\`${sign}\` cannot be applied to a ReQL term.`,
     );
   }
 
@@ -34,12 +33,12 @@ export function evaluator(
     const list = parts.find(part => part.name === 'ParamList');
     const params = list ? children(list).filter(part => !/^[(),]$/.test(part.name)) : parts.slice(0, 1);
     for (const param of params)
-      if (param.name !== 'VariableDefinition') throw fault(param, 'Only plain names can be parameters here.');
+      if (param.name !== 'VariableDefinition') throw errorAt(param, 'Parameters must be plain names.');
     const names = params.map(textOf),
       body = parts.at(-1)!;
     const write = (...given: unknown[]): unknown => {
       const inner: Scope = new Map(scope);
-      names.forEach((name, place) => inner.set(name, given[place]));
+      names.forEach((name, position) => inner.set(name, given[position]));
       if (body.name !== 'Block') return evaluate(body, inner);
       return run(children(body), inner);
     };
@@ -49,7 +48,7 @@ export function evaluator(
   function property(node: SyntaxNode, scope: Scope): [unknown, string] {
     const [object, , ...rest] = children(node);
     const name = rest[0]!.name === 'PropertyName' ? textOf(rest[0]!) : String(evaluate(rest[0]!, scope));
-    if (CLOSED.has(name)) throw fault(node, `\`${name}\` is not to be used here.`);
+    if (FORBIDDEN_PROPERTIES.has(name)) throw errorAt(node, `\`${name}\` is not allowed.`);
     return [evaluate(object!, scope), name];
   }
 
@@ -58,22 +57,23 @@ export function evaluator(
     const args = list!.name === 'ArgList' ? children(list!).filter(part => !/^[(),]$/.test(part.name)) : [];
     const given = (): unknown[] => {
       const found: unknown[] = [];
-      args.forEach((arg, place) => {
+      args.forEach((arg, position) => {
         if (arg.name === 'Spread') return;
         const value = evaluate(arg, scope);
-        if (args[place - 1]?.name === 'Spread') for (const one of value as unknown[]) found.push(one);
+        if (args[position - 1]?.name === 'Spread') for (const one of value as unknown[]) found.push(one);
         else found.push(value);
       });
       return found;
     };
     if (callee!.name === 'MemberExpression') {
       const [object, name] = property(callee!, scope);
-      if (name === 'run' && isTerm(object)) return object; // as programs end a query
-      if (object === undefined || object === null) throw fault(callee!, `There is nothing that has \`${name}\`.`);
+      if (name === 'run' && isTerm(object)) return object; // accept `.run(conn)` from pasted programs
+      if (object === undefined || object === null)
+        throw errorAt(callee!, `Cannot call \`${name}\` on null or undefined.`);
       const method = (object as Record<string, unknown>)[name];
-      if (typeof method !== 'function') throw fault(callee!, `There is no \`${name}\` here.`);
+      if (typeof method !== 'function') throw errorAt(callee!, `\`${name}\` is not a function.`);
       const values = given();
-      return placed(
+      return withPosition(
         at(callee!.lastChild!, () =>
           isTerm(object) || object === r
             ? (method as (...args: unknown[]) => unknown)(...values)
@@ -83,21 +83,21 @@ export function evaluator(
       );
     }
     const called = evaluate(callee!, scope);
-    if (typeof called !== 'function') throw fault(callee!, 'This cannot be called.');
+    if (typeof called !== 'function') throw errorAt(callee!, 'This is not a function.');
     const values = given();
-    return placed(
+    return withPosition(
       at(node, () => (called as (...args: unknown[]) => unknown)(...values)),
       node,
     );
   }
 
   function object(node: SyntaxNode, scope: Scope): Record<string, unknown> {
-    const made: Record<string, unknown> = {};
+    const result: Record<string, unknown> = {};
     for (const part of children(node)) {
       if (part.name !== 'Property') continue;
       const [key, ...rest] = children(part);
-      if (key!.name === 'Spread') Object.assign(made, evaluate(rest[0]!, scope));
-      else if (!rest.length) made[textOf(key!)] = lookUp(key!, scope);
+      if (key!.name === 'Spread') Object.assign(result, evaluate(rest[0]!, scope));
+      else if (!rest.length) result[textOf(key!)] = lookUp(key!, scope);
       else {
         const name =
           key!.name === '['
@@ -105,7 +105,7 @@ export function evaluator(
             : key!.name === 'String'
               ? String(evaluate(key!, scope))
               : textOf(key!);
-        Object.defineProperty(made, name, {
+        Object.defineProperty(result, name, {
           value: evaluate(rest.at(-1)!, scope),
           enumerable: true,
           configurable: true,
@@ -113,7 +113,7 @@ export function evaluator(
         });
       }
     }
-    return made;
+    return result;
   }
 
   function lookUp(node: SyntaxNode, scope: Scope): unknown {
@@ -121,7 +121,7 @@ export function evaluator(
     if (name === 'r') return r;
     if (scope.has(name)) return scope.get(name);
     if (GLOBALS.has(name)) return GLOBALS.get(name);
-    throw fault(node, `\`${name}\` is not known here.`);
+    throw errorAt(node, `\`${name}\` is not defined.`);
   }
 
   function evaluate(node: SyntaxNode, scope: Scope): unknown {
@@ -143,15 +143,15 @@ export function evaluator(
           flags.includes('i') ? `(?i)${source}` : source,
         );
       case 'TemplateString': {
-        let made = '',
+        let result = '',
           from = node.from + 1;
         for (const part of parts.filter(one => one.name === 'Interpolation')) {
           const value = evaluate(children(part)[1]!, scope);
-          if (isTerm(value)) throw fault(part, 'What the server computes cannot be put into a text here: use .add(…).');
-          made += unescape(text.slice(from, part.from)) + String(value);
+          if (isTerm(value)) throw errorAt(part, 'A ReQL term cannot be interpolated into a string: use .add(…).');
+          result += unescape(text.slice(from, part.from)) + String(value);
           from = part.to;
         }
-        return made + unescape(text.slice(from, node.to - 1));
+        return result + unescape(text.slice(from, node.to - 1));
       }
       case 'ParenthesizedExpression':
         return evaluate(parts[1]!, scope);
@@ -163,10 +163,10 @@ export function evaluator(
       case 'ArrayExpression': {
         const found: unknown[] = [];
         const items = parts.filter(part => !/^[[\],]$/.test(part.name));
-        items.forEach((item, place) => {
+        items.forEach((item, position) => {
           if (item.name === 'Spread') return;
           const value = evaluate(item, scope);
-          if (items[place - 1]?.name === 'Spread') for (const one of value as unknown[]) found.push(one);
+          if (items[position - 1]?.name === 'Spread') for (const one of value as unknown[]) found.push(one);
           else found.push(value);
         });
         return found;
@@ -180,11 +180,11 @@ export function evaluator(
         return call(node, scope);
       case 'MemberExpression': {
         const [of, name] = property(node, scope);
-        if (isTerm(of)) throw fault(node, `Write ("${name}") for a field, or .${name}(…) for a term.`);
-        return placed((of as Record<string, unknown> | undefined)?.[name], node);
+        if (isTerm(of)) throw errorAt(node, `Write ("${name}") for a field, or .${name}(…) for a term.`);
+        return withPosition((of as Record<string, unknown> | undefined)?.[name], node);
       }
       case 'NewExpression': {
-        if (textOf(parts[1]!) !== 'Date') throw fault(node, 'Only `new Date(…)` is known here.');
+        if (textOf(parts[1]!) !== 'Date') throw errorAt(node, 'Only `new Date(…)` is supported.');
         const list = parts.find(part => part.name === 'ArgList');
         const given = list
           ? children(list)
@@ -218,7 +218,8 @@ export function evaluator(
       }
       case 'ConditionalExpression': {
         const test = evaluate(parts[0]!, scope);
-        if (isTerm(test)) throw fault(parts[0]!, 'The server has to decide this: use r.branch(test, then, else).');
+        if (isTerm(test))
+          throw errorAt(parts[0]!, 'A ReQL term cannot be the condition of `?:`; use r.branch(test, then, else).');
         return evaluate(parts[test ? 2 : 4]!, scope);
       }
       case 'AssignmentExpression': {
@@ -229,7 +230,7 @@ export function evaluator(
       }
       default:
     }
-    throw fault(node, `This JavaScript is not known here: it can only build queries.`);
+    throw errorAt(node, `This JavaScript syntax is not supported: the editor only builds queries.`);
   }
 
   return { evaluate, closure };

@@ -1,25 +1,25 @@
-// What is typed in the editor, worked out without letting the browser run it: the page's policy forbids that, and so
-// each part of a query is known by its place in the text.
+// Interprets the editor's text. The Content Security Policy forbids `eval`, and interpreting also gives each term its
+// position in the text.
 import { javascriptLanguage } from '@codemirror/lang-javascript';
 import type { SyntaxNode } from '@lezer/common';
 import type { Raw, Term } from '../reql/terms';
 import { type Scope, evaluator } from './evaluate';
-import { Fault, Source, children } from './source';
+import { SourceError, Source, children } from './source';
 
-export interface Typed {
+export interface ParsedText {
   queries: { term: Term; from: number; to: number }[];
-  placeOf: (root: Raw, path: (number | string)[]) => [number, number] | undefined;
+  locate: (root: Raw, path: (number | string)[]) => [number, number] | undefined;
 }
 
 class Returned {
   constructor(readonly value: unknown) {}
 }
 
-/** The queries of a text, in their order. Raises Fault. */
-export function interpret(text: string, r: Term): Typed {
+/** Returns the queries of a text in order. Throws SourceError. */
+export function interpret(text: string, r: Term): ParsedText {
   const source = new Source(text);
-  const { textOf, fault, placed, at } = source;
-  const queries: Typed['queries'] = [];
+  const { textOf, errorAt, withPosition, at } = source;
+  const queries: ParsedText['queries'] = [];
   const tree = javascriptLanguage.parser.parse(text);
   const { evaluate, closure } = evaluator(source, r, (statements, scope) => {
     const result = run(statements, scope);
@@ -29,8 +29,8 @@ export function interpret(text: string, r: Term): Typed {
   tree.iterate({
     enter(node) {
       if (node.type.isError)
-        throw new Fault(
-          node.from === node.to ? 'Something is missing here.' : 'This cannot be read.',
+        throw new SourceError(
+          node.from === node.to ? 'Syntax error: something is missing here.' : 'Syntax error.',
           Math.max(0, Math.min(node.from, text.length - 1)),
           Math.max(node.to, node.from + 1),
         );
@@ -44,7 +44,7 @@ export function interpret(text: string, r: Term): Typed {
         const value = evaluate(parts[0]!, scope);
         if (isTop && value !== undefined && parts[0]!.name !== 'AssignmentExpression')
           queries.push({
-            term: placed(
+            term: withPosition(
               at(parts[0]!, () => r.expr(value)),
               parts[0]!,
             ) as Term,
@@ -52,26 +52,29 @@ export function interpret(text: string, r: Term): Typed {
             to: parts[0]!.to,
           });
       } else if (statement.name === 'VariableDeclaration') {
-        parts.forEach((part, place) => {
+        parts.forEach((part, position) => {
           if (part.name !== 'VariableDefinition') return;
-          scope.set(textOf(part), parts[place + 1]?.name === 'Equals' ? evaluate(parts[place + 2]!, scope) : undefined);
+          scope.set(
+            textOf(part),
+            parts[position + 1]?.name === 'Equals' ? evaluate(parts[position + 2]!, scope) : undefined,
+          );
         });
       } else if (statement.name === 'FunctionDeclaration') {
         scope.set(textOf(parts.find(part => part.name === 'VariableDefinition')!), closure(statement, scope));
       } else if (statement.name === 'ReturnStatement') {
         return new Returned(parts[1] && parts[1].name !== ';' ? evaluate(parts[1], scope) : undefined);
       } else if (statement.name === 'Block' && isTop) {
-        // {a: 1} at the top is meant as an object
+        // {a: 1} as a statement parses as a block
         const inner = children(statement);
         if (inner.some(part => part.name === 'LabeledStatement'))
-          throw fault(statement, 'Write r.expr({…}) for an object.');
+          throw errorAt(statement, 'Write r.expr({…}) for an object.');
         run(inner.slice(1, -1), scope, true);
       } else if (!/^[{};]$/.test(statement.name)) {
-        throw fault(
+        throw errorAt(
           statement,
           /^(For|While|Do)/.test(statement.name)
             ? 'Loops run on the server: r.range(…).map(…), .forEach(…).'
-            : 'This JavaScript is not known here: it can only build queries.',
+            : 'This JavaScript syntax is not supported: the editor only builds queries.',
         );
       }
     }
@@ -79,5 +82,5 @@ export function interpret(text: string, r: Term): Typed {
   }
 
   run(children(tree.topNode), new Map(), true);
-  return { queries, placeOf: source.placeOf };
+  return { queries, locate: source.locate };
 }

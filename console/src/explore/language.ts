@@ -1,4 +1,4 @@
-// ReQL as the editor knows it: all terms of the server.
+// Loads the server's table of ReQL terms for the editor.
 import { type Raw, type Term, type TermRow, makeR } from '../reql/terms';
 
 export interface Language {
@@ -10,7 +10,7 @@ let loaded: Promise<Language> | undefined;
 
 export const language = (): Promise<Language> =>
   (loaded ??= fetch('./explorer/terms.json')
-    .then(answer => answer.json())
+    .then(response => response.json())
     .then((terms: TermRow[]) => ({ terms, r: makeR(terms) }))
     .catch(error => {
       loaded = undefined;
@@ -21,7 +21,7 @@ const DB = 14,
   TABLE = 15;
 const WHOLE = new Set([16, 78, 182, 39, 41, 70, 71, 45, 81]); // get, getAll, between, filter, orderBy, skip, limit, nth, sample
 
-/** The table whose documents a query gives, if they are whole documents. */
+/** The table that a query reads, if it returns whole documents. */
 export function tableOf(raw: Raw, database: string): [string, string] | undefined {
   let part = raw as [number, unknown[]];
   while (Array.isArray(part) && WHOLE.has(part[0])) part = part[1][0] as [number, unknown[]];

@@ -1,5 +1,5 @@
-// What JavaScript's operators, names and escapes mean between plain values.
-/** The terms that do what operators do, for what the server computes. */
+// The JavaScript operators, globals and string escapes that the interpreter supports.
+/** The ReQL term that corresponds to each operator. */
 export const OPERATORS: Record<string, string> = {
   '+': 'add',
   '-': 'sub',
@@ -47,7 +47,7 @@ export const GLOBALS = new Map<string, unknown>([
   ['Infinity', Infinity],
   ['NaN', NaN],
 ]);
-export const CLOSED = new Set(['constructor', '__proto__', 'prototype']);
+export const FORBIDDEN_PROPERTIES = new Set(['constructor', '__proto__', 'prototype']);
 const ESCAPES: Record<string, string> = { n: '\n', t: '\t', r: '\r', b: '\b', f: '\f', v: '\v', 0: '\0', '\n': '' };
 
 export const unescape = (text: string): string =>

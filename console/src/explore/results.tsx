@@ -1,21 +1,21 @@
-// What a query came to, as a table, a tree, JSON, or the way it was worked out.
+// Shows a query's result as a table, a tree, JSON or a profile.
 import { useMemo, useState } from 'preact/hooks';
-import { count, many, plain, seconds, when } from '../format';
-import { download } from '../parts/download';
-import { Choice, Empty, tell, tellFailure } from '../parts/controls';
-import { Tree } from '../parts/document';
-import { Grid } from '../parts/grid';
-import { Icon } from '../parts/icons';
-import { moment } from '../state/moment';
+import { count, plural, plain, seconds, formatTime } from '../format';
+import { download } from '../components/download';
+import { Choice, Empty, notify, notifyError } from '../components/controls';
+import { Tree } from '../components/document';
+import { Grid } from '../components/grid';
+import { Icon } from '../components/icons';
+import { viewedTime } from '../state/route';
 
 export interface Result {
   rows: unknown[];
   isValue: boolean;
   isFeed: boolean;
   isOpen: boolean;
-  /** Its last rows were never read: the query was stopped, replaced, or failed on the way. */
-  isCut: boolean;
-  /** The moment that it is of; null: now. */
+  /** The query was stopped, was replaced or failed before its last rows were read. */
+  isTruncated: boolean;
+  /** The recovery target that was read; null is the present. */
   at: string | null;
   tookMs: number;
   profile: unknown;
@@ -31,12 +31,12 @@ const VIEWS = [
 ] as const;
 const PRINTED = 500;
 
-/** What came of a query, in words. */
+/** A one-line summary of a result. */
 export function summaryOf(result: Result): string {
   const list = listOf(result);
   return result.isFeed
-    ? `${many(result.total, 'change')}${result.isOpen ? ', waiting for more' : ''}`
-    : `${list ? many(list.length, 'row') : 'one value'}${result.isOpen || result.isCut ? ', and more,' : ''} in ${seconds(result.tookMs / 1000)}`;
+    ? `${plural(result.total, 'change')}${result.isOpen ? ', waiting for more' : ''}`
+    : `${list ? plural(list.length, 'row') : 'one value'}${result.isOpen || result.isTruncated ? ', and more,' : ''} in ${seconds(result.tookMs / 1000)}`;
 }
 
 const listOf = ({ rows, isValue }: Result): unknown[] | null =>
@@ -55,7 +55,7 @@ function Tasks({ tasks, whole }: { tasks: Task[]; whole: number }) {
       {tasks.map((task, at) => (
         <li key={at}>
           <div class="row">
-            <span style={{ width: '80px' }} class="right quiet nowrap">
+            <span style={{ width: '80px' }} class="right muted nowrap">
               {task['duration(ms)'] === undefined ? '' : `${task['duration(ms)'].toFixed(2)} ms`}
             </span>
             <span class="meter" style={{ width: '80px', flex: 'none' }}>
@@ -70,22 +70,22 @@ function Tasks({ tasks, whole }: { tasks: Task[]; whole: number }) {
   );
 }
 
-const WRITTEN = 1000;
+const CHUNK_ROWS = 1000;
 
-/** JSON in parts, since one text cannot hold all rows of a large table. */
-function* written(value: unknown): Generator<string> {
+/** Serializes in chunks, because all rows of a large table may not fit into one string. */
+function* jsonChunks(value: unknown): Generator<string> {
   if (!Array.isArray(value) || value.length === 0) {
     yield JSON.stringify(value, null, 2);
     return;
   }
-  for (let at = 0; at < value.length; at += WRITTEN) {
-    const part = JSON.stringify(value.slice(at, at + WRITTEN), null, 2);
+  for (let at = 0; at < value.length; at += CHUNK_ROWS) {
+    const part = JSON.stringify(value.slice(at, at + CHUNK_ROWS), null, 2);
     yield `${at ? ',' : '['}${part.slice(1, -2)}`;
   }
   yield '\n]';
 }
 
-const save = (value: unknown): void => download('result.json', [...written(value)], 'application/json');
+const save = (value: unknown): void => download('result.json', [...jsonChunks(value)], 'application/json');
 
 export function Results({
   result,
@@ -95,16 +95,16 @@ export function Results({
   onAll,
   onStop,
   onOpen,
-  isOld,
+  isStale,
 }: {
   result: Result;
   view: View;
   onView: (view: View) => void;
   onMore: () => void;
-  onAll: (heard: (rows: number) => void) => Promise<unknown[]>;
+  onAll: (onProgress: (rows: number) => void) => Promise<unknown[]>;
   onStop: () => void;
-  /** It is not what was asked for last. */
-  isOld: boolean;
+  /** The result belongs to an earlier query. */
+  isStale: boolean;
   onOpen?: (row: unknown) => void;
 }) {
   const [printed, setPrinted] = useState(PRINTED);
@@ -117,43 +117,43 @@ export function Results({
   );
   const profile = result.profile as Task[] | undefined;
   const whole = (tasks: Task[]): number => tasks.reduce((sum, task) => sum + (task['duration(ms)'] ?? 0), 0) || 1;
-  const origin = isOld
-    ? ', of an earlier query'
-    : result.at === moment.value
+  const origin = isStale
+    ? ', from an earlier query'
+    : result.at === viewedTime.value
       ? ''
-      : `, of ${result.at === null ? 'now' : Number.isNaN(Date.parse(result.at)) ? result.at : when(Date.parse(result.at), true)}`;
-  /** Does something with all rows, also with those that nobody has looked at yet. */
+      : `, as of ${result.at === null ? 'now' : Number.isNaN(Date.parse(result.at)) ? result.at : formatTime(Date.parse(result.at), true)}`;
+  /** Passes the complete result to `use`, after fetching any remaining rows. */
   const withAll = async (use: (value: unknown) => Promise<void> | void, done: string): Promise<void> => {
     const isWhole = !result.isOpen || result.isFeed;
     try {
       if (!isWhole) setReading(list!.length);
       const rows = isWhole ? (list ?? result.rows[0]) : await onAll(setReading);
       await use(rows);
-      const size = Array.isArray(rows) ? many(rows.length, 'row') : 'The value';
-      tell(`${size} ${done}.${result.isCut ? ' There are more: the query ended before they were read.' : ''}`);
+      const size = Array.isArray(rows) ? plural(rows.length, 'row') : 'The value';
+      notify(`${size} ${done}.${result.isTruncated ? ' There are more: the query ended before they were read.' : ''}`);
     } catch (failure) {
-      tellFailure(failure);
+      notifyError(failure);
     } finally {
       setReading(undefined);
     }
   };
   const next = result.isOpen && !result.isFeed && (
     <button class="button" onClick={onMore}>
-      Read more rows
+      Load more rows
     </button>
   );
   return (
-    <section class={`results ${isOld ? 'dim' : ''}`} aria-label="Result">
+    <section class={`results ${isStale ? 'dim' : ''}`} aria-label="Result">
       <header class="row wrap">
         <Choice label="View" value={view} onChange={onView} options={VIEWS} />
-        <span class="quiet" role="status">
+        <span class="muted" role="status">
           {summaryOf(result)}
           {origin}
         </span>
         <span class="grow" />
         {reading !== undefined ? (
           <>
-            <span class="quiet">Reading all, {many(reading, 'row')} so far</span>
+            <span class="muted">Reading all, {plural(reading, 'row')} so far</span>
             <button class="button" onClick={onStop}>
               Stop
             </button>
@@ -164,9 +164,8 @@ export function Results({
               class="button plain"
               onClick={() =>
                 void withAll(async value => {
-                  if (!window.isSecureContext)
-                    throw new Error('The browser lets only pages over HTTPS copy. Use Save.');
-                  await navigator.clipboard.writeText([...written(value)].join(''));
+                  if (!window.isSecureContext) throw new Error('The browser allows copying only over HTTPS. Use Save.');
+                  await navigator.clipboard.writeText([...jsonChunks(value)].join(''));
                 }, 'copied as JSON')
               }
             >
@@ -208,7 +207,7 @@ export function Results({
           {profile?.length ? (
             <Tasks tasks={profile} whole={whole(profile)} />
           ) : (
-            <p class="quiet">Run the query again in this view to see how its time was spent.</p>
+            <p class="muted">Run the query again in this view to see how its time was spent.</p>
           )}
         </div>
       )}

@@ -1,36 +1,35 @@
-// Runs what is in the editor, and keeps what came of it.
+// Runs the editor's queries and holds their results.
 //
-// Two rules: what a query that was stopped or replaced still answers is nobody's. A failure never wipes a result, which is
-// marked as that of an earlier query.
+// Responses to a stopped or replaced query are ignored. After a failure, the previous result stays, marked as stale.
 import { useRef, useState } from 'preact/hooks';
 import { seconds } from '../format';
 import { Connection, QueryError } from '../reql/connection';
 import { r } from '../reql/terms';
-import { moment } from '../state/moment';
-import { atMoment, noted } from '../state/session';
+import { viewedTime } from '../state/route';
+import { viewOptions, trackError } from '../state/session';
 import type { Editor } from './editor';
-import { type Typed, interpret } from './interpret';
+import { type ParsedText, interpret } from './interpret';
 import { language, tableOf } from './language';
-import { isSecret } from './memory';
+import { isSecret } from './storage';
 import type { Result } from './results';
-import { Fault } from './source';
+import { SourceError } from './source';
 
 const FIRST_ROWS = 200,
   FEED_ROWS = 1000,
   PAUSE_MS = 200,
-  MOST_EARLIER = 20;
-const connection = new Connection(); // of its own: a long query here is in nobody's way
+  MAX_HISTORY = 20;
+const connection = new Connection(); // separate, so that a long query does not delay other pages
 
-/** A query that runs: since when, and which one it is of those in the text. */
+/** A running query, with its start time and its position among the queries of the text. */
 export interface Running {
   token: number;
   began: number;
-  place: number;
+  position: number;
   of: number;
 }
 
-/** A query that has run, with the first of its rows. */
-export interface Earlier {
+/** A finished query with its first batch of rows. */
+export interface HistoryEntry {
   text: string;
   result: Result;
   from: [string, string] | undefined;
@@ -39,99 +38,99 @@ export interface Earlier {
 
 export interface Runner {
   result: Result | undefined;
-  /** The queries of this visit, the newest first. Those that may hold a secret are not among them. */
-  earlier: Earlier[];
+  /** The queries of this session, newest first, except those that may contain a secret. */
+  earlier: HistoryEntry[];
   /** Shows the result of an earlier query again. */
-  showAgain: (earlier: Earlier) => void;
-  /** The result is not that of the query that was run last. */
-  isOld: boolean;
+  showAgain: (earlier: HistoryEntry) => void;
+  /** The result belongs to an earlier query. */
+  isStale: boolean;
   running: Running | undefined;
-  /** Where the last query was stopped, in words. */
+  /** A message that says when the last query was stopped. */
   stopped: string | undefined;
   error: Error | undefined;
-  /** The table whose whole documents the result is made of. */
+  /** The table that the result's documents come from, if they are whole documents. */
   from: [string, string] | undefined;
   isBusy: boolean;
   isPaused: boolean;
   run: (editor: Editor, database: string, withProfile: boolean) => Promise<void>;
   stop: () => void;
   more: () => void;
-  /** Reads the result to its end, and gives all of it. heard: hears how many rows there are so far. */
-  all: (heard: (rows: number) => void) => Promise<unknown[]>;
+  /** Reads and returns the complete result. onProgress: receives the number of rows so far. */
+  all: (onProgress: (rows: number) => void) => Promise<unknown[]>;
   pause: (isPaused: boolean) => void;
   fail: (error: Error) => void;
 }
 
-const letGo = (token: number): void => {
+const stopQuery = (token: number): void => {
   connection.stop(token).catch(() => undefined);
 };
 
-/** onDone: hears the text of a query that gave a result. */
+/** onDone: receives the text of each query that succeeds. */
 export function useRunner(onDone: (text: string) => void): Runner {
   const [result, setResult] = useState<Result>();
   const [error, setError] = useState<Error>();
   const [from, setFrom] = useState<[string, string]>();
-  const [earlier, setEarlier] = useState<Earlier[]>([]);
+  const [earlier, setEarlier] = useState<HistoryEntry[]>([]);
   const [isBusy, setBusy] = useState(false);
   const [running, setRunning] = useState<Running>();
   const [stopped, setStopped] = useState<string>();
-  const [isOld, setOld] = useState(false);
+  const [isStale, setStale] = useState(false);
   const [isPaused, setPaused] = useState(false);
   const now = useRef({
-    round: 0,
+    generation: 0,
     token: 0,
     isPaused: false,
     rows: [] as unknown[],
-    asking: undefined as Promise<void> | undefined,
+    reading: undefined as Promise<void> | undefined,
     running: undefined as Running | undefined,
   }).current;
   const close = (): void =>
-    setResult(old => old && { ...old, isOpen: false, isCut: old.isCut || (old.isOpen && !old.isFeed) });
-  const tellRunning = (told: Running | undefined): void => {
-    now.running = told;
-    setRunning(told);
+    setResult(old => old && { ...old, isOpen: false, isTruncated: old.isTruncated || (old.isOpen && !old.isFeed) });
+  const updateRunning = (next: Running | undefined): void => {
+    now.running = next;
+    setRunning(next);
   };
 
-  const pause = (wanted: boolean): void => {
-    now.isPaused = wanted;
-    setPaused(wanted);
+  const pause = (requested: boolean): void => {
+    now.isPaused = requested;
+    setPaused(requested);
   };
 
   const stop = (): void => {
-    now.round += 1;
-    if (now.token) letGo(now.token);
+    now.generation += 1;
+    if (now.token) stopQuery(now.token);
     now.token = 0;
-    now.asking = undefined;
+    now.reading = undefined;
     if (now.running) {
-      const { token, began, place, of } = now.running;
-      letGo(token);
+      const { token, began, position, of } = now.running;
+      stopQuery(token);
       const passed = seconds((performance.now() - began) / 1000);
       setStopped(
-        `Stopped after ${passed}${of > 1 ? `, in query ${place + 1} of ${of}` : ''}, before it gave a result.`,
+        `Stopped after ${passed}${of > 1 ? `, in query ${position + 1} of ${of}` : ''}, before it returned a result.`,
       );
     }
-    tellRunning(undefined);
+    updateRunning(undefined);
     setBusy(false);
     close();
   };
 
-  /** Takes what a feed brings, until it ends. */
-  const follow = async (round: number, token: number): Promise<void> => {
-    while (now.round === round) {
-      const answer = await connection.next(token);
-      if (now.round !== round) return;
-      const news = [...answer.items].reverse();
+  /** Reads a changefeed until it ends. */
+  const readFeed = async (generation: number, token: number): Promise<void> => {
+    while (now.generation === generation) {
+      const response = await connection.next(token);
+      if (now.generation !== generation) return;
+      const incoming = [...response.items].reverse();
       setResult(
         old =>
           old && {
             ...old,
-            total: old.total + news.length,
-            rows: news.length ? [...news, ...old.rows].slice(0, FEED_ROWS) : old.rows,
-            isOpen: answer.isPartial,
+            total: old.total + incoming.length,
+            rows: incoming.length ? [...incoming, ...old.rows].slice(0, FEED_ROWS) : old.rows,
+            isOpen: response.isPartial,
           },
       );
-      if (!answer.isPartial) return;
-      while (now.isPaused && now.round === round) await new Promise(done => setTimeout(done, PAUSE_MS));
+      if (!response.isPartial) return;
+      while (now.isPaused && now.generation === generation) await new Promise(done => setTimeout(done, PAUSE_MS));
     }
   };
 
@@ -139,136 +138,138 @@ export function useRunner(onDone: (text: string) => void): Runner {
     const text = editor.text();
     if (!text.trim()) return;
     stop();
-    const round = now.round;
+    const generation = now.generation;
     setBusy(true);
-    setOld(true);
+    setStale(true);
     setStopped(undefined);
     setError(undefined);
     pause(false);
     editor.mark([]);
-    let typed: Typed | undefined,
-      place = 0;
+    let parsed: ParsedText | undefined,
+      position = 0;
     try {
-      typed = interpret(text, (await language()).r);
-      if (!typed.queries.length) throw new Error('There is no query in this text.');
+      parsed = interpret(text, (await language()).r);
+      if (!parsed.queries.length) throw new Error('There is no query in this text.');
       const options = {
         db: r.db(database).raw,
         max_batch_rows: FIRST_ROWS,
         first_batch_scaledown_factor: 1,
-        ...atMoment(),
+        ...viewOptions(),
         ...(withProfile ? { profile: true } : {}),
       };
-      for (const [number, { term }] of typed.queries.entries()) {
-        place = number;
+      for (const [number, { term }] of parsed.queries.entries()) {
+        position = number;
         const began = performance.now();
-        const of = typed.queries.length;
-        const answer = await connection.start(term, options, undefined, token =>
-          tellRunning({ token, began, place: number, of }),
+        const of = parsed.queries.length;
+        const response = await connection.start(term, options, undefined, token =>
+          updateRunning({ token, began, position: number, of }),
         );
-        const isLast = number === typed.queries.length - 1;
-        if (answer.isPartial && (now.round !== round || !isLast)) letGo(answer.token);
-        if (now.round !== round) return;
+        const isLast = number === parsed.queries.length - 1;
+        if (response.isPartial && (now.generation !== generation || !isLast)) stopQuery(response.token);
+        if (now.generation !== generation) return;
         if (!isLast) continue;
-        now.token = answer.isPartial ? answer.token : 0;
-        now.rows = answer.items;
-        tellRunning(undefined);
-        setOld(false);
+        now.token = response.isPartial ? response.token : 0;
+        now.rows = response.items;
+        updateRunning(undefined);
+        setStale(false);
         const source = tableOf(term.raw, database);
         const found = {
-          rows: answer.items,
-          isValue: answer.isValue,
-          isFeed: answer.isFeed,
-          isOpen: answer.isPartial,
-          isCut: false,
-          at: moment.value,
+          rows: response.items,
+          isValue: response.isValue,
+          isFeed: response.isFeed,
+          isOpen: response.isPartial,
+          isTruncated: false,
+          at: viewedTime.value,
           tookMs: performance.now() - began,
-          profile: answer.profile,
-          total: answer.items.length,
+          profile: response.profile,
+          total: response.items.length,
         };
         setFrom(source);
         setResult(found);
         if (!isSecret(text))
           setEarlier(old =>
-            [{ text: text.trim(), result: found, from: source, ranAt: Date.now() }, ...old].slice(0, MOST_EARLIER),
+            [{ text: text.trim(), result: found, from: source, ranAt: Date.now() }, ...old].slice(0, MAX_HISTORY),
           );
         onDone(text.trim());
-        if (answer.isFeed) await follow(round, answer.token);
+        if (response.isFeed) await readFeed(generation, response.token);
       }
     } catch (failure) {
-      if (now.round !== round) return;
-      const trouble = noted(failure);
-      const isOneOfMany = typed !== undefined && typed.queries.length > 1;
-      setError(isOneOfMany ? new Error(`Query ${place + 1} of ${typed!.queries.length}: ${trouble.message}`) : trouble);
+      if (now.generation !== generation) return;
+      const problem = trackError(failure);
+      const isOneOfMany = parsed !== undefined && parsed.queries.length > 1;
+      setError(
+        isOneOfMany ? new Error(`Query ${position + 1} of ${parsed!.queries.length}: ${problem.message}`) : problem,
+      );
       close();
-      if (failure instanceof Fault) editor.mark([failure]);
-      else if (failure instanceof QueryError && typed) {
-        const found = typed.placeOf(typed.queries[place]!.term.raw, failure.path);
+      if (failure instanceof SourceError) editor.mark([failure]);
+      else if (failure instanceof QueryError && parsed) {
+        const found = parsed.locate(parsed.queries[position]!.term.raw, failure.path);
         if (found) editor.mark([{ from: found[0], to: found[1], message: failure.message }]);
       }
     } finally {
-      if (now.round === round) {
-        tellRunning(undefined);
+      if (now.generation === generation) {
+        updateRunning(undefined);
         setBusy(false);
       }
     }
   };
 
-  const showAgain = ({ result: found, from: source }: Earlier): void => {
+  const showAgain = ({ result: found, from: source }: HistoryEntry): void => {
     stop();
     now.rows = found.rows;
-    setOld(false);
+    setStale(false);
     setStopped(undefined);
     setError(undefined);
     setFrom(source);
-    setResult({ ...found, isOpen: false, isCut: found.isCut || (found.isOpen && !found.isFeed) });
+    setResult({ ...found, isOpen: false, isTruncated: found.isTruncated || (found.isOpen && !found.isFeed) });
   };
 
-  /** Shows what was read up to here. */
+  /** Shows the rows that have been read so far. */
   const show = (): void => setResult(old => old && { ...old, rows: now.rows, isOpen: now.token !== 0 });
 
-  const read = async (isEnough: () => boolean, heard: (rows: number) => void): Promise<void> => {
-    const { round } = now,
+  const read = async (isEnough: () => boolean, onProgress: (rows: number) => void): Promise<void> => {
+    const { generation } = now,
       rows = [...now.rows];
     try {
       while (now.token && !isEnough()) {
-        const answer = await connection.next(now.token);
-        if (now.round !== round) return;
-        for (const item of answer.items) rows.push(item);
-        if (!answer.isPartial) now.token = 0;
-        heard(rows.length);
+        const response = await connection.next(now.token);
+        if (now.generation !== generation) return;
+        for (const item of response.items) rows.push(item);
+        if (!response.isPartial) now.token = 0;
+        onProgress(rows.length);
       }
     } catch (failure) {
-      if (now.round !== round) return;
+      if (now.generation !== generation) return;
       now.token = 0;
-      setError(noted(failure));
-      setResult(old => old && { ...old, isCut: true });
+      setError(trackError(failure));
+      setResult(old => old && { ...old, isTruncated: true });
     }
     now.rows = rows;
-    now.asking = undefined;
+    now.reading = undefined;
     show();
   };
 
   const more = (): void => {
-    if (!now.token || now.asking) return;
-    let turns = 0;
-    now.asking = read(
-      () => turns > 0,
-      () => (turns += 1),
+    if (!now.token || now.reading) return;
+    let batches = 0;
+    now.reading = read(
+      () => batches > 0,
+      () => (batches += 1),
     );
   };
 
-  const all = async (heard: (rows: number) => void): Promise<unknown[]> => {
-    const { round } = now;
-    await now.asking;
-    if (now.round === round && now.token) await (now.asking = read(() => false, heard));
-    if (now.round !== round) throw new Error('The query was stopped before all of its rows were read.');
+  const all = async (onProgress: (rows: number) => void): Promise<unknown[]> => {
+    const { generation } = now;
+    await now.reading;
+    if (now.generation === generation && now.token) await (now.reading = read(() => false, onProgress));
+    if (now.generation !== generation) throw new Error('The query was stopped before all of its rows were read.');
     return now.rows;
   };
   return {
     result,
     earlier,
     showAgain,
-    isOld,
+    isStale,
     running,
     stopped,
     error,

@@ -1,9 +1,9 @@
-// The text of a query, and where in it each term and each fault is.
+// The text of a query, with the position of each term and error in it.
 import type { SyntaxNode } from '@lezer/common';
 import { type Raw, isTerm } from '../reql/terms';
 
-/** A fault in the text, with its place. */
-export class Fault extends Error {
+/** An error with a position in the text. */
+export class SourceError extends Error {
   constructor(
     message: string,
     readonly from: number,
@@ -27,26 +27,27 @@ export class Source {
 
   textOf = (node: SyntaxNode): string => this.text.slice(node.from, node.to);
 
-  fault = (node: SyntaxNode, message: string): Fault => new Fault(message, node.from, Math.max(node.to, node.from + 1));
+  errorAt = (node: SyntaxNode, message: string): SourceError =>
+    new SourceError(message, node.from, Math.max(node.to, node.from + 1));
 
-  /** Notes by which part of the text a term was made. */
-  placed = (value: unknown, node: SyntaxNode): unknown => {
+  /** Records the position of the expression that built a term. */
+  withPosition = (value: unknown, node: SyntaxNode): unknown => {
     if (isTerm(value) && value.raw !== null && typeof value.raw === 'object')
       this.#places.set(value.raw, [node.from, node.to]);
     return value;
   };
 
-  /** Lets something do its work, and gives what it complains of its place. */
+  /** Calls `work`, and attaches the position of `node` to any error. */
   at = <T>(node: SyntaxNode, work: () => T): T => {
     try {
       return work();
     } catch (error) {
-      throw error instanceof Fault ? error : this.fault(node, (error as Error).message);
+      throw error instanceof SourceError ? error : this.errorAt(node, (error as Error).message);
     }
   };
 
-  /** Where the part of a query is that an error's path leads to. */
-  placeOf = (root: Raw, path: (number | string)[]): [number, number] | undefined => {
+  /** The position of the subterm that an error's backtrace points to. */
+  locate = (root: Raw, path: (number | string)[]): [number, number] | undefined => {
     let raw: unknown = root,
       found = this.#places.get(root as object);
     for (const step of path) {

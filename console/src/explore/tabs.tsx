@@ -1,12 +1,12 @@
-// The queries that somebody works on, and those that ran before: as tabs and with Alt+Up and Alt+Down.
+// The editor's tabs, and the query history behind Alt+Up and Alt+Down.
 import { type RefObject } from 'preact';
 import { useEffect, useRef, useState } from 'preact/hooks';
-import { Icon } from '../parts/icons';
+import { Icon } from '../components/icons';
 import type { Editor } from './editor';
-import { type Tab, isSecret, keep, recall } from './memory';
+import { type Tab, isSecret, store, loadStored } from './storage';
 
-const KEEP_AFTER_MS = 400,
-  MOST_PAST = 100;
+const STORE_DELAY_MS = 400,
+  MAX_HISTORY = 100;
 
 export interface Tabs {
   tabs: Tab[];
@@ -16,23 +16,23 @@ export interface Tabs {
   close: (tab: Tab) => void;
   changed: (text: string) => void;
   remember: (text: string) => void;
-  walk: (by: number) => void;
+  navigate: (by: number) => void;
 }
 
 export function useTabs(editor: RefObject<Editor | undefined>): Tabs {
-  const [memory] = useState(recall);
-  const [tabs, setTabs] = useState<Tab[]>(memory.tabs);
-  const [chosenId, setChosen] = useState(memory.chosen);
-  const past = useRef(memory.past);
-  const step = useRef<{ at: number; draft: string }>({ at: memory.past.length, draft: '' });
+  const [stored] = useState(loadStored);
+  const [tabs, setTabs] = useState<Tab[]>(stored.tabs);
+  const [chosenId, setChosen] = useState(stored.chosen);
+  const past = useRef(stored.past);
+  const step = useRef<{ at: number; draft: string }>({ at: stored.past.length, draft: '' });
   const now = useRef({ tabs, chosen: chosenId });
   now.current = { tabs, chosen: chosenId };
   useEffect(() => {
-    const timer = setTimeout(() => keep({ tabs, chosen: chosenId, past: past.current }), KEEP_AFTER_MS);
+    const timer = setTimeout(() => store({ tabs, chosen: chosenId, past: past.current }), STORE_DELAY_MS);
     return () => clearTimeout(timer);
   }, [tabs, chosenId]);
   const choose = (tab: Tab): void => {
-    now.current.chosen = tab.id; // the editor says at once that its text has changed
+    now.current.chosen = tab.id; // `setText` calls `changed` synchronously
     setChosen(tab.id);
     editor.current?.setText(tab.text);
     editor.current?.mark([]);
@@ -52,11 +52,11 @@ export function useTabs(editor: RefObject<Editor | undefined>): Tabs {
   const changed = (text: string): void =>
     setTabs(old => old.map(tab => (tab.id === now.current.chosen ? { ...tab, text } : tab)));
   const remember = (text: string): void => {
-    if (!isSecret(text)) past.current = [...past.current.filter(one => one !== text), text].slice(-MOST_PAST);
+    if (!isSecret(text)) past.current = [...past.current.filter(one => one !== text), text].slice(-MAX_HISTORY);
     step.current = { at: past.current.length, draft: '' };
-    keep({ ...now.current, past: past.current });
+    store({ ...now.current, past: past.current });
   };
-  const walk = (by: number): void => {
+  const navigate = (by: number): void => {
     const { at, draft } = step.current,
       next = Math.min(Math.max(at + by, 0), past.current.length);
     if (next === at || !editor.current) return;
@@ -64,7 +64,7 @@ export function useTabs(editor: RefObject<Editor | undefined>): Tabs {
     editor.current.setText(past.current[next] ?? step.current.draft);
   };
   const chosen = tabs.find(tab => tab.id === chosenId) ?? tabs[0]!;
-  return { tabs, chosen, choose, add, close, changed, remember, walk };
+  return { tabs, chosen, choose, add, close, changed, remember, navigate };
 }
 
 const TITLE = 28;

@@ -1,16 +1,16 @@
-// Vaults, images, schedules and drills.
+// Vaults, base backups, schedules and drills.
 import { useState } from 'preact/hooks';
-import { count, msOf, seconds, when } from '../format';
-import { Dialog, Empty, Pill, Trouble, tellFailure } from '../parts/controls';
-import { Icon } from '../parts/icons';
-import { type JobTable, Progress, begin } from '../parts/jobs';
+import { count, msOf, seconds, formatTime } from '../format';
+import { Dialog, Empty, Pill, ErrorMessage, notifyError } from '../components/controls';
+import { Icon } from '../components/icons';
+import { type JobTable, Progress, startJob } from '../components/jobs';
 import { type Term, r, system } from '../reql/terms';
-import { useAsked } from '../state/asked';
-import { refreshPast } from '../state/past';
-import { type Job, type Task, type Vault, refresh, seesSystem, vitals } from '../state/server';
-import { askNow, write } from '../state/session';
+import { useQuery } from '../state/query';
+import { refreshActivity } from '../state/activity';
+import { type Job, type Task, type Vault, refresh, canReadSystem, serverStatus } from '../state/server';
+import { fetchNow, write } from '../state/session';
 import { Calendar, Drills, VaultCard } from '../backups/cards';
-import { AddSchedule, AddVault, WORK, sentence } from '../backups/forms';
+import { AddSchedule, AddVault, JOB_LABELS, describeCron } from '../backups/forms';
 
 interface Schedule {
   id: string;
@@ -23,16 +23,16 @@ interface Schedule {
   vaults: string[];
 }
 
-interface Told {
+interface PageData {
   backups: Job[];
   tasks: Task[];
   schedules: Schedule[];
 }
 
 export default function Backups() {
-  const { value, error, reload } = useAsked(
+  const { value, error, reload } = useQuery(
     signal =>
-      askNow<Told>(
+      fetchNow<PageData>(
         r.expr({
           backups: system('backups')
             .coerceTo('array')
@@ -60,26 +60,26 @@ export default function Backups() {
     [],
     5,
   );
-  const [asking, setAsking] = useState<'vault' | 'schedule'>();
-  const [gone, setGone] = useState<Vault>();
+  const [dialog, setDialog] = useState<'vault' | 'schedule'>();
+  const [target, setTarget] = useState<Vault>();
   const [job, setJob] = useState<{ table: JobTable; id: string; title: string }>();
-  if (seesSystem.value === false)
+  if (canReadSystem.value === false)
     return (
       <div class="page">
         <h1>Backups</h1>
-        <Empty title="You may not see the backups">
+        <Empty title="You do not have permission to view backups">
           <p>
-            They are shown to users who may read the database <code>rethinkdb</code>.
+            They are shown to users who can read the database <code>rethinkdb</code>.
           </p>
         </Empty>
       </div>
     );
-  const vaults = vitals.value?.vaults ?? [];
+  const vaults = serverStatus.value?.vaults ?? [];
   const start = async (table: JobTable, title: string, row: Record<string, unknown>): Promise<void> => {
     try {
-      setJob({ table, title, id: await begin(table, row) });
+      setJob({ table, title, id: await startJob(table, row) });
     } catch (failure) {
-      tellFailure(failure);
+      notifyError(failure);
     }
   };
   const change = async (term: Term): Promise<void> => {
@@ -88,7 +88,7 @@ export default function Backups() {
       refresh();
       reload();
     } catch (failure) {
-      tellFailure(failure);
+      notifyError(failure);
     }
   };
   const drills =
@@ -100,7 +100,7 @@ export default function Backups() {
         <h1>Backups</h1>
         {vaults.length > 0 && (
           <div class="row wrap">
-            <button class="button" onClick={() => setAsking('vault')}>
+            <button class="button" onClick={() => setDialog('vault')}>
               <Icon name="plus" size={16} />
               Vault
             </button>
@@ -110,15 +110,15 @@ export default function Backups() {
           </div>
         )}
       </header>
-      <Trouble error={error} />
-      {vitals.value && !vaults.length && (
+      <ErrorMessage error={error} />
+      {serverStatus.value && !vaults.length && (
         <section class="card">
           <Empty title="There is no vault yet">
             <p>
-              A vault is a folder, a bucket or another machine that gets every change within a second. With it, you can
-              go back to any moment.
+              A vault is a directory, bucket or remote host that receives every change within a second. With one, you
+              can restore any point in time.
             </p>
-            <button class="button main" onClick={() => setAsking('vault')}>
+            <button class="button main" onClick={() => setDialog('vault')}>
               Add the first vault
             </button>
           </Empty>
@@ -130,7 +130,7 @@ export default function Backups() {
             key={vault.id}
             vault={vault}
             tasks={value?.tasks ?? []}
-            onRemove={() => setGone(vault)}
+            onRemove={() => setTarget(vault)}
             onPause={() => void change(system('vaults').get(vault.id).update({ pause: !vault.pause }))}
             onDrill={() =>
               void start('backup_tasks', `Verification of ${vault.name}`, { task: 'verify', vaults: [vault.name] })
@@ -142,7 +142,7 @@ export default function Backups() {
         <div class="columns">
           <section class="card c4">
             <header>
-              <h2>Images</h2>
+              <h2>Base backups</h2>
             </header>
             <Calendar backups={value.backups} />
           </section>
@@ -156,29 +156,29 @@ export default function Backups() {
             {drills.length ? (
               <Drills drills={drills} />
             ) : (
-              <p class="quiet">
-                A drill restores the newest moment beside the server and compares it. It proves that you can recover,
-                and how long it takes.
+              <p class="muted">
+                A drill restores the latest state into scratch space and compares it with the server. It shows that
+                recovery works, and how long it takes.
               </p>
             )}
           </section>
           <section class="card c4">
             <header>
               <h2>Schedules</h2>
-              <button class="button" onClick={() => setAsking('schedule')}>
+              <button class="button" onClick={() => setDialog('schedule')}>
                 <Icon name="plus" size={16} />
                 Add
               </button>
             </header>
-            {!value.schedules.length && <p class="quiet">There are no schedules yet.</p>}
+            {!value.schedules.length && <p class="muted">There are no schedules yet.</p>}
             <ul class="list">
               {value.schedules.map(one => (
                 <li key={one.id}>
                   <span class="grow">
-                    <strong>{WORK[one.action] ?? one.action}</strong> {sentence(one.cron)},{' '}
+                    <strong>{JOB_LABELS[one.action] ?? one.action}</strong> {describeCron(one.cron)},{' '}
                     {one.timezone.split('/').at(-1)!.replaceAll('_', ' ')}
                     <br />
-                    <span class="quiet">{one.enabled ? `next ${when(msOf(one.next_run))}` : 'paused'}</span>
+                    <span class="muted">{one.enabled ? `next ${formatTime(msOf(one.next_run))}` : 'paused'}</span>
                   </span>
                   <button
                     class="button plain"
@@ -204,11 +204,11 @@ export default function Backups() {
             <table class="plain">
               <thead>
                 <tr>
-                  <th>Asked for</th>
-                  <th>What</th>
+                  <th>Requested</th>
+                  <th>Job</th>
                   <th>State</th>
                   <th class="right">Rows</th>
-                  <th class="right">Took</th>
+                  <th class="right">Duration</th>
                   <th>By</th>
                 </tr>
               </thead>
@@ -218,13 +218,13 @@ export default function Backups() {
                   .slice(0, 15)
                   .map(one => (
                     <tr key={one.id}>
-                      <td class="nowrap">{when(msOf(one.requested), true)}</td>
+                      <td class="nowrap">{formatTime(msOf(one.requested), true)}</td>
                       <td>{'task' in one ? String(one.task) : `backup ${one.name}`}</td>
                       <td>
                         {one.state === 'failed' ? (
                           <span class="bad">{one.error}</span>
                         ) : one.state === 'successful' ? (
-                          <Pill mood="good">done</Pill>
+                          <Pill tone="good">done</Pill>
                         ) : (
                           `${one.state} ${Math.round(one.percent)} %`
                         )}
@@ -236,31 +236,31 @@ export default function Backups() {
                   ))}
               </tbody>
             </table>
-            {!value.backups.length && !value.tasks.length && <p class="quiet">None yet.</p>}
+            {!value.backups.length && !value.tasks.length && <p class="muted">None yet.</p>}
           </section>
         </div>
       )}
-      {asking === 'vault' && (
+      {dialog === 'vault' && (
         <AddVault
           isFirst={!vaults.length}
-          onClose={() => setAsking(undefined)}
+          onClose={() => setDialog(undefined)}
           onJob={(table, id) => setJob({ table, id, title: 'First backup' })}
         />
       )}
-      {asking === 'schedule' && <AddSchedule onClose={() => setAsking(undefined)} onDone={reload} />}
-      {gone && (
+      {dialog === 'schedule' && <AddSchedule onClose={() => setDialog(undefined)} onDone={reload} />}
+      {target && (
         <Dialog
-          title={`Remove the vault ${gone.name}?`}
-          isGrave
+          title={`Remove the vault ${target.name}?`}
+          isDestructive
           action="Remove"
-          onClose={() => setGone(undefined)}
+          onClose={() => setTarget(undefined)}
           onAction={async () => {
-            await write(system('vaults').get(gone.id).delete());
+            await write(system('vaults').get(target.id).delete());
             refresh();
-            refreshPast();
+            refreshActivity();
           }}
         >
-          <p>It gets no more changes. What it holds stays where it is: {gone.url}</p>
+          <p>It will receive no more changes. Its contents stay at {target.url}</p>
         </Dialog>
       )}
       {job && (

@@ -1,18 +1,18 @@
 import { useState } from 'preact/hooks';
 import { NewBranch } from '../branches/create';
-import { Reach } from '../branches/reach';
-import { type Branch, madeOf } from '../branches/branch';
+import { ConnectSnippet } from '../branches/connect';
+import { type Branch, describeOrigin } from '../branches/branch';
 import { ago, bytes, msOf, seconds } from '../format';
-import { Dialog, Empty, Pill, Trouble, tell } from '../parts/controls';
-import { Icon } from '../parts/icons';
-import { Menu } from '../parts/menu';
+import { Dialog, Empty, Pill, ErrorMessage, notify } from '../components/controls';
+import { Icon } from '../components/icons';
+import { Menu } from '../components/menu';
 import { system } from '../reql/terms';
-import { useAsked } from '../state/asked';
-import { point, query } from '../state/moment';
+import { useQuery } from '../state/query';
+import { setParams, query } from '../state/route';
 import { isAdmin } from '../state/server';
-import { askNow, write } from '../state/session';
+import { fetchNow, write } from '../state/session';
 
-const LOOK_S = 5;
+const POLL_S = 5;
 const NEW = 'new';
 
 interface Step {
@@ -27,12 +27,12 @@ function Card({ branch, onStep }: { branch: Branch; onStep: (step: Step) => void
   return (
     <section class="card stack tight" aria-label={name}>
       <header class="row apart">
-        <h2 class="cut">{name}</h2>
+        <h2 class="truncate">{name}</h2>
         <span class="row">
-          <Pill mood={isBad ? 'bad' : state === 'awake' ? 'good' : ''}>{state}</Pill>
+          <Pill tone={isBad ? 'bad' : state === 'awake' ? 'good' : ''}>{state}</Pill>
           {isMade && (
-            <Menu label={`More on ${name}`}>
-              <button onClick={() => onStep({ branch, kind: 'reset' })}>Make it anew</button>
+            <Menu label={`Actions for ${name}`}>
+              <button onClick={() => onStep({ branch, kind: 'reset' })}>Reset</button>
               <button class="bad" onClick={() => onStep({ branch, kind: 'drop' })}>
                 Delete
               </button>
@@ -44,45 +44,52 @@ function Card({ branch, onStep }: { branch: Branch; onStep: (step: Step) => void
         <>
           <dl class="facts">
             <dt>Data</dt>
-            <dd>{madeOf(branch)}</dd>
+            <dd>{describeOrigin(branch)}</dd>
             <dt>Age</dt>
             <dd>
-              made {ago(msOf(branch.made))}
-              {expires ? `, deleted in ${seconds((msOf(expires) - Date.now()) / 1000)}` : ', kept until you delete it'}
+              created {ago(msOf(branch.made))}
+              {expires ? `, expires in ${seconds((msOf(expires) - Date.now()) / 1000)}` : ', never expires'}
             </dd>
+            {!branch.read_only && !branch.allow.includes('write_hooks') && (
+              <>
+                <dt>Write hooks</dt>
+                <dd>do not run in this branch</dd>
+              </>
+            )}
             <dt>Disk</dt>
             <dd>
               {bytes(branch.own_bytes!)} of its own, {bytes(branch.shared_bytes!)} shared with the server
             </dd>
           </dl>
-          <Reach port={port} />
+          <ConnectSnippet port={port} />
         </>
       ) : (
-        <p class="quiet">It will be ready soon.</p>
+        <p class="muted">It will be ready soon.</p>
       )}
     </section>
   );
 }
 
 export default function Branches() {
-  const isNow = isAdmin.value;
-  const { value, error, reload } = useAsked(
-    async signal => (isNow ? askNow<Branch[]>(system('branches').orderBy('name').coerceTo('array'), {}, signal) : []),
-    [isNow],
-    LOOK_S,
+  const isAllowed = isAdmin.value;
+  const { value, error, reload } = useQuery(
+    async signal =>
+      isAllowed ? fetchNow<Branch[]>(system('branches').orderBy('name').coerceTo('array'), {}, signal) : [],
+    [isAllowed],
+    POLL_S,
   );
   const [step, setStep] = useState<Step>();
-  if (!isNow)
+  if (!isAllowed)
     return (
       <div class="page">
         <h1>Branches</h1>
-        <Empty title="Only admin may use branches">
-          <p>A branch shows all rows of all tables.</p>
+        <Empty title="Only admin can use branches">
+          <p>A branch exposes all rows of all tables.</p>
         </Empty>
       </div>
     );
   const create = (
-    <button class="button main" onClick={() => point({ [NEW]: '' })}>
+    <button class="button main" onClick={() => setParams({ [NEW]: '' })}>
       <Icon name="plus" size={16} />
       New branch
     </button>
@@ -93,12 +100,12 @@ export default function Branches() {
         <h1>Branches</h1>
         {value && value.length > 0 && create}
       </header>
-      <Trouble error={error} />
+      <ErrorMessage error={error} />
       {value?.length === 0 && (
         <Empty title="There are no branches">
           <p>
-            A branch is a copy of the whole database that you can write to. It is ready in a second and has a port of
-            its own: for staging with real data, to try a migration, or to look into an accident.
+            A branch is a writable copy of the whole database, ready in a second and served on its own port. Use one for
+            staging with real data, to rehearse a migration, or to investigate an incident.
           </p>
           {create}
         </Empty>
@@ -108,24 +115,24 @@ export default function Branches() {
           <Card key={branch.name} branch={branch} onStep={setStep} />
         ))}
       </div>
-      {query.value.has(NEW) && <NewBranch onClose={() => point({ [NEW]: null })} onDone={reload} />}
+      {query.value.has(NEW) && <NewBranch onClose={() => setParams({ [NEW]: null })} onDone={reload} />}
       {step && (
         <Dialog
-          title={step.kind === 'drop' ? `Delete ${step.branch.name}?` : `Make ${step.branch.name} anew?`}
-          isGrave
-          action={step.kind === 'drop' ? 'Delete' : 'Make it anew'}
+          title={step.kind === 'drop' ? `Delete ${step.branch.name}?` : `Reset ${step.branch.name}?`}
+          isDestructive
+          action={step.kind === 'drop' ? 'Delete' : 'Reset'}
           onClose={() => setStep(undefined)}
           onAction={async () => {
             const branch = system('branches').get(step.branch.name);
             await write(step.kind === 'drop' ? branch.delete() : branch.update({ reset: true }));
-            tell(`${step.branch.name} is ${step.kind === 'drop' ? 'deleted' : 'made anew'}.`);
+            notify(`${step.branch.name} was ${step.kind === 'drop' ? 'deleted' : 'reset'}.`);
             reload();
           }}
         >
           <p>
             {step.kind === 'drop'
-              ? 'What was written to it is lost, and whoever is connected loses the connection. The server’s own data stay.'
-              : 'It gets the server’s data again. What was written to it is lost; its port and passwords stay.'}
+              ? 'Its changes are lost and its clients are disconnected. The server’s data is not affected.'
+              : 'It is recreated from its source. Its changes are lost; its port and passwords are kept.'}
           </p>
         </Dialog>
       )}

@@ -1,36 +1,36 @@
 import { useState } from 'preact/hooks';
 import { Alerts } from '../cluster/alerts';
 import { Invite } from '../cluster/invite';
-import { Card, type Member, type Step, standing } from '../cluster/member';
+import { Card, type Member, type Step, faultTolerance } from '../cluster/member';
 import { Sources } from '../cluster/sources';
 import { bytes, count } from '../format';
-import { Dialog, Empty, Trouble } from '../parts/controls';
-import { Icon } from '../parts/icons';
+import { Dialog, Empty, ErrorMessage } from '../components/controls';
+import { Icon } from '../components/icons';
 import { send } from '../reql/connection';
 import { system } from '../reql/terms';
-import { useAsked } from '../state/asked';
+import { useQuery } from '../state/query';
 import { isAdmin } from '../state/server';
-import { askNow } from '../state/session';
+import { fetchNow } from '../state/session';
 
-/** The figures of this server's log and storage, as Prometheus gets them. */
-function Details() {
-  const { value, error } = useAsked(
+/** This server's log and storage metrics, from /metrics. */
+function Metrics() {
+  const { value, error } = useQuery(
     async () =>
       (await (await send('/metrics')).text())
         .split('\n')
         .map(line => /^rewinddb_(log|storage|is_leader|indexes)(\w*) ([\d.e+-]+)$/.exec(line))
         .filter(found => found !== null)
-        .map(([, group, name, figure]) => [`${group}${name}`, Number(figure)] as const),
+        .map(([, group, name, metric]) => [`${group}${name}`, Number(metric)] as const),
     [],
     5,
   );
   return (
     <div style={{ columns: '320px' }}>
-      <Trouble error={error} />
+      <ErrorMessage error={error} />
       <dl class="facts">
-        {value?.map(([name, figure]) => [
+        {value?.map(([name, metric]) => [
           <dt key={name}>{name.replace(/_bytes$/, '').replaceAll('_', ' ')}</dt>,
-          <dd key={`${name}=`}>{name.endsWith('_bytes') ? bytes(figure) : count(figure)}</dd>,
+          <dd key={`${name}=`}>{name.endsWith('_bytes') ? bytes(metric) : count(metric)}</dd>,
         ])}
       </dl>
     </div>
@@ -38,8 +38,8 @@ function Details() {
 }
 
 export default function Cluster() {
-  const { value, error, reload } = useAsked(
-    signal => askNow<Member[]>(system('members').coerceTo('array').orderBy('id'), {}, signal),
+  const { value, error, reload } = useQuery(
+    signal => fetchNow<Member[]>(system('members').coerceTo('array').orderBy('id'), {}, signal),
     [],
     4,
   );
@@ -50,28 +50,28 @@ export default function Cluster() {
     return (
       <div class="page">
         <h1>Cluster</h1>
-        <Empty title="Only admin sees the members" />
+        <Empty title="Only admin can view the cluster" />
       </div>
     );
-  const state = value && standing(value);
+  const state = value && faultTolerance(value);
   return (
     <div class="page">
       <header class="row wrap apart">
         <div>
-          <h1 class="unseen">Cluster</h1>
+          <h1 class="sr-only">Cluster</h1>
           {state && (
-            <p class={`sentence ${state.isBad ? 'bad' : ''}`} role={state.isBad ? 'alert' : undefined}>
+            <p class={`headline ${state.isBad ? 'bad' : ''}`} role={state.isBad ? 'alert' : undefined}>
               {state.text}
             </p>
           )}
-          {state && <p class="quiet">{state.more}</p>}
+          {state && <p class="muted">{state.more}</p>}
         </div>
         <button class="button" onClick={() => setInviting(true)}>
           <Icon name="plus" size={16} />
           Invite a server
         </button>
       </header>
-      <Trouble error={error} />
+      <ErrorMessage error={error} />
       <div class="cards">
         {value?.map(member => (
           <Card key={member.id} member={member} isAlone={value.length === 1} onStep={setStep} />
@@ -83,13 +83,13 @@ export default function Cluster() {
         <summary>
           <h2 style={{ display: 'inline' }}>Log and storage of this server</h2>
         </summary>
-        {isOpen && <Details />}
+        {isOpen && <Metrics />}
       </details>
       {step && (
         <Dialog
           title={step.title}
           action={step.action}
-          isGrave={step.isGrave}
+          isDestructive={step.isDestructive}
           onClose={() => setStep(undefined)}
           onAction={async () => {
             await step.change();

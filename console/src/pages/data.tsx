@@ -1,34 +1,34 @@
-import { Asked } from '../data/dialogs';
+import { DataDialog } from '../data/dialogs';
 import { Databases } from '../data/tree';
-import { Empty } from '../parts/controls';
-import { Icon } from '../parts/icons';
-import { useAsked } from '../state/asked';
-import { asking } from '../state/asking';
-import { moment, path } from '../state/moment';
-import { names } from '../state/names';
-import { mayConfigure, mayCreateDatabases } from '../state/rights';
+import { Empty } from '../components/controls';
+import { Icon } from '../components/icons';
+import { useQuery } from '../state/query';
+import { dialog } from '../state/data_dialog';
+import { viewedTime, path } from '../state/route';
+import { loadCatalog } from '../state/catalog';
+import { mayConfigure, mayCreateDatabases } from '../state/permissions';
 import { isAdmin } from '../state/server';
 import { TablePage } from './table';
 
 export default function Data() {
-  const asked = useAsked(
+  const catalog = useQuery(
     async signal => {
-      const found = await names(moment.value === null, signal);
+      const found = await loadCatalog(viewedTime.value === null, signal);
       return Promise.all(found.map(async db => ({ ...db, canConfigure: await mayConfigure(db.name, signal) })));
     },
-    [moment.value, isAdmin.value],
-    moment.value === null ? 20 : 0,
+    [viewedTime.value, isAdmin.value],
+    viewedTime.value === null ? 20 : 0,
   );
-  const known = asked.value?.[0]?.name;
-  const { value: canCreate = isAdmin.value } = useAsked(
+  const known = catalog.value?.[0]?.name;
+  const { value: canCreate = isAdmin.value } = useQuery(
     async signal => isAdmin.value || (known !== undefined && (await mayCreateDatabases(known, signal))),
     [known, isAdmin.value],
   );
   const [, db, table] = path.value;
-  const found = asked.value?.find(one => one.name === db)?.tables.find(one => one.name === table);
+  const found = catalog.value?.find(one => one.name === db)?.tables.find(one => one.name === table);
   return (
     <div class={`page full data ${table ? 'open' : ''}`}>
-      <Databases asked={asked} canCreate={canCreate} />
+      <Databases catalog={catalog} canCreate={canCreate} />
       <div class="content">
         {db && table ? (
           <TablePage
@@ -36,33 +36,33 @@ export default function Data() {
             db={db}
             table={table}
             known={found}
-            isMissing={asked.value !== undefined && !found}
-            onChanged={asked.reload}
+            isMissing={catalog.value !== undefined && !found}
+            onChanged={catalog.reload}
           />
         ) : (
-          asked.value &&
-          (asked.value.some(one => one.tables.length) ? (
+          catalog.value &&
+          (catalog.value.some(one => one.tables.length) ? (
             <Empty title="Choose a table">
               <p>Its documents, indexes, live changes and settings are shown here.</p>
             </Empty>
           ) : (
-            <Empty title={moment.value ? 'There were no tables at that moment' : 'There are no tables yet'}>
-              {!moment.value && asked.value[0]?.canConfigure && (
+            <Empty title={viewedTime.value ? 'There were no tables at that time' : 'There are no tables yet'}>
+              {!viewedTime.value && catalog.value[0]?.canConfigure && (
                 <button
                   class="button main"
                   onClick={() => {
-                    asking.value = { kind: 'table', db: asked.value![0]!.name };
+                    dialog.value = { kind: 'table', db: catalog.value![0]!.name };
                   }}
                 >
                   <Icon name="plus" size={16} />
-                  Create one in {asked.value[0].name}
+                  Create one in {catalog.value[0].name}
                 </button>
               )}
             </Empty>
           ))
         )}
       </div>
-      <Asked databases={asked.value ?? []} reload={asked.reload} />
+      <DataDialog databases={catalog.value ?? []} reload={catalog.reload} />
     </div>
   );
 }

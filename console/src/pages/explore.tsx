@@ -1,35 +1,35 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
-import { when } from '../format';
-import { type Editor, type Known, makeEditor } from '../explore/editor';
+import { formatTime } from '../format';
+import { type Editor, type CompletionSource, makeEditor } from '../explore/editor';
 import { Hints } from '../explore/hints';
 import { History } from '../explore/history';
 import { language } from '../explore/language';
 import { Results, type View } from '../explore/results';
 import { type Running, useRunner } from '../explore/run';
 import { TabRow, useTabs } from '../explore/tabs';
-import { Trouble, tellFailure } from '../parts/controls';
-import { Drawer } from '../parts/drawer';
-import { Icon } from '../parts/icons';
-import { iso } from '../parts/strip';
-import { TimeInput } from '../parts/timefield';
+import { ErrorMessage, notifyError } from '../components/controls';
+import { Drawer } from '../components/drawer';
+import { Icon } from '../components/icons';
+import { iso } from '../components/strip';
+import { TimeInput } from '../components/timefield';
 import { r } from '../reql/terms';
-import { useAsked } from '../state/asked';
+import { useQuery } from '../state/query';
 import type { Row } from '../state/documents';
-import { lookAt, moment, momentMs } from '../state/moment';
-import { type DatabaseName, type TableName, names, primaryKeyOf } from '../state/names';
-import { closeDocument, openDocument, opened } from '../state/opened';
-import { askNow } from '../state/session';
+import { viewAt, viewedTime, viewedMs } from '../state/route';
+import { type DatabaseName, type TableName, loadCatalog, primaryKeyOf } from '../state/catalog';
+import { closeDocument, openDocument, opened } from '../state/open_document';
+import { fetchNow } from '../state/session';
 
-const SAMPLE = 20; // documents whose fields are offered
+const SAMPLE = 20; // documents sampled for field completion
 
-/** The fields that some documents of a table have, by "db.table"; asked once. */
+/** Cached field names for completion, by "db.table". */
 const fields = new Map<string, Promise<string[]>>();
 
 function fieldsOf(db: string, table: string): Promise<string[]> {
   const name = `${db}.${table}`;
   const found =
     fields.get(name) ??
-    askNow<Row[]>(r.db(db).table(table).limit(SAMPLE).coerceTo('array')).then(
+    fetchNow<Row[]>(r.db(db).table(table).limit(SAMPLE).coerceTo('array')).then(
       rows => [...new Set(rows.flatMap(row => Object.keys(row)))],
       () => [],
     );
@@ -37,22 +37,22 @@ function fieldsOf(db: string, table: string): Promise<string[]> {
   return found;
 }
 
-/** How long a query has run. */
-function Passed({ began, place, of }: Running) {
+/** The elapsed time of a running query. */
+function Elapsed({ began, position, of }: Running) {
   const [now, setNow] = useState(performance.now());
   useEffect(() => {
     const timer = setInterval(() => setNow(performance.now()), 100);
     return () => clearInterval(timer);
   }, []);
   return (
-    <span class="passed">
-      Running for {(Math.max(0, now - began) / 1000).toFixed(1)} s{of > 1 && `, query ${place + 1} of ${of}`}
+    <span class="elapsed">
+      Running for {(Math.max(0, now - began) / 1000).toFixed(1)} s{of > 1 && `, query ${position + 1} of ${of}`}
     </span>
   );
 }
 
 export default function Explore() {
-  const home = useRef<HTMLDivElement>(null);
+  const container = useRef<HTMLDivElement>(null);
   const editor = useRef<Editor | undefined>(undefined);
   const tabs = useTabs(editor);
   const runner = useRunner(tabs.remember);
@@ -60,8 +60,8 @@ export default function Explore() {
   const [ranIn, setRanIn] = useState<number>();
   const [database, setDatabase] = useState('test');
   const [view, setView] = useState<View>('table');
-  const [isLookingBack, setLookingBack] = useState(false);
-  const known = useAsked(signal => names(moment.value === null, signal), [moment.value]);
+  const [showsHistory, setShowsHistory] = useState(false);
+  const known = useQuery(signal => loadCatalog(viewedTime.value === null, signal), [viewedTime.value]);
   const databases = known.value ?? [];
   useEffect(() => {
     if (databases.length && !databases.some(one => one.name === database && one.tables.length))
@@ -69,42 +69,42 @@ export default function Explore() {
   }, [known.value]);
   const run = (): void => {
     if (!editor.current) return;
-    setRanIn(newest.current.tabs.chosen.id);
+    setRanIn(latest.current.tabs.chosen.id);
     void runner.run(editor.current, database, view === 'profile');
   };
 
-  // The editor lives longer than a turn of this function, and asks for the newest.
-  const newest = useRef({ databases, database, run, tabs, runner });
-  newest.current = { databases: known.value ?? newest.current.databases, database, run, tabs, runner };
+  // The editor outlives a render, so its callbacks read the latest values from this ref.
+  const latest = useRef({ databases, database, run, tabs, runner });
+  latest.current = { databases: known.value ?? latest.current.databases, database, run, tabs, runner };
   const tablesOf = (db: string): TableName[] =>
-    newest.current.databases.find((one: DatabaseName) => one.name === db)?.tables ?? [];
+    latest.current.databases.find((one: DatabaseName) => one.name === db)?.tables ?? [];
   useEffect(() => {
-    let isWanted = true;
-    const about: Known = {
-      database: () => newest.current.database,
-      databases: () => newest.current.databases.map(one => one.name),
+    let isActive = true;
+    const completions: CompletionSource = {
+      database: () => latest.current.database,
+      databases: () => latest.current.databases.map(one => one.name),
       tables: db => tablesOf(db).map(one => one.name),
       indexes: (db, table) => tablesOf(db).find(one => one.name === table)?.indexes ?? [],
       fields: fieldsOf,
     };
     language().then(({ terms }) => {
-      if (!isWanted) return;
-      editor.current = makeEditor(home.current!, newest.current.tabs.chosen.text, terms, about, {
-        run: () => newest.current.run(),
+      if (!isActive) return;
+      editor.current = makeEditor(container.current!, latest.current.tabs.chosen.text, terms, completions, {
+        run: () => latest.current.run(),
         stop: () => {
-          const { isBusy: isRunning, stop } = newest.current.runner;
+          const { isBusy: isRunning, stop } = latest.current.runner;
           if (isRunning) stop();
           return isRunning;
         },
-        earlier: () => newest.current.tabs.walk(-1),
-        later: () => newest.current.tabs.walk(1),
-        changed: text => newest.current.tabs.changed(text),
+        earlier: () => latest.current.tabs.navigate(-1),
+        later: () => latest.current.tabs.navigate(1),
+        changed: text => latest.current.tabs.changed(text),
       });
       editor.current.focus();
     }, runner.fail);
     return () => {
-      isWanted = false;
-      newest.current.runner.stop();
+      isActive = false;
+      latest.current.runner.stop();
       editor.current?.destroy();
     };
   }, []);
@@ -112,11 +112,11 @@ export default function Explore() {
   const open = async (row: unknown): Promise<void> => {
     const [db, table] = from!;
     const primaryKey =
-      tablesOf(db).find(one => one.name === table)?.primaryKey ?? (await primaryKeyOf(db, table).catch(tellFailure));
+      tablesOf(db).find(one => one.name === table)?.primaryKey ?? (await primaryKeyOf(db, table).catch(notifyError));
     const key = (row as Row | null)?.[primaryKey ?? ''];
-    if (key !== undefined && newest.current.runner.from === from) openDocument({ db, table, key });
+    if (key !== undefined && latest.current.runner.from === from) openDocument({ db, table, key });
   };
-  const at = momentMs();
+  const at = viewedMs();
   return (
     <div
       class="page full explore"
@@ -124,9 +124,9 @@ export default function Explore() {
         if (event.key === 'Escape' && isBusy) runner.stop();
       }}
     >
-      <h1 class="unseen">Explore</h1>
+      <h1 class="sr-only">Explore</h1>
       <TabRow {...tabs} />
-      <div class="editor" ref={home} />
+      <div class="editor" ref={container} />
       <div class="row wrap">
         {isBusy ? (
           <button class="button" onClick={runner.stop}>
@@ -143,17 +143,17 @@ export default function Explore() {
           </button>
         )}
         {runner.earlier.length > 0 && (
-          <button class="button" aria-expanded={isLookingBack} onClick={() => setLookingBack(!isLookingBack)}>
+          <button class="button" aria-expanded={showsHistory} onClick={() => setShowsHistory(!showsHistory)}>
             Earlier
           </button>
         )}
         {result?.isFeed && result.isOpen && (
           <button class="button" onClick={() => runner.pause(!isPaused)}>
-            {isPaused ? 'Continue' : 'Pause'}
+            {isPaused ? 'Resume' : 'Pause'}
           </button>
         )}
         <label class="row">
-          <span class="quiet">in</span>
+          <span class="muted">in</span>
           <select aria-label="Database" value={database} onChange={event => setDatabase(event.currentTarget.value)}>
             {[...new Set([database, ...databases.map(one => one.name)])].map(name => (
               <option key={name}>{name}</option>
@@ -161,29 +161,29 @@ export default function Explore() {
           </select>
         </label>
         <label class="row">
-          <span class="quiet">as of</span>
-          <TimeInput label="Moment" value={at} onChange={ms => lookAt(ms === null ? null : iso(ms))} />
+          <span class="muted">as of</span>
+          <TimeInput label="Viewed time" value={at} onChange={ms => viewAt(ms === null ? null : iso(ms))} />
         </label>
-        {at === null ? <span class="quiet">now</span> : <span class="past">{when(at, true)}</span>}
-        {running && <Passed {...running} />}
+        {at === null ? <span class="muted">now</span> : <span class="past">{formatTime(at, true)}</span>}
+        {running && <Elapsed {...running} />}
         {stopped && (
-          <span class="quiet" role="status">
+          <span class="muted" role="status">
             {stopped}
           </span>
         )}
       </div>
-      {isLookingBack && (
+      {showsHistory && (
         <History
           earlier={runner.earlier}
           onChoose={one => {
             editor.current?.setText(one.text);
             setRanIn(tabs.chosen.id);
             runner.showAgain(one);
-            setLookingBack(false);
+            setShowsHistory(false);
           }}
         />
       )}
-      <Trouble error={error} />
+      <ErrorMessage error={error} />
       {!result && !error && !isBusy && (
         <Hints
           tables={databases.find(one => one.name === database)?.tables.map(one => one.name) ?? []}
@@ -202,10 +202,10 @@ export default function Explore() {
           onAll={runner.all}
           onStop={runner.stop}
           onOpen={from && open}
-          isOld={runner.isOld || ranIn !== tabs.chosen.id}
+          isStale={runner.isStale || ranIn !== tabs.chosen.id}
         />
       )}
-      {opened.value && <Drawer place={opened.value} onClose={closeDocument} />}
+      {opened.value && <Drawer docRef={opened.value} onClose={closeDocument} />}
     </div>
   );
 }

@@ -1,7 +1,7 @@
 import { useState } from 'preact/hooks';
-import { Field, Trouble } from '../parts/controls';
-import { Icon } from '../parts/icons';
-import { go, page } from '../state/moment';
+import { Field, ErrorMessage } from '../components/controls';
+import { Icon } from '../components/icons';
+import { go, page } from '../state/route';
 import { logIn, session } from '../state/session';
 
 export function Login() {
@@ -17,13 +17,13 @@ export function Login() {
     if (refusal === undefined && page.value === 'login') go(['overview']);
   };
   return (
-    <main class="door">
+    <main class="login">
       <form onSubmit={enter}>
         <h1 class="brand">
           <Icon name="time" size={28} />
           RewindDB
         </h1>
-        <p class="quiet">Log in as a user of this database.</p>
+        <p class="muted">Log in as a user of this database.</p>
         <Field label="User">
           <input
             name="user"
@@ -37,13 +37,13 @@ export function Login() {
         <Field label="Password">
           <input name="password" type="password" autocomplete="current-password" autoFocus />
         </Field>
-        <Trouble error={error === undefined ? undefined : new Error(error)} />
+        <ErrorMessage error={error === undefined ? undefined : new Error(error)} />
         <button class="button main" disabled={isBusy}>
           Log in
         </button>
         {session.value?.user && (
           <button type="button" class="button plain" onClick={() => go(['overview'])}>
-            Stay {session.value.user}
+            Continue as {session.value.user}
           </button>
         )}
       </form>

@@ -1,13 +1,13 @@
 import { useMemo, useState } from 'preact/hooks';
-import { many, msOf, when } from '../format';
-import { Empty, Pill, Trouble } from '../parts/controls';
-import { iso } from '../parts/strip';
+import { plural, msOf, formatTime } from '../format';
+import { Empty, Pill, ErrorMessage } from '../components/controls';
+import { iso } from '../components/strip';
 import { r, system } from '../reql/terms';
-import { useAsked } from '../state/asked';
+import { useQuery } from '../state/query';
 import { useFeed } from '../state/feed';
-import { lookAt } from '../state/moment';
-import { hasPast } from '../state/past';
-import { askNow, isPermission } from '../state/session';
+import { viewAt } from '../state/route';
+import { hasHistory } from '../state/activity';
+import { fetchNow, isPermissionError } from '../state/session';
 
 interface Line {
   id: [string, string];
@@ -16,17 +16,17 @@ interface Line {
   server: string;
   timestamp: unknown;
 }
-const KEPT = 1000;
+const MAX_ENTRIES = 1000;
 const LEVELS = ['error', 'warn', 'notice', 'info', 'debug'];
 
 export default function Logs() {
-  const [news, setNews] = useState<Line[]>([]);
+  const [incoming, setIncoming] = useState<Line[]>([]);
   const [isLive, setLive] = useState(true);
   const [text, setText] = useState('');
   const [level, setLevel] = useState('info');
   const [server, setServer] = useState('');
-  const { value, error } = useAsked(
-    signal => askNow<Line[]>(system('logs').orderBy(r.desc('id')).limit(KEPT), {}, signal),
+  const { value, error } = useQuery(
+    signal => fetchNow<Line[]>(system('logs').orderBy(r.desc('id')).limit(MAX_ENTRIES), {}, signal),
     [],
   );
   const interrupted = useFeed<{ new_val: Line | null }>(
@@ -35,28 +35,28 @@ export default function Logs() {
     isLive,
     changes => {
       const lines = changes.flatMap(change => change.new_val ?? []);
-      setNews(old => [...lines.reverse(), ...old].slice(0, KEPT));
+      setIncoming(old => [...lines.reverse(), ...old].slice(0, MAX_ENTRIES));
     },
   );
   const lines = useMemo(() => {
-    const all = new Map([...news, ...(value ?? [])].map(line => [line.id.join(' '), line]));
-    return [...all.values()].sort((a, b) => (a.id[0] < b.id[0] ? 1 : -1)).slice(0, KEPT);
-  }, [news, value]);
+    const all = new Map([...incoming, ...(value ?? [])].map(line => [line.id.join(' '), line]));
+    return [...all.values()].sort((a, b) => (a.id[0] < b.id[0] ? 1 : -1)).slice(0, MAX_ENTRIES);
+  }, [incoming, value]);
   const servers = [...new Set(lines.map(line => line.server))].sort();
-  const wanted = LEVELS.slice(0, LEVELS.indexOf(level) + 1);
+  const levels = LEVELS.slice(0, LEVELS.indexOf(level) + 1);
   const shown = lines.filter(
     line =>
-      wanted.includes(line.level) &&
+      levels.includes(line.level) &&
       (!server || line.server === server) &&
       line.message.toLowerCase().includes(text.toLowerCase()),
   );
-  if (isPermission(error))
+  if (isPermissionError(error))
     return (
       <div class="page">
         <h1>Logs</h1>
-        <Empty title="You may not see the logs">
+        <Empty title="You do not have permission to view logs">
           <p>
-            They are shown to users who may read the database <code>rethinkdb</code>.
+            They are shown to users who can read the database <code>rethinkdb</code>.
           </p>
         </Empty>
       </div>
@@ -75,10 +75,10 @@ export default function Logs() {
         />
         <select aria-label="Level" value={level} onChange={event => setLevel(event.currentTarget.value)}>
           <option value="error">Errors</option>
-          <option value="warn">Warnings and worse</option>
-          <option value="notice">Notices and worse</option>
-          <option value="info">Everything</option>
-          <option value="debug">Debug too</option>
+          <option value="warn">Warnings and above</option>
+          <option value="notice">Notices and above</option>
+          <option value="info">Info and above</option>
+          <option value="debug">All levels</option>
         </select>
         {servers.length > 1 && (
           <select aria-label="Server" value={server} onChange={event => setServer(event.currentTarget.value)}>
@@ -89,15 +89,15 @@ export default function Logs() {
           </select>
         )}
         <button class="button" aria-pressed={isLive} onClick={() => setLive(!isLive)}>
-          {isLive ? 'Pause' : 'Continue'}
+          {isLive ? 'Pause' : 'Resume'}
         </button>
       </header>
-      <Trouble error={error ?? interrupted} />
+      <ErrorMessage error={error ?? interrupted} />
       {value && !shown.length && <Empty title="No matching lines" />}
       {shown.length > 0 && (
         <div class="card scroll">
           <table class="plain lines">
-            <thead class="unseen">
+            <thead class="sr-only">
               <tr>
                 <th>Time</th>
                 <th>Server</th>
@@ -111,20 +111,20 @@ export default function Logs() {
                 return (
                   <tr key={line.id.join(' ')}>
                     <td class="nowrap">
-                      {hasPast.value ? (
-                        <button class="link" title="Look at the data of this moment" onClick={() => lookAt(iso(ms))}>
-                          {when(ms, true)}
+                      {hasHistory.value ? (
+                        <button class="link" title="View the data at this time" onClick={() => viewAt(iso(ms))}>
+                          {formatTime(ms, true)}
                         </button>
                       ) : (
-                        when(ms, true)
+                        formatTime(ms, true)
                       )}
                     </td>
-                    {servers.length > 1 && <td class="nowrap quiet">{line.server}</td>}
+                    {servers.length > 1 && <td class="nowrap muted">{line.server}</td>}
                     <td>
                       {line.level === 'error' || line.level === 'warn' ? (
-                        <Pill mood={line.level === 'error' ? 'bad' : ''}>{line.level}</Pill>
+                        <Pill tone={line.level === 'error' ? 'bad' : ''}>{line.level}</Pill>
                       ) : (
-                        <span class="quiet">{line.level}</span>
+                        <span class="muted">{line.level}</span>
                       )}
                     </td>
                     <td>{line.message}</td>
@@ -135,9 +135,9 @@ export default function Logs() {
           </table>
         </div>
       )}
-      <p class="quiet">
-        {many(shown.length, 'line')}
-        {shown.length > 400 ? ', the newest 400 are shown' : ''}. Each server keeps its newest {KEPT}.
+      <p class="muted">
+        {plural(shown.length, 'line')}
+        {shown.length > 400 ? ', the newest 400 are shown' : ''}. Each server keeps its newest {MAX_ENTRIES}.
       </p>
     </div>
   );

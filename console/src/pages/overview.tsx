@@ -1,14 +1,14 @@
 import { useEffect } from 'preact/hooks';
-import { Alarms } from '../overview/alarms';
-import { Sentence } from '../overview/sentence';
-import { ago, count, many, msOf, perSecond, seconds, when } from '../format';
-import { Chart } from '../parts/chart';
-import { Pill, Trouble } from '../parts/controls';
+import { Issues } from '../overview/issues';
+import { Summary } from '../overview/summary';
+import { ago, count, plural, msOf, perSecond, seconds, formatTime } from '../format';
+import { Chart } from '../components/chart';
+import { Pill, ErrorMessage } from '../components/controls';
 import { type Term, r, system } from '../reql/terms';
-import { useAsked } from '../state/asked';
-import { href } from '../state/moment';
-import { everyS, samples, seesSystem, vitals } from '../state/server';
-import { askNow, session } from '../state/session';
+import { useQuery } from '../state/query';
+import { href } from '../state/route';
+import { everyS, samples, canReadSystem, serverStatus } from '../state/server';
+import { fetchNow, session } from '../state/session';
 
 interface TableStats {
   db: string;
@@ -34,13 +34,13 @@ interface Member {
   network: { reql_port: number };
 }
 
-/** What an event came to, in a few words. */
+/** A short summary of a `backup_log` event. */
 function outcome(event: Event): string {
   if (event.error) return event.error;
   const what = [...(event.databases ?? []), ...(event.tables ?? [])].join(', ');
   const parts = [
     what,
-    event.rows ? many(event.rows, 'row') : '',
+    event.rows ? plural(event.rows, 'row') : '',
     event.seconds ? `in ${seconds(event.seconds)}` : '',
   ].filter(Boolean);
   return parts.join(' ') || event.message;
@@ -53,9 +53,9 @@ export default function Overview() {
       everyS.value = 8;
     };
   }, []);
-  const { value, error } = useAsked(
+  const { value, error } = useQuery(
     signal =>
-      askNow<{ tables: TableStats[]; events: Event[]; members: Member[] }>(
+      fetchNow<{ tables: TableStats[]; events: Event[]; members: Member[] }>(
         r.expr({
           tables: system('stats')
             .filter((row: Term) => row('id').nth(0).eq('table'))
@@ -79,37 +79,37 @@ export default function Overview() {
     [],
     10,
   );
-  if (seesSystem.value === false) {
+  if (canReadSystem.value === false) {
     return (
       <div class="page">
-        <p class="sentence">
+        <p class="headline">
           Welcome, {session.value!.user}.{' '}
-          <span class="quiet">
-            Your tables are on the page <a href={href(['data'])}>Data</a>.
+          <span class="muted">
+            Your tables are on the <a href={href(['data'])}>Data</a> page.
           </span>
         </p>
-        <p class="quiet">
-          How the server is doing is shown to users who may read the database <code>rethinkdb</code>.
+        <p class="muted">
+          The server's status is shown to users who can read the database <code>rethinkdb</code>.
         </p>
       </div>
     );
   }
   const past = samples.value,
-    newest = past.at(-1);
+    latest = past.at(-1);
   return (
     <div class="page">
-      <h1 class="unseen">Overview</h1>
-      <Sentence />
-      <Alarms />
+      <h1 class="sr-only">Overview</h1>
+      <Summary />
+      <Issues />
       <div class="columns">
         <section class="card c8">
           <header>
             <h2>Reads and writes</h2>
-            <span class="row quiet">
+            <span class="row muted">
               <i class="dot" style={{ color: 'var(--accent)' }} />
-              read {newest ? perSecond(newest.reads) : ''}/s
+              read {latest ? perSecond(latest.reads) : ''}/s
               <i class="dot" style={{ color: 'var(--good)' }} />
-              written {newest ? perSecond(newest.writes) : ''}/s
+              written {latest ? perSecond(latest.writes) : ''}/s
             </span>
           </header>
           <Chart
@@ -130,23 +130,25 @@ export default function Overview() {
           <dl class="facts">
             <dt>Queries</dt>
             <dd class="right">
-              <span class="figure">{newest ? perSecond(newest.queries) : '–'}</span> /s
+              <span class="metric">{latest ? perSecond(latest.queries) : '–'}</span> /s
             </dd>
             <dt>Connections</dt>
             <dd class="right">
-              <span class="figure">{vitals.value ? count(vitals.value.engine.client_connections) : '–'}</span>
+              <span class="metric">
+                {serverStatus.value ? count(serverStatus.value.engine.client_connections) : '–'}
+              </span>
             </dd>
             <dt>Servers</dt>
             <dd class="right">
-              <span class="figure">{value ? count(value.members.length) : '–'}</span>
+              <span class="metric">{value ? count(value.members.length) : '–'}</span>
             </dd>
           </dl>
           <ul class="list" style={{ marginTop: '16px' }}>
             {value?.members.map(member => (
               <li key={member.id}>
                 <i class="dot good" />
-                <span class="grow cut">{member.name}</span>
-                <span class="quiet nowrap">since {when(msOf(member.process.time_started))}</span>
+                <span class="grow truncate">{member.name}</span>
+                <span class="muted nowrap">since {formatTime(msOf(member.process.time_started))}</span>
               </li>
             ))}
           </ul>
@@ -156,7 +158,7 @@ export default function Overview() {
             <h2>Busiest tables</h2>
             <a href={href(['data'])}>All tables</a>
           </header>
-          {value && !value.tables.length && <p class="quiet">There is no table yet.</p>}
+          {value && !value.tables.length && <p class="muted">There are no tables yet.</p>}
           {value && value.tables.length > 0 && (
             <table class="plain">
               <thead>
@@ -184,30 +186,28 @@ export default function Overview() {
         </section>
         <section class="card c6">
           <header>
-            <h2>What happened</h2>
+            <h2>Recent events</h2>
             <a href={href(['logs'])}>All logs</a>
           </header>
           {value && !value.events.length && (
-            <p class="quiet">Nothing yet. Backups, drills and restores are listed here.</p>
+            <p class="muted">Nothing yet. Backups, drills and restores are listed here.</p>
           )}
           <ul class="list">
             {value?.events.map(event => (
               <li key={event.id}>
-                <Pill mood={/failed|cancelled/.test(event.event) ? 'bad' : 'good'}>{event.event}</Pill>
-                <span class="grow cut" title={event.message}>
+                <Pill tone={/failed|cancelled/.test(event.event) ? 'bad' : 'good'}>{event.event}</Pill>
+                <span class="grow truncate" title={event.message}>
                   {outcome(event)}
                 </span>
-                <span class="quiet nowrap">{ago(msOf(event.time))}</span>
+                <span class="muted nowrap">{ago(msOf(event.time))}</span>
               </li>
             ))}
           </ul>
         </section>
       </div>
-      <Trouble error={error} />
-      {vitals.value && (
-        <p class="quiet">
-          {many(vitals.value.vaults.length, 'vault')} · figures are of the last seconds and of all servers
-        </p>
+      <ErrorMessage error={error} />
+      {serverStatus.value && (
+        <p class="muted">{plural(serverStatus.value.vaults.length, 'vault')} · rates cover all servers</p>
       )}
     </div>
   );

@@ -1,11 +1,11 @@
-// One table, part by part.
-import { many } from '../format';
-import { Empty, Pill, Trouble } from '../parts/controls';
-import { Gaps } from '../parts/gaps';
-import { useAsked } from '../state/asked';
-import { href, moment, path } from '../state/moment';
-import { type TableInfo, type TableName, infoOf } from '../state/names';
-import { useRights } from '../state/rights';
+// The page of one table, with its tabs.
+import { plural } from '../format';
+import { Empty, Pill, ErrorMessage } from '../components/controls';
+import { Gaps } from '../components/gaps';
+import { useQuery } from '../state/query';
+import { href, viewedTime, path } from '../state/route';
+import { type TableInfo, type TableName, infoOf } from '../state/catalog';
+import { usePermissions } from '../state/permissions';
 import { Documents } from '../table/documents';
 import { Indexes } from '../table/indexes';
 import { Feed } from '../table/changes';
@@ -27,17 +27,17 @@ export function TablePage({
   onChanged: () => void;
 }) {
   const tab = path.value[3] ?? 'documents';
-  const isNow = moment.value === null;
-  const rights = useRights(db, table);
-  const asked = useAsked<TableInfo>(
+  const isNow = viewedTime.value === null;
+  const permissions = usePermissions(db, table);
+  const info = useQuery<TableInfo>(
     async signal => (known?.primaryKey ? { primary_key: known.primaryKey } : infoOf(db, table, signal)),
-    [db, table, moment.value, known?.primaryKey],
+    [db, table, viewedTime.value, known?.primaryKey],
   );
-  const primaryKey = known?.primaryKey ?? asked.value?.primary_key;
-  const gap = isNow ? undefined : asked.value?.not_in_step;
+  const primaryKey = known?.primaryKey ?? info.value?.primary_key;
+  const gap = isNow ? undefined : info.value?.not_in_step;
   if (isMissing)
     return (
-      <Empty title={`There ${isNow ? 'is' : 'was'} no table ${db}.${table}${isNow ? '' : ' at that moment'}`}>
+      <Empty title={`There ${isNow ? 'is' : 'was'} no table ${db}.${table}${isNow ? '' : ' at that time'}`}>
         <a class="button" href={href(['data'])}>
           All tables
         </a>
@@ -49,17 +49,17 @@ export function TablePage({
         <a class="narrow-only button plain" href={href(['data'])}>
           ‹ All
         </a>
-        <h1 class="cut">
+        <h1 class="truncate">
           {db}.{table}
         </h1>
-        {known?.rows !== undefined && <span class="quiet">{many(known.rows, 'document')}</span>}
-        {!isNow && <Pill mood="past">as it was</Pill>}
+        {known?.rows !== undefined && <span class="muted">{plural(known.rows, 'document')}</span>}
+        {!isNow && <Pill tone="past">past version</Pill>}
       </header>
       <Gaps gaps={gap && [{ table: `${db}.${table}`, ...gap }]} />
-      <nav class="tabs" aria-label="Parts of this table">
+      <nav class="tabs" aria-label="Table sections">
         {Object.entries(TABS)
           .filter(([name]) => isNow || name === 'documents' || name === 'indexes')
-          .filter(([name]) => name !== 'settings' || rights.canConfigure)
+          .filter(([name]) => name !== 'settings' || permissions.canConfigure)
           .map(([name, text]) => (
             <a key={name} href={href(['data', db, table, name])} aria-current={name === tab ? 'page' : undefined}>
               {text}
@@ -67,19 +67,26 @@ export function TablePage({
           ))}
       </nav>
       {known === undefined || primaryKey === undefined ? (
-        asked.error ? (
-          <Trouble error={asked.error} />
+        info.error ? (
+          <ErrorMessage error={info.error} />
         ) : (
-          <p class="quiet">Reading the table …</p>
+          <p class="muted">Reading the table …</p>
         )
       ) : tab === 'indexes' ? (
-        <Indexes db={db} table={table} canChange={isNow && rights.canConfigure} onChanged={onChanged} />
+        <Indexes db={db} table={table} canChange={isNow && permissions.canConfigure} onChanged={onChanged} />
       ) : tab === 'changes' && isNow ? (
         <Feed db={db} table={table} primaryKey={primaryKey} />
       ) : tab === 'settings' && isNow ? (
         <Settings db={db} table={table} onChanged={onChanged} />
       ) : (
-        <Documents db={db} table={table} known={known} primaryKey={primaryKey} rights={rights} onChanged={onChanged} />
+        <Documents
+          db={db}
+          table={table}
+          known={known}
+          primaryKey={primaryKey}
+          permissions={permissions}
+          onChanged={onChanged}
+        />
       )}
     </>
   );

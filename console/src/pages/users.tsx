@@ -1,33 +1,33 @@
 import { useState } from 'preact/hooks';
 import { AccountDialog } from '../access/account';
-import { type Grant, GrantDialog, GrantTable, grants } from '../access/rights';
-import { Dialog, Empty, Pill, Trouble } from '../parts/controls';
-import { Icon } from '../parts/icons';
+import { type Grant, GrantDialog, GrantTable, grants } from '../access/grants';
+import { Dialog, Empty, Pill, ErrorMessage } from '../components/controls';
+import { Icon } from '../components/icons';
 import { r, system } from '../reql/terms';
-import { useAsked } from '../state/asked';
-import { names } from '../state/names';
-import { askNow, isPermission, write } from '../state/session';
+import { useQuery } from '../state/query';
+import { loadCatalog } from '../state/catalog';
+import { fetchNow, isPermissionError, write } from '../state/session';
 
 interface User {
   id: string;
   password: boolean | null;
 }
-/** null: copied from a RethinkDB, which checks the password until the user is given one here. */
+/** null: a replicated user, whose password the source checks until one is set here. */
 const PASSWORDS: Record<string, string> = {
   true: 'has a password',
   false: 'has no password',
-  null: 'has the password of the RethinkDB that is followed',
+  null: 'uses the password of the replication source',
 };
-type Asking =
+type DialogState =
   | { kind: 'new' }
   | { kind: 'password'; user: string }
   | { kind: 'remove'; user: string }
   | { kind: 'grant'; start: Partial<Grant> };
 
 export default function Users() {
-  const { value, error, reload } = useAsked(
+  const { value, error, reload } = useQuery(
     signal =>
-      askNow<{ users: User[]; grants: Grant[] }>(
+      fetchNow<{ users: User[]; grants: Grant[] }>(
         r.expr({
           users: system('users').coerceTo('array').orderBy('id'),
           grants: grants().coerceTo('array').orderBy('id'),
@@ -37,16 +37,16 @@ export default function Users() {
       ),
     [],
   );
-  const databases = useAsked(signal => names(true, signal), []);
-  const [asking, setAsking] = useState<Asking>();
-  const close = (): void => setAsking(undefined);
-  if (isPermission(error))
+  const databases = useQuery(signal => loadCatalog(true, signal), []);
+  const [dialog, setDialog] = useState<DialogState>();
+  const close = (): void => setDialog(undefined);
+  if (isPermissionError(error))
     return (
       <div class="page">
         <h1>Users</h1>
-        <Empty title="You may not see the users">
+        <Empty title="You do not have permission to view users">
           <p>
-            They are shown to users who may read the database <code>rethinkdb</code>.
+            They are shown to users who can read the database <code>rethinkdb</code>.
           </p>
         </Empty>
       </div>
@@ -59,76 +59,76 @@ export default function Users() {
     <div class="page">
       <header class="row wrap apart">
         <h1>Users</h1>
-        <button class="button main" onClick={() => setAsking({ kind: 'new' })}>
+        <button class="button main" onClick={() => setDialog({ kind: 'new' })}>
           <Icon name="plus" size={16} />
           User
         </button>
       </header>
-      <Trouble error={error} />
+      <ErrorMessage error={error} />
       {value?.users.map(user => {
         const given = value.grants.filter(grant => grant.user === user.id);
         return (
           <section class="card" key={user.id} aria-label={user.id}>
             <header class="row wrap">
-              <h2 class="cut">{user.id}</h2>
-              <Pill mood={user.password === false ? 'bad' : ''}>{PASSWORDS[String(user.password)]}</Pill>
+              <h2 class="truncate">{user.id}</h2>
+              <Pill tone={user.password === false ? 'bad' : ''}>{PASSWORDS[String(user.password)]}</Pill>
               <span class="grow" />
-              <button class="button" onClick={() => setAsking({ kind: 'password', user: user.id })}>
+              <button class="button" onClick={() => setDialog({ kind: 'password', user: user.id })}>
                 Set password
               </button>
               {user.id !== 'admin' && (
                 <>
-                  <button class="button" onClick={() => setAsking({ kind: 'grant', start: { user: user.id } })}>
+                  <button class="button" onClick={() => setDialog({ kind: 'grant', start: { user: user.id } })}>
                     Set permissions
                   </button>
-                  <button class="button plain grave" onClick={() => setAsking({ kind: 'remove', user: user.id })}>
+                  <button class="button plain danger" onClick={() => setDialog({ kind: 'remove', user: user.id })}>
                     Remove
                   </button>
                 </>
               )}
             </header>
             {user.id === 'admin' ? (
-              <p class="quiet">May do everything.</p>
+              <p class="muted">Has all permissions.</p>
             ) : given.length ? (
-              <GrantTable rows={given} onEdit={start => setAsking({ kind: 'grant', start })} />
+              <GrantTable rows={given} onEdit={start => setDialog({ kind: 'grant', start })} />
             ) : (
-              <p class="quiet">May do nothing yet.</p>
+              <p class="muted">Has no permissions.</p>
             )}
           </section>
         );
       })}
-      {asking?.kind === 'new' && (
+      {dialog?.kind === 'new' && (
         <AccountDialog
           onClose={close}
           onDone={user => {
             reload();
-            setTimeout(() => setAsking({ kind: 'grant', start: { user } })); // as the next step
+            setTimeout(() => setDialog({ kind: 'grant', start: { user } })); // continue with the new user's permissions
           }}
         />
       )}
-      {asking?.kind === 'password' && <AccountDialog user={asking.user} onClose={close} onDone={reload} />}
-      {asking?.kind === 'grant' && value && (
+      {dialog?.kind === 'password' && <AccountDialog user={dialog.user} onClose={close} onDone={reload} />}
+      {dialog?.kind === 'grant' && value && (
         <GrantDialog
           users={value.users.map(user => user.id).filter(name => name !== 'admin')}
           scopes={['', ...scopes]}
           given={value.grants}
-          start={asking.start}
+          start={dialog.start}
           onClose={close}
           onDone={reload}
         />
       )}
-      {asking?.kind === 'remove' && (
+      {dialog?.kind === 'remove' && (
         <Dialog
-          title={`Remove ${asking.user}?`}
-          isGrave
+          title={`Remove ${dialog.user}?`}
+          isDestructive
           action="Remove"
           onClose={close}
           onAction={async () => {
-            await write(system('users').get(asking.user).delete());
+            await write(system('users').get(dialog.user).delete());
             reload();
           }}
         >
-          <p>Programs that log in as {asking.user} stop working. No data are deleted.</p>
+          <p>Programs that log in as {dialog.user} stop working. No data is deleted.</p>
         </Dialog>
       )}
     </div>

@@ -1,9 +1,7 @@
-// Asks the server over its HTTP port, as the user who is logged in.
-//
-// One rule: a query that failed has failed for the one who asked it, and for nobody else: the connection goes on.
+// A ReQL connection over the server's HTTP port, as the logged-in user.
 import type { Raw, Term } from './terms';
 
-/** What the server answered instead of a result. path: which part of the query is to blame. */
+/** An error response. path: the backtrace, which locates the failing subterm. */
 export class QueryError extends Error {
   constructor(
     message: string,
@@ -12,22 +10,22 @@ export class QueryError extends Error {
   ) {
     super(message);
   }
-  get isPermission(): boolean {
+  get isPermissionError(): boolean {
     return this.code === PERMISSION;
   }
 }
 
-/** The server cannot be reached, or answers no queries. */
+/** The server cannot be reached or does not accept queries. */
 export class Unreachable extends Error {}
 
-/** Nobody is logged in (any more). */
+/** The session is missing or has expired. */
 export class LoggedOut extends Error {}
 
-export interface Answer {
+export interface QueryResponse {
   token: number;
   items: unknown[];
   isValue: boolean; // one value, not a sequence
-  isPartial: boolean; // there is more, or will be
+  isPartial: boolean; // more batches follow
   isFeed: boolean;
   profile: unknown;
 }
@@ -39,7 +37,7 @@ const PERMISSION = 6000000,
 const ATOM = 1,
   PARTIAL = 3,
   FIRST_ERROR = 16;
-const FEEDS = new Set([1, 2, 3, 4]); // notes of an answer that say that it is a changefeed
+const FEEDS = new Set([1, 2, 3, 4]); // response notes that indicate a changefeed
 const NOT_OPEN = 'This HTTP connection is not open.';
 const OPTIONS = { time_format: 'raw', binary_format: 'raw', group_format: 'raw' };
 
@@ -48,54 +46,54 @@ export const setToken = (token: string): void => {
   csrfToken = token;
 };
 
-/** A request to this server, with the proof that its own page makes it. */
-export async function send(path: string, how: RequestInit = {}): Promise<Response> {
-  let answer: Response;
+/** Sends a request with the CSRF token. */
+export async function send(path: string, init: RequestInit = {}): Promise<Response> {
+  let response: Response;
   try {
-    // From the page on, since a proxy may have the console below a path.
-    answer = await fetch(`.${path}`, { ...how, headers: { 'x-csrf-token': csrfToken } });
+    // The URL is relative, because a reverse proxy may serve the console under a path prefix.
+    response = await fetch(`.${path}`, { ...init, headers: { 'x-csrf-token': csrfToken } });
   } catch (error) {
-    if (how.signal?.aborted) throw error;
-    throw new Unreachable('The server does not answer.');
+    if (init.signal?.aborted) throw error;
+    throw new Unreachable('The server is not responding.');
   }
-  if (answer.status === 401) throw new LoggedOut((await answer.text()).trim());
-  return answer;
+  if (response.status === 401) throw new LoggedOut((await response.text()).trim());
+  return response;
 }
 
 export class Connection {
   #token = 0;
   #id: Promise<string> | undefined;
 
-  /** The first answer. options: of the whole query, such as {max_batch_rows: 50}. begun: hears the token, by which the
-   *  query can be stopped before it answers. */
+  /** Starts a query and returns its first response. options: run options, such as {max_batch_rows: 50}. onToken:
+   *  receives the token, with which the query can be stopped before it responds. */
   async start(
     term: Term | { raw: Raw },
     options: Record<string, Raw> = {},
     signal?: AbortSignal,
-    begun?: (token: number) => void,
-  ): Promise<Answer> {
+    onToken?: (token: number) => void,
+  ): Promise<QueryResponse> {
     const token = (this.#token += 1);
-    begun?.(token);
+    onToken?.(token);
     const query = JSON.stringify([START, term.raw, { ...OPTIONS, ...options }]);
     try {
-      return await this.#ask(token, query, signal);
+      return await this.#request(token, query, signal);
     } catch (error) {
       if (!(error instanceof QueryError) || error.message !== NOT_OPEN) throw error;
-      return this.#ask(token, query, signal); // it was unused for long, or the server has restarted: on a new one
+      return this.#request(token, query, signal); // the connection expired or the server restarted: retry on a new one
     }
   }
 
-  /** More of a stream. */
-  next(token: number, signal?: AbortSignal): Promise<Answer> {
-    return this.#ask(token, `[${CONTINUE}]`, signal);
+  /** Fetches the next batch. */
+  next(token: number, signal?: AbortSignal): Promise<QueryResponse> {
+    return this.#request(token, `[${CONTINUE}]`, signal);
   }
 
   /** Ends a query or a stream. */
   async stop(token: number): Promise<void> {
-    await this.#ask(token, `[${STOP}]`);
+    await this.#request(token, `[${STOP}]`);
   }
 
-  /** Ends all that is open. */
+  /** Closes the connection with all of its queries. */
   async close(): Promise<void> {
     const id = await this.#id?.catch(() => undefined);
     this.#id = undefined;
@@ -105,25 +103,25 @@ export class Connection {
 
   async #open(): Promise<string> {
     try {
-      const answer = await send('/ajax/reql/open-new-connection', { method: 'POST' });
-      if (!answer.ok) throw new Unreachable(`The server says: ${(await answer.text()).trim()}`);
-      return await answer.text();
+      const response = await send('/ajax/reql/open-new-connection', { method: 'POST' });
+      if (!response.ok) throw new Unreachable(`Server error: ${(await response.text()).trim()}`);
+      return await response.text();
     } catch (error) {
       this.#id = undefined; // the next query tries again
       throw error;
     }
   }
 
-  async #ask(token: number, query: string, signal?: AbortSignal): Promise<Answer> {
+  async #request(token: number, query: string, signal?: AbortSignal): Promise<QueryResponse> {
     const opening = (this.#id ??= this.#open());
     const id = await opening;
     const text = new TextEncoder().encode(query);
     const body = new Uint8Array(8 + text.length);
     new DataView(body.buffer).setBigUint64(0, BigInt(token), true);
     body.set(text, 8);
-    const answer = await send(`/ajax/reql/?conn_id=${encodeURIComponent(id)}`, { method: 'POST', body, signal });
-    if (!answer.ok) throw new QueryError(`The server says: ${(await answer.text()).trim()}`);
-    const frame = new Uint8Array(await answer.arrayBuffer());
+    const response = await send(`/ajax/reql/?conn_id=${encodeURIComponent(id)}`, { method: 'POST', body, signal });
+    if (!response.ok) throw new QueryError(`Server error: ${(await response.text()).trim()}`);
+    const frame = new Uint8Array(await response.arrayBuffer());
     const {
       t: kind,
       r: items,

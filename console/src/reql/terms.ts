@@ -1,15 +1,15 @@
-// ReQL as JavaScript writes it.
+// A ReQL query builder, driven by a table of terms.
 //
-// One rule: a table of terms says what there is. A name means the term of the same letters, so getAll, get_all and
-// GET_ALL are one. A plain object as last argument is options where the term knows them all.
+// Names ignore case and underscores, so getAll, get_all and GET_ALL are the same. A plain object as the last argument
+// is taken as options if the term accepts all of its keys.
 
 export type Raw = unknown;
 
-/** [name, number, least arguments, options, how it is called, what it does]: a row of /explorer/terms.json.
- *  The last two are missing for terms that nobody writes by name. */
+/** A row of /explorer/terms.json: [name, number, minimum arguments, options, signature, description]. The last two
+ *  are missing for terms that are not called by name. */
 export type TermRow = [string, number, number, string[], string?, string?];
 
-/** A term: call a method for the next one, or the term itself for a field: r.table('t').get(1)('name'). */
+/** Methods chain further terms, and calling the term itself selects a field: r.table('t').get(1)('name'). */
 export interface Term {
   (...fields: unknown[]): Term;
   raw: Raw;
@@ -53,7 +53,7 @@ const BARE = new Set([
   'november',
   'december',
 ]);
-// Where `r.row` makes a function of an argument, as RethinkDB's drivers do it.
+// Terms whose arguments are wrapped in a function if they contain `r.row`, as in RethinkDB's drivers.
 const WRAPS = new Set([
   'filter',
   'map',
@@ -93,7 +93,7 @@ const isPlain = (value: unknown): value is Record<string, unknown> =>
 export const isTerm = (value: unknown): value is Term =>
   typeof value === 'function' && (value as Partial<Term>).raw !== undefined;
 
-/** The `r` to write queries with. made: hears of each term that is made, with what it was made by. */
+/** Builds the `r` namespace from a table of terms. */
 export function makeR(terms: TermRow[]): Term {
   const known = new Map(
     terms.map(([name, number, low, options]) => [
@@ -105,8 +105,9 @@ export function makeR(terms: TermRow[]): Term {
 
   function rawOf(value: unknown): Raw {
     if (isTerm(value)) return value.raw;
-    if (value === undefined) throw new TypeError('A query cannot hold `undefined`.');
-    if (typeof value === 'number' && !Number.isFinite(value)) throw new TypeError(`A query cannot hold \`${value}\`.`);
+    if (value === undefined) throw new TypeError('A query cannot contain `undefined`.');
+    if (typeof value === 'number' && !Number.isFinite(value))
+      throw new TypeError(`A query cannot contain \`${value}\`.`);
     if (typeof value === 'function') return functionOf(value as (...args: Term[]) => unknown);
     if (value instanceof Date) return { $reql_type$: 'TIME', epoch_time: value.getTime() / 1000, timezone: '+00:00' };
     if (Array.isArray(value)) return [MAKE_ARRAY, value.map(rawOf)];
@@ -119,7 +120,7 @@ export function makeR(terms: TermRow[]): Term {
   function functionOf(write: (...args: Term[]) => unknown): Raw {
     const numbers = Array.from({ length: Math.max(1, write.length) }, () => ++variables);
     const body = write(...numbers.map(number => wrap([VAR, [number]])));
-    if (body === undefined) throw new TypeError('A function returns nothing. Does it lack a `return`?');
+    if (body === undefined) throw new TypeError('A function returned `undefined`. Is a `return` missing?');
     return [FUNC, [[MAKE_ARRAY, numbers], rawOf(body)]];
   }
 
@@ -177,8 +178,8 @@ export function makeR(terms: TermRow[]): Term {
   }) as unknown as Term;
 }
 
-// What the console's own pages ask with; the editor loads the server's whole table.
-const FEW: TermRow[] = [
+// The terms that the console's own pages use. The editor loads the server's complete table.
+const CONSOLE_TERMS: TermRow[] = [
   ['DB', 14, 1, []],
   ['TABLE', 15, 1, ['read_mode', 'identifier_format']],
   ['GET', 16, 2, []],
@@ -251,5 +252,5 @@ const FEW: TermRow[] = [
   ['SET_WRITE_HOOK', 189, 2, []],
 ];
 
-export const r = makeR(FEW);
+export const r = makeR(CONSOLE_TERMS);
 export const system = (name: string): Term => r.db('rethinkdb').table(name);

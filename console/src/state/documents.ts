@@ -1,59 +1,58 @@
-// Changes to documents that somebody looks at.
-//
-// One rule: a change says what was seen. If the document is another one by then, nothing is written.
+// Edits documents with optimistic concurrency control: nothing is written if the stored value differs from the one
+// shown.
 import { isTime, isoOf } from '../format';
 import { type Term, r } from '../reql/terms';
-import { askNow, write } from './session';
+import { fetchNow, write } from './session';
 
-export interface DocumentPlace {
+export interface DocumentRef {
   db: string;
   table: string;
   key: unknown;
 }
 export type Row = Record<string, unknown>;
 
-/** Somebody else changed it meanwhile. now: what it is by now; null if it is gone. */
-export class ChangedMeanwhile extends Error {
+/** The document was changed concurrently. now: its current value, or null if it was deleted. */
+export class ConcurrentChange extends Error {
   constructor(readonly now: Row | null) {
-    super(now ? 'Somebody else has changed this meanwhile.' : 'Somebody else has deleted this document meanwhile.');
+    super(now ? 'This document was changed by someone else.' : 'This document was deleted by someone else.');
   }
 }
 
-const CHANGED = 'The document is not what it was.';
+const CHANGED = 'The document was changed concurrently.';
 
-export const termOf = ({ db, table, key }: DocumentPlace): Term => r.db(db).table(table).get(key);
+export const termOf = ({ db, table, key }: DocumentRef): Term => r.db(db).table(table).get(key);
 
-async function change(place: DocumentPlace, isSeen: (row: Term) => Term, next: (row: Term) => unknown): Promise<Row> {
-  const document = termOf(place);
+async function change(docRef: DocumentRef, isSeen: (row: Term) => Term, next: (row: Term) => unknown): Promise<Row> {
+  const document = termOf(docRef);
   try {
-    const answer = await write<{ changes: { new_val: Row }[] }>(
+    const response = await write<{ changes: { new_val: Row }[] }>(
       document.replace((row: Term) => r.branch(isSeen(row), next(row), r.error(CHANGED)), { returnChanges: 'always' }),
     );
-    return answer.changes[0]!.new_val;
+    return response.changes[0]!.new_val;
   } catch (error) {
     if ((error as Error).message !== CHANGED) throw error;
-    throw new ChangedMeanwhile(await askNow<Row | null>(document));
+    throw new ConcurrentChange(await fetchNow<Row | null>(document));
   }
 }
 
-/** Puts a document in the place of the one that was seen; null: of none, or by none. */
-export const replaceSeen = (place: DocumentPlace, seen: Row | null, next: Row | null): Promise<Row> =>
+/** Replaces the document if it still equals `seen`. null stands for a missing document. */
+export const replaceIfUnchanged = (docRef: DocumentRef, seen: Row | null, next: Row | null): Promise<Row> =>
   change(
-    place,
+    docRef,
     row => row.eq(seen),
     () => next,
   );
 
-/** Sets one field of a document. undefined: it is not there. */
-export const setField = (place: DocumentPlace, name: string, seen: unknown, next: unknown): Promise<Row> =>
+/** Sets a field if it still equals `seen`. undefined stands for a missing field. */
+export const setField = (docRef: DocumentRef, name: string, seen: unknown, next: unknown): Promise<Row> =>
   change(
-    place,
+    docRef,
     row => row.ne(null).and(row.pluck(name).eq(seen === undefined ? {} : { [name]: seen })),
     row => (next === undefined ? row.without(name) : row.merge({ [name]: r.literal(next) })),
   );
 
-/** A value as one writes it into a cell: texts as they are, times as ISO 8601, all others as JSON. */
-export function writtenOf(value: unknown): string {
+/** The text for editing a value in a cell: strings as they are, times as ISO 8601, and everything else as JSON. */
+export function toCellText(value: unknown): string {
   if (value === undefined) return '';
   if (typeof value === 'string') return value;
   return isTime(value) ? isoOf(value) : JSON.stringify(value);
@@ -61,7 +60,7 @@ export function writtenOf(value: unknown): string {
 
 const TIME = /^\d{4}-\d\d-\d\dT\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)$/;
 
-/** What a text in a cell means, where `old` was: a text stays a text, a time a time. Raises what cannot be read. */
+/** Parses the text of a cell. A string stays a string, and a time stays a time. Throws on invalid input. */
 export function valueOf(text: string, old: unknown): unknown {
   if (typeof old === 'string') return text;
   if (isTime(old)) {
@@ -74,11 +73,11 @@ export function valueOf(text: string, old: unknown): unknown {
     return JSON.parse(text) as unknown;
   } catch {
     if (old === undefined || old === null) return text;
-    throw new Error('Write JSON: a number, true, false or null, or a text in "quotes".');
+    throw new Error('Write JSON: a number, true, false or null, or a string in "quotes".');
   }
 }
 
-/** Whether a value can be written in a line. */
+/** Whether a value can be edited in a single-line input. */
 export const fitsLine = (value: unknown): boolean =>
   typeof value !== 'object' || value === null || isTime(value)
     ? String(value).length <= 400 && !/[\r\n]/.test(String(value))

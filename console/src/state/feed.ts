@@ -1,44 +1,44 @@
-// Changefeeds that go on after a restart of the server, until nobody looks any more.
+// A changefeed hook that reconnects after errors.
 import { useEffect, useState } from 'preact/hooks';
 import type { Term } from '../reql/terms';
-import { connection, isPermission, noted } from './session';
+import { connection, isPermissionError, trackError } from './session';
 
-const AGAIN_MS = 2000;
+const RETRY_MS = 2000;
 
-/** Gives each batch of changes to `hear`. The error, while the feed is interrupted. */
+/** Passes each batch of changes to `onChanges`. Returns the error while the feed is interrupted. */
 export function useFeed<T>(
   make: () => Term,
   key: string,
   isOn: boolean,
-  hear: (changes: T[]) => void,
+  onChanges: (changes: T[]) => void,
 ): Error | undefined {
   const [error, setError] = useState<Error>();
   useEffect(() => {
     if (!isOn) return undefined;
-    let isWanted = true,
+    let isActive = true,
       token = 0;
     const follow = async (): Promise<void> => {
-      while (isWanted) {
+      while (isActive) {
         try {
-          let answer = await connection.start(make());
-          token = answer.token;
+          let response = await connection.start(make());
+          token = response.token;
           setError(undefined);
-          while (isWanted && answer.isPartial) {
-            if (answer.items.length) hear(answer.items as T[]);
-            answer = await connection.next(token);
+          while (isActive && response.isPartial) {
+            if (response.items.length) onChanges(response.items as T[]);
+            response = await connection.next(token);
           }
         } catch (failure) {
-          if (!isWanted) return;
-          const isFinal = isPermission(failure);
-          setError(new Error(`${noted(failure).message}${isFinal ? '' : ' Trying again …'}`));
+          if (!isActive) return;
+          const isFinal = isPermissionError(failure);
+          setError(new Error(`${trackError(failure).message}${isFinal ? '' : ' Retrying …'}`));
           if (isFinal) return;
         }
-        await new Promise(done => setTimeout(done, AGAIN_MS));
+        await new Promise(done => setTimeout(done, RETRY_MS));
       }
     };
     void follow();
     return () => {
-      isWanted = false;
+      isActive = false;
       if (token) connection.stop(token).catch(() => undefined);
     };
   }, [key, isOn]);

@@ -1,7 +1,8 @@
-// What every page needs to know of the server: alarms, members, vaults, traffic. One query, asked while somebody looks.
+// Server status that all pages share: issues, vaults and traffic. It is polled with one query while the page is
+// visible.
 import { computed, effect, signal, untracked } from '@preact/signals';
 import { r, system } from '../reql/terms';
-import { askNow, isPermission, session } from './session';
+import { fetchNow, isPermissionError, session } from './session';
 
 export interface Issue {
   id: string;
@@ -47,7 +48,7 @@ export interface Engine {
   written_docs_per_sec: number;
   client_connections: number;
 }
-export interface Vitals {
+export interface ServerStatus {
   issues: Issue[];
   vaults: Vault[];
   engine: Engine;
@@ -82,20 +83,20 @@ export interface Sample {
   queries: number;
 }
 
-const KEPT = 150;
-export const vitals = signal<Vitals | null>(null);
+const MAX_ENTRIES = 150;
+export const serverStatus = signal<ServerStatus | null>(null);
 export const samples = signal<Sample[]>([]);
 export const everyS = signal(8);
-/** Whether this user may read the tables of database `rethinkdb`; null: not known yet. */
-export const seesSystem = signal<boolean | null>(null);
+/** Whether this user may read the `rethinkdb` database; null until that is known. */
+export const canReadSystem = signal<boolean | null>(null);
 export const isAdmin = computed(() => session.value?.user === 'admin');
-export const alarms = computed(() => vitals.value?.issues ?? []);
+export const issues = computed(() => serverStatus.value?.issues ?? []);
 
 const all = (name: string) => system(name).coerceTo('array');
 
-async function look(): Promise<void> {
+async function load(): Promise<void> {
   const drills = system('backup_tasks').filter({ task: 'drill', state: 'successful' }).orderBy(r.desc('finished'));
-  const asked = r.expr({
+  const term = r.expr({
     issues: all('current_issues'),
     vaults: all('vaults').without('options', 'environment'),
     engine: system('stats').get(['cluster'])('query_engine'),
@@ -103,53 +104,53 @@ async function look(): Promise<void> {
     now: r.now().toEpochTime(),
   });
   try {
-    const told = await askNow<Vitals>(asked);
-    seesSystem.value = true;
-    vitals.value = told;
-    const { read_docs_per_sec: reads, written_docs_per_sec: writes, queries_per_sec: queries } = told.engine;
-    samples.value = [...samples.value, { at: told.now, reads, writes, queries }].slice(-KEPT);
+    const status = await fetchNow<ServerStatus>(term);
+    canReadSystem.value = true;
+    serverStatus.value = status;
+    const { read_docs_per_sec: reads, written_docs_per_sec: writes, queries_per_sec: queries } = status.engine;
+    samples.value = [...samples.value, { at: status.now, reads, writes, queries }].slice(-MAX_ENTRIES);
   } catch (error) {
-    if (isPermission(error)) seesSystem.value = false;
+    if (isPermissionError(error)) canReadSystem.value = false;
   }
 }
 
 let timer: ReturnType<typeof setTimeout> | undefined;
-let turn = 0;
+let generation = 0;
 
-async function goOn(): Promise<void> {
+async function poll(): Promise<void> {
   clearTimeout(timer);
-  const mine = (turn += 1);
+  const mine = (generation += 1);
   if (document.hidden || !session.value?.user) return;
-  await look();
-  if (mine === turn) timer = setTimeout(goOn, (seesSystem.value === false ? 60 : everyS.value) * 1000);
+  await load();
+  if (mine === generation) timer = setTimeout(poll, (canReadSystem.value === false ? 60 : everyS.value) * 1000);
 }
 
-/** Asks again at once, after something was changed. */
+/** Polls immediately, for use after a change. */
 export const refresh = (): void => {
-  void goOn();
+  void poll();
 };
 
 effect(() => {
   const user = session.value?.user;
-  seesSystem.value = null;
-  vitals.value = null;
-  if (user) untracked(() => void goOn());
+  canReadSystem.value = null;
+  serverStatus.value = null;
+  if (user) untracked(() => void poll());
 });
 effect(() => {
-  if (everyS.value < 8) untracked(() => void goOn());
+  if (everyS.value < 8) untracked(() => void poll());
 });
-document.addEventListener('visibilitychange', () => void goOn());
+document.addEventListener('visibilitychange', () => void poll());
 
-/** From when on every moment can be brought back, and which vault lacks least; null without a vault that has an image. */
-export const reach = computed(() => {
-  const vaults = (vitals.value?.vaults ?? []).filter(vault => vault.inventory?.ranges.length);
+/** The start of the recovery window and the smallest archive lag; null if no vault has a base backup. */
+export const recoveryWindow = computed(() => {
+  const vaults = (serverStatus.value?.vaults ?? []).filter(vault => vault.inventory?.ranges.length);
   if (!vaults.length) return null;
   const since = Math.min(...vaults.map(vault => vault.inventory!.ranges.at(-1)!.first_ms));
   const gaps = vaults.filter(vault => vault.state === 'ok').map(vault => vault.gap ?? Infinity);
   return { since, gap: Math.min(...gaps, Infinity) };
 });
 
-/** The newest entry of the log that a vault is known to have. */
+/** The latest log index that is known to be archived in a vault. */
 export const shippedIndex = computed(() =>
-  Math.max(0, ...(vitals.value?.vaults ?? []).map(vault => vault.shipped_index ?? 0)),
+  Math.max(0, ...(serverStatus.value?.vaults ?? []).map(vault => vault.shipped_index ?? 0)),
 );

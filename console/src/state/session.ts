@@ -1,8 +1,8 @@
-// Who is logged in, and what this console may ask.
+// The login session, and helpers that run queries in it.
 import { signal } from '@preact/signals';
 import { Connection, LoggedOut, QueryError, Unreachable, send, setToken } from '../reql/connection';
 import type { Raw, Term } from '../reql/terms';
-import { moment } from './moment';
+import { viewedTime } from './route';
 
 export interface Session {
   user: string | null;
@@ -16,22 +16,22 @@ export const session = signal<Session | null>(null);
 export const isReachable = signal(true);
 export const connection = new Connection();
 
-const take = (told: Session): void => {
-  setToken(told.token);
-  session.value = told;
+const setSession = (received: Session): void => {
+  setToken(received.token);
+  session.value = received;
 };
 
-export async function whoAmI(): Promise<void> {
-  take(await (await send('/session')).json());
+export async function loadSession(): Promise<void> {
+  setSession(await (await send('/session')).json());
 }
 
-/** Logs in; gives why not, or nothing. */
+/** Logs in. Returns the error message on failure. */
 export async function logIn(user: string, password: string): Promise<string | undefined> {
   try {
-    await connection.close().catch(() => undefined); // it is the last user's, who alone may close it
-    const answer = await send('/session', { method: 'POST', body: JSON.stringify({ user, password }) });
-    if (!answer.ok) return (await answer.text()).trim();
-    take(await answer.json());
+    await connection.close().catch(() => undefined); // only the previous user may close it
+    const response = await send('/session', { method: 'POST', body: JSON.stringify({ user, password }) });
+    if (!response.ok) return (await response.text()).trim();
+    setSession(await response.json());
     return undefined;
   } catch (error) {
     return (error as Error).message;
@@ -40,49 +40,49 @@ export async function logIn(user: string, password: string): Promise<string | un
 
 export async function logOut(): Promise<void> {
   await connection.close().catch(() => undefined);
-  take(await (await send('/session', { method: 'DELETE' })).json());
+  setSession(await (await send('/session', { method: 'DELETE' })).json());
 }
 
-/** Notes what a failed request says of the server and the session, and gives the error back. */
-export function noted(error: unknown): Error {
-  if (error instanceof LoggedOut) whoAmI().catch(() => undefined);
+/** Updates the session and reachability after a failed request, and returns the error. */
+export function trackError(error: unknown): Error {
+  if (error instanceof LoggedOut) loadSession().catch(() => undefined);
   if (error instanceof Unreachable) isReachable.value = false;
   return error as Error;
 }
 
-/** The whole result of a query of now. limit: rows at most, for a sequence. */
-export async function askNow<T>(term: Term, options: Record<string, Raw> = {}, signal?: AbortSignal): Promise<T> {
+/** Runs a query on the current data and returns its complete result. */
+export async function fetchNow<T>(term: Term, options: Record<string, Raw> = {}, signal?: AbortSignal): Promise<T> {
   try {
-    let answer = await connection.start(term, options, signal);
+    let response = await connection.start(term, options, signal);
     isReachable.value = true;
-    if (answer.isValue) return answer.items[0] as T;
-    const items = answer.items;
-    while (answer.isPartial) {
-      answer = await connection.next(answer.token, signal);
-      for (const item of answer.items) items.push(item);
+    if (response.isValue) return response.items[0] as T;
+    const items = response.items;
+    while (response.isPartial) {
+      response = await connection.next(response.token, signal);
+      for (const item of response.items) items.push(item);
     }
     return items as T;
   } catch (error) {
-    throw noted(error);
+    throw trackError(error);
   }
 }
 
-/** What the server says of a row that it does not take. */
-export class Refused extends Error {}
+/** A write was rejected with `first_error`. */
+export class WriteRejected extends Error {}
 
-/** The answer to a write. Raises Refused for a row that the server did not take. */
+/** Runs a write. Throws WriteRejected if it failed for a row. */
 export async function write<T>(term: Term): Promise<T> {
-  const answer = await askNow<T & { first_error?: string }>(term);
-  if (answer.first_error) throw new Refused(answer.first_error);
-  return answer;
+  const response = await fetchNow<T & { first_error?: string }>(term);
+  if (response.first_error) throw new WriteRejected(response.first_error);
+  return response;
 }
 
-/** The whole result of a query of the moment that the console looks at. */
-export const ask = <T>(term: Term, options: Record<string, Raw> = {}, signal?: AbortSignal): Promise<T> =>
-  askNow<T>(term, { ...atMoment(), ...options }, signal);
+/** Runs a query at the viewed time and returns its complete result. */
+export const fetchViewed = <T>(term: Term, options: Record<string, Raw> = {}, signal?: AbortSignal): Promise<T> =>
+  fetchNow<T>(term, { ...viewOptions(), ...options }, signal);
 
-/** The run option that makes a query one of the moment that the console looks at. */
-export const atMoment = (): Record<string, Raw> => (moment.value === null ? {} : { at: moment.value });
+/** The run options that make a query read at the viewed time. */
+export const viewOptions = (): Record<string, Raw> => (viewedTime.value === null ? {} : { at: viewedTime.value });
 
-/** Whether a query failed since this user lacks the right to it. */
-export const isPermission = (error: unknown): boolean => error instanceof QueryError && error.isPermission;
+/** Whether an error is a permission error. */
+export const isPermissionError = (error: unknown): boolean => error instanceof QueryError && error.isPermissionError;

@@ -1,11 +1,11 @@
-// Taking back what queries wrote: what it would do, and what was taken back already.
+// Undo jobs: their result types, and which queries have been undone.
 import { computed, signal } from '@preact/signals';
 import { r, system } from '../reql/terms';
 import type { Job } from './server';
-import { askNow } from './session';
-import type { Written } from './writes';
+import { fetchNow } from './session';
+import type { WriteQuery } from './writes';
 
-/** A value that somebody has changed again since the query. What is missing was not there. */
+/** A value that was changed again after the query. A missing property means that the value did not exist. */
 export interface Conflict {
   table: string;
   key: unknown;
@@ -20,7 +20,7 @@ interface ConflictPage {
   next: number | null;
 }
 
-/** A value that gets its old one; field: "" for the whole row. */
+/** A value that the undo reverts. field: "" is the whole row. */
 export interface Returned {
   table: string;
   key: unknown;
@@ -29,12 +29,13 @@ export interface Returned {
   then?: unknown;
 }
 
-/** A row of `undos`. fields: in how many rows each field gets its old value. returned: the first of them. */
+/** A row of `undos`. fields: the number of rows in which each field is reverted. returned: the first of those
+ *  values. */
 export interface Undo extends Job {
   phase: string | null;
   queries: string[];
   undo: string | null;
-  taken_back: (Pick<Written, 'query' | 'time' | 'user' | 'address' | 'text'> & { rows: number })[];
+  taken_back: (Pick<WriteQuery, 'query' | 'time' | 'user' | 'address' | 'text'> & { rows: number })[];
   changed: number;
   inserted: number;
   deleted: number;
@@ -55,11 +56,11 @@ type Done = Pick<Undo, 'id' | 'queries' | 'undo' | 'requested_by' | 'finished'> 
   keys?: unknown[];
 };
 
-/** Those that were not limited to some tables or keys, the newest first. */
+/** Successful undos that were not limited to tables or keys, newest first. */
 export const done = signal<Done[]>([]);
 
-export async function lookForUndos(): Promise<void> {
-  const found = await askNow<Done[]>(
+export async function loadUndos(): Promise<void> {
+  const found = await fetchNow<Done[]>(
     system('undos')
       .filter({ state: 'successful', dry_run: false, into: null })
       .pluck('id', 'queries', 'undo', 'requested_by', 'finished', 'tables', 'keys')
@@ -68,8 +69,8 @@ export async function lookForUndos(): Promise<void> {
   done.value = found.filter(one => !one.tables?.length && !one.keys?.length);
 }
 
-/** The queries that are taken back, by the undo that did it. An undo that was taken back itself counts no more. */
-export const takenBack = computed<Map<string, Done>>(() => {
+/** Maps each undone query to its undo. An undo that was itself undone does not count. */
+export const undoneQueries = computed<Map<string, Done>>(() => {
   const found = new Map<string, Done>();
   for (const one of done.value)
     if (one.undo === null || !found.has(one.undo)) for (const query of one.queries) found.set(query, one);
@@ -80,7 +81,7 @@ export const takenBack = computed<Map<string, Done>>(() => {
 export async function conflictLines(id: string): Promise<string[]> {
   const lines: string[] = [];
   for (let offset: number | null = 0; offset !== null;) {
-    const page: ConflictPage | null = await askNow<ConflictPage | null>(
+    const page: ConflictPage | null = await fetchNow<ConflictPage | null>(
       system('undo_conflicts').get(r.expr([id, offset])),
     );
     if (page === null) throw new Error('The server has discarded the list of conflicts. Try again.');

@@ -1,25 +1,25 @@
-// Text that somebody has written and not saved: the browser's way back asks before it is lost.
+// Asks for confirmation before navigation discards unsaved text.
 import { useLayoutEffect, useRef } from 'preact/hooks';
 
 type Ask = (leave: () => void) => void;
-let asking: Ask | undefined;
+let activePrompt: Ask | undefined;
 
-/** Asks somebody who writes before `leave` is done. Gives whether there was anything to ask. */
-export function askFirst(leave: () => void): boolean {
-  asking?.(leave);
-  return asking !== undefined;
+/** If there is unsaved text, asks the user before calling `leave`, and returns true. */
+export function confirmLeave(leave: () => void): boolean {
+  activePrompt?.(leave);
+  return activePrompt !== undefined;
 }
 
-/** ask: is told what to do if the text may be lost. */
+/** ask: receives a callback to call if the text may be discarded. */
 export function useUnsaved(isUnsaved: boolean, ask: Ask): void {
-  const newest = useRef(ask);
-  newest.current = ask;
+  const latest = useRef(ask);
+  latest.current = ask;
   useLayoutEffect(() => {
     if (!isUnsaved) return undefined;
-    const mine: Ask = leave => newest.current(leave);
-    asking = mine;
+    const mine: Ask = leave => latest.current(leave);
+    activePrompt = mine;
     return () => {
-      if (asking === mine) asking = undefined;
+      if (activePrompt === mine) activePrompt = undefined;
     };
   }, [isUnsaved]);
 }

@@ -1,8 +1,8 @@
-// Queries that wrote, as the log tells of them, and where the console shows one.
-import { count, many } from '../format';
+// Write queries as recorded in the log, and links to their pages.
+import { count, plural } from '../format';
 
-/** What one query wrote. query: its name. times: how many of the same form and user wrote much on that day. */
-export interface Written {
+/** query: the query ID. times: the number of large writes with the same text and user on that day. */
+export interface WriteQuery {
   query: string;
   time: string;
   user: string;
@@ -15,22 +15,26 @@ export interface Written {
   times?: number;
 }
 
-/** Where a query is shown: as things are now, whatever moment the console looks at. */
-export const addressOf = (query: string): string => `#/time/${encodeURIComponent(query)}`;
+/** The link to a query's undo page. It drops the viewed time. */
+export const urlOf = (query: string): string => `#/time/${encodeURIComponent(query)}`;
 
-export const nameOf = (user: string): string => user || 'Somebody';
+export const labelOf = (user: string): string => user || 'An unknown user';
 
-/** Rows that were there before. */
-export const touched = ({ changed, deleted }: Written): number => changed + deleted;
+/** The number of existing rows that a query changed or deleted. */
+export const touchedRows = ({ changed, deleted }: WriteQuery): number => changed + deleted;
 
-/** What happened to rows, in a few words. */
-export function deed({ inserted, changed, deleted }: Pick<Written, 'inserted' | 'changed' | 'deleted'>): string {
+/** A short summary of row counts. */
+export function describeCounts({
+  inserted,
+  changed,
+  deleted,
+}: Pick<WriteQuery, 'inserted' | 'changed' | 'deleted'>): string {
   const parts = [
     [changed, 'changed'],
     [deleted, 'deleted'],
     [inserted, 'inserted'],
   ] as const;
-  const said = parts.filter(([rows]) => rows);
-  if (said.length === 1) return `${said[0]![1]} ${many(said[0]![0], 'row')}`;
-  return said.map(([rows, word]) => `${word} ${count(rows)}`).join(', ') || 'wrote no rows';
+  const message = parts.filter(([rows]) => rows);
+  if (message.length === 1) return `${message[0]![1]} ${plural(message[0]![0], 'row')}`;
+  return message.map(([rows, word]) => `${word} ${count(rows)}`).join(', ') || 'wrote no rows';
 }

@@ -1,54 +1,54 @@
-// One value of a document, changed where it stands in the grid.
+// Edits one field of a document in its grid cell.
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { inLine } from '../format';
-import { tell, tellFailure } from '../parts/controls';
-import { ChangedMeanwhile, type DocumentPlace, type Row, setField, valueOf, writtenOf } from '../state/documents';
+import { formatLine } from '../format';
+import { notify, notifyError } from '../components/controls';
+import { ConcurrentChange, type DocumentRef, type Row, setField, valueOf, toCellText } from '../state/documents';
 
 export function CellEditor({
-  place,
+  docRef,
   name,
   value,
   onClose,
   onSaved,
 }: {
-  place: DocumentPlace;
+  docRef: DocumentRef;
   name: string;
   value: unknown;
   onClose: () => void;
   onSaved: (row: Row) => void;
 }) {
-  const [text, setText] = useState(writtenOf(value));
+  const [text, setText] = useState(toCellText(value));
   const [seen, setSeen] = useState(value);
-  const [trouble, setTrouble] = useState<string>();
+  const [problem, setProblem] = useState<string>();
   const isBusy = useRef(false);
   const field = useRef<HTMLInputElement>(null);
   useLayoutEffect(() => field.current!.select(), []);
   const leave = (): void => {
-    isBusy.current = true; // the field's end is no wish to save
+    isBusy.current = true; // do not save on the blur that follows
     onClose();
   };
   const save = async (): Promise<void> => {
     if (isBusy.current) return;
-    if (text === writtenOf(value) && trouble === undefined) {
+    if (text === toCellText(value) && problem === undefined) {
       onClose();
       return;
     }
     isBusy.current = true;
     try {
       const next = valueOf(text, value);
-      const row = await setField(place, name, seen, next);
+      const row = await setField(docRef, name, seen, next);
       onSaved(row);
       onClose();
-      tell(`${name} is saved.`, 'Undo', () => {
-        setField(place, name, row[name], seen).then(onSaved, tellFailure);
+      notify(`Saved ${name}.`, 'Undo', () => {
+        setField(docRef, name, row[name], seen).then(onSaved, notifyError);
       });
     } catch (failure) {
-      if (failure instanceof ChangedMeanwhile && failure.now) {
+      if (failure instanceof ConcurrentChange && failure.now) {
         setSeen(failure.now[name]);
-        setTrouble(
-          `Somebody else has changed this to ${inLine(failure.now[name]) || 'nothing'}. Enter writes yours all the same.`,
+        setProblem(
+          `Someone else changed this to ${formatLine(failure.now[name]) || 'nothing'}. Press Enter to overwrite it.`,
         );
-      } else setTrouble((failure as Error).message);
+      } else setProblem((failure as Error).message);
     }
     isBusy.current = false;
   };
@@ -56,27 +56,27 @@ export function CellEditor({
     <>
       <input
         ref={field}
-        aria-label={`${name} of ${JSON.stringify(place.key)}`}
-        aria-invalid={trouble !== undefined}
+        aria-label={`${name} of ${JSON.stringify(docRef.key)}`}
+        aria-invalid={problem !== undefined}
         spellcheck={false}
         value={text}
         onInput={event => setText(event.currentTarget.value)}
         onBlur={() => {
-          if (trouble === undefined) void save(); // what was refused needs a decision
+          if (problem === undefined) void save(); // after an error, the user must decide
         }}
         onKeyDown={event => {
           if (event.key === 'Enter') void save();
           if (event.key === 'Escape') {
-            if (text === writtenOf(value)) leave();
-            else if (trouble === undefined) setTrouble('This is not saved. Enter saves it.');
+            if (text === toCellText(value)) leave();
+            else if (problem === undefined) setProblem('Not saved. Press Enter to save.');
           }
         }}
       />
-      {trouble !== undefined && (
-        <p class="trouble" role="alert">
-          {trouble}{' '}
+      {problem !== undefined && (
+        <p class="problem" role="alert">
+          {problem}{' '}
           <button class="link" onClick={leave}>
-            Leave it as it was
+            Discard
           </button>
         </p>
       )}

@@ -1,12 +1,12 @@
-// What changes in a table while one looks.
+// The live changefeed of a table.
 import { useRef, useState } from 'preact/hooks';
-import { many, when } from '../format';
-import { Empty, Pill, Trouble } from '../parts/controls';
-import { Changes } from '../parts/document';
-import { Drawer } from '../parts/drawer';
+import { plural, formatTime } from '../format';
+import { Empty, Pill, ErrorMessage } from '../components/controls';
+import { Changes } from '../components/document';
+import { Drawer } from '../components/drawer';
 import { r } from '../reql/terms';
 import { useFeed } from '../state/feed';
-import { closeDocument, openDocument, opened } from '../state/opened';
+import { closeDocument, openDocument, opened } from '../state/open_document';
 
 interface Change {
   old_val: Record<string, unknown> | null;
@@ -14,7 +14,7 @@ interface Change {
   at: number;
   number: number;
 }
-const KEPT = 200;
+const MAX_ENTRIES = 200;
 
 export function Feed({ db, table, primaryKey }: { db: string; table: string; primaryKey: string }) {
   const [changes, setChanges] = useState<Change[]>([]);
@@ -25,23 +25,23 @@ export function Feed({ db, table, primaryKey }: { db: string; table: string; pri
     `${db}.${table}`,
     !isPaused,
     found => {
-      const news = found.map(one => ({ ...one, at: Date.now(), number: (total.current += 1) }));
-      setChanges(old => [...news.reverse(), ...old].slice(0, KEPT));
+      const incoming = found.map(one => ({ ...one, at: Date.now(), number: (total.current += 1) }));
+      setChanges(old => [...incoming.reverse(), ...old].slice(0, MAX_ENTRIES));
     },
   );
   return (
     <>
       <div class="row apart">
-        <p class="quiet" role="status">
-          {isPaused ? 'Paused, what changes now is not listed' : 'Live'}: {many(total.current, 'change')} since you
+        <p class="muted" role="status">
+          {isPaused ? 'Paused (new changes are not listed)' : 'Live'}: {plural(total.current, 'change')} since you
           opened this page
-          {total.current > KEPT ? `, the newest ${KEPT} are shown` : ''}
+          {total.current > MAX_ENTRIES ? `, the newest ${MAX_ENTRIES} are shown` : ''}
         </p>
         <button class="button" onClick={() => setPaused(!isPaused)}>
-          {isPaused ? 'Continue' : 'Pause'}
+          {isPaused ? 'Resume' : 'Pause'}
         </button>
       </div>
-      <Trouble error={error} />
+      <ErrorMessage error={error} />
       {!changes.length ? (
         <Empty title="Waiting for changes" />
       ) : (
@@ -51,7 +51,7 @@ export function Feed({ db, table, primaryKey }: { db: string; table: string; pri
               const row = change.new_val ?? change.old_val!;
               return (
                 <li key={change.number} style={{ alignItems: 'start' }}>
-                  <span class="quiet nowrap">{when(change.at, true)}</span>
+                  <span class="muted nowrap">{formatTime(change.at, true)}</span>
                   <button
                     class="button plain id"
                     style={{ minHeight: '20px', padding: '0 8px' }}
@@ -61,7 +61,7 @@ export function Feed({ db, table, primaryKey }: { db: string; table: string; pri
                   </button>
                   <div class="grow">
                     {!change.old_val ? (
-                      <Pill mood="good">inserted</Pill>
+                      <Pill tone="good">inserted</Pill>
                     ) : !change.new_val ? (
                       <Pill>deleted</Pill>
                     ) : (
@@ -74,7 +74,7 @@ export function Feed({ db, table, primaryKey }: { db: string; table: string; pri
           </ul>
         </div>
       )}
-      {opened.value && <Drawer place={opened.value} onClose={closeDocument} />}
+      {opened.value && <Drawer docRef={opened.value} onClose={closeDocument} />}
     </>
   );
 }

@@ -1,28 +1,28 @@
-// The documents of a table, brought as they are looked at.
+// The Documents tab of a table: filter, grid and insert dialog.
 import { useEffect, useRef, useState } from 'preact/hooks';
-import { count, many } from '../format';
-import { Dialog, Empty, Trouble } from '../parts/controls';
-import { Drawer } from '../parts/drawer';
-import { type Editing, Grid } from '../parts/grid';
-import { Icon } from '../parts/icons';
+import { count, plural } from '../format';
+import { Dialog, Empty, ErrorMessage } from '../components/controls';
+import { Drawer } from '../components/drawer';
+import { type Editing, Grid } from '../components/grid';
+import { Icon } from '../components/icons';
 import { r } from '../reql/terms';
 import { type Row, fitsLine } from '../state/documents';
-import { moment, point, query } from '../state/moment';
-import type { Rights } from '../state/rights';
-import type { TableName } from '../state/names';
+import { viewedTime, setParams, query } from '../state/route';
+import type { Permissions } from '../state/permissions';
+import type { TableName } from '../state/catalog';
 import { write } from '../state/session';
 import { useStream } from '../state/stream';
 import { CellEditor } from './cell';
 import { filtered, isSorted } from './filter';
 
-const SAMPLE = 100; // rows whose fields can be looked in
+const SAMPLE = 100; // rows sampled for field names
 
-/** The key of the document in the address. */
+/** Parses the document key in the URL. */
 function keyIn(text: string | undefined): { key: unknown } | undefined {
   try {
     return text === undefined ? undefined : { key: JSON.parse(text) as unknown };
   } catch {
-    return undefined; // the address was cut
+    return undefined; // malformed URL
   }
 }
 
@@ -31,35 +31,35 @@ export function Documents({
   table,
   known,
   primaryKey,
-  rights,
+  permissions,
   onChanged,
 }: {
   db: string;
   table: string;
   known: TableName;
   primaryKey: string;
-  rights: Rights;
+  permissions: Permissions;
   onChanged: () => void;
 }) {
   const fields = useRef(new Set<string>()).current;
-  const { field, index, value: wanted = '', order, doc } = Object.fromEntries(query.value);
+  const { field, index, value: requested = '', order, doc } = Object.fromEntries(query.value);
   const by = field === undefined ? { by: index ?? primaryKey, isIndex: true } : { by: field, isIndex: false };
   const isDown = order === 'down';
-  const [value, setValue] = useState(wanted);
+  const [value, setValue] = useState(requested);
   const opened = keyIn(doc);
   const [draft, setDraft] = useState<string>();
   const [round, setRound] = useState(0);
   useEffect(() => {
-    if (value === wanted) return undefined;
-    const timer = setTimeout(() => point({ value: value || null }), 300);
+    if (value === requested) return undefined;
+    const timer = setTimeout(() => setParams({ value: value || null }), 300);
     return () => clearTimeout(timer);
   }, [value]);
-  useEffect(() => setValue(wanted), [wanted]); // as when one goes back
+  useEffect(() => setValue(requested), [requested]); // for example, after Back
   const source = r.db(db).table(table);
-  const filter = { ...by, text: wanted, isDown };
-  const { rows, isOld, error, isLoading, isOver, more, put } = useStream(
+  const filter = { ...by, text: requested, isDown };
+  const { rows, isStale, error, isLoading, isOver, more, put } = useStream(
     () => filtered(source, primaryKey, filter),
-    JSON.stringify([db, table, filter, moment.value, round]),
+    JSON.stringify([db, table, filter, viewedTime.value, round]),
   );
   for (const row of rows.slice(0, SAMPLE)) for (const name of Object.keys(row as Row)) fields.add(name);
   const indexes = [primaryKey, ...known.indexes];
@@ -70,10 +70,10 @@ export function Documents({
   const keyOf = (row: unknown): unknown => (row as Row)[primaryKey];
   const isSame = (one: unknown, other: unknown): boolean => JSON.stringify(one) === JSON.stringify(other);
   const editing: Editing = {
-    canEdit: (row, name) => !isOld && name !== primaryKey && fitsLine((row as Row)[name]),
+    canEdit: (row, name) => !isStale && name !== primaryKey && fitsLine((row as Row)[name]),
     editor: (row, name, close) => (
       <CellEditor
-        place={{ db, table, key: keyOf(row) }}
+        docRef={{ db, table, key: keyOf(row) }}
         name={name}
         value={(row as Row)[name]}
         onClose={close}
@@ -89,7 +89,7 @@ export function Documents({
           value={`${by.isIndex ? 'index' : 'field'}:${by.by}`}
           onChange={event => {
             const [kind, ...name] = event.currentTarget.value.split(':');
-            point({ field: null, index: null, [kind!]: name.join(':') });
+            setParams({ field: null, index: null, [kind!]: name.join(':') });
           }}
         >
           <optgroup label="Indexes">
@@ -118,18 +118,18 @@ export function Documents({
         />
         <button
           class="button"
-          onClick={() => point({ order: isDown ? null : 'down' })}
+          onClick={() => setParams({ order: isDown ? null : 'down' })}
           disabled={!isSorted(filter)}
-          aria-label={isDown ? 'Highest first' : 'Lowest first'}
+          aria-label={isDown ? 'Descending' : 'Ascending'}
         >
           {isDown ? '↓' : '↑'}
         </button>
-        <span class="quiet" role="status">
+        <span class="muted" role="status">
           {isLoading
             ? 'Reading …'
             : isOver
-              ? many(rows.length, 'document')
-              : wanted === '' && known.rows
+              ? plural(rows.length, 'document')
+              : requested === '' && known.rows
                 ? `${count(rows.length)} read of ${count(known.rows)}`
                 : `the first ${count(rows.length)}`}
         </span>
@@ -137,29 +137,29 @@ export function Documents({
         <button class="button" onClick={() => setRound(round + 1)}>
           Reload
         </button>
-        {moment.value === null && rights.canWrite && (
+        {viewedTime.value === null && permissions.canWrite && (
           <button class="button" onClick={() => setDraft(`{\n  \n}`)}>
             <Icon name="plus" size={16} />
             Document
           </button>
         )}
       </div>
-      <Trouble error={error} />
+      <ErrorMessage error={error} />
       {isOver && !rows.length && !error ? (
-        <Empty title={wanted ? 'No document has this value' : 'No documents'} />
+        <Empty title={requested ? 'No document has this value' : 'No documents'} />
       ) : (
         <Grid
           label={`Documents of ${table}`}
           rows={rows}
           primaryKey={primaryKey}
-          isOld={isOld}
+          isStale={isStale}
           onEnd={more}
-          editing={moment.value === null && rights.canWrite ? editing : undefined}
-          onOpen={row => point({ doc: JSON.stringify(keyOf(row)) })}
+          editing={viewedTime.value === null && permissions.canWrite ? editing : undefined}
+          onOpen={row => setParams({ doc: JSON.stringify(keyOf(row)) })}
         />
       )}
       {opened && (
-        <Drawer place={{ db, table, key: opened.key }} onClose={() => point({ doc: null })} onChanged={changed} />
+        <Drawer docRef={{ db, table, key: opened.key }} onClose={() => setParams({ doc: null })} onChanged={changed} />
       )}
       {draft !== undefined && (
         <Dialog
@@ -180,7 +180,7 @@ export function Documents({
             value={draft}
             onInput={event => setDraft(event.currentTarget.value)}
           />
-          <p class="quiet">
+          <p class="muted">
             A document without <code>{primaryKey}</code> gets a random one.
           </p>
         </Dialog>

@@ -1,19 +1,19 @@
-// The write hook of a table: a function that each write goes through.
+// Shows and edits the write hook of a table.
 import { useRef, useState } from 'preact/hooks';
 import type { FunctionField } from '../explore/code';
-import { Dialog } from '../parts/controls';
-import { later } from '../parts/later';
+import { Dialog } from '../components/controls';
+import { lazy } from '../components/lazy';
 import { type Term, r } from '../reql/terms';
-import { askNow } from '../state/session';
+import { fetchNow } from '../state/session';
 
-const Code = later(() => import('../explore/code'));
+const Code = lazy(() => import('../explore/code'));
 const EXAMPLE = `(context, before, after) =>
   r.branch(
     after.eq(null), after, // the document is deleted
     after.merge({changed_at: context('timestamp')})
   )`;
 
-/** The function in what the server prints of a hook. */
+/** Extracts the function from the server's description of a hook. */
 const bodyOf = (query: string): string => query.replace(/^setWriteHook\(/, '').replace(/\)$/, '');
 
 export function WriteHook({
@@ -27,11 +27,11 @@ export function WriteHook({
   query: string | undefined;
   onChanged: () => void;
 }) {
-  const [asking, setAsking] = useState<'write' | 'remove'>();
+  const [dialog, setDialog] = useState<'write' | 'remove'>();
   const field = useRef<FunctionField>(null);
   const source: Term = r.db(db).table(table);
   const set = async (hook: Term | null): Promise<void> => {
-    await askNow(source.setWriteHook(hook));
+    await fetchNow(source.setWriteHook(hook));
     onChanged();
   };
   return (
@@ -39,11 +39,11 @@ export function WriteHook({
       <header class="row wrap apart">
         <h2>Write hook</h2>
         <div class="row">
-          <button class="button" onClick={() => setAsking('write')}>
-            {query ? 'Edit' : 'Write one'}
+          <button class="button" onClick={() => setDialog('write')}>
+            {query ? 'Edit' : 'Add a hook'}
           </button>
           {query && (
-            <button class="button plain grave" onClick={() => setAsking('remove')}>
+            <button class="button plain danger" onClick={() => setDialog('remove')}>
               Remove
             </button>
           )}
@@ -52,29 +52,29 @@ export function WriteHook({
       {query ? (
         <pre class="wraps">{bodyOf(query)}</pre>
       ) : (
-        <p class="quiet">None. A write hook is a function that can change or refuse every write to this table.</p>
+        <p class="muted">None. A write hook is a function that can change or refuse every write to this table.</p>
       )}
-      {asking === 'write' && (
+      {dialog === 'write' && (
         <Dialog
           title={`Write hook of ${table}`}
           isWide
           action="Save"
-          onClose={() => setAsking(undefined)}
+          onClose={() => setDialog(undefined)}
           onAction={async () => set(await field.current!.read())}
         >
           <p>
-            The function gets the document <code>before</code> and <code>after</code> a write, or null. What it returns
+            The function gets the document <code>before</code> and <code>after</code> a write, or null. Its return value
             is stored. <code>r.error('…')</code> refuses the write.
           </p>
           <Code label="Write hook" text={query ? bodyOf(query) : EXAMPLE} field={field} />
         </Dialog>
       )}
-      {asking === 'remove' && (
+      {dialog === 'remove' && (
         <Dialog
           title={`Remove the write hook of ${table}?`}
-          isGrave
+          isDestructive
           action="Remove"
-          onClose={() => setAsking(undefined)}
+          onClose={() => setDialog(undefined)}
           onAction={() => set(null)}
         >
           <p>Documents are then stored as they are written.</p>

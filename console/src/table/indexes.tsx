@@ -1,13 +1,13 @@
-// The secondary indexes of a table: made, dropped, and how far they are.
+// The Indexes tab of a table: list, build progress, create and drop.
 import { useEffect, useRef, useState } from 'preact/hooks';
 import type { FunctionField } from '../explore/code';
-import { Choice, Dialog, Empty, Field, Meter, Pill, Trouble } from '../parts/controls';
-import { Icon } from '../parts/icons';
-import { later } from '../parts/later';
+import { Choice, Dialog, Empty, Field, Meter, Pill, ErrorMessage } from '../components/controls';
+import { Icon } from '../components/icons';
+import { lazy } from '../components/lazy';
 import { type Term, r } from '../reql/terms';
-import { useAsked } from '../state/asked';
-import { moment } from '../state/moment';
-import { ask, askNow } from '../state/session';
+import { useQuery } from '../state/query';
+import { viewedTime } from '../state/route';
+import { fetchViewed, fetchNow } from '../state/session';
 
 interface Draft {
   name: string;
@@ -26,10 +26,10 @@ interface IndexStatus {
   outdated: boolean;
 }
 
-const Code = later(() => import('../explore/code'));
+const Code = lazy(() => import('../explore/code'));
 
-/** What an index holds: the field, or the function. */
-function held(query: string): string {
+/** Extracts the field or function from the server's description of an index. */
+function definitionOf(query: string): string {
   const [, field] =
     /^indexCreate\('.*?', function\((\w+)\) \{ return \1\.getField\("([^"]+)"\); \}/.exec(query)?.slice(1) ?? [];
   return field ?? query.replace(/^indexCreate\('.*?', /, '').replace(/\)$/, '');
@@ -47,22 +47,22 @@ export function Indexes({
   onChanged: () => void;
 }) {
   const source = r.db(db).table(table);
-  const isNow = moment.value === null;
+  const isNow = viewedTime.value === null;
   const [isBuilding, setBuilding] = useState(false);
-  const { value, error, reload } = useAsked(
+  const { value, error, reload } = useQuery(
     signal =>
-      ask<IndexStatus[]>(
+      fetchViewed<IndexStatus[]>(
         source.indexStatus().map((one: Term) => one.without('function')),
         {},
         signal,
       ),
-    [db, table, moment.value],
+    [db, table, viewedTime.value],
     isNow ? (isBuilding ? 1 : 10) : 0,
   );
   useEffect(() => setBuilding(value?.some(one => !one.ready) ?? false), [value]);
   const [draft, setDraft] = useState<Draft>();
   const written = useRef<FunctionField>(null);
-  const [gone, setGone] = useState<string>();
+  const [target, setTarget] = useState<string>();
   const changed = (): void => {
     reload();
     onChanged();
@@ -70,7 +70,7 @@ export function Indexes({
   return (
     <>
       <div class="row apart">
-        <p class="quiet">An index finds and sorts documents by a field, or by what a function makes of them.</p>
+        <p class="muted">An index finds and sorts documents by a field, or by the result of a function.</p>
         {canChange && (
           <button
             class="button"
@@ -81,7 +81,7 @@ export function Indexes({
           </button>
         )}
       </div>
-      <Trouble error={error} />
+      <ErrorMessage error={error} />
       {value && !value.length && <Empty title="No secondary indexes" />}
       {value && value.length > 0 && (
         <div class="card scroll">
@@ -89,10 +89,10 @@ export function Indexes({
             <thead>
               <tr>
                 <th>Name</th>
-                <th>What it holds</th>
+                <th>Indexed value</th>
                 <th>State</th>
                 <th>
-                  <span class="unseen">What to do</span>
+                  <span class="sr-only">Actions</span>
                 </th>
               </tr>
             </thead>
@@ -103,18 +103,18 @@ export function Indexes({
                     <strong>{one.index}</strong> {one.multi && <Pill>multi</Pill>} {one.geo && <Pill>geo</Pill>}
                   </td>
                   <td>
-                    <code>{held(one.query)}</code>
+                    <code>{definitionOf(one.query)}</code>
                   </td>
                   <td style={{ minWidth: '120px' }}>
                     {one.ready ? (
-                      <Pill mood="good">ready</Pill>
+                      <Pill tone="good">ready</Pill>
                     ) : (
                       <Meter label={`Progress of ${one.index}`} percent={100 * (one.progress ?? 0)} />
                     )}
                   </td>
                   <td class="right">
                     {canChange && (
-                      <button class="button plain grave" onClick={() => setGone(one.index)}>
+                      <button class="button plain danger" onClick={() => setTarget(one.index)}>
                         Drop
                       </button>
                     )}
@@ -133,13 +133,13 @@ export function Indexes({
           onClose={() => setDraft(undefined)}
           onAction={async () => {
             const fields = (draft.field || draft.name).split('.');
-            const held =
+            const definitionOf =
               draft.by === 'function'
                 ? [await written.current!.read()]
                 : fields.length === 1 && fields[0] === draft.name
                   ? []
                   : [(row: Term) => fields.reduce((part, name) => part(name), row)];
-            await askNow(source.indexCreate(draft.name, ...held, { multi: draft.multi, geo: draft.geo }));
+            await fetchNow(source.indexCreate(draft.name, ...definitionOf, { multi: draft.multi, geo: draft.geo }));
             setBuilding(true);
             changed();
           }}
@@ -153,18 +153,18 @@ export function Indexes({
             />
           </Field>
           <Choice
-            label="What it holds"
+            label="Indexed value"
             value={draft.by}
             onChange={by => setDraft({ ...draft, by })}
             options={[
               ['field', 'A field'],
-              ['function', 'What a function returns'],
+              ['function', 'A function'],
             ]}
           />
           {draft.by === 'field' ? (
             <Field
               label="Field"
-              hint="Write a.b for the field b of the object a. If it is empty, the index's name is taken."
+              hint="Write a.b for the field b of the object a. Leave empty to use the name of the index."
             >
               <input
                 value={draft.field}
@@ -181,7 +181,7 @@ export function Indexes({
               checked={draft.multi}
               onChange={event => setDraft({ ...draft, multi: event.currentTarget.checked })}
             />
-            It holds arrays; find a document by each element (multi)
+            Multi: index each element of an array
           </label>
           <label class="check">
             <input
@@ -189,22 +189,22 @@ export function Indexes({
               checked={draft.geo}
               onChange={event => setDraft({ ...draft, geo: event.currentTarget.checked })}
             />
-            It holds places on the earth (geo)
+            Geospatial: index geometry
           </label>
         </Dialog>
       )}
-      {gone && (
+      {target && (
         <Dialog
-          title={`Drop the index ${gone}?`}
-          isGrave
+          title={`Drop the index ${target}?`}
+          isDestructive
           action="Drop"
-          onClose={() => setGone(undefined)}
+          onClose={() => setTarget(undefined)}
           onAction={async () => {
-            await askNow(source.indexDrop(gone));
+            await fetchNow(source.indexDrop(target));
             changed();
           }}
         >
-          <p>Queries that use it fail from then on. No documents are lost.</p>
+          <p>Queries that use it will fail. No documents are lost.</p>
         </Dialog>
       )}
     </>

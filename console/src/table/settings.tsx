@@ -1,13 +1,13 @@
-// How a table is set up, and who may do what with it.
+// The Settings tab of a table: configuration, write hook and permissions.
 import { useState } from 'preact/hooks';
-import { type Grant, GrantDialog, GrantTable, grants } from '../access/rights';
-import { Empty, Field, Trouble, tell } from '../parts/controls';
-import { Icon } from '../parts/icons';
+import { type Grant, GrantDialog, GrantTable, grants } from '../access/grants';
+import { Empty, Field, ErrorMessage, notify } from '../components/controls';
+import { Icon } from '../components/icons';
 import { type Term, r, system } from '../reql/terms';
-import { useAsked } from '../state/asked';
-import { asking } from '../state/asking';
-import { go, href } from '../state/moment';
-import { askNow, isPermission, write } from '../state/session';
+import { useQuery } from '../state/query';
+import { dialog } from '../state/data_dialog';
+import { go, href } from '../state/route';
+import { fetchNow, isPermissionError, write } from '../state/session';
 import { WriteHook } from './hook';
 
 interface Config {
@@ -19,11 +19,11 @@ interface Config {
   write_hook: { query: string } | null;
 }
 
-/** The permissions that count for a table: its own, its database's and the global ones. */
-function Permissions({ db, table }: { db: string; table: string }) {
-  const { value, error, reload } = useAsked(
+/** The table, database and global grants that apply to a table. */
+function Grants({ db, table }: { db: string; table: string }) {
+  const { value, error, reload } = useQuery(
     signal =>
-      askNow<{ users: string[]; grants: Grant[] }>(
+      fetchNow<{ users: string[]; grants: Grant[] }>(
         r.expr({
           users: system('users')('id')
             .coerceTo('array')
@@ -50,17 +50,17 @@ function Permissions({ db, table }: { db: string; table: string }) {
           </button>
         )}
       </header>
-      {isPermission(error) ? (
-        <p class="quiet">
-          They are shown to users who may read the database <code>rethinkdb</code>.
+      {isPermissionError(error) ? (
+        <p class="muted">
+          They are shown to users who can read the database <code>rethinkdb</code>.
         </p>
       ) : (
-        <Trouble error={error} />
+        <ErrorMessage error={error} />
       )}
       {value && value.grants.length > 0 && <GrantTable rows={value.grants} withUser onEdit={setStart} />}
       {value && !value.grants.length && (
-        <p class="quiet">
-          Only admin may use this table. Other users are made on the page <a href={href(['users'])}>Users</a>.
+        <p class="muted">
+          Only admin can access this table. Create other users on the <a href={href(['users'])}>Users</a> page.
         </p>
       )}
       {start && value && (
@@ -78,36 +78,36 @@ function Permissions({ db, table }: { db: string; table: string }) {
 }
 
 export function Settings({ db, table, onChanged }: { db: string; table: string; onChanged: () => void }) {
-  const asked = useAsked(signal => askNow<Config>(r.db(db).table(table).config(), {}, signal), [db, table]);
+  const loaded = useQuery(signal => fetchNow<Config>(r.db(db).table(table).config(), {}, signal), [db, table]);
   const [name, setName] = useState(table);
   const [failure, setFailure] = useState<Error>();
-  const config = asked.value;
+  const config = loaded.value;
   const set = async (changes: Record<string, unknown>): Promise<void> => {
     setFailure(undefined);
     try {
       await write(r.db(db).table(table).config().update(changes));
-      tell('Saved.');
+      notify('Saved.');
       onChanged();
       if (changes.name) go(['data', db, String(changes.name), 'settings']);
-      else asked.reload();
+      else loaded.reload();
     } catch (error) {
       setFailure(error as Error);
-      asked.reload(); // the fields show what is so
+      loaded.reload(); // reset the fields to the stored values
     }
   };
-  if (isPermission(asked.error))
+  if (isPermissionError(loaded.error))
     return (
-      <Empty title="You may not see these settings">
-        <p>They are shown to users who may change them.</p>
+      <Empty title="You do not have permission to view these settings">
+        <p>They are shown to users with the config permission.</p>
       </Empty>
     );
-  if (!config) return <Trouble error={asked.error} />;
+  if (!config) return <ErrorMessage error={loaded.error} />;
   const shard = config.shards[0];
   return (
     <div class="columns">
       <section class="card c6 stack">
         <h2>Table</h2>
-        <Trouble error={failure} />
+        <ErrorMessage error={failure} />
         <form
           class="row"
           onSubmit={event => {
@@ -131,8 +131,8 @@ export function Settings({ db, table, onChanged }: { db: string; table: string; 
           label="Durability"
           hint={
             config.durability === 'hard'
-              ? 'A write is answered when it is on disk.'
-              : 'A write is answered before it is on disk. A power cut can lose the last ones.'
+              ? 'A write is acknowledged when it is on disk.'
+              : 'A write is acknowledged before it is on disk. A power failure can lose the latest writes.'
           }
         >
           <select value={config.durability} onChange={event => void set({ durability: event.currentTarget.value })}>
@@ -143,28 +143,26 @@ export function Settings({ db, table, onChanged }: { db: string; table: string; 
         <dl class="facts">
           <dt>Replicas</dt>
           <dd>{shard?.replicas.join(', ')}</dd>
-          <dt>Led by</dt>
+          <dt>Primary replica</dt>
           <dd>{shard?.primary_replica}</dd>
-          <dt>Id</dt>
+          <dt>ID</dt>
           <dd class="mono">{config.id}</dd>
         </dl>
-        <p class="quiet">
-          Each server has all rows. Shards and replicas that a query asks for are accepted, and have no effect.
-        </p>
+        <p class="muted">Each server has all rows. Shard and replica settings are accepted but have no effect.</p>
         <button
-          class="button grave"
+          class="button danger"
           style={{ alignSelf: 'start' }}
           onClick={() => {
-            asking.value = { kind: 'drop', db, table };
+            dialog.value = { kind: 'drop', db, table };
           }}
         >
           Drop this table
         </button>
       </section>
       <section class="card c6 stack">
-        <WriteHook db={db} table={table} query={config.write_hook?.query} onChanged={asked.reload} />
+        <WriteHook db={db} table={table} query={config.write_hook?.query} onChanged={loaded.reload} />
       </section>
-      <Permissions db={db} table={table} />
+      <Grants db={db} table={table} />
     </div>
   );
 }

@@ -1,17 +1,17 @@
-// What changed between two moments: per table, then row by row and field by field.
+// The differences between two points in time, by table, row and field.
 import { useEffect, useState } from 'preact/hooks';
-import { count, many, when } from '../format';
-import { Pill, Trouble } from '../parts/controls';
-import { Changes } from '../parts/document';
-import { Drawer } from '../parts/drawer';
-import { type Gap, Gaps } from '../parts/gaps';
-import { iso } from '../parts/strip';
+import { count, plural, formatTime } from '../format';
+import { Pill, ErrorMessage } from '../components/controls';
+import { Changes } from '../components/document';
+import { Drawer } from '../components/drawer';
+import { type Gap, Gaps } from '../components/gaps';
+import { iso } from '../components/strip';
 import { system } from '../reql/terms';
-import { useAsked } from '../state/asked';
-import { href } from '../state/moment';
-import { closeDocument, openDocument, opened } from '../state/opened';
+import { useQuery } from '../state/query';
+import { href } from '../state/route';
+import { closeDocument, openDocument, opened } from '../state/open_document';
 import { shippedIndex } from '../state/server';
-import { askNow } from '../state/session';
+import { fetchNow } from '../state/session';
 
 const ROWS = 50;
 
@@ -46,8 +46,8 @@ function Rows({ diff, table }: { diff: Difference; table: TableDiff }) {
     [name],
     { rows: true, skip: page * ROWS, limit: ROWS },
   ];
-  const { value, error, isLoading } = useAsked(
-    signal => askNow<Difference>(system('differences').get(key), {}, signal),
+  const { value, error, isLoading } = useQuery(
+    signal => fetchNow<Difference>(system('differences').get(key), {}, signal),
     key,
   );
   const found = value?.tables[0];
@@ -55,34 +55,34 @@ function Rows({ diff, table }: { diff: Difference; table: TableDiff }) {
   const [db = '', tableName = ''] = name.split('.');
   if (table.after === null)
     return (
-      <p class="quiet">
-        The table was dropped in between. <a href={href(['data'])}>Bring it back</a> to see its{' '}
-        {many(table.deleted, 'row')}.
+      <p class="muted">
+        The table was dropped in between. <a href={href(['data'])}>Undrop it</a> to see its{' '}
+        {plural(table.deleted, 'row')}.
       </p>
     );
   return (
     <>
-      <Trouble error={error} />
+      <ErrorMessage error={error} />
       <ul class="list" aria-busy={isLoading}>
         {found?.keys.map(one => (
           <li key={JSON.stringify(one.key)} style={{ alignItems: 'start' }}>
             <button class="link mono" onClick={() => openDocument({ db, table: tableName, key: one.key })}>
               {JSON.stringify(one.key)}
             </button>
-            <Pill mood={one.change === 'inserted' ? 'good' : ''}>{one.change}</Pill>
+            <Pill tone={one.change === 'inserted' ? 'good' : ''}>{one.change}</Pill>
             <div class="grow">
-              <Changes old={one.old_val} now={one.new_val} most={8} />
+              <Changes old={one.old_val} now={one.new_val} limit={8} />
             </div>
           </li>
         ))}
       </ul>
-      {!found && isLoading && <p class="quiet">Reading the rows …</p>}
+      {!found && isLoading && <p class="muted">Reading the rows …</p>}
       {total > ROWS && (
         <div class="row">
           <button class="button" disabled={page === 0} onClick={() => setPage(page - 1)}>
-            Before
+            Previous
           </button>
-          <span class="quiet">
+          <span class="muted">
             {count(page * ROWS + 1)} to {count(Math.min((page + 1) * ROWS, total))} of {count(total)}
           </span>
           <button class="button" disabled={(page + 1) * ROWS >= total} onClick={() => setPage(page + 1)}>
@@ -96,11 +96,11 @@ function Rows({ diff, table }: { diff: Difference; table: TableDiff }) {
 
 export function Comparison({ from, to }: { from: number; to: number | null }) {
   const ends = [iso(from), to === null ? 'latest' : iso(to)];
-  const { value, error, isLoading, reload } = useAsked(
-    signal => askNow<Difference>(system('differences').get([...ends, [], { limit: 0 }]), {}, signal),
+  const { value, error, isLoading, reload } = useQuery(
+    signal => fetchNow<Difference>(system('differences').get([...ends, [], { limit: 0 }]), {}, signal),
     ends,
   );
-  // Until now: again as soon as a vault has more than was compared.
+  // A comparison with the present is reloaded when more of the log has been archived.
   const hasMore = to === null && value !== undefined && shippedIndex.value > value.to.log_index;
   useEffect(() => {
     if (hasMore) reload();
@@ -110,14 +110,14 @@ export function Comparison({ from, to }: { from: number; to: number | null }) {
     <section class="card" aria-busy={isLoading}>
       <header>
         <h2>What changed</h2>
-        <span class="quiet">
-          {when(from, true)} to {to === null ? 'now' : when(to, true)}
+        <span class="muted">
+          {formatTime(from, true)} to {to === null ? 'now' : formatTime(to, true)}
         </span>
       </header>
-      <Trouble error={error} />
-      {isLoading && !value && <p class="quiet">Comparing …</p>}
+      <ErrorMessage error={error} />
+      {isLoading && !value && <p class="muted">Comparing …</p>}
       <Gaps gaps={value?.not_in_step} />
-      {value && !value.tables.length && <p>No table differs between these two moments.</p>}
+      {value && !value.tables.length && <p>No table differs between these two times.</p>}
       {value && value.tables.length > 0 && (
         <div class="scroll">
           <table class="plain">
@@ -139,7 +139,7 @@ export function Comparison({ from, to }: { from: number; to: number | null }) {
                       <button class="link" aria-expanded={isOpen} onClick={() => setOpen(isOpen ? undefined : name)}>
                         {isOpen ? '▾' : '▸'} {name}
                       </button>{' '}
-                      {!table.before && <Pill mood="good">new table</Pill>}
+                      {!table.before && <Pill tone="good">new table</Pill>}
                       {!table.after && <Pill>dropped</Pill>}
                       {table.before && table.after && table.before !== table.after && <Pill>was {table.before}</Pill>}
                     </td>
@@ -160,7 +160,7 @@ export function Comparison({ from, to }: { from: number; to: number | null }) {
           </table>
         </div>
       )}
-      {opened.value && <Drawer place={opened.value} onClose={closeDocument} />}
+      {opened.value && <Drawer docRef={opened.value} onClose={closeDocument} />}
     </section>
   );
 }

@@ -1,8 +1,8 @@
-// The large timeline of the page Time, from all that is known to a minute.
+// The zoomable timeline of the Time page.
 import { useEffect, useRef, useState } from 'preact/hooks';
-import { when } from '../format';
-import { Strip } from '../parts/strip';
-import { type Range, type Span, activityOf, span } from '../state/past';
+import { formatTime } from '../format';
+import { Strip } from '../components/strip';
+import { type Range, type Span, activityOf, span } from '../state/activity';
 
 const MINUTE = 60_000,
   HOUR = 60 * MINUTE,
@@ -16,7 +16,7 @@ const WINDOWS: [string, number][] = [
   ['10 min', 10 * MINUTE],
   ['1 min', MINUTE],
 ];
-const LEAST = MINUTE / 2;
+const MIN_WIDTH_MS = MINUTE / 2;
 
 export function Timeline({
   chosen,
@@ -29,16 +29,16 @@ export function Timeline({
 }) {
   const all = span.value!;
   const [range, setRange] = useState<Range | null>(null);
-  const [close, setClose] = useState<Span | null>(null);
-  const place = useRef<HTMLDivElement>(null);
+  const [detail, setDetail] = useState<Span | null>(null);
+  const container = useRef<HTMLDivElement>(null);
   const { low, high } = range ?? all;
   useEffect(() => {
     if (range === null) {
-      setClose(null);
+      setDetail(null);
       return undefined;
     }
     const control = new AbortController();
-    const timer = setTimeout(() => activityOf(low, high, control.signal).then(setClose, () => undefined), 300);
+    const timer = setTimeout(() => activityOf(low, high, control.signal).then(setDetail, () => undefined), 300);
     return () => {
       clearTimeout(timer);
       control.abort();
@@ -49,29 +49,29 @@ export function Timeline({
     setRange(width >= all.high - all.low ? null : { low: first, high: first + width });
   };
   const zoom = (size: number, around = chosen ?? high, share = 0.5): void => {
-    const width = Math.max(size, LEAST);
+    const width = Math.max(size, MIN_WIDTH_MS);
     show(around - width * share, width);
   };
   useEffect(() => {
     const wheel = (event: WheelEvent): void => {
-      if (!event.ctrlKey && !event.metaKey) return; // else the page is scrolled
+      if (!event.ctrlKey && !event.metaKey) return; // scroll the page instead
       event.preventDefault();
-      const box = place.current!.getBoundingClientRect();
+      const box = container.current!.getBoundingClientRect();
       const share = (event.clientX - box.left) / box.width;
       zoom((high - low) * (event.deltaY > 0 ? 1.3 : 0.77), low + share * (high - low), share);
     };
-    const element = place.current!;
+    const element = container.current!;
     element.addEventListener('wheel', wheel, { passive: false });
     return () => element.removeEventListener('wheel', wheel);
   }, [low, high]);
   const size = high - low,
     isFine = size <= 2 * HOUR;
-  const isIn = close !== null && close.low <= low && close.high >= high; // else the coarse picture stands in for it
+  const isIn = detail !== null && detail.low <= low && detail.high >= high; // otherwise, show the coarse data meanwhile
   return (
     <section class="card timeline">
       <header>
         <h2>
-          {when(low, isFine)} to {high >= all.high ? 'now' : when(high, isFine)}
+          {formatTime(low, isFine)} to {high >= all.high ? 'now' : formatTime(high, isFine)}
         </h2>
         <div class="row">
           <button
@@ -82,7 +82,7 @@ export function Timeline({
           >
             ‹
           </button>
-          <div class="segment" role="group" aria-label="How much of the past is shown">
+          <div class="segment" role="group" aria-label="Time range">
             {WINDOWS.filter(([, width]) => width === Infinity || width < all.high - all.low).map(([text, width]) => (
               <button
                 key={text}
@@ -103,18 +103,18 @@ export function Timeline({
           </button>
         </div>
       </header>
-      <div class="time large" ref={place}>
+      <div class="time large" ref={container}>
         <Strip
-          span={range !== null && isIn ? close : all}
+          span={range !== null && isIn ? detail : all}
           view={{ low, high }}
           chosen={chosen}
           until={until}
           onChoose={onChoose}
           onZoom={factor => zoom(size * factor)}
-          label={until === undefined ? 'Moment' : 'Beginning of the comparison'}
+          label={until === undefined ? 'Viewed time' : 'Start of the comparison'}
         />
       </div>
-      <p class="quiet legend">
+      <p class="muted legend">
         <i class="dot" style={{ color: 'var(--accent)' }} /> backups <i class="dot bad" /> dropped tables{' '}
         <i class="dot large-write" /> queries that changed many rows · the bars are rows that were written or deleted{' '}
         <span class="wide-only">· Ctrl and the wheel zoom, as do + and −</span>

@@ -1,12 +1,12 @@
-// Everything that was written lately, with who did it: one line for each query, and what leads to taking it back.
-import { many, msOf, when } from '../format';
-import { Empty, Trouble } from '../parts/controls';
+// The query history: recent write queries with their users, each linked to its undo page.
+import { plural, msOf, formatTime } from '../format';
+import { Empty, ErrorMessage } from '../components/controls';
 import { r, system } from '../reql/terms';
-import { useAsked } from '../state/asked';
-import { href, point, query } from '../state/moment';
-import { askNow } from '../state/session';
-import { takenBack } from '../state/undos';
-import { type Written, addressOf, deed, nameOf } from '../state/writes';
+import { useQuery } from '../state/query';
+import { href, setParams, query } from '../state/route';
+import { fetchNow } from '../state/session';
+import { undoneQueries } from '../state/undos';
+import { type WriteQuery, urlOf, describeCounts, labelOf } from '../state/writes';
 
 interface Change {
   change: string;
@@ -14,19 +14,19 @@ interface Change {
   name: string;
   bring_back: string | null;
 }
-interface Listed extends Omit<Written, 'time'> {
+interface Listed extends Omit<WriteQuery, 'time'> {
   time: unknown;
   until: unknown;
   queries: number;
   changes: Change[];
 }
-interface Answer {
+interface WritesResult {
   writes: Listed[];
   more: number;
   since: unknown;
 }
 
-/** The page's name, in the place of a query's. */
+/** The path segment of this page, in place of a query ID. */
 export const WRITES = 'writes';
 const OF_DATA = new Set(['database', 'table', 'index', 'write hook']);
 const SHOWN = 200;
@@ -45,21 +45,21 @@ function Line({ write }: { write: Listed }) {
     .join(', ');
   return (
     <li>
-      <span class="quiet nowrap">{when(msOf(write.time), true)}</span>
+      <span class="muted nowrap">{formatTime(msOf(write.time), true)}</span>
       <div class="grow">
         {isOfRows ? (
-          <a href={addressOf(write.query)}>
-            {nameOf(write.user)} {deed(write)} of {write.tables.join(', ')}
+          <a href={urlOf(write.query)}>
+            {labelOf(write.user)} {describeCounts(write)} of {write.tables.join(', ')}
           </a>
         ) : (
-          `${nameOf(write.user)} ${changes}`
+          `${labelOf(write.user)} ${changes}`
         )}
-        <span class="quiet">
-          {write.queries > 1 && ` · ${many(write.queries, 'query', 'queries')}`}
+        <span class="muted">
+          {write.queries > 1 && ` · ${plural(write.queries, 'query', 'queries')}`}
           {write.address && ` · from ${write.address}`}
-          {takenBack.value.has(write.query) && ' · taken back'}
+          {undoneQueries.value.has(write.query) && ' · undone'}
         </span>
-        <code class="quiet cut">{write.text}</code>
+        <code class="muted truncate">{write.text}</code>
         {write.changes.map(one => one.bring_back && <code key={one.name}>{one.bring_back}</code>)}
       </div>
     </li>
@@ -67,17 +67,17 @@ function Line({ write }: { write: Listed }) {
 }
 
 export function WritesPage() {
-  const asked = (name: string): string => query.value.get(name) ?? '';
-  const since = asked('since') || '-1h',
-    user = asked('user'),
-    tables = asked('tables');
+  const param = (name: string): string => query.value.get(name) ?? '';
+  const since = param('since') || '-1h',
+    user = param('user'),
+    tables = param('tables');
   const options = {
     limit: SHOWN,
     ...(user ? { user } : {}),
     ...(tables ? { tables: listOf(tables) } : {}),
   };
-  const { value, error, isLoading } = useAsked(
-    signal => askNow<Answer>(system('writes').get(r.expr([since, 'latest', options])), {}, signal),
+  const { value, error, isLoading } = useQuery(
+    signal => fetchNow<WritesResult>(system('writes').get(r.expr([since, 'latest', options])), {}, signal),
     [since, options],
     10,
   );
@@ -85,10 +85,10 @@ export function WritesPage() {
     <div class="page">
       <header class="stack tight">
         <a href={href(['time'])}>‹ Time</a>
-        <h1>Who wrote what</h1>
+        <h1>Query history</h1>
       </header>
       <div class="row wrap">
-        <select aria-label="Since" value={since} onChange={event => point({ since: event.currentTarget.value })}>
+        <select aria-label="Since" value={since} onChange={event => setParams({ since: event.currentTarget.value })}>
           {SPANS.map(([words, label]) => (
             <option key={words} value={words}>
               {label}
@@ -100,7 +100,7 @@ export function WritesPage() {
           aria-label="User"
           placeholder="User"
           value={user}
-          onChange={event => point({ user: event.currentTarget.value || null })}
+          onChange={event => setParams({ user: event.currentTarget.value || null })}
         />
         <input
           type="search"
@@ -109,12 +109,12 @@ export function WritesPage() {
           aria-label="Tables"
           placeholder="Tables, such as shop.items"
           value={tables}
-          onChange={event => point({ tables: event.currentTarget.value || null })}
+          onChange={event => setParams({ tables: event.currentTarget.value || null })}
         />
       </div>
-      <Trouble error={error} />
-      {!value && isLoading && <p class="quiet">Reading the log …</p>}
-      {value && !value.writes.length && <Empty title="Nobody wrote anything" />}
+      <ErrorMessage error={error} />
+      {!value && isLoading && <p class="muted">Reading the log …</p>}
+      {value && !value.writes.length && <Empty title="No writes" />}
       {value && value.writes.length > 0 && (
         <ul class="card list writes">
           {value.writes.map(write => (
@@ -122,9 +122,9 @@ export function WritesPage() {
           ))}
         </ul>
       )}
-      {value && value.more > 0 && <p class="quiet">{many(value.more, 'earlier line')} not shown.</p>}
+      {value && value.more > 0 && <p class="muted">{plural(value.more, 'earlier line')} not shown.</p>}
       {value && value.since !== null && (
-        <p class="quiet">The log tells who wrote since {when(msOf(value.since), true)}.</p>
+        <p class="muted">The query history starts at {formatTime(msOf(value.since), true)}.</p>
       )}
     </div>
   );

@@ -1,0 +1,173 @@
+// Global, database and table permissions. The most specific grant applies.
+import { useState } from 'preact/hooks';
+import { Choice, Dialog, Field } from '../components/controls';
+import { type Term, r, system } from '../reql/terms';
+import { fetchNow } from '../state/session';
+
+export interface Grant {
+  user: string;
+  database?: string;
+  table?: string;
+  permissions: Record<string, boolean>;
+}
+type Setting = '' | 'yes' | 'no';
+
+const PERMISSIONS = { read: 'Read', write: 'Write', config: 'Config', connect: 'Connect' } as const;
+type Permission = keyof typeof PERMISSIONS;
+const HINTS: Partial<Record<Permission, string>> = {
+  config: 'Create, rename and drop tables and indexes',
+  connect: 'Let the server load web pages with r.http',
+};
+
+export const grants = (): Term => system('permissions').filter((row: Term) => row('user').ne('admin'));
+
+const scopeOf = ({ database, table }: Partial<Grant>): string => [database, table].filter(Boolean).join('.');
+const labelOf = (scope: string): string =>
+  scope === '' ? 'Global' : scope.includes('.') ? scope : `Database ${scope}`;
+
+/** withUser: adds a column with the user's name. */
+export function GrantTable({
+  rows,
+  withUser = false,
+  onEdit,
+}: {
+  rows: Grant[];
+  withUser?: boolean;
+  onEdit: (grant: Grant) => void;
+}) {
+  const describe = (grant: Grant, is: boolean): string =>
+    (Object.keys(PERMISSIONS) as Permission[])
+      .filter(permission => grant.permissions[permission] === is)
+      .map(permission => PERMISSIONS[permission].toLowerCase())
+      .join(', ');
+  return (
+    <div class="scroll">
+      <table class="plain">
+        <thead>
+          <tr>
+            {withUser && <th>User</th>}
+            <th>Scope</th>
+            <th>Allowed</th>
+            <th>Denied</th>
+            <th>
+              <span class="sr-only">Change</span>
+            </th>
+          </tr>
+        </thead>
+        <tbody>
+          {rows.map(grant => (
+            <tr key={`${grant.user} ${scopeOf(grant)}`}>
+              {withUser && <td>{grant.user}</td>}
+              <td>{labelOf(scopeOf(grant))}</td>
+              <td>{describe(grant, true)}</td>
+              <td>{describe(grant, false)}</td>
+              <td class="right">
+                <button
+                  class="link"
+                  aria-label={`Change the permissions of ${grant.user}: ${labelOf(scopeOf(grant))}`}
+                  onClick={() => onEdit(grant)}
+                >
+                  Change
+                </button>
+              </td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+    </div>
+  );
+}
+
+/** Edits one user's permissions in one scope ("", "db" or "db.table"). given: the existing grants. */
+export function GrantDialog({
+  users,
+  scopes,
+  given,
+  start,
+  onClose,
+  onDone,
+}: {
+  users: string[];
+  scopes: string[];
+  given: Grant[];
+  start: Partial<Grant>;
+  onClose: () => void;
+  onDone: () => void;
+}) {
+  const [user, setUser] = useState(start.user ?? users[0] ?? '');
+  const [scope, setScope] = useState(scopeOf(start));
+  const [changed, setChanged] = useState<Partial<Record<Permission, Setting>>>({});
+  const set = given.find(grant => grant.user === user && scopeOf(grant) === scope)?.permissions ?? {};
+  const permissions = (Object.keys(PERMISSIONS) as Permission[]).filter(
+    permission => permission !== 'connect' || scope === '',
+  );
+  const now = (permission: Permission): Setting =>
+    changed[permission] ?? (set[permission] === undefined ? '' : set[permission] ? 'yes' : 'no');
+  const grant = async (): Promise<void> => {
+    const describe = Object.fromEntries(
+      permissions.map(permission => [permission, now(permission) === '' ? null : now(permission) === 'yes']),
+    );
+    const [db, table] = scope.split('.');
+    await fetchNow(
+      !db
+        ? r.grant(user, describe)
+        : table
+          ? r.db(db).table(table).grant(user, describe)
+          : r.db(db).grant(user, describe),
+    );
+    onDone();
+  };
+  const inherited = scope === '' ? 'Not set' : 'Inherit';
+  return (
+    <Dialog title="Permissions" action="Save" isWide isReady={user !== ''} onClose={onClose} onAction={grant}>
+      <div class="row wrap">
+        <Field label="User">
+          <select
+            value={user}
+            onChange={event => {
+              setUser(event.currentTarget.value);
+              setChanged({});
+            }}
+          >
+            {users.map(name => (
+              <option key={name}>{name}</option>
+            ))}
+          </select>
+        </Field>
+        <Field label="Scope">
+          <select
+            value={scope}
+            onChange={event => {
+              setScope(event.currentTarget.value);
+              setChanged({});
+            }}
+          >
+            {scopes.map(name => (
+              <option key={name} value={name}>
+                {labelOf(name)}
+              </option>
+            ))}
+          </select>
+        </Field>
+      </div>
+      {permissions.map(permission => (
+        <div class="row wrap apart" key={permission}>
+          <span>
+            {PERMISSIONS[permission]}
+            {HINTS[permission] && <small class="muted block">{HINTS[permission]}</small>}
+          </span>
+          <Choice<Setting>
+            label={PERMISSIONS[permission]}
+            value={now(permission)}
+            onChange={one => setChanged({ ...changed, [permission]: one })}
+            options={[
+              ['yes', 'Allow'],
+              ['no', 'Deny'],
+              ['', inherited],
+            ]}
+          />
+        </div>
+      ))}
+    </Dialog>
+  );
+}

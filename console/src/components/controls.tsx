@@ -1,0 +1,245 @@
+// Basic components: errors, dialogs, form fields and toasts.
+import { signal } from '@preact/signals';
+import type { ComponentChildren } from 'preact';
+import { useEffect, useRef, useState } from 'preact/hooks';
+import { useUnsaved } from '../state/unsaved';
+import { Icon } from './icons';
+
+/** Shows an error, if there is one. */
+export function ErrorMessage({ error }: { error: Error | undefined }) {
+  return error === undefined ? null : (
+    <div class="error" role="alert">
+      <Icon name="warning" />
+      <pre>{error.message}</pre>
+    </div>
+  );
+}
+
+export function Empty({ title, children }: { title: string; children?: ComponentChildren }) {
+  return (
+    <div class="empty">
+      <h2>{title}</h2>
+      {children}
+    </div>
+  );
+}
+
+export const Pill = ({ tone = '', children }: { tone?: '' | 'good' | 'bad' | 'past'; children: ComponentChildren }) => (
+  <span class={`pill ${tone}`}>{children}</span>
+);
+
+export function Meter({ percent, label }: { percent: number; label: string }) {
+  return (
+    <div
+      class="meter"
+      role="progressbar"
+      aria-label={label}
+      aria-valuenow={Math.round(percent)}
+      aria-valuemin={0}
+      aria-valuemax={100}
+    >
+      <i style={{ width: `${percent}%` }} />
+    </div>
+  );
+}
+
+/** Asks for confirmation before unsaved text is discarded. */
+export function DiscardPrompt({ onStay, onLeave }: { onStay: () => void; onLeave: () => void }) {
+  return (
+    <footer>
+      <span class="grow" role="alert">
+        Your changes are not saved.
+      </span>
+      <button type="button" class="button danger" onClick={onLeave}>
+        Discard
+      </button>
+      <button type="button" class="button main" onClick={onStay}>
+        Keep editing
+      </button>
+    </footer>
+  );
+}
+
+interface DialogProps {
+  title: string;
+  onClose: () => void;
+  children: ComponentChildren;
+  isWide?: boolean;
+  action?: string;
+  isDestructive?: boolean;
+  isReady?: boolean;
+  /** The main button's action. The dialog closes on success, and shows the error on failure. If the action returns
+   *  false, the dialog stays open without an error, because a field shows it. */
+  onAction?: () => Promise<unknown>;
+}
+
+export function Dialog({
+  title,
+  onClose,
+  children,
+  action,
+  onAction,
+  isDestructive,
+  isReady = true,
+  isWide,
+}: DialogProps) {
+  const element = useRef<HTMLDialogElement>(null);
+  const [error, setError] = useState<Error>();
+  const [isBusy, setBusy] = useState(false);
+  useEffect(() => {
+    element.current?.showModal();
+  }, []);
+  const [hasText, setHasText] = useState(false);
+  const [leave, setLeave] = useState<() => void>();
+  useUnsaved(hasText && !isDestructive && action !== undefined, next => setLeave(() => next));
+  /** With unsaved text, Escape toggles the confirmation instead of closing the dialog. */
+  const escape = (event: KeyboardEvent): void => {
+    if (event.key !== 'Escape' || event.defaultPrevented || isDestructive || !(hasText && action)) return;
+    event.preventDefault();
+    event.stopPropagation();
+    setLeave(leave ? undefined : () => () => undefined);
+  };
+  const onEdit = (event: Event): void => {
+    if (!(event.target as HTMLElement).matches('select, [type=checkbox], [type=radio]')) setHasText(true);
+  };
+  const act = async (event: Event): Promise<void> => {
+    event.preventDefault();
+    if (onAction === undefined || isBusy || !isReady) return;
+    setBusy(true);
+    setError(undefined);
+    try {
+      if ((await onAction()) === false) setBusy(false);
+      else onClose();
+    } catch (failure) {
+      setError(failure as Error);
+      setBusy(false);
+    }
+  };
+  return (
+    <dialog
+      class={`dialog ${isWide ? 'wide' : ''}`}
+      ref={element}
+      onClose={onClose}
+      onKeyDown={escape}
+      aria-label={title}
+    >
+      <form onSubmit={act} onInput={onEdit} onPaste={onEdit}>
+        <h1>{title}</h1>
+        {children}
+        <ErrorMessage error={error} />
+        {leave ? (
+          <DiscardPrompt
+            onStay={() => setLeave(undefined)}
+            onLeave={() => {
+              setHasText(false);
+              onClose();
+              setTimeout(leave); // after the unsaved state has been cleared
+            }}
+          />
+        ) : (
+          <footer>
+            <button type="button" class="button" onClick={onClose}>
+              {action ? 'Cancel' : 'Close'}
+            </button>
+            {action && (
+              <button class={`button ${isDestructive ? 'danger' : 'main'}`} disabled={!isReady || isBusy}>
+                {isBusy ? 'Working…' : action}
+              </button>
+            )}
+          </footer>
+        )}
+      </form>
+    </dialog>
+  );
+}
+
+export function Field({
+  label,
+  hint,
+  problem,
+  children,
+}: {
+  label: string;
+  hint?: ComponentChildren;
+  /** A validation error. */
+  problem?: string | undefined;
+  children: ComponentChildren;
+}) {
+  return (
+    <label class="field">
+      <span>{label}</span>
+      {children}
+      {problem && (
+        <small class="bad" role="alert">
+          {problem}
+        </small>
+      )}
+      {hint && <small>{hint}</small>}
+    </label>
+  );
+}
+
+export function Choice<T extends string>({
+  label,
+  options,
+  value,
+  onChange,
+}: {
+  label: string;
+  options: readonly (readonly [T, string])[];
+  value: T;
+  onChange: (value: T) => void;
+}) {
+  return (
+    <div class="segment" role="group" aria-label={label}>
+      {options.map(([name, text]) => (
+        <button key={name} type="button" aria-pressed={name === value} onClick={() => onChange(name)}>
+          {text}
+        </button>
+      ))}
+    </div>
+  );
+}
+
+interface Toast {
+  id: number;
+  text: string;
+  action?: string;
+  act?: () => void;
+}
+const toasts = signal<Toast[]>([]);
+let lastId = 0;
+
+/** Shows a toast for ten seconds, optionally with an action such as Undo. */
+export function notify(text: string, action?: string, act?: () => void): void {
+  const id = (lastId += 1);
+  toasts.value = [...toasts.value.slice(-2), { id, text, action, act }];
+  setTimeout(() => {
+    toasts.value = toasts.value.filter(one => one.id !== id);
+  }, 10_000);
+}
+
+/** Shows an error as a toast. */
+export const notifyError = (failure: unknown): void => notify((failure as Error).message);
+
+export function Toasts() {
+  return (
+    <div class="toasts" role="status" aria-live="polite">
+      {toasts.value.map(one => (
+        <div class="toast" key={one.id}>
+          <span class="grow">{one.text}</span>
+          {one.action && (
+            <button
+              onClick={() => {
+                toasts.value = toasts.value.filter(other => other !== one);
+                one.act?.();
+              }}
+            >
+              {one.action}
+            </button>
+          )}
+        </div>
+      ))}
+    </div>
+  );
+}

@@ -1,0 +1,269 @@
+// The side panel of one document: its contents, an editor, and its versions.
+import { useEffect, useRef, useState } from 'preact/hooks';
+import { formatTime } from '../format';
+import { system } from '../reql/terms';
+import { useQuery } from '../state/query';
+import { ConcurrentChange, type DocumentRef, type Row, replaceIfUnchanged, termOf } from '../state/documents';
+import { useFeed } from '../state/feed';
+import { viewedTime } from '../state/route';
+import { usePermissions } from '../state/permissions';
+import { isAdmin } from '../state/server';
+import { fetchViewed, fetchNow } from '../state/session';
+import { useUnsaved } from '../state/unsaved';
+import { Dialog, DiscardPrompt, Pill, ErrorMessage, notify, notifyError } from './controls';
+import { Changes, Tree } from './document';
+import { type Gap, Gaps } from './gaps';
+import { Icon } from './icons';
+import { RestoreVersionDialog, RevertDialog, type Version, Versions, type RevertRequest } from './versions';
+
+interface History {
+  versions: Version[];
+  known_since: string | null;
+  not_in_step?: Gap[];
+}
+
+/** The edited text, and the document from which the edit started. */
+interface Draft {
+  text: string;
+  seen: Row;
+}
+
+function Conflict({ draft, failure, onDiscard }: { draft: Draft; failure: ConcurrentChange; onDiscard: () => void }) {
+  return (
+    <div class="error wide" role="alert">
+      <Icon name="warning" />
+      <div class="grow stack tight">
+        <p>{failure.message}</p>
+        {failure.now && <Changes old={draft.seen} now={failure.now} />}
+        <p>Save again to overwrite that change, or discard your edit.</p>
+        <button class="button" style={{ alignSelf: 'start' }} onClick={onDiscard}>
+          Discard my edit
+        </button>
+      </div>
+    </div>
+  );
+}
+
+/** Browsers ignore `autofocus` on a field that is added to an open dialog. */
+const focusOnce = (field: HTMLElement | null): void => field?.focus();
+
+export function Drawer({
+  docRef,
+  onClose,
+  onChanged,
+}: {
+  docRef: DocumentRef;
+  onClose: () => void;
+  onChanged?: () => void;
+}) {
+  const dialog = useRef<HTMLDialogElement>(null);
+  const [chosen, setChosen] = useState<Version>();
+  const [draft, setDraft] = useState<Draft>();
+  const [failure, setFailure] = useState<Error>();
+  const [isRestoring, setRestoring] = useState(false);
+  const [revert, setRevert] = useState<RevertRequest>();
+  const [isDeleting, setDeleting] = useState(false);
+  const { canWrite } = usePermissions(docRef.db, docRef.table);
+  const [leave, setLeave] = useState<() => void>();
+  const {
+    value: now,
+    error,
+    reload,
+  } = useQuery(signal => fetchViewed<Row | null>(termOf(docRef), {}, signal), [docRef, viewedTime.value]);
+  const isPast = viewedTime.value !== null;
+  // The initial value triggers a reload once the feed is open, so no change is missed.
+  const interruption = useFeed(
+    () => termOf(docRef).changes({ includeInitial: true }),
+    JSON.stringify(docRef),
+    !isPast,
+    reload,
+  );
+  const past = useQuery(
+    async signal =>
+      isAdmin.value
+        ? fetchNow<History>(system('history').get([docRef.db, docRef.table, docRef.key]), {}, signal)
+        : null,
+    [docRef, now],
+  );
+  useEffect(() => {
+    dialog.current?.showModal();
+  }, []);
+  const changed = (): void => {
+    setChosen(undefined);
+    setDraft(undefined);
+    setFailure(undefined);
+    reload();
+    onChanged?.();
+  };
+  const save = async (): Promise<void> => {
+    const seen = failure instanceof ConcurrentChange ? failure.now : draft!.seen;
+    setFailure(undefined);
+    try {
+      await replaceIfUnchanged(docRef, seen, JSON.parse(draft!.text) as Row);
+      changed();
+    } catch (error) {
+      setFailure(error as Error);
+    }
+  };
+  const remove = async (): Promise<void> => {
+    const deleted = now!;
+    await replaceIfUnchanged(docRef, deleted, null);
+    notify('The document was deleted.', 'Undo', () => {
+      replaceIfUnchanged(docRef, null, deleted).then(() => onChanged?.(), notifyError);
+    });
+    changed();
+  };
+  const isUnsaved = draft !== undefined && draft.text !== JSON.stringify(draft.seen, null, 2);
+  const stopEditing = (): void => {
+    setDraft(undefined);
+    setFailure(undefined);
+    setLeave(undefined);
+  };
+  /** Ends editing and calls `next`, after a confirmation if there are unsaved changes. */
+  const leaving = (next: () => void): void => {
+    const done = (): void => {
+      stopEditing();
+      next();
+    };
+    if (isUnsaved) setLeave(() => done);
+    else done();
+  };
+  useUnsaved(isUnsaved, next => leaving(() => setTimeout(next)));
+  const shown = chosen ? chosen.row : now;
+  return (
+    <dialog
+      class="drawer"
+      ref={dialog}
+      onClose={event => {
+        if (event.target === dialog.current) onClose();
+      }}
+      onKeyDown={event => {
+        if (event.key !== 'Escape' || event.defaultPrevented || draft === undefined) return;
+        event.preventDefault(); // Escape ends editing before it closes the panel
+        if (leave) setLeave(undefined);
+        else leaving(() => undefined);
+      }}
+      aria-label="Document"
+    >
+      <header>
+        <div class="grow">
+          <h2 class="id">{JSON.stringify(docRef.key)}</h2>
+          <span class="muted">
+            {docRef.db}.{docRef.table}
+          </span>
+        </div>
+        {chosen && <Pill tone="past">as of {formatTime(Date.parse(chosen.time), true)}</Pill>}
+        <button class="button plain icon" aria-label="Close" onClick={() => leaving(() => dialog.current?.close())}>
+          <Icon name="close" />
+        </button>
+      </header>
+      <div class="halves">
+        <section class="half" aria-label="Document">
+          {draft && failure instanceof ConcurrentChange ? (
+            <Conflict draft={draft} failure={failure} onDiscard={changed} />
+          ) : (
+            <ErrorMessage error={error ?? failure ?? interruption} />
+          )}
+          {draft !== undefined ? (
+            <textarea
+              class="code"
+              aria-label="Document as JSON"
+              value={draft.text}
+              onInput={event => setDraft({ ...draft, text: event.currentTarget.value })}
+              spellcheck={false}
+              ref={focusOnce}
+            />
+          ) : shown ? (
+            <Tree value={shown} />
+          ) : (
+            shown === null && (
+              <p class="muted">This document {chosen || isPast ? 'did not exist at that time' : 'is deleted'}.</p>
+            )
+          )}
+        </section>
+        <section class="half" aria-label="Versions">
+          <h3>Versions</h3>
+          {!isAdmin.value && <p class="muted">Only admin can view earlier versions.</p>}
+          {isAdmin.value && past.isLoading && !past.value && <p class="muted">Reading earlier versions …</p>}
+          <ErrorMessage error={past.error} />
+          <Gaps gaps={past.value?.not_in_step} />
+          {past.value && (
+            <Versions
+              versions={past.value.versions}
+              chosen={chosen}
+              onChoose={version => leaving(() => setChosen(version))}
+              onRevert={isPast || !canWrite ? undefined : one => leaving(() => setRevert(one))}
+            />
+          )}
+        </section>
+      </div>
+      {leave ? (
+        <DiscardPrompt onStay={() => setLeave(undefined)} onLeave={leave} />
+      ) : (
+        <footer>
+          {draft !== undefined ? (
+            <>
+              <button class="button" onClick={stopEditing}>
+                Cancel
+              </button>
+              <button class="button main" onClick={save}>
+                Save
+              </button>
+            </>
+          ) : chosen?.row && !isPast && canWrite ? (
+            <button class="button main" onClick={() => setRestoring(true)}>
+              <Icon name="undo" size={16} />
+              Restore this version
+            </button>
+          ) : (
+            now &&
+            !isPast &&
+            canWrite && (
+              <>
+                <button class="button danger" onClick={() => setDeleting(true)}>
+                  Delete
+                </button>
+                <button class="button" onClick={() => setDraft({ text: JSON.stringify(now, null, 2), seen: now })}>
+                  Edit
+                </button>
+              </>
+            )
+          )}
+        </footer>
+      )}
+      {isRestoring && chosen && (
+        <RestoreVersionDialog
+          docRef={docRef}
+          version={chosen}
+          now={now ?? null}
+          onClose={() => setRestoring(false)}
+          onDone={changed}
+        />
+      )}
+      {revert && (
+        <RevertDialog
+          docRef={docRef}
+          revert={revert}
+          now={now ?? null}
+          onClose={() => setRevert(undefined)}
+          onDone={changed}
+        />
+      )}
+      {isDeleting && (
+        <Dialog
+          title="Delete this document?"
+          isDestructive
+          action="Delete"
+          onClose={() => setDeleting(false)}
+          onAction={remove}
+        >
+          <p>
+            {isAdmin.value
+              ? 'Its earlier versions are kept, so you can restore it.'
+              : 'You can undo this immediately afterwards.'}
+          </p>
+        </Dialog>
+      )}
+    </dialog>
+  );
+}

@@ -1,0 +1,139 @@
+// Ctrl+K: finds a page, database, table, index or server by part of its name.
+import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
+import { type Term, r, system } from '../reql/terms';
+import { useQuery } from '../state/query';
+import { go } from '../state/route';
+import { canOpen } from '../state/permissions';
+import { fetchViewed, fetchNow } from '../state/session';
+
+interface Destination {
+  name: string;
+  kind: string;
+  path: string[];
+}
+
+const PAGES: Destination[] = [
+  'Overview',
+  'Data',
+  'Explore',
+  'Time',
+  'Branches',
+  'Backups',
+  'Cluster',
+  'Users',
+  'Logs',
+].map(name => ({
+  name,
+  kind: 'page',
+  path: [name.toLowerCase()],
+}));
+const MAX_RESULTS = 40;
+
+async function loadDestinations(): Promise<Destination[]> {
+  const databases = await fetchViewed<[string, [string, string[]][]][]>(
+    r
+      .dbList()
+      .filter((name: Term) => name.ne('rethinkdb'))
+      .map((db: Term) => [
+        db,
+        r
+          .db(db)
+          .tableList()
+          .map((table: Term) => [table, r.db(db).table(table).indexList()]),
+      ]),
+  );
+  const servers = await fetchNow<string[]>(system('server_config')('name').coerceTo('array')).catch(() => []);
+  return [
+    ...databases.flatMap(([db, tables]) => [
+      { name: db, kind: 'database', path: ['data', db] },
+      ...tables.flatMap(([table, indexes]) => [
+        { name: `${db}.${table}`, kind: 'table', path: ['data', db, table] },
+        ...indexes.map(index => ({
+          name: `${db}.${table}.${index}`,
+          kind: 'index',
+          path: ['data', db, table, 'indexes'],
+        })),
+      ]),
+    ]),
+    ...servers.map(name => ({ name, kind: 'server', path: ['cluster'] })),
+  ];
+}
+
+export function Search({ onClose }: { onClose: () => void }) {
+  const element = useRef<HTMLDialogElement>(null);
+  const [text, setText] = useState('');
+  const [chosen, setChosen] = useState(0);
+  const { value = [] } = useQuery(loadDestinations, []);
+  useEffect(() => {
+    element.current?.showModal();
+  }, []);
+  const found = useMemo(() => {
+    const words = text.toLowerCase().split(/\s+/).filter(Boolean);
+    // Prefix matches come first.
+    const begins = (one: Destination): number =>
+      Number(
+        one.name
+          .toLowerCase()
+          .split('.')
+          .some(part => part.startsWith(words[0] ?? '')),
+      );
+    return [...PAGES.filter(one => canOpen(one.path[0]!)), ...value]
+      .filter(one => words.every(word => one.name.toLowerCase().includes(word)))
+      .sort((a, b) => begins(b) - begins(a))
+      .slice(0, MAX_RESULTS);
+  }, [text, value]);
+  const open = (one: Destination | undefined): void => {
+    if (one) {
+      onClose();
+      go(one.path);
+    }
+  };
+  const navigate = (event: KeyboardEvent): void => {
+    if (event.key === 'Enter') open(found[chosen]);
+    const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
+    if (step === undefined) return;
+    event.preventDefault();
+    const next = (chosen + step + found.length) % Math.max(found.length, 1);
+    setChosen(next);
+    document.getElementById(`found-${next}`)?.scrollIntoView({ block: 'nearest' });
+  };
+  return (
+    <dialog class="palette" ref={element} onClose={onClose} aria-label="Search">
+      <input
+        autoFocus
+        placeholder="Table, database, index, server or page"
+        aria-label="Search"
+        role="combobox"
+        aria-expanded="true"
+        aria-controls="found"
+        aria-activedescendant={`found-${chosen}`}
+        value={text}
+        onInput={event => {
+          setText(event.currentTarget.value);
+          setChosen(0);
+        }}
+        onKeyDown={navigate}
+      />
+      <div role="listbox" id="found" aria-label="Found">
+        {found.map((one, at) => (
+          <div
+            role="option"
+            key={`${one.kind}${one.name}`}
+            id={`found-${at}`}
+            aria-selected={at === chosen}
+            onClick={() => open(one)}
+            onPointerMove={() => setChosen(at)}
+          >
+            <span class="truncate">{one.name}</span>
+            <span class="muted">{one.kind}</span>
+          </div>
+        ))}
+        {!found.length && (
+          <p class="muted" style={{ padding: '8px' }}>
+            Nothing found.
+          </p>
+        )}
+      </div>
+    </dialog>
+  );
+}

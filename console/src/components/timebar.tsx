@@ -1,0 +1,41 @@
+// The time bar at the top of every page, from the earliest restorable time to now. It selects the viewed time.
+import { formatTime } from '../format';
+import { viewAt, viewedTime, viewedMs, page, path } from '../state/route';
+import { hasHistory, span } from '../state/activity';
+import { isAdmin } from '../state/server';
+import { Icon } from './icons';
+import { Strip, iso } from './strip';
+
+const SHOWS_NOW = new Set(['overview', 'branches', 'backups', 'cluster', 'logs']);
+
+export function TimeBar() {
+  const at = viewedMs();
+  const isElsewhere = page.value === 'time' && path.value.length === 1; // the Time page has its own timeline
+  const isLoading = isAdmin.value && span.value === null; // reserve the space, to avoid a layout shift
+  if (viewedTime.value === null && (isElsewhere || !(hasHistory.value || isLoading))) return null;
+  return (
+    <section class="time" aria-label="Time">
+      {viewedTime.value !== null && (
+        <div class="viewing" role="status">
+          <Icon name="time" />
+          <span>
+            Viewing {at === null ? viewedTime.value : formatTime(at, true)}, read-only.
+            {SHOWS_NOW.has(page.value) && ' This page shows the current state.'}
+          </span>
+          <button class="button" onClick={() => viewAt(null)}>
+            Back to now
+          </button>
+        </div>
+      )}
+      {isLoading && !isElsewhere && <div class="strip" aria-busy="true" />}
+      {span.value && !isElsewhere && (
+        <Strip
+          span={span.value}
+          chosen={at}
+          label="Viewed time"
+          onChoose={ms => viewAt(ms === null ? null : iso(ms))}
+        />
+      )}
+    </section>
+  );
+}

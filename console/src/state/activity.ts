@@ -1,0 +1,123 @@
+// Write activity since the earliest restorable time, for the time bar and the Time page.
+import { computed, effect, signal, untracked } from '@preact/signals';
+import { system } from '../reql/terms';
+import { isAdmin, recoveryWindow } from './server';
+import { fetchNow, session } from './session';
+import { loadUndos } from './undos';
+import type { WriteQuery } from './writes';
+
+export interface Drop {
+  log_index: number;
+  time: string;
+  table: string;
+  uuid: string;
+}
+export interface Activity {
+  since: string | null;
+  until: string | null;
+  log_index: number;
+  is_complete: boolean;
+  written: number[];
+  deleted: number[];
+  drops: Drop[];
+  /** The queries that changed or deleted most rows. */
+  large: WriteQuery[];
+  gaps: [string, string][];
+}
+export interface Range {
+  low: number;
+  high: number;
+}
+export interface Span extends Range {
+  stepMs: number;
+  activity: Activity | null;
+}
+
+const MINUTE = 60_000,
+  SHORT_SPAN = 15 * MINUTE,
+  STEPS = 360;
+const STORAGE_KEY = 'rewinddb.console.activity';
+const YEAR = 366 * 24 * 60 * MINUTE;
+
+/** The bucket size in seconds that gives at most STEPS buckets. Only short spans get buckets below a minute. */
+function stepOf(spanMs: number): number {
+  const minimum = spanMs / STEPS / 1000;
+  const short = spanMs <= SHORT_SPAN ? [1, 2, 5].find(step => step >= minimum) : undefined;
+  return short ?? Math.max(60, Math.ceil(minimum / 60) * 60);
+}
+
+/** Writes and drops between two times. */
+export async function activityOf(low: number, high: number, signal?: AbortSignal): Promise<Span> {
+  const stepS = stepOf(high - low);
+  const key = [new Date(low).toISOString(), new Date(high).toISOString(), stepS];
+  const activity = await fetchNow<Activity>(system('activity').get(key), {}, signal);
+  return { low, high, stepMs: stepS * 1000, activity };
+}
+
+const loaded = signal<Span | null>(null);
+/** The whole recovery window. `activity` is null until it has loaded. */
+export const span = computed<Span | null>(() => {
+  if (loaded.value || !isAdmin.value || !recoveryWindow.value) return loaded.value;
+  return { low: recoveryWindow.value.since, high: Date.now(), stepMs: MINUTE, activity: null };
+});
+export const hasHistory = computed(
+  () => span.value !== null && (loaded.value === null || loaded.value.activity?.since != null),
+);
+
+async function load(): Promise<void> {
+  const high = Date.now();
+  await loadUndos();
+  const known =
+    recoveryWindow.value?.since ??
+    (loaded.value?.activity?.since ? Date.parse(loaded.value.activity.since) : undefined);
+  let found = await activityOf(known ?? high - 60 * MINUTE, high);
+  const since = found.activity?.since ? Date.parse(found.activity.since) : undefined;
+  if (known === undefined && since !== undefined) found = await activityOf(Math.max(since, high - 10 * YEAR), high);
+  loaded.value = found;
+  try {
+    sessionStorage.setItem(STORAGE_KEY, JSON.stringify(found));
+  } catch {
+    // The cache only speeds up the next page load.
+  }
+}
+
+/** The activity that was cached before the page was reloaded. */
+function loadStored(): Span | null {
+  try {
+    return JSON.parse(sessionStorage.getItem(STORAGE_KEY) ?? 'null') as Span | null;
+  } catch {
+    return null;
+  }
+}
+
+let timer: ReturnType<typeof setTimeout> | undefined;
+
+async function poll(): Promise<void> {
+  clearTimeout(timer);
+  if (document.hidden || !isAdmin.value) return;
+  await load().catch(() => undefined); // keep the previous activity
+  clearTimeout(timer);
+  timer = setTimeout(poll, loaded.value?.activity?.is_complete === false ? 2000 : MINUTE);
+}
+
+const ARCHIVE_DELAY_MS = 2500; // the time after which a write has normally been archived
+
+/** Reloads the activity, for example after a table was dropped or a vault was added. */
+export function refreshActivity(): void {
+  void poll();
+  setTimeout(() => void poll(), ARCHIVE_DELAY_MS);
+}
+
+effect(() => {
+  const isKnown = isAdmin.value;
+  untracked(() => {
+    // signals read here must not trigger this effect
+    if (isKnown) loaded.value ??= loadStored();
+    else if (session.value !== null) {
+      loaded.value = null;
+      sessionStorage.removeItem(STORAGE_KEY);
+    }
+    void poll();
+  });
+});
+document.addEventListener('visibilitychange', () => void poll());

@@ -1,0 +1,47 @@
+// Lists the queries that changed or deleted most rows, including those that do not fit on the time bar.
+import { useState } from 'preact/hooks';
+import { plural, formatTime } from '../format';
+import { href } from '../state/route';
+import type { Activity } from '../state/activity';
+import { undoneQueries } from '../state/undos';
+import { urlOf, describeCounts, labelOf } from '../state/writes';
+import { WRITES } from './writes';
+
+const SHOWN = 8;
+
+export function LargeWrites({ writes }: { writes: Activity['large'] }) {
+  const [isAll, setAll] = useState(false);
+  const shown = (isAll ? writes : writes.slice(0, SHOWN)).toSorted((a, b) => Date.parse(b.time) - Date.parse(a.time));
+  return (
+    <section class="card">
+      <header class="row wrap apart">
+        <h2>Large writes</h2>
+        <a href={href(['time', WRITES])}>Query history</a>
+      </header>
+      {writes.length === 0 ? (
+        <p class="muted">No query has changed or deleted 20 or more rows.</p>
+      ) : (
+        <ul class="list writes">
+          {shown.map(write => (
+            <li key={write.query}>
+              <span class="muted nowrap">{formatTime(Date.parse(write.time), true)}</span>
+              <div class="grow">
+                <a href={urlOf(write.query)}>
+                  {labelOf(write.user)} {describeCounts(write)} of {write.tables.join(', ')}
+                </a>
+                {undoneQueries.value.has(write.query) && <span class="muted"> · undone</span>}
+                {(write.times ?? 1) > 1 && <span class="muted"> · {plural(write.times!, 'time')} on that day</span>}
+                <code class="muted truncate">{write.text}</code>
+              </div>
+            </li>
+          ))}
+        </ul>
+      )}
+      {writes.length > SHOWN && (
+        <button class="button" style={{ marginTop: '12px' }} onClick={() => setAll(!isAll)}>
+          {isAll ? 'Only the largest' : `All ${writes.length}`}
+        </button>
+      )}
+    </section>
+  );
+}
