@@ -56,7 +56,7 @@ REQUIREMENTS = (
     ),
     ("a C compiler, to slow down a server's disk", _has("cc"), ("test_slow_disk.py*",)),
     ("chromedriver", _has("chromedriver"), ("test_console*",)),
-    ("axe-core: run `make console`", (ROOT / "console/node_modules/axe-core").exists, ("test_console_access.py*",)),
+    ("axe-core: run `make console`", (ROOT / "console/node_modules/axe-core").exists, ("test_console_accessibility.py*",)),
     ("nginx and caddy", _has("nginx", "caddy"), ("test_reverse_proxy.py*",)),
     (
         "ip, and permission to create network namespaces",
