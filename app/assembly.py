@@ -521,13 +521,15 @@ class Assembly:
     def _create_http_listener(self, http: Http) -> HttpListener:
         # Imported only here, because loading Twisted's web server takes a fifth of the startup time.
         from rewinddb.backup.service.metrics import BackupCollector
+        from rewinddb.branches.http_relay import connect_to_branch
         from rewinddb.migration.replication.metrics import ReplicationCollector
         from rewinddb.proxy.http import HttpListener
         from rewinddb.server.monitoring.server_metrics import monitoring_pages
 
         tls = load_certificate(http.tls.certificate_file, http.tls.key_file, http.tls.ca_file)
         pages = monitoring_pages(self.context, BackupCollector(self.backups), ReplicationCollector(self.replication))
-        pages = replace(pages, environment=http.environment, state=self._state)
+        connect = partial(connect_to_branch, self.branches, self.reactor)
+        pages = replace(pages, environment=http.environment, state=self._state, connect_to_branch=connect)
         path = "".join(f"/{part}" for part in http.path.split("/") if part)
         return HttpListener(
             self.clients, pages, self.reactor, http.address, http.port, tls=tls, hosts=http.hosts, path=path

@@ -9,10 +9,12 @@ import asyncio
 import logging
 import os
 import signal
+import socket
 import sys
 from contextlib import suppress
 from functools import partial
 from multiprocessing.connection import Connection
+from multiprocessing.reduction import recv_handle
 from pathlib import Path
 from typing import Final
 
@@ -23,6 +25,7 @@ from rewinddb.app.inherited import Inherited
 from rewinddb.app.worker import INTERACTIVE_NICENESS
 from rewinddb.branches import process
 from rewinddb.branches.disk import disk_for_branch
+from rewinddb.branches.http_relay import RelayServer
 from rewinddb.branches.record import USED_FILE
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.event_loop import install_reactor
@@ -120,6 +123,17 @@ class ParentChannel:
             self._daemon.reopen()
         elif command == process.LINK_ROWS:
             self._link(Path(value))
+
+        elif command == process.RELAY:
+            self._channel.poll(None)  # the socket follows in a second message, and the channel is non-blocking
+            self._serve_relay(socket.socket(fileno=recv_handle(self._channel)), value)
+
+    def _serve_relay(self, end: socket.socket, address: tuple[str, int]) -> None:
+        assembly = self._daemon.assembly
+        if assembly.is_started:
+            RelayServer(assembly.clients, address).attach(assembly.reactor, end)
+        else:
+            assembly.reactor.callLater(POLL_INTERVAL_S, self._serve_relay, end, address)
 
     def _link(self, directory: Path) -> None:
         assembly = self._daemon.assembly

@@ -10,10 +10,12 @@ import logging
 import socket
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from multiprocessing import get_context
 from multiprocessing.connection import Connection
 from multiprocessing.forkserver import ensure_running
+from multiprocessing.reduction import send_handle
 from pathlib import Path
 from typing import Any, Final
 
@@ -30,6 +32,7 @@ log = logging.getLogger("rewinddb.branches")
 SPACE_LEFT: Final = "space left"  # bytes that branches may still use
 LINK_ROWS: Final = "link rows"  # into this directory; answered by ROWS or FAILED
 REOPEN: Final = "reopen"  # log files and certificates
+RELAY: Final = "relay"  # the client's address; followed by a socket (`http_relay`)
 # Responses from a branch's process.
 ROWS: Final = "rows"  # the `Checkpoint` of the linked rows
 FAILED: Final = "failed"  # the error message
@@ -109,6 +112,17 @@ class BranchProcess:
                     self._channel.send((kind, value))
                 except OSError:
                     log.info("process %s of a branch has just ended", self.pid)
+            return started
+
+        self._starting.addCallback(send)
+
+    def serve_relay(self, end: socket.socket, address: tuple[str, int]) -> None:
+        """Passes one end of a socket pair to the process, and closes it here."""
+
+        def send(started: Any) -> Any:
+            with end, suppress(OSError):  # if the process has ended, the other end of the pair closes
+                self._channel.send((RELAY, address))
+                send_handle(self._channel, end.fileno(), self.pid)
             return started
 
         self._starting.addCallback(send)

@@ -22,6 +22,9 @@ from rewinddb.server.jobs.documents import to_datum
 from rewinddb.server.jobs.pipe import NullPipe
 
 MAX_ROW_CHARACTERS: Final = 200
+MAX_VALUE_CHARACTERS: Final = 60
+MAX_FIELDS: Final = 20  # listed per version
+FIELD_INDENT: Final = " " * 12
 
 
 @click.command("history", cls=SectionedCommand, epilog=EXIT_CODES)
@@ -31,7 +34,7 @@ MAX_ROW_CHARACTERS: Final = 200
 @click.option("--data-dir", type=DIRECTORY, help="Also read the log in this data directory.")
 @client_options
 def history(table: str, key: str, data_dir: Path | None, **flags: Any) -> None:
-    """List the versions of a document, with time and log index.
+    """List the versions of a document, with time, log index and changed fields.
 
     KEY is parsed as JSON, or else taken as a string: 42 is a number, '"42"' and abc are strings.
     """
@@ -68,6 +71,7 @@ def _format_history(result: Row) -> list[str]:
     if result["known_since_log_index"] is None:
         return ["No history is available."]
     lines = [f"known since {_format_position(result['known_since_log_index'], result['known_since'])}"]
+    previous = None
     for version in result["versions"]:
         row = "" if version["row"] is None else json.dumps(version["row"], ensure_ascii=False)
         line = f"{version['log_index']:>10}  {version['time']}  {version['change']:<13} "
@@ -79,7 +83,30 @@ def _format_history(result: Row) -> list[str]:
         if version["gap"]:
             line += "  (the log before this is missing)"
         lines.append(line)
+        if previous is not None and version["row"] is not None:
+            lines += _format_changed_fields(previous, version["row"])
+        previous = version["row"]
     return [*lines, plural(len(result["versions"]), "version"), *format_gap_lines(result)]
+
+
+def _format_changed_fields(old: Row, new: Row) -> list[str]:
+    from rewinddb.backup.recovery.diff import changed_fields
+
+    def value(row: Any, path: tuple[str, ...]) -> str:
+        for name in path:
+            if name not in row:
+                return "(missing)"
+            row = row[name]
+        return truncate(json.dumps(row, ensure_ascii=False), MAX_VALUE_CHARACTERS)
+
+    paths = list(changed_fields(old, new))
+    lines = [
+        f"{json.dumps('.'.join(path), ensure_ascii=False)[1:-1]}: {value(old, path)} -> {value(new, path)}"
+        for path in paths[:MAX_FIELDS]
+    ]
+    if len(paths) > MAX_FIELDS:
+        lines.append(f"and {plural(len(paths) - MAX_FIELDS, 'more field')}")
+    return [FIELD_INDENT + line for line in lines]
 
 
 def _format_position(log_index: int, time: str | None) -> str:

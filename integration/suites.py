@@ -13,7 +13,7 @@ from integration.rethinkdb_process import BINARY
 
 EXTENDED = (
     "test_beside_rethinkdb.py*",
-    "test_branches.py::test_a_hundred_branches*",
+    "test_branches.py::test_hundred_branches*",
     "test_console*",
     "test_cut_over_apps.py*",
     "test_cutover_command.py::*-follow]",
@@ -56,7 +56,11 @@ REQUIREMENTS = (
     ),
     ("a C compiler, to slow down a server's disk", _has("cc"), ("test_slow_disk.py*",)),
     ("chromedriver", _has("chromedriver"), ("test_console*",)),
-    ("axe-core: run `make console`", (ROOT / "console/node_modules/axe-core").exists, ("test_console_accessibility.py*",)),
+    (
+        "axe-core: run `make console`",
+        (ROOT / "console/node_modules/axe-core").exists,
+        ("test_console_accessibility.py*",),
+    ),
     ("nginx and caddy", _has("nginx", "caddy"), ("test_reverse_proxy.py*",)),
     (
         "ip, and permission to create network namespaces",

@@ -317,7 +317,7 @@ def test_cluster_grows_by_invitation_and_shows_fault_tolerance(start, tmp_path, 
         browser.until_gone(".dialog")
         servers.append(start("--name", name, "--join", token, data_dir=tmp_path / name))
     browser.until("#main", "One server failure can be tolerated")
-    assert len(re.findall("leader|follower", browser.text("#main .cards"))) == 3
+    assert len(re.findall("^(leader|follower)$", browser.text("#main .cards"), re.MULTILINE)) == 3
     servers[2].kill()
     browser.until("#main [role=alert]", "No further failure")
     servers[1].kill()

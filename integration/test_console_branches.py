@@ -3,9 +3,11 @@
 import re
 
 import pytest
+import requests
 from rethinkdb import r
 
-from integration.console_kit import capture, now
+from integration import DEADLINE_S
+from integration.console_kit import address, capture, now, paste
 
 BRANCHES = r.db("rethinkdb").table("branches")
 
@@ -75,5 +77,47 @@ def test_disabled_write_hooks_are_reported(conn, people, page, runs_hooks):
         assert ("test.people" in browser.text(".dialog [role=note]")) != runs_hooks
         assert ("Write hooks" in browser.until("[aria-label=hooks]", "Disk")) != runs_hooks
         capture(browser, f"branch-hooks-{runs_hooks}")
+    finally:
+        BRANCHES.delete().run(conn)
+
+
+def test_branch_is_browsed_and_queried(server, conn, people, page):
+    BRANCHES.insert({"name": "staging"}).run(conn)
+    try:
+        people.get(0).update({"name": "Server"}).run(conn)
+        browser = page("branches")
+        browser.click("text=Browse")
+        browser.until(".branch-bar", "staging")
+        assert browser.text(".sidebar nav").split() == ["Data", "Explore"]
+        browser.click(".tables li a")
+        browser.until(".grid", "P0")
+        capture(browser, "branch-data")
+        browser.click("nav a[title=Explore]")
+        paste(browser, "r.table('people').delete()('deleted')")
+        browser.press("\ue009", "Enter")
+        browser.until(".grid .line", "^30$")
+        assert people.count().run(conn) == 30
+        paste(browser, "r.table('people').changes()")
+        browser.press("\ue009", "Enter")
+        browser.until("text=Waiting for changes")
+        BRANCHES.get("staging").update({"reset": True}).run(conn)
+        browser.until("[role=alert]")
+        paste(browser, "r.table('people').get(0)('name')")
+        browser.press("\ue009", "Enter")
+        browser.until(".grid .line", "^Server$")
+    finally:
+        BRANCHES.delete().run(conn)
+
+
+def test_only_admin_connects_to_a_branch_over_http(server, conn):
+    r.db("rethinkdb").table("users").insert({"id": "eve", "password": "right"}).run(conn)
+    url = f"{address(server)}/ajax/reql/open-new-connection?branch=staging"
+    assert requests.post(url, timeout=DEADLINE_S).status_code == 404
+    BRANCHES.insert({"name": "staging"}).run(conn)
+    try:
+        with requests.Session() as web:
+            login = web.post(f"{address(server)}/session", json={"user": "eve", "password": "right"}).json()
+            response = web.post(url, headers={"x-csrf-token": login["token"]}, timeout=DEADLINE_S)
+        assert response.status_code == 403 and "admin" in response.text
     finally:
         BRANCHES.delete().run(conn)

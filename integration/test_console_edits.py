@@ -133,6 +133,7 @@ def test_revert_keeps_a_field_that_was_changed_and_changed_back(conn, people, pa
     browser = page("data/test/people?doc=5")
     browser.until(".versions li:nth-child(3)", "99")
     browser.click(".versions li:nth-child(3) button.link")
+    browser.until(".dialog", "Conflicts")
     browser.click("text=Apply")
     browser.until_gone(".dialog")
     assert people.get(5).run(conn) == {"id": 5, "age": 25, "name": "Wrong"}
@@ -149,7 +150,7 @@ def test_one_change_of_a_document_is_reverted(conn, people, page):
     browser.click("text=Apply")
     browser.until_gone(".dialog")
     assert people.get(4).run(conn) == {"id": 4, "age": 24, "name": "Right"}
-    browser.until(".versions li:nth-child(4)")
+    browser.until(".versions li:nth-child(3)", "99")
     browser.click(".versions li:nth-child(3) [aria-label='Revert name']")
     browser.click("text=Apply")
     browser.until_gone(".dialog")

@@ -39,7 +39,7 @@ def test_past_views_warn_about_replication_gaps(source, there, conn, page):
     until(lambda: gaps[-1]["until"].run(conn) and gaps.count().run(conn) == 2)
 
     browser = page(f"data/shop/users?at={timestamp}")
-    shown = r"shop\.users was out of sync with its source from .* to .*: changes from that period are missing"
+    shown = r"shop\.users was out of sync with its source from .* to .*: changes in that period are missing"
     browser.until(".content [role=note]", shown)
     browser.click(".grid .line")
     browser.until(".drawer [role=note]", shown)

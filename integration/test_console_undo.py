@@ -9,7 +9,7 @@ import pytest
 from rethinkdb import r
 
 from integration.backup_kit import until
-from integration.console_kit import address, violations
+from integration.console_kit import address, capture, violations
 from rewinddb.app.server_process import ServerProcess
 
 LAMPS = 2300
@@ -64,9 +64,9 @@ def test_bad_update_is_undone_in_two_clicks(shop, browser):
     server, conn, right = shop
     browser.emulate(1400, 900)
     open_at(browser, server)
-    assert browser.until(".marks a", "2,300") == "2,300 changed by anna"
+    assert browser.until(".marks a[title*=anna]", "2,300") == "2,300 changed by anna"
     began_s = time.monotonic()
-    browser.click(".marks a")  # the first step
+    browser.click(".marks a[title*=anna]")  # the first step
     shown = browser.until("#main", "Undo 2,300 rows")
     assert "filter({group: ...}).update({price: ..., sale: ...})" in shown
     assert re.search(r"price\s+2,299 rows", shown) and "was 18, the query set it to 0, now it is 15" in shown
@@ -76,7 +76,7 @@ def test_bad_update_is_undone_in_two_clicks(shop, browser):
     assert {row["id"]: row for row in ITEMS.run(conn)} == right
     assert ORDERS.count().run(conn) == 200
     print(f"found and undone in {took_s:.1f} s")  # noqa: T201
-    browser.until(".marks a.over")  # the mark is faded
+    browser.until(".marks a.over[title*=anna]")  # the mark is faded
     assert browser.errors() == []
 
 
@@ -94,7 +94,7 @@ def test_document_versions_link_to_their_queries(shop, browser):
     assert ITEMS.get(1).run(conn) == {**was, "price": 11}
     browser.until(".versions li:nth-child(2)", "by anna")
     browser.click(".versions li:nth-child(2) button.link")  # the rest of this row
-    browser.until(".dialog", "stock")
+    browser.until(".dialog .change", "stock")
     browser.click("text=Apply")
     until(lambda: ITEMS.get(1)["stock"].run(conn) == 99)
     browser.until(".versions li:nth-child(3)", "by anna")
@@ -114,6 +114,8 @@ def test_conflict_is_overwritten_on_request(shop, browser):
     assert violations(browser) == []
     browser.click(".conflicts input")
     browser.until(".undo-summary button", "Undo 20 rows")
+    assert "now it is 3" in browser.until(".conflicts", "1 row: will be overwritten")
+    capture(browser, "overwrite")
     browser.click(".undo-summary button")
     browser.until("#main", "20 rows reverted")
     assert ITEMS.get(7)["price"].run(conn) == 17
@@ -149,6 +151,6 @@ def test_admin_pages_are_hidden_from_other_users(shop, browser):
     browser.fill("form [type=password]", "till")
     browser.press("Enter")
     pages = browser.until("nav", "Data")
-    assert "Branches" not in pages and "Time" not in pages and not browser.exists(".marks")
+    assert "Branches" not in pages and not browser.exists(".marks")
     open_at(browser, server, "branches")
     browser.until("#main", "Only admin can use branches")

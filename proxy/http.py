@@ -1,8 +1,9 @@
 """The HTTP server: ReQL over HTTP, the web console, Prometheus metrics and health probes.
 
-    POST /ajax/reql/open-new-connection                returns the ID of a new connection
+    POST /ajax/reql/open-new-connection                returns the ID of a new connection (?branch=NAME: to a branch)
     POST /ajax/reql/?conn_id=ID                        token (8 bytes) + query JSON -> response frame
     POST /ajax/reql/close-connection?conn_id=ID
+    POST /ajax/reql/suggest-index                      query JSON -> an `IndexSuggestion`, or null
     GET  /  /explorer  /assets/...                     the console (`console/`), which uses the routes above
     GET, POST, DELETE /session                         current user, login, logout: see proxy/http_session
     GET  /metrics                                      Prometheus metrics
@@ -27,23 +28,27 @@ from http import HTTPStatus
 from io import BytesIO
 from typing import Any, Final
 
+import msgspec
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 from twisted.internet import defer, endpoints, ssl, threads
 from twisted.protocols import policies
 from twisted.python.failure import Failure
 from twisted.web import resource, server
 
+from rewinddb.model.errors import ReqlError
 from rewinddb.open_files import DESCRIPTORS
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.frames import is_noreply
 from rewinddb.proxy.http_reql import HttpConnections, not_open_frame, split_request
 from rewinddb.proxy.http_responses import as_http_error, error_response, fail_request, finish_request
 from rewinddb.proxy.http_session import SESSION_PATH, TOKEN_HEADER, SessionResource, session_key
+from rewinddb.proxy.index_suggestion import suggest_index
 from rewinddb.proxy.pages import HttpContent, StaticFile, load_static_files
 from rewinddb.proxy.probes import STARTING, answer_probe, is_probe
 from rewinddb.proxy.request_origin import RequestOrigin, header, is_loopback
 from rewinddb.proxy.server_state import ServerState
 from rewinddb.proxy.web_login import HttpError, RequestCredentials, WebLogin
+from rewinddb.reql.permissions import ADMIN
 
 log = logging.getLogger("rewinddb.proxy")
 
@@ -211,11 +216,15 @@ class Root(resource.Resource):
 
     def _reql(self, user: str, request: Any, address: tuple[str, int]) -> Any:
         connections = self._connections
+        if request.path == b"/ajax/reql/suggest-index":
+            return _send_index_suggestion(request)
         if b"open-new-connection" in request.path:
             refusal = connections.refusal(user)
             if refusal is not None:
                 return error_response(request, HttpError(503, refusal))
             request.setHeader("content-type", "text/plain")
+            if names := request.args.get(b"branch"):
+                return self._open_in_branch(user, names[0].decode("latin-1"), request, address)
             return connections.create(user, address).encode()
         keys = request.args.get(b"conn_id")
         if not keys:
@@ -243,6 +252,23 @@ class Root(resource.Resource):
         request.notifyFinish().addErrback(lambda _: connection.cancel_request(token, reply))
         connection.run_query(token, query, reply)
         return server.NOT_DONE_YET
+
+    def _open_in_branch(self, user: str, name: str, request: Any, address: tuple[str, int]) -> Any:
+        if user != ADMIN:
+            return error_response(request, HttpError(403, "Only `admin` can open a branch."))
+        key = self._connections.create_in_branch(self._pages.connect_to_branch, name, address)
+        if key is None:
+            return error_response(request, HttpError(404, f"Branch `{name}` does not exist or is not available."))
+        return key.encode()
+
+
+def _send_index_suggestion(request: Any) -> Any:
+    try:
+        suggestion = msgspec.json.encode(suggest_index(request.content.read()))
+    except (ReqlError, LookupError, TypeError):
+        return error_response(request, HttpError(400, "The query is malformed."))
+    request.setHeader("content-type", "application/json")
+    return suggestion
 
 
 def _is_browser_request(request: Any) -> bool:

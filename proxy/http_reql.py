@@ -10,7 +10,7 @@ import base64
 import struct
 from collections import deque
 from collections.abc import Callable
-from typing import Final
+from typing import Final, Protocol
 
 from rewinddb.model.errors import ReqlClientError, ReqlError
 from rewinddb.proxy.clients import Clients
@@ -30,6 +30,22 @@ _TIMED_OUT: Final = f"HTTP ReQL query timed out after {TIMEOUT_S} seconds."
 
 Reply = Callable[[bytes], None]
 """Sends one response frame to the client of the request."""
+
+
+class QueryConnection(Protocol):
+    """What the HTTP routes need of a connection. See `HttpConnection`."""
+
+    @property
+    def user(self) -> str: ...
+    @property
+    def is_full(self) -> bool: ...
+    def run_query(self, token: int, body: bytes, reply: Reply) -> None: ...
+    def cancel_request(self, token: int, reply: Reply) -> None: ...
+    def close(self) -> None: ...
+
+
+ConnectToBranch = Callable[[str, tuple[str, int], Callable[[], None]], QueryConnection | None]
+"""(name, client address, on_close) -> a connection as `admin`, or None if there is no such branch."""
 
 
 def not_open_frame(token: int) -> bytes:
@@ -150,7 +166,7 @@ class HttpConnections:
 
     def __init__(self, clients: Clients) -> None:
         self._clients = clients
-        self._by_key: dict[str, HttpConnection] = {}
+        self._by_key: dict[str, QueryConnection] = {}
         self._slots = UserSlots(MAX_CONNECTIONS, RESERVED_FOR_ADMIN)
 
     def refusal(self, user: str) -> str | None:
@@ -161,12 +177,25 @@ class HttpConnections:
 
     def create(self, user: str, address: tuple[str, int]) -> str:
         """Opens a connection and returns its ID."""
-        key = base64.urlsafe_b64encode(self._clients.random_bytes(_KEY_BYTES)).decode().rstrip("=")
+        key = self._new_key()
         self._by_key[key] = HttpConnection(self._clients, user, address, lambda: self._drop(key))
         self._slots.acquire(user)
         return key
 
-    def find(self, key: str, user: str) -> HttpConnection | None:
+    def create_in_branch(self, connect: ConnectToBranch, name: str, address: tuple[str, int]) -> str | None:
+        """Opens a connection to a branch and returns its ID, or None if there is no such branch."""
+        key = self._new_key()
+        connection = connect(name, address, lambda: self._drop(key))
+        if connection is None:
+            return None
+        self._by_key[key] = connection
+        self._slots.acquire(connection.user)
+        return key
+
+    def _new_key(self) -> str:
+        return base64.urlsafe_b64encode(self._clients.random_bytes(_KEY_BYTES)).decode().rstrip("=")
+
+    def find(self, key: str, user: str) -> QueryConnection | None:
         """Returns the connection with this ID if it belongs to the user."""
         connection = self._by_key.get(key)
         return connection if connection is not None and connection.user == user else None

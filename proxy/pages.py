@@ -17,6 +17,7 @@ from typing import Any, Final
 import orjson
 from prometheus_client import CollectorRegistry, Metric
 
+from rewinddb.proxy.http_reql import ConnectToBranch
 from rewinddb.proxy.server_state import ServerState
 from rewinddb.reql import terms as _terms  # noqa: F401  (fills the term registry)
 from rewinddb.reql.ids import Term
@@ -64,6 +65,7 @@ class HttpContent:
     may_read: MayRead
     environment: str = ""
     state: Callable[[], ServerState] = lambda: ServerState.READY
+    connect_to_branch: ConnectToBranch = lambda name, address, on_close: None
 
     def metrics_for(self, user: str) -> Any:
         """Returns the metrics visible to a user. Those of a table, vault or member require read permission on it."""

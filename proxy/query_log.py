@@ -12,7 +12,9 @@ import math
 import re
 from typing import Any, Final
 
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import ReqlError
+from rewinddb.proxy.index_suggestion import IndexSuggestion, suggest_index
 from rewinddb.reql import terms as _terms  # noqa: F401  (fills the term registry)
 from rewinddb.reql.ids import Term
 from rewinddb.reql.permissions import SYSTEM_DB
@@ -61,9 +63,13 @@ def _is_user_db(raw: Any) -> bool:
 
 
 class QueryLog:
-    """Formats and logs queries. Queries that take at least `slow_s` are logged when they end."""
+    """Formats and logs queries. Queries that take at least `slow_s` are logged when they end.
 
-    def __init__(self, slow_s: float = math.inf, shows_data: bool = False) -> None:
+    With a `catalog`, the line of a slow table scan suggests an index.
+    """
+
+    def __init__(self, slow_s: float = math.inf, shows_data: bool = False, catalog: Catalog | None = None) -> None:
+        self._catalog = catalog
         self.slow_s = slow_s
         self._shows_data = shows_data
 
@@ -73,7 +79,25 @@ class QueryLog:
 
     def slow(self, user: str, address: tuple[str, int], body: bytes, seconds: float) -> None:
         """Logs a query that took `seconds` to finish or to return its first batch."""
-        log.warning("slow query, %.3f s: %s", seconds, self.name(user, address, body))
+        name = self.name(user, address, body)
+        log.warning("slow query, %.3f s: %s%s", seconds, name, self._index_advice(body, name))
+
+    def _index_advice(self, body: bytes, logged: str) -> str:
+        """The end of a slow query's line. It names a field only if `logged` does, since a key may be data."""
+        try:
+            found = suggest_index(body)
+        except (ReqlError, LookupError, TypeError):
+            return ""
+        if found is None or self._catalog is None or found.field not in logged:
+            return ""
+        database = self._catalog.databases.get(found.db)
+        table = None if database is None else database.tables.get(found.table)
+        if table is None:
+            return ""
+        source = f"r.db({json.dumps(found.db)}).table({json.dumps(found.table)})"
+        has_index = found.field == table.primary_key or found.field in table.indexes
+        create = "" if has_index else f"run {source}.index_create({json.dumps(found.field)}) and "
+        return f"; to avoid the table scan, {create}use {source}.{_lookup_text(found)}"
 
     def text(self, body: bytes) -> str:
         """Formats a query as one line of ReQL. `body` is the JSON text of [1, term, optargs]."""
@@ -86,6 +110,19 @@ class QueryLog:
         except (ReqlError, LookupError, TypeError):
             return f"a malformed query of {len(body)} bytes"
         return text if len(text) <= MAX_CHARACTERS else text[:MAX_CHARACTERS] + "..."
+
+
+def _lookup_text(found: IndexSuggestion) -> str:
+    """The term that uses a suggested index, with its values redacted."""
+    index, low, high = f"index={json.dumps(found.field)}", found.low, found.high
+    if low is None and high is None:
+        return f"get_all(..., {index})"
+    arguments = ["..." if low else "r.minval", "..." if high else "r.maxval", index]
+    if low and not low.is_closed:
+        arguments.append('left_bound="open"')
+    if high and high.is_closed:
+        arguments.append('right_bound="closed"')
+    return f"between({', '.join(arguments)})"
 
 
 def _literal(value: Any) -> str:

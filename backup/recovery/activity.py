@@ -35,7 +35,7 @@ from rewinddb.storage.catalog_documents import creation_effects
 MINUTE_MS: Final = 60_000
 TIME_LIMIT_S: Final = 8.0  # time limit of one run; the next one resumes
 MAX_STEPS: Final = 2000
-CACHE_VERSION: Final = 3  # format version of `ActivityCache`; a cache of another version is rebuilt
+CACHE_VERSION: Final = 4  # format version of `ActivityCache`; a cache of another version is rebuilt
 CACHED_KINDS: Final = (Kind.CREATE_DATABASE, Kind.CREATE_TABLE)
 
 

@@ -1,12 +1,14 @@
 """Finds the queries that changed or deleted unusually many rows, for `rethinkdb.activity`.
 
 Each origin is reported once per day, by its largest query, so that a frequent job does not hide a single mistake.
+
+A loop of single-row queries is reported as one write, under an ID that covers them all. Ordinary traffic can look the
+same, so loops are ranked separately and never displace a large query.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from operator import attrgetter
 from typing import Final
 
 import msgspec
@@ -25,6 +27,10 @@ from rewinddb.model.origin import UNKNOWN, OriginReaderState, QueryEffects
 from rewinddb.model.scratch_databases import is_scratch
 
 MIN_ROWS: Final = 20  # rows that a query must change or delete to count as large
+MIN_LOOP_ROWS: Final = 100  # the same for a loop
+MAX_LOOP_PAUSE_MS: Final = 5000
+MAX_LOOP_MS: Final = 600_000  # a longer one is split, so that steady traffic counts as many loops and thus as routine
+ROUTINE_TIMES: Final = 3
 MAX_PER_DAY: Final = 20
 MAX_REPORTED: Final = 50
 IDLE_ENTRIES: Final = 4096  # a query counts as finished after this many entries without a write
@@ -41,17 +47,19 @@ class LargeWriteRow(msgspec.Struct, frozen=True):
     text: str
     tables: list[str]
     times: int
+    queries: int
     inserted: int
     changed: int
     deleted: int
 
 
 class LargeWrite(msgspec.Struct, array_like=True):
-    """The writes of one query.
+    """The writes of one query, or of a loop.
 
     Attributes:
         tables: name -> rows inserted, changed and deleted.
         times: number of large queries of its origin on that day.
+        queries, last_ms: the number of a loop's queries, and the time of its last one.
     """
 
     query: str
@@ -62,6 +70,8 @@ class LargeWrite(msgspec.Struct, array_like=True):
     tables: dict[str, list[int]] = {}
     last_index: int = 0
     times: int = 1
+    queries: int = 1
+    last_ms: int = 0
 
     @property
     def rows(self) -> int:
@@ -70,7 +80,9 @@ class LargeWrite(msgspec.Struct, array_like=True):
 
     def as_row(self) -> LargeWriteRow:
         origin, counts = (self.user, self.address, self.text), total_rows(self.tables.values())
-        return LargeWriteRow(self.query, format_time(self.time_ms), *origin, list(self.tables), self.times, *counts)
+        query = self.query if self.queries == 1 else f"{self.query}..{self.last_index}"
+        time = format_time(self.time_ms)
+        return LargeWriteRow(query, time, *origin, list(self.tables), self.times, self.queries, *counts)
 
 
 class LargeWrites(msgspec.Struct):
@@ -80,23 +92,26 @@ class LargeWrites(msgspec.Struct):
         origins: the state of the `OriginReader`.
         running: multi-row queries that may continue, by query ID.
         days: Unix day -> its largest writes.
+        open_loops: loops that may continue, by origin.
+        loops: Unix day -> its largest loops.
     """
 
     origins: OriginReaderState = (0, {}, {})
     running: dict[str, LargeWrite] = {}
     days: dict[int, list[LargeWrite]] = {}
+    open_loops: dict[tuple[str, str, str], LargeWrite] = {}
+    loops: dict[int, list[LargeWrite]] = {}
 
     def within(self, from_ms: int, to_ms: int) -> list[LargeWriteRow]:
-        """Returns the largest writes in a time range, largest first."""
+        """Returns the largest queries in a time range, largest first, followed by the largest loops."""
         days = range(from_ms // DAY_MS, (to_ms - 1) // DAY_MS + 1)
-        found = [
-            write
-            for day, writes in self.days.items()
-            if day in days
-            for write in writes
-            if from_ms <= write.time_ms < to_ms
-        ]
-        return [write.as_row() for write in sorted(found, key=attrgetter("rows"), reverse=True)[:MAX_REPORTED]]
+
+        def largest(by_day: dict[int, list[LargeWrite]]) -> list[LargeWriteRow]:
+            found = (write for day, writes in by_day.items() if day in days for write in writes)
+            ranked = sorted((write for write in found if from_ms <= write.time_ms < to_ms), key=_rank, reverse=True)
+            return [write.as_row() for write in ranked[:MAX_REPORTED]]
+
+        return largest(self.days) + largest(self.loops)
 
 
 class LargeWriteDetector:
@@ -112,7 +127,10 @@ class LargeWriteDetector:
             if part.origin == UNKNOWN:
                 continue  # older logs record neither the query nor which rows were new
             if part.query.entry == log_index and len(part.effects) == 1 and part.effects[0][0] in ROW_KINDS:
+                if not part.new:
+                    self._extend_loop(log_index, time_ms, part, catalog)
                 continue  # the common case; a query that continues is picked up at its next write
+            state.open_loops.pop(part.origin, None)  # a loop's ID would also cover this query
             name = str(part.query)
             write = state.running.get(name)
             if write is None:
@@ -127,6 +145,26 @@ class LargeWriteDetector:
         if log_index % IDLE_ENTRIES == 0:
             over = log_index - IDLE_ENTRIES
             state.running = {name: write for name, write in state.running.items() if write.last_index > over}
+            paused_ms = time_ms - MAX_LOOP_PAUSE_MS
+            state.open_loops = {origin: loop for origin, loop in state.open_loops.items() if loop.last_ms >= paused_ms}
+
+    def _extend_loop(self, log_index: int, time_ms: int, part: QueryEffects, catalog: Catalog) -> None:
+        """Counts a query that changed or deleted one row."""
+        state = self._state
+        loop = state.open_loops.get(part.origin)
+        if loop is None or time_ms - loop.last_ms > MAX_LOOP_PAUSE_MS or time_ms - loop.time_ms > MAX_LOOP_MS:
+            loop = state.open_loops[part.origin] = LargeWrite(str(part.query), time_ms, *part.origin, queries=0)
+        loop.queries += 1
+        loop.last_index, loop.last_ms = log_index, time_ms
+        was_large = loop.rows >= MIN_LOOP_ROWS
+        _add(loop.tables, part, catalog)
+        if was_large or loop.rows >= MIN_LOOP_ROWS:
+            _record(state.loops.setdefault(loop.time_ms // DAY_MS, []), loop, was_large)
+
+
+def _rank(write: LargeWrite) -> tuple[bool, int]:
+    """Routine loops rank last, however large they are."""
+    return write.queries == 1 or write.times < ROUTINE_TIMES, write.rows
 
 
 def _add(tables: dict[str, list[int]], part: QueryEffects, catalog: Catalog) -> None:
@@ -150,4 +188,4 @@ def _record(of_day: list[LargeWrite], write: LargeWrite, was_large: bool) -> Non
             return
     of_day.append(write)
     if len(of_day) > MAX_PER_DAY:
-        of_day.remove(min(of_day, key=attrgetter("rows")))
+        of_day.remove(min(of_day, key=_rank))

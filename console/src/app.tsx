@@ -9,6 +9,7 @@ import { useRovingFocus } from './components/roving_focus';
 import { TimeBar } from './components/timebar';
 import { Login } from './pages/login';
 import { go, href, page } from './state/route';
+import { openBranch } from './state/branch';
 import { canOpen } from './state/permissions';
 import { issues } from './state/server';
 import { isReachable, logOut, session, loadSession } from './state/session';
@@ -38,11 +39,11 @@ function CurrentPage({ name }: { name: string }) {
     resetCrash();
     PAGES[name]?.load().then(({ default: Page }) => setLoaded({ name, Page }), setError);
   }, [name]);
-  if (PAGES[name] === undefined)
+  if (PAGES[name] === undefined || (openBranch !== null && !canOpen(name)))
     return (
       <div class="page">
         <h1>Page not found</h1>
-        <a href={href(['overview'])}>Go to the overview</a>
+        <a href={href([])}>Go to the start page</a>
       </div>
     );
   if (crash)
@@ -114,7 +115,7 @@ function Sidebar() {
   useRovingFocus(pages);
   return (
     <aside class="sidebar">
-      <a class="brand" href={href(['overview'])}>
+      <a class="brand" href={href([])}>
         <Icon name="time" size={22} />
         <span>RewindDB</span>
       </a>
@@ -152,7 +153,7 @@ export function App() {
   }, []);
   const title = PAGES[page.value]?.title;
   useEffect(() => {
-    document.title = [title, session.value?.server ?? 'RewindDB'].filter(Boolean).join(' · ');
+    document.title = [title, openBranch, session.value?.server ?? 'RewindDB'].filter(Boolean).join(' · ');
   }, [title, session.value?.server]);
   if (error)
     return (
@@ -192,7 +193,7 @@ export function App() {
             {issues.value.length === 1 ? '1 issue' : `${issues.value.length} issues`}
           </a>
         )}
-        {session.value.environment && (
+        {session.value.environment && openBranch === null && (
           <span class="environment truncate" style={{ '--hue': hueOf(session.value.environment) }}>
             {session.value.environment}
           </span>

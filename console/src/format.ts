@@ -70,10 +70,17 @@ export function msOf(value: unknown): number {
 
 export const isTime = (value: unknown): value is Pseudo => (value as Pseudo | null | undefined)?.$reql_type$ === 'TIME';
 
+/** The offset of the browser's time zone at a time, such as +01:00. */
+export function localOffset(ms: number): string {
+  const minutes = Math.round(-new Date(ms).getTimezoneOffset()) || 0;
+  return `${minutes < 0 ? '-' : '+'}${pad(Math.floor(Math.abs(minutes) / 60))}:${pad(Math.abs(minutes) % 60)}`;
+}
+
+/** Formats a ReQL time as ISO 8601 with its own offset. */
 export function isoOf({ epoch_time: at = NaN, timezone = '+00:00' }: Pseudo): string {
   const [, sign, hours, minutes] = /^([+-])(\d\d):(\d\d)$/.exec(timezone) ?? [, '+', '0', '0'];
   const offset = (sign === '-' ? -1 : 1) * (Number(hours) * 60 + Number(minutes)) * 60000;
-  const date = new Date(at * 1000 + offset);
+  const date = new Date(Math.round(at * 1000) + offset);
   return Number.isNaN(date.getTime()) ? `${at} s` : date.toISOString().replace('Z', timezone.replace('+00:00', 'Z'));
 }
 
@@ -81,8 +88,9 @@ export function isoOf({ epoch_time: at = NaN, timezone = '+00:00' }: Pseudo): st
 export function decodePseudoType(value: unknown): unknown {
   if (value === null || typeof value !== 'object' || Array.isArray(value)) return value;
   const pseudo = value as Pseudo;
-  if (pseudo.$reql_type$ === 'TIME') return isoOf(pseudo);
-  if (pseudo.$reql_type$ === 'BINARY') return `<${Math.floor(((pseudo.data as string).length * 3) / 4)} bytes>`;
+  if (pseudo.$reql_type$ === 'TIME') return isoOf({ ...pseudo, timezone: localOffset(msOf(pseudo)) });
+  if (pseudo.$reql_type$ === 'BINARY')
+    return `<${Math.floor(((pseudo.data as string).replace(/[=\s]/g, '').length * 3) / 4)} bytes>`;
   if (pseudo.$reql_type$ === 'GROUPED_DATA')
     return (pseudo.data as [unknown, unknown][]).map(([group, reduction]) => ({ group, reduction }));
   return value;

@@ -12,6 +12,7 @@ from typing import Final
 
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.reql.traffic import TableCounters
+from rewinddb.server.monitoring.rate_history import RateHistory
 
 _IO: Final = Path("/proc/self/io")  # Linux: this process's disk I/O counters
 
@@ -55,6 +56,7 @@ class TrafficTotals:
         self._tables: dict[int, TableRates] = {}
         self._queries = 0
         self.queries_per_s = 0.0
+        self.history = RateHistory(self._ticked_s)
 
     def traffic(self, table_id: int) -> TableCounters:
         """The counters that a table's queries update."""
@@ -84,6 +86,9 @@ class TrafficTotals:
         disk = self._totals()
         self._attribute_disk_io(elapsed_s, disk[0] - self._disk[0], disk[1] - self._disk[1])
         self._disk = disk
+        read = sum(table.read_per_s for table in self._tables.values())
+        written = sum(table.written_per_s for table in self._tables.values())
+        self.history.record(now_s, (self.queries_per_s, read, written))
 
     def _attribute_disk_io(self, elapsed_s: float, disk_read: int, disk_written: int) -> None:
         tables = [  # those whose rates change

@@ -3,7 +3,8 @@
 Rows and fields are RethinkDB's, so that its tools can chart them. Additional rows are accessible only by key.
 Engine-wide sizes (cache and disk bytes) are divided among the tables by their estimated sizes (`storage.table_sizes`).
 
-Each server has its own statistics, keyed by subject (SERVER, REACTOR or a table's UUID), and requests the others'.
+Each server has its own statistics, keyed by subject (SERVER, REACTOR, HISTORY or a table's UUID), and requests the
+others'.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from rewinddb.reql.env import Env
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.host.loop_lag import LoopLag
 from rewinddb.server.monitoring.member_rpc import CallMembers, no_members
+from rewinddb.server.monitoring.rate_history import INTERVAL_S, RATES, sum_histories
 from rewinddb.server.monitoring.rates import TableRates, TrafficTotals
 from rewinddb.server.system_tables import Row, SystemTable, SystemTables
 from rewinddb.server.system_tables.fields import is_uuid
@@ -28,6 +30,7 @@ TIMEOUT_MESSAGE: Final = "Timed out. Unable to retrieve stats."  # shown for a s
 EVERYTHING: Final = "everything"
 SERVER: Final = "server"
 REACTOR: Final = "reactor"
+HISTORY: Final = "history"
 
 StatsByServer = Mapping[str, Mapping[str, Row]]
 """Statistics by server ID and subject."""
@@ -74,6 +77,8 @@ class StatsTable:
             found[SERVER] = self._server()
         if about == REACTOR:
             found[REACTOR] = self._reactor()
+        if about == HISTORY:
+            found[HISTORY] = self._traffic.history.averages()
         catalog = self._data.catalog
         tables = catalog.tables.values() if about == EVERYTHING else [catalog.tables_by_uuid.get(about)]
         storage = None
@@ -143,6 +148,8 @@ class StatsTable:
         servers = {server.server_id: server for server in self._system.all_servers(catalog) if server.is_reachable}
         if kind == "cluster" and not ids:
             return _cluster_row(self._collect(env, SERVER, servers.values()))
+        if kind == HISTORY and not ids:
+            return _history_row(self._collect(env, HISTORY, servers.values()))
         if kind == SERVER and len(ids) == 1 and ids[0] in servers:
             server = servers[ids[0]]
             return _server_row(self._collect(env, SERVER, [server]), server, form)
@@ -163,6 +170,12 @@ class StatsTable:
 def _cluster_row(results: StatsByServer) -> Row:
     engines = [metrics[SERVER] for metrics in results.values() if SERVER in metrics]
     return {"id": ["cluster"], "query_engine": _sums(engines, _CLUSTER_FIELDS)}
+
+
+def _history_row(results: StatsByServer) -> Row:
+    histories = [metrics[HISTORY] for metrics in results.values() if HISTORY in metrics]
+    sums = {name: list(map(d.number, sum_histories(history[name] for history in histories))) for name in RATES}
+    return {"id": [HISTORY], "interval_s": INTERVAL_S, **sums}
 
 
 def _server_row(results: StatsByServer, server: ClusterServer, form: str) -> Row:

@@ -52,9 +52,9 @@ def limits_of(settings: Settings) -> ClientLimits:
     )
 
 
-def query_log_of(settings: Settings) -> QueryLog:
+def query_log_of(settings: Settings, catalog: Catalog) -> QueryLog:
     slow_ms = settings.logging.slow_query_ms
-    return QueryLog(slow_ms / 1000 if slow_ms else math.inf, settings.logging.slow_query_data)
+    return QueryLog(slow_ms / 1000 if slow_ms else math.inf, settings.logging.slow_query_data, catalog)
 
 
 def defaults_of(settings: Settings) -> QueryDefaults:
@@ -104,7 +104,7 @@ class DriverService:
             limits_of(settings),
             server_version=RETHINKDB_VERSION,
             waited_s=cpu_wait_s,
-            query_log=query_log_of(settings),
+            query_log=query_log_of(settings, catalog),
             limits_of=lambda user: catalog.documents(USERS).get(user, {}),
             other_servers=auth_servers,
             others=others,

@@ -92,6 +92,6 @@ export function Chart({
   }, [lines.length, height]);
   useEffect(() => {
     plot.current?.setData(data);
-  }, [times.at(-1), times.length]);
+  }, [times.at(-1), times.length, ...lines.map(line => line.values.at(-1))]);
   return <div ref={container} role="img" aria-label={label} style={{ height: `${height}px`, minWidth: '0' }} />;
 }

@@ -4,6 +4,8 @@ import { formatTime } from '../format';
 import { system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { ConcurrentChange, type DocumentRef, type Row, replaceIfUnchanged, termOf } from '../state/documents';
+import { openBranch } from '../state/branch';
+import { formatDocument, parseDocument } from '../state/document_text';
 import { useFeed } from '../state/feed';
 import { viewedTime } from '../state/route';
 import { usePermissions } from '../state/permissions';
@@ -12,6 +14,7 @@ import { fetchViewed, fetchNow } from '../state/session';
 import { useUnsaved } from '../state/unsaved';
 import { Dialog, DiscardPrompt, Pill, ErrorMessage, notify, notifyError } from './controls';
 import { Changes, Tree } from './document';
+import { DocumentEditor } from './document_editor';
 import { type Gap, Gaps } from './gaps';
 import { Icon } from './icons';
 import { RestoreVersionDialog, RevertDialog, type Version, Versions, type RevertRequest } from './versions';
@@ -44,9 +47,6 @@ function Conflict({ draft, failure, onDiscard }: { draft: Draft; failure: Concur
   );
 }
 
-/** Browsers ignore `autofocus` on a field that is added to an open dialog. */
-const focusOnce = (field: HTMLElement | null): void => field?.focus();
-
 export function Drawer({
   docRef,
   onClose,
@@ -70,6 +70,7 @@ export function Drawer({
     error,
     reload,
   } = useQuery(signal => fetchViewed<Row | null>(termOf(docRef), {}, signal), [docRef, viewedTime.value]);
+  const hasVersions = isAdmin.value && openBranch === null;
   const isPast = viewedTime.value !== null;
   // The initial value triggers a reload once the feed is open, so no change is missed.
   const interruption = useFeed(
@@ -80,9 +81,7 @@ export function Drawer({
   );
   const past = useQuery(
     async signal =>
-      isAdmin.value
-        ? fetchNow<History>(system('history').get([docRef.db, docRef.table, docRef.key]), {}, signal)
-        : null,
+      hasVersions ? fetchNow<History>(system('history').get([docRef.db, docRef.table, docRef.key]), {}, signal) : null,
     [docRef, now],
   );
   useEffect(() => {
@@ -99,7 +98,7 @@ export function Drawer({
     const seen = failure instanceof ConcurrentChange ? failure.now : draft!.seen;
     setFailure(undefined);
     try {
-      await replaceIfUnchanged(docRef, seen, JSON.parse(draft!.text) as Row);
+      await replaceIfUnchanged(docRef, seen, parseDocument(draft!.text) as Row);
       changed();
     } catch (error) {
       setFailure(error as Error);
@@ -113,7 +112,7 @@ export function Drawer({
     });
     changed();
   };
-  const isUnsaved = draft !== undefined && draft.text !== JSON.stringify(draft.seen, null, 2);
+  const isUnsaved = draft !== undefined && draft.text !== formatDocument(draft.seen);
   const stopEditing = (): void => {
     setDraft(undefined);
     setFailure(undefined);
@@ -165,14 +164,7 @@ export function Drawer({
             <ErrorMessage error={error ?? failure ?? interruption} />
           )}
           {draft !== undefined ? (
-            <textarea
-              class="code"
-              aria-label="Document as JSON"
-              value={draft.text}
-              onInput={event => setDraft({ ...draft, text: event.currentTarget.value })}
-              spellcheck={false}
-              ref={focusOnce}
-            />
+            <DocumentEditor text={draft.text} onChange={text => setDraft({ ...draft, text })} />
           ) : shown ? (
             <Tree value={shown} />
           ) : (
@@ -183,8 +175,14 @@ export function Drawer({
         </section>
         <section class="half" aria-label="Versions">
           <h3>Versions</h3>
-          {!isAdmin.value && <p class="muted">Only admin can view earlier versions.</p>}
-          {isAdmin.value && past.isLoading && !past.value && <p class="muted">Reading earlier versions …</p>}
+          {!hasVersions && (
+            <p class="muted">
+              {openBranch === null
+                ? 'Only admin can view earlier versions.'
+                : 'The console does not show versions in a branch.'}
+            </p>
+          )}
+          {hasVersions && past.isLoading && !past.value && <p class="muted">Reading earlier versions …</p>}
           <ErrorMessage error={past.error} />
           <Gaps gaps={past.value?.not_in_step} />
           {past.value && (
@@ -223,7 +221,7 @@ export function Drawer({
                 <button class="button danger" onClick={() => setDeleting(true)}>
                   Delete
                 </button>
-                <button class="button" onClick={() => setDraft({ text: JSON.stringify(now, null, 2), seen: now })}>
+                <button class="button" onClick={() => setDraft({ text: formatDocument(now), seen: now })}>
                   Edit
                 </button>
               </>
@@ -258,7 +256,7 @@ export function Drawer({
           onAction={remove}
         >
           <p>
-            {isAdmin.value
+            {hasVersions
               ? 'Its earlier versions are kept, so you can restore it.'
               : 'You can undo this immediately afterwards.'}
           </p>

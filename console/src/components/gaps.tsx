@@ -15,7 +15,7 @@ function describeGap({ table, since, until }: Gap): string {
     return `The initial copy of ${table} was not complete${until === null ? '' : ` until ${time(until)}`}: rows are missing.`;
   return until === null
     ? `${table} was out of sync with its source from ${time(since)} on: later changes are missing.`
-    : `${table} was out of sync with its source from ${time(since)} to ${time(until)}: changes from that period are missing or late.`;
+    : `${table} was out of sync with its source from ${time(since)} to ${time(until)}: changes in that period are missing or were applied late.`;
 }
 
 export function Gaps({ gaps = [] }: { gaps: Gap[] | undefined }) {

@@ -23,18 +23,25 @@ interface Mark {
 const isFaded = ({ query, times = 1 }: WriteQuery): boolean =>
   times >= ROUTINE || undoneQueries.value.has(query) || isUndo(query);
 
+const isLoop = ({ queries = 1 }: WriteQuery): boolean => queries > 1;
+
 /** The candidate labels of a mark, longest first. */
 function labelsOf(write: WriteQuery): string[] {
   const done = `${count(touchedRows(write))} ${write.deleted > write.changed ? 'deleted' : 'changed'}`;
   return [write.user ? `${done} by ${write.user}` : done, done];
 }
 
-/** Lays out the marks that fit into `width` pixels, preferring the largest. */
+/** Lays out the marks that fit into `width` pixels, preferring single queries to loops, and then the largest. */
 export function layOut(writes: WriteQuery[], { low, high }: Range, width: number): Mark[] {
   const marks: Mark[] = [];
   const taken: [number, number][] = [];
   const isFree = (from: number, to: number): boolean => taken.every(([start, end]) => to < start || from > end);
-  for (const write of [...writes].sort((a, b) => touchedRows(b) - touchedRows(a))) {
+  for (const write of [...writes].sort(
+    (a, b) =>
+      Number(isLoop(a)) - Number(isLoop(b)) ||
+      Number(isLoop(a) && isFaded(a)) - Number(isLoop(b) && isFaded(b)) ||
+      touchedRows(b) - touchedRows(a),
+  )) {
     const at = Date.parse(write.time);
     const x = (width * (at - low)) / (high - low);
     if (at < low || at > high || !isFree(x - SPACING_PX / 2, x + SPACING_PX / 2)) continue;
@@ -58,7 +65,7 @@ export function Marks({ writes, view, width }: { writes: WriteQuery[]; view: Ran
   return (
     <nav class="marks" aria-label="Queries that changed many rows" ref={container}>
       {layOut(writes, view, width).map(({ write, x, label, isLeft }) => {
-        const description = `${formatTime(Date.parse(write.time), true)}: ${labelOf(write.user)} ${describeCounts(write)} of ${write.tables.join(', ')}${undoneQueries.value.has(write.query) ? ', undone' : ''}`;
+        const description = `${formatTime(Date.parse(write.time), true)}: ${labelOf(write.user)} ${describeCounts(write)} of ${write.tables.join(', ')}${isLoop(write) ? ` in ${count(write.queries!)} queries` : ''}${undoneQueries.value.has(write.query) ? ', undone' : ''}`;
         return (
           <a
             key={write.query}

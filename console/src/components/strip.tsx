@@ -7,6 +7,7 @@ import { Marks } from './marks';
 
 const DAY_MS = 86_400_000,
   FULL_BAR_CHANGES = 100; // the fewest changes that give a bar its full height
+const EDGE_PX = 70; // kept free for the first and last label
 const TICKS = [
   ...[5, 10, 15, 30].map(seconds => seconds * 1000),
   ...[1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720, 1440, 2880, 7 * 1440, 30 * 1440, 90 * 1440, 365 * 1440].map(
@@ -169,8 +170,8 @@ export function Strip({ span: shown, view = shown, chosen, onChoose, label, unti
           />
         ))}
         {marks.map(ms => {
-          const share = (ms - low) / (high - low);
-          return share > 0.04 && share < 0.95 ? (
+          const x = (width * (ms - low)) / (high - low);
+          return x > EDGE_PX && x < width - EDGE_PX ? (
             <span class="label" key={ms} style={{ left: percent(ms) }}>
               {short(ms)}
             </span>

@@ -1,7 +1,9 @@
 // The time bar at the top of every page, from the earliest restorable time to now. It selects the viewed time.
+// In a branch, it shows the branch's name instead.
 import { formatTime } from '../format';
 import { viewAt, viewedTime, viewedMs, page, path } from '../state/route';
 import { hasHistory, span } from '../state/activity';
+import { openBranch } from '../state/branch';
 import { isAdmin } from '../state/server';
 import { Icon } from './icons';
 import { Strip, iso } from './strip';
@@ -10,6 +12,18 @@ const SHOWS_NOW = new Set(['overview', 'branches', 'backups', 'cluster', 'logs']
 
 export function TimeBar() {
   const at = viewedMs();
+  if (openBranch !== null)
+    return (
+      <section class="note branch-bar" aria-label="Branch">
+        <Icon name="branches" />
+        <span class="grow">
+          You are in the branch <strong>{openBranch}</strong>. Changes affect only this branch.
+        </span>
+        <a class="button" href="./#/branches">
+          Leave
+        </a>
+      </section>
+    );
   const isElsewhere = page.value === 'time' && path.value.length === 1; // the Time page has its own timeline
   const isLoading = isAdmin.value && span.value === null; // reserve the space, to avoid a layout shift
   if (viewedTime.value === null && (isElsewhere || !(hasHistory.value || isLoading))) return null;

@@ -1,12 +1,14 @@
 // The versions of a document with their user and query, and the dialogs that revert or restore one.
-import { useRef } from 'preact/hooks';
+import { useRef, useState } from 'preact/hooks';
 import { formatTime } from '../format';
-import { type DocumentRef, type Row, replaceIfUnchanged } from '../state/documents';
-import { withoutChange } from '../state/revert';
-import { urlOf, labelOf } from '../state/writes';
-import { Dialog, Pill, notify, notifyError } from './controls';
+import { type DocumentRef, type Row, replaceIfUnchanged, withField } from '../state/documents';
+import { useQuery } from '../state/query';
+import type { Undo } from '../state/undos';
+import { urlOf } from '../state/writes';
+import { Dialog, ErrorMessage, Pill, notify, notifyError } from './controls';
 import { Changes, type FieldChange, FieldList, fieldChanges } from './document';
 import { Icon } from './icons';
+import { previewJob, startJob, waitForJob } from './jobs';
 import { useRovingFocus } from './roving_focus';
 
 /** query: the ID of the query that wrote this version; null if it is unknown. */
@@ -30,13 +32,10 @@ const CHANGES: Record<string, string> = {
   'table dropped': 'table dropped',
 };
 
-/** A change to revert. before: the previous row, or null if there was none. field: reverts only this field. */
+/** A change to revert. field: reverts only this field. */
 export interface RevertRequest {
   version: Version;
-  before: Row | null;
-  /** The rows of all later versions. */
-  later: (Row | null)[];
-  field?: string[] | undefined;
+  field?: FieldChange;
 }
 
 function Item({
@@ -52,17 +51,17 @@ function Item({
   isNewest: boolean;
   isChosen: boolean;
   onChoose: () => void;
-  onRevert: ((revert: Omit<RevertRequest, 'later'>) => void) | undefined;
+  onRevert: ((revert: RevertRequest) => void) | undefined;
 }) {
   const { query, change, user } = version;
   const old = before?.row ?? null;
-  const canRevert = onRevert !== undefined && (change === 'changed' || change === 'deleted');
-  const revertChange = ({ path }: FieldChange) => (
+  const canRevert = onRevert !== undefined && Boolean(query) && ['created', 'changed', 'deleted'].includes(change);
+  const revertChange = (field: FieldChange) => (
     <button
       class="back"
-      title={`Revert ${path.join('.')}`}
-      aria-label={`Revert ${path.join('.')}`}
-      onClick={() => onRevert!({ version, before: old, field: path })}
+      title={`Revert ${field.path.join('.')}`}
+      aria-label={`Revert ${field.path.join('.')}`}
+      onClick={() => onRevert!({ version, field })}
     >
       <Icon name="undo" size={14} />
     </button>
@@ -89,7 +88,7 @@ function Item({
       {(canRevert || query) && (
         <div class="row wrap acts">
           {canRevert && (
-            <button class="link" onClick={() => onRevert({ version, before: old })}>
+            <button class="link" onClick={() => onRevert({ version })}>
               Revert this change
             </button>
           )}
@@ -127,9 +126,7 @@ export function Versions({
             isNewest={at === 0}
             isChosen={isChosen}
             onChoose={() => onChoose(isChosen ? undefined : version)}
-            onRevert={
-              onRevert && (revert => onRevert({ ...revert, later: newestFirst.slice(0, at).map(one => one.row) }))
-            }
+            onRevert={onRevert}
           />
         );
       })}
@@ -137,13 +134,13 @@ export function Versions({
   );
 }
 
-/** Previews and confirms a write to the document. kept: fields that are not reverted because they changed again. */
+/** Previews and confirms a write to the document.  */
 function ConfirmWrite({
   title,
   docRef,
   now,
   next,
-  kept = [],
+
   message,
   onClose,
   onDone,
@@ -152,7 +149,7 @@ function ConfirmWrite({
   docRef: DocumentRef;
   now: Row | null;
   next: Row | null;
-  kept?: FieldChange[];
+
   message: string;
   onClose: () => void;
   onDone: () => void;
@@ -169,7 +166,7 @@ function ConfirmWrite({
     <Dialog title={title} isWide onClose={onClose} onAction={write} action="Apply" isReady={isAny}>
       <p>
         {!isAny
-          ? 'There is nothing to revert: the document already has these values, or was changed again since.'
+          ? 'There is nothing to revert: the document already has these values, or was deleted.'
           : next === null
             ? 'The document will be deleted, because it did not exist before.'
             : now
@@ -180,12 +177,6 @@ function ConfirmWrite({
         <div style={{ maxHeight: '50vh', overflow: 'auto' }}>
           <Changes old={now} now={next} limit={200} />
         </div>
-      )}
-      {kept.length > 0 && (
-        <>
-          <p>Conflicts: these fields were changed again since, and keep their current values.</p>
-          <FieldList changes={kept} />
-        </>
       )}
     </Dialog>
   );
@@ -208,18 +199,89 @@ export const RestoreVersionDialog = ({ version, ...props }: DialogProps & { vers
   />
 );
 
-/** Reverts one change, or one field of it, and keeps later changes. */
+/** Reverts one change or one field of it, and keeps later changes. */
 export function RevertDialog({ revert, ...props }: DialogProps & { revert: RevertRequest }) {
-  const { version, before, later, field } = revert;
-  const { next, kept } = withoutChange(before, version.row, later, props.now, field);
-  const whose = version.user ? `the change by ${labelOf(version.user)}` : 'this change';
+  const { version, field } = revert;
+  if (field === undefined) return <UndoVersion {...props} version={version} />;
+  const name = field.path.join('.');
   return (
     <ConfirmWrite
       {...props}
-      title={field ? `Revert ${field.join('.')}?` : `Revert ${whose}?`}
-      next={next}
-      kept={kept}
-      message={field ? `${field.join('.')} was reverted.` : 'The change was reverted.'}
+      title={`Revert ${name}?`}
+      next={props.now && withField(props.now, field.path, field.old)}
+      message={`${name} was reverted.`}
     />
+  );
+}
+
+/** Undoes the query of a version in this document only, like `rewinddb undo QUERY --table T --key K`. */
+function UndoVersion({ version, docRef, onClose, onDone }: DialogProps & { version: Version }) {
+  const [overwrites, setOverwrites] = useState(false);
+  const request = {
+    queries: [version.query],
+    table: `${docRef.db}.${docRef.table}`,
+    key: docRef.key,
+    overwrite: overwrites ? ['*'] : [],
+  };
+  const { value: plan, error, isLoading } = useQuery(signal => previewJob<Undo>('undos', request, signal), [request]);
+  const run = async (undo: Record<string, unknown>): Promise<Undo> => {
+    const job = await waitForJob<Undo>('undos', await startJob('undos', undo));
+    onDone();
+    return job;
+  };
+  const apply = async (): Promise<void> => {
+    const { undo, conflicts } = await run(request);
+    if (undo === null) throw new Error('Nothing was reverted: the document has changed since the preview.');
+    notify(
+      conflicts.length ? 'The change was reverted, except for its conflicts.' : 'The change was reverted.',
+      'Undo',
+      () => void run({ queries: [undo] }).catch(notifyError),
+    );
+  };
+  const hasChanges = plan !== undefined && plan.changed + plan.inserted + plan.deleted > 0;
+  const pathOf = (field: string): string[] => [field || 'the whole row'];
+  return (
+    <Dialog
+      title={version.user ? `Revert the change by ${version.user}?` : 'Revert this change?'}
+      isWide
+      onClose={onClose}
+      onAction={apply}
+      action="Apply"
+      isReady={hasChanges && !isLoading}
+    >
+      <ErrorMessage error={error} />
+      {isLoading && <p class="muted">Reading the change and later writes …</p>}
+      {plan && (
+        <p>
+          {!hasChanges
+            ? 'There is nothing to revert.'
+            : plan.deleted
+              ? 'The document will be deleted, because it did not exist before.'
+              : plan.inserted
+                ? 'The document will be restored.'
+                : 'These fields will change:'}
+        </p>
+      )}
+      {plan && (
+        <FieldList
+          limit={100}
+          changes={plan.returned.map(one => ({ path: pathOf(one.field), old: one.now, new: one.then }))}
+        />
+      )}
+      {plan && plan.conflicts.length > 0 && (
+        <>
+          <p>Conflicts: these values were changed again since, and are kept.</p>
+          <FieldList
+            changes={plan.conflicts.map(one => ({ path: pathOf(one.field), old: one.before, new: one.now }))}
+          />
+        </>
+      )}
+      {(overwrites || Boolean(plan?.conflicts.length)) && (
+        <label class="check">
+          <input type="checkbox" checked={overwrites} onChange={event => setOverwrites(event.currentTarget.checked)} />
+          Overwrite conflicts with the old values
+        </label>
+      )}
+    </Dialog>
   );
 }

@@ -9,6 +9,7 @@ import type { DatabaseName } from '../state/catalog';
 import { refreshActivity } from '../state/activity';
 import { recoveryWindow } from '../state/server';
 import { fetchNow, write } from '../state/session';
+import { openBranch } from '../state/branch';
 import { keptUntil, undrop } from './undrop';
 
 const NAME = {
@@ -122,7 +123,9 @@ export function DataDialog({ databases, reload }: { databases: DatabaseName[]; r
       <p>
         {request.table === undefined ? `${count(tables.length)} tables with ` : ''}
         {areCounted ? count(rows) : request.table === undefined ? 'all' : 'All'} documents are deleted.{' '}
-        {recoveryWindow.value ? (
+        {openBranch !== null ? (
+          `This affects only the branch ${openBranch}.`
+        ) : recoveryWindow.value ? (
           <>Undrop can restore them {keptUntil()}.</>
         ) : (
           <strong class="bad">

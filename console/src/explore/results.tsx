@@ -19,6 +19,8 @@ export interface Result {
   at: string | null;
   tookMs: number;
   profile: unknown;
+  /** The query in the wire format, if it was slow. */
+  slowQuery: string | undefined;
   total: number;
 }
 export type View = 'table' | 'tree' | 'json' | 'profile';

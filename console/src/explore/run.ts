@@ -4,11 +4,12 @@
 import { useRef, useState } from 'preact/hooks';
 import { seconds } from '../format';
 import { Connection, QueryError } from '../reql/connection';
-import { r } from '../reql/terms';
+import { type Raw, r } from '../reql/terms';
 import { viewedTime } from '../state/route';
 import { viewOptions, trackError } from '../state/session';
 import type { Editor } from './editor';
 import { type ParsedText, interpret } from './interpret';
+import { ifSlow } from './index_advice';
 import { language, tableOf } from './language';
 import { isSecret } from './storage';
 import type { Result } from './results';
@@ -52,7 +53,7 @@ export interface Runner {
   from: [string, string] | undefined;
   isBusy: boolean;
   isPaused: boolean;
-  run: (editor: Editor, database: string, withProfile: boolean) => Promise<void>;
+  run: (editor: Editor, database: string, runOptions: Record<string, Raw>) => Promise<void>;
   stop: () => void;
   more: () => void;
   /** Reads and returns the complete result. onProgress: receives the number of rows so far. */
@@ -134,7 +135,7 @@ export function useRunner(onDone: (text: string) => void): Runner {
     }
   };
 
-  const run = async (editor: Editor, database: string, withProfile: boolean): Promise<void> => {
+  const run = async (editor: Editor, database: string, runOptions: Record<string, Raw>): Promise<void> => {
     const text = editor.text();
     if (!text.trim()) return;
     stop();
@@ -155,7 +156,7 @@ export function useRunner(onDone: (text: string) => void): Runner {
         max_batch_rows: FIRST_ROWS,
         first_batch_scaledown_factor: 1,
         ...viewOptions(),
-        ...(withProfile ? { profile: true } : {}),
+        ...runOptions,
       };
       for (const [number, { term }] of parsed.queries.entries()) {
         position = number;
@@ -182,6 +183,7 @@ export function useRunner(onDone: (text: string) => void): Runner {
           at: viewedTime.value,
           tookMs: performance.now() - began,
           profile: response.profile,
+          slowQuery: ifSlow(term.raw, options.db, response.profile),
           total: response.items.length,
         };
         setFrom(source);

@@ -9,6 +9,7 @@ import { Menu } from '../components/menu';
 import { system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { setParams, query } from '../state/route';
+import { branchUrl } from '../state/branch';
 import { isAdmin } from '../state/server';
 import { fetchNow, write } from '../state/session';
 
@@ -62,6 +63,16 @@ function Card({ branch, onStep }: { branch: Branch; onStep: (step: Step) => void
             </dd>
           </dl>
           <ConnectSnippet port={port} />
+          <div class="row">
+            <a class="button" href={branchUrl(name, 'data')}>
+              <Icon name="data" size={16} />
+              Browse
+            </a>
+            <a class="button" href={branchUrl(name, 'explore')}>
+              <Icon name="explore" size={16} />
+              Query
+            </a>
+          </div>
         </>
       ) : (
         <p class="muted">It will be ready soon.</p>

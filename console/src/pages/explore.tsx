@@ -3,6 +3,8 @@ import { formatTime } from '../format';
 import { type Editor, type CompletionSource, makeEditor } from '../explore/editor';
 import { Hints } from '../explore/hints';
 import { History } from '../explore/history';
+import { IndexAdvice } from '../explore/index_advice';
+import { openBranch } from '../state/branch';
 import { language } from '../explore/language';
 import { Results, type View } from '../explore/results';
 import { type Running, useRunner } from '../explore/run';
@@ -59,6 +61,7 @@ export default function Explore() {
   const { result, error, isBusy, isPaused, from, running, stopped } = runner;
   const [ranIn, setRanIn] = useState<number>();
   const [database, setDatabase] = useState('test');
+  const [isAtomic, setAtomic] = useState(false);
   const [view, setView] = useState<View>('table');
   const [showsHistory, setShowsHistory] = useState(false);
   const known = useQuery(signal => loadCatalog(viewedTime.value === null, signal), [viewedTime.value]);
@@ -70,7 +73,10 @@ export default function Explore() {
   const run = (): void => {
     if (!editor.current) return;
     setRanIn(latest.current.tabs.chosen.id);
-    void runner.run(editor.current, database, view === 'profile');
+    void runner.run(editor.current, database, {
+      ...(view === 'profile' && { profile: true }),
+      ...(isAtomic && { atomic: true }),
+    });
   };
 
   // The editor outlives a render, so its callbacks read the latest values from this ref.
@@ -160,11 +166,26 @@ export default function Explore() {
             ))}
           </select>
         </label>
-        <label class="row">
+        <label class="check">
+          <input
+            type="checkbox"
+            name="atomic"
+            checked={isAtomic}
+            onChange={event => setAtomic(event.currentTarget.checked)}
+          />
+          Atomic
+        </label>
+        <label class="row" hidden={openBranch !== null}>
           <span class="muted">as of</span>
           <TimeInput label="Viewed time" value={at} onChange={ms => viewAt(ms === null ? null : iso(ms))} />
         </label>
-        {at === null ? <span class="muted">now</span> : <span class="past">{formatTime(at, true)}</span>}
+        {at === null ? (
+          <span class="muted" hidden={openBranch !== null}>
+            now
+          </span>
+        ) : (
+          <span class="past">{formatTime(at, true)}</span>
+        )}
         {running && <Elapsed {...running} />}
         {stopped && (
           <span class="muted" role="status">
@@ -184,6 +205,9 @@ export default function Explore() {
         />
       )}
       <ErrorMessage error={error} />
+      {result?.slowQuery && !runner.isStale && (
+        <IndexAdvice query={result.slowQuery} databases={databases} onCreated={known.reload} />
+      )}
       {!result && !error && !isBusy && (
         <Hints
           tables={databases.find(one => one.name === database)?.tables.map(one => one.name) ?? []}

@@ -14,7 +14,7 @@ export function Login() {
     const refusal = await logIn(String(form.get('user')), String(form.get('password')));
     setError(refusal);
     setBusy(false);
-    if (refusal === undefined && page.value === 'login') go(['overview']);
+    if (refusal === undefined && page.value === 'login') go([]);
   };
   return (
     <main class="login">
@@ -42,7 +42,7 @@ export function Login() {
           Log in
         </button>
         {session.value?.user && (
-          <button type="button" class="button plain" onClick={() => go(['overview'])}>
+          <button type="button" class="button plain" onClick={() => go([])}>
             Continue as {session.value.user}
           </button>
         )}

@@ -7,7 +7,7 @@ import { Pill, ErrorMessage } from '../components/controls';
 import { type Term, r, system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { href } from '../state/route';
-import { everyS, samples, canReadSystem, serverStatus } from '../state/server';
+import { everyS, canReadSystem, serverStatus } from '../state/server';
 import { fetchNow, session } from '../state/session';
 
 interface TableStats {
@@ -34,6 +34,13 @@ interface Member {
   network: { reql_port: number };
 }
 
+/** The row `stats.get(['history'])`: averages per interval, oldest first. */
+interface RateHistory {
+  interval_s: number;
+  read_docs_per_sec: number[];
+  written_docs_per_sec: number[];
+}
+
 /** A short summary of a `backup_log` event. */
 function outcome(event: Event): string {
   if (event.error) return event.error;
@@ -55,7 +62,7 @@ export default function Overview() {
   }, []);
   const { value, error } = useQuery(
     signal =>
-      fetchNow<{ tables: TableStats[]; events: Event[]; members: Member[] }>(
+      fetchNow<{ tables: TableStats[]; events: Event[]; members: Member[]; history: RateHistory | null; now: number }>(
         r.expr({
           tables: system('stats')
             .filter((row: Term) => row('id').nth(0).eq('table'))
@@ -72,6 +79,8 @@ export default function Overview() {
             .orderBy(r.desc('id'))
             .limit(8),
           members: system('server_status').coerceTo('array'),
+          history: system('stats').get(['history']),
+          now: r.now().toEpochTime(),
         }),
         {},
         signal,
@@ -94,8 +103,14 @@ export default function Overview() {
       </div>
     );
   }
-  const past = samples.value,
-    latest = past.at(-1);
+  const latest = serverStatus.value?.engine;
+  const history = value?.history;
+  // The current rate is the last point.
+  const series = (name: 'read_docs_per_sec' | 'written_docs_per_sec'): number[] =>
+    value && latest ? [...(history?.[name] ?? []), latest[name]] : [];
+  const times = series('read_docs_per_sec').map(
+    (_, at, all) => value!.now - (all.length - 1 - at) * (history?.interval_s ?? 0),
+  );
   return (
     <div class="page">
       <h1 class="sr-only">Overview</h1>
@@ -107,19 +122,19 @@ export default function Overview() {
             <h2>Reads and writes</h2>
             <span class="row muted">
               <i class="dot" style={{ color: 'var(--accent)' }} />
-              read {latest ? perSecond(latest.reads) : ''}/s
+              read {latest ? perSecond(latest.read_docs_per_sec) : ''}/s
               <i class="dot" style={{ color: 'var(--good)' }} />
-              written {latest ? perSecond(latest.writes) : ''}/s
+              written {latest ? perSecond(latest.written_docs_per_sec) : ''}/s
             </span>
           </header>
           <Chart
-            label="Documents read and written per second"
+            label={`Documents read and written per second, over the last ${seconds(Math.max(1, (times.at(-1) ?? 0) - (times[0] ?? 0)))}`}
             height={220}
             unit={count}
-            times={past.map(one => one.at)}
+            times={times}
             lines={[
-              { label: 'read', color: '--accent', values: past.map(one => one.reads) },
-              { label: 'written', color: '--good', values: past.map(one => one.writes) },
+              { label: 'read', color: '--accent', values: series('read_docs_per_sec') },
+              { label: 'written', color: '--good', values: series('written_docs_per_sec') },
             ]}
           />
         </section>
@@ -130,7 +145,7 @@ export default function Overview() {
           <dl class="facts">
             <dt>Queries</dt>
             <dd class="right">
-              <span class="metric">{latest ? perSecond(latest.queries) : '–'}</span> /s
+              <span class="metric">{latest ? perSecond(latest.queries_per_sec) : '–'}</span> /s
             </dd>
             <dt>Connections</dt>
             <dd class="right">

@@ -55,8 +55,8 @@ function Dropped({ onRestore }: { onRestore: (initial: RestoreRequest) => void }
 
 export default function Time() {
   const [, name] = path.value;
-  if (!isAdmin.value || name === undefined) return <Past />;
-  return name === WRITES ? <WritesPage /> : <UndoPage key={name} name={name} />;
+  if (isAdmin.value && name === undefined) return <Past />;
+  return name === undefined || name === WRITES ? <WritesPage /> : <UndoPage key={name} name={name} />;
 }
 
 function Past() {
@@ -64,17 +64,7 @@ function Past() {
   const from = Date.parse(query.value.get('from') ?? '') || null;
   const setFrom = (ms: number | null): void => setParams({ from: ms === null ? '' : iso(ms) });
   const [initial, setInitial] = useState<RestoreRequest>();
-  if (!isAdmin.value)
-    return (
-      <div class="page">
-        <h1>Time</h1>
-        <Empty title="Only admin can view the past">
-          <p>
-            The current data is on the <a href={href(['data'])}>Data</a> page.
-          </p>
-        </Empty>
-      </div>
-    );
+
   if (!span.value)
     return (
       <div class="page">

@@ -1,4 +1,5 @@
 // A ReQL connection over the server's HTTP port, as the logged-in user.
+import { openBranch } from '../state/branch';
 import type { Raw, Term } from './terms';
 
 /** An error response. path: the backtrace, which locates the failing subterm. */
@@ -103,7 +104,9 @@ export class Connection {
 
   async #open(): Promise<string> {
     try {
-      const response = await send('/ajax/reql/open-new-connection', { method: 'POST' });
+      const search = openBranch === null ? '' : `?${new URLSearchParams({ branch: openBranch })}`;
+      const response = await send(`/ajax/reql/open-new-connection${search}`, { method: 'POST' });
+      if (search && [403, 404].includes(response.status)) throw new QueryError((await response.text()).trim());
       if (!response.ok) throw new Unreachable(`Server error: ${(await response.text()).trim()}`);
       return await response.text();
     } catch (error) {

@@ -1,6 +1,7 @@
 // Write activity since the earliest restorable time, for the time bar and the Time page.
 import { computed, effect, signal, untracked } from '@preact/signals';
 import { system } from '../reql/terms';
+import { openBranch } from './branch';
 import { isAdmin, recoveryWindow } from './server';
 import { fetchNow, session } from './session';
 import { loadUndos } from './undos';
@@ -94,7 +95,7 @@ let timer: ReturnType<typeof setTimeout> | undefined;
 
 async function poll(): Promise<void> {
   clearTimeout(timer);
-  if (document.hidden || !isAdmin.value) return;
+  if (document.hidden || !isAdmin.value || openBranch !== null) return;
   await load().catch(() => undefined); // keep the previous activity
   clearTimeout(timer);
   timer = setTimeout(poll, loaded.value?.activity?.is_complete === false ? 2000 : MINUTE);
@@ -109,6 +110,7 @@ export function refreshActivity(): void {
 }
 
 effect(() => {
+  if (openBranch !== null) return;
   const isKnown = isAdmin.value;
   untracked(() => {
     // signals read here must not trigger this effect

@@ -2,6 +2,7 @@
 // shown.
 import { isTime, isoOf } from '../format';
 import { type Term, r } from '../reql/terms';
+import { parseDocument, parseTime } from './document_text';
 import { fetchNow, write } from './session';
 
 export interface DocumentRef {
@@ -58,19 +59,17 @@ export function toCellText(value: unknown): string {
   return isTime(value) ? isoOf(value) : JSON.stringify(value);
 }
 
-const TIME = /^\d{4}-\d\d-\d\dT\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)$/;
-
 /** Parses the text of a cell. A string stays a string, and a time stays a time. Throws on invalid input. */
 export function valueOf(text: string, old: unknown): unknown {
   if (typeof old === 'string') return text;
   if (isTime(old)) {
-    const [, , , zone] = TIME.exec(text) ?? [];
-    if (zone === undefined) throw new Error('Write a time as 2026-03-01T12:00:00Z.');
-    return { $reql_type$: 'TIME', epoch_time: Date.parse(text) / 1000, timezone: zone === 'Z' ? '+00:00' : zone };
+    const time = parseTime(text);
+    if (time === undefined) throw new Error('Write a time as 2026-03-01T12:00:00Z.');
+    return time;
   }
   if (text.trim() === '') return undefined;
   try {
-    return JSON.parse(text) as unknown;
+    return parseDocument(text);
   } catch {
     if (old === undefined || old === null) return text;
     throw new Error('Write JSON: a number, true, false or null, or a string in "quotes".');
@@ -82,3 +81,12 @@ export const fitsLine = (value: unknown): boolean =>
   typeof value !== 'object' || value === null || isTime(value)
     ? String(value).length <= 400 && !/[\r\n]/.test(String(value))
     : false;
+
+/** A copy of the row with the value at a path replaced; undefined removes it. */
+export function withField(row: Row, [name = '', ...rest]: string[], value: unknown): Row {
+  const next = { ...row };
+  const inner = rest.length ? withField((row[name] ?? {}) as Row, rest, value) : value;
+  if (inner === undefined) delete next[name];
+  else next[name] = inner;
+  return next;
+}

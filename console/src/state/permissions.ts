@@ -1,6 +1,7 @@
 // Detects the user's permissions with queries that change nothing.
 import { type Term, r } from '../reql/terms';
 import { useQuery } from './query';
+import { BRANCH_PAGES, openBranch } from './branch';
 import { isAdmin, canReadSystem } from './server';
 import { fetchNow, isPermissionError, session } from './session';
 
@@ -50,6 +51,7 @@ export function usePermissions(db: string, table: string): Permissions {
 
 /** Whether a page is available to this user. */
 export function canOpen(page: string): boolean {
-  if (['time', 'branches', 'cluster'].includes(page)) return isAdmin.value;
+  if (openBranch !== null) return BRANCH_PAGES.includes(page);
+  if (['branches', 'cluster'].includes(page)) return isAdmin.value;
   return !['backups', 'users', 'logs'].includes(page) || canReadSystem.value !== false;
 }

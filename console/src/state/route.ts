@@ -1,5 +1,6 @@
 // The route: page, parameters and viewed time (null is the present). All are in the URL, so links can be shared.
 import { computed, effect, signal } from '@preact/signals';
+import { openBranch } from './branch';
 import { confirmLeave } from './unsaved';
 
 const parse = (): { path: string[]; at: string | null; query: URLSearchParams } => {
@@ -10,14 +11,14 @@ const parse = (): { path: string[]; at: string | null; query: URLSearchParams } 
       ? ['explore']
       : [];
   const found = new URLSearchParams(query);
-  return { path: parts, at: found.get('at'), query: found };
+  return { path: parts, at: openBranch === null ? found.get('at') : null, query: found };
 };
 
 const first = parse();
 export const path = signal<string[]>(first.path);
 export const query = signal<URLSearchParams>(first.query);
 export const viewedTime = signal<string | null>(first.at);
-export const page = computed(() => path.value[0] ?? 'overview');
+export const page = computed(() => path.value[0] ?? (openBranch === null ? 'overview' : 'data'));
 
 /** The viewed time in milliseconds; null for the present, or for a target that is not a timestamp. */
 export const viewedMs = (): number | null => {
@@ -71,7 +72,7 @@ export function setParams(changes: Record<string, string | null>): void {
   if (isSameStep) history.replaceState(null, '', address);
   else history.pushState(null, '', address);
   query.value = next;
-  viewedTime.value = next.get('at');
+  if (openBranch === null) viewedTime.value = next.get('at');
 }
 
 /** Changes the viewed time and stays on the current page. */

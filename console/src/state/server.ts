@@ -2,6 +2,7 @@
 // visible.
 import { computed, effect, signal, untracked } from '@preact/signals';
 import { r, system } from '../reql/terms';
+import { openBranch } from './branch';
 import { fetchNow, isPermissionError, session } from './session';
 
 export interface Issue {
@@ -53,7 +54,6 @@ export interface ServerStatus {
   vaults: Vault[];
   engine: Engine;
   drill: Task | null;
-  now: number;
 }
 export interface Job {
   id: string;
@@ -76,16 +76,8 @@ export interface Task extends Job {
   result: Record<string, Record<string, unknown>> | null;
 }
 
-export interface Sample {
-  at: number;
-  reads: number;
-  writes: number;
-  queries: number;
-}
-
-const MAX_ENTRIES = 150;
 export const serverStatus = signal<ServerStatus | null>(null);
-export const samples = signal<Sample[]>([]);
+
 export const everyS = signal(8);
 /** Whether this user may read the `rethinkdb` database; null until that is known. */
 export const canReadSystem = signal<boolean | null>(null);
@@ -101,14 +93,11 @@ async function load(): Promise<void> {
     vaults: all('vaults').without('options', 'environment'),
     engine: system('stats').get(['cluster'])('query_engine'),
     drill: drills.limit(1).coerceTo('array').nth(0).default(null),
-    now: r.now().toEpochTime(),
   });
   try {
     const status = await fetchNow<ServerStatus>(term);
     canReadSystem.value = true;
     serverStatus.value = status;
-    const { read_docs_per_sec: reads, written_docs_per_sec: writes, queries_per_sec: queries } = status.engine;
-    samples.value = [...samples.value, { at: status.now, reads, writes, queries }].slice(-MAX_ENTRIES);
   } catch (error) {
     if (isPermissionError(error)) canReadSystem.value = false;
   }
@@ -120,7 +109,7 @@ let generation = 0;
 async function poll(): Promise<void> {
   clearTimeout(timer);
   const mine = (generation += 1);
-  if (document.hidden || !session.value?.user) return;
+  if (document.hidden || !session.value?.user || openBranch !== null) return;
   await load();
   if (mine === generation) timer = setTimeout(poll, (canReadSystem.value === false ? 60 : everyS.value) * 1000);
 }

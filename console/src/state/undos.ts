@@ -46,6 +46,9 @@ export interface Undo extends Job {
   conflicts: Conflict[];
   left_out: Record<string, number>;
   warnings: string[];
+  /** The IDs of atomic queries that are not reverted, because a part of them conflicts. */
+  kept?: string[];
+  more_kept?: number;
 }
 
 export const sumOf = (counts: Record<string, number>): number =>

@@ -13,6 +13,8 @@ export interface WriteQuery {
   changed: number;
   deleted: number;
   times?: number;
+  /** More than 1 for a loop of single-row queries. */
+  queries?: number;
 }
 
 /** The link to a query's undo page. It drops the viewed time. */

@@ -1,7 +1,9 @@
 // The Documents tab of a table: filter, grid and insert dialog.
-import { useEffect, useRef, useState } from 'preact/hooks';
+import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { count, plural } from '../format';
 import { Dialog, Empty, ErrorMessage } from '../components/controls';
+import { DocumentEditor } from '../components/document_editor';
+import { parseDocument } from '../state/document_text';
 import { Drawer } from '../components/drawer';
 import { type Editing, Grid } from '../components/grid';
 import { Icon } from '../components/icons';
@@ -13,9 +15,20 @@ import type { TableName } from '../state/catalog';
 import { write } from '../state/session';
 import { useStream } from '../state/stream';
 import { CellEditor } from './cell';
-import { filtered, isSorted } from './filter';
+import { ConditionRows } from './conditions';
+import { type Conditions, filtered, isSorted, parseConditions } from './filter';
 
 const SAMPLE = 100; // rows sampled for field names
+
+const TYPING_MS = 300; // the pause after which a filter is applied
+
+function conditionsIn(text: string | undefined): Conditions | undefined {
+  try {
+    return parseConditions(text);
+  } catch {
+    return undefined;
+  }
+}
 
 /** Parses the document key in the URL. */
 function keyIn(text: string | undefined): { key: unknown } | undefined {
@@ -42,7 +55,7 @@ export function Documents({
   onChanged: () => void;
 }) {
   const fields = useRef(new Set<string>()).current;
-  const { field, index, value: requested = '', order, doc } = Object.fromEntries(query.value);
+  const { field, index, value: requested = '', order, doc, where } = Object.fromEntries(query.value);
   const by = field === undefined ? { by: index ?? primaryKey, isIndex: true } : { by: field, isIndex: false };
   const isDown = order === 'down';
   const [value, setValue] = useState(requested);
@@ -51,14 +64,26 @@ export function Documents({
   const [round, setRound] = useState(0);
   useEffect(() => {
     if (value === requested) return undefined;
-    const timer = setTimeout(() => setParams({ value: value || null }), 300);
+    const timer = setTimeout(() => setParams({ value: value || null }), TYPING_MS);
     return () => clearTimeout(timer);
   }, [value]);
-  useEffect(() => setValue(requested), [requested]); // for example, after Back
+  useLayoutEffect(() => setValue(requested), [requested]); // for example, after Back
+  const [editedWhere, setEditedWhere] = useState<string | undefined>(where);
+  useEffect(() => {
+    if (editedWhere === where) return undefined;
+    const timer = setTimeout(() => setParams({ where: editedWhere ?? null }), TYPING_MS);
+    return () => clearTimeout(timer);
+  }, [editedWhere]);
+  useLayoutEffect(() => setEditedWhere(where), [where]);
+  const conditions = conditionsIn(editedWhere) ?? parseConditions(undefined);
+  const setConditions = (next: Conditions): void => setEditedWhere(next.list.length ? JSON.stringify(next) : undefined);
   const source = r.db(db).table(table);
-  const filter = { ...by, text: requested, isDown };
+  const filter = { ...by, text: requested, isDown, conditions: conditionsIn(where) };
   const { rows, isStale, error, isLoading, isOver, more, put } = useStream(
-    () => filtered(source, primaryKey, filter),
+    () => {
+      if (!filter.conditions) throw new Error('The conditions in this URL are malformed.');
+      return filtered(source, primaryKey, { ...filter, conditions: filter.conditions });
+    },
     JSON.stringify([db, table, filter, viewedTime.value, round]),
   );
   for (const row of rows.slice(0, SAMPLE)) for (const name of Object.keys(row as Row)) fields.add(name);
@@ -124,12 +149,21 @@ export function Documents({
         >
           {isDown ? '↓' : '↑'}
         </button>
+        <button
+          class="button"
+          onClick={() =>
+            setConditions({ ...conditions, list: [...conditions.list, { field: '', operator: 'eq', text: '' }] })
+          }
+        >
+          <Icon name="plus" size={16} />
+          Condition
+        </button>
         <span class="muted" role="status">
           {isLoading
             ? 'Reading …'
             : isOver
               ? plural(rows.length, 'document')
-              : requested === '' && known.rows
+              : requested === '' && !where && known.rows
                 ? `${count(rows.length)} read of ${count(known.rows)}`
                 : `the first ${count(rows.length)}`}
         </span>
@@ -144,9 +178,10 @@ export function Documents({
           </button>
         )}
       </div>
+      <ConditionRows value={conditions} fields={[...fields]} onChange={setConditions} />
       <ErrorMessage error={error} />
       {isOver && !rows.length && !error ? (
-        <Empty title={requested ? 'No document has this value' : 'No documents'} />
+        <Empty title={requested || where ? 'No matching documents' : 'No documents'} />
       ) : (
         <Grid
           label={`Documents of ${table}`}
@@ -168,18 +203,11 @@ export function Documents({
           action="Insert"
           onClose={() => setDraft(undefined)}
           onAction={async () => {
-            await write(source.insert(JSON.parse(draft)));
+            await write(source.insert(parseDocument(draft)));
             changed();
           }}
         >
-          <textarea
-            class="code"
-            aria-label="Document as JSON"
-            autoFocus
-            spellcheck={false}
-            value={draft}
-            onInput={event => setDraft(event.currentTarget.value)}
-          />
+          <DocumentEditor text={draft} onChange={setDraft} />
           <p class="muted">
             A document without <code>{primaryKey}</code> gets a random one.
           </p>

@@ -1,53 +1,132 @@
-// What somebody looks for in a table, as a query: by an index, which finds it at once, or by any other field.
+// Builds the query of the Documents tab from a search on one index or field, and further conditions.
 import { type Term, r } from '../reql/terms';
+import { parseDocument, parseTime } from '../state/document_text';
 
-/** by: the name of an index or field. text: a value, from..to, or for fields a part of the value; "" is everything. */
+export const OPERATORS = {
+  eq: '=',
+  ne: '≠',
+  lt: '<',
+  le: '≤',
+  gt: '>',
+  ge: '≥',
+  contains: 'contains',
+  exists: 'exists',
+  missing: 'is missing',
+} as const;
+export type Operator = keyof typeof OPERATORS;
+
+/** field: a name, or a path such as address.city. */
+export interface Condition {
+  field: string;
+  operator: Operator;
+  text: string;
+}
+export interface Conditions {
+  match: 'all' | 'any';
+  list: Condition[];
+}
+
+/** by: the name of an index or field. text: a value, from..to, or for a field a substring; "" matches everything. */
 export interface Filter {
   by: string;
   isIndex: boolean;
   text: string;
   isDown: boolean;
+  conditions: Conditions;
 }
 
-/** What was typed as a value: JSON where it can be read as such, else text. */
-const valueOf = (text: string): unknown => {
+export const needsValue = (operator: Operator): boolean => operator !== 'exists' && operator !== 'missing';
+
+/** Parses the conditions in the URL. Throws if they are malformed. */
+export function parseConditions(text: string | undefined): Conditions {
+  if (text === undefined) return { match: 'all', list: [] };
+  const { match, list } = JSON.parse(text) as Conditions;
+  if (
+    !list.every(
+      one => typeof one.field === 'string' && typeof one.text === 'string' && Object.hasOwn(OPERATORS, one.operator),
+    )
+  )
+    throw new Error('Malformed condition.');
+  return { match: match === 'any' ? 'any' : 'all', list };
+}
+
+/** Parses a typed value as a date or as JSON, or else takes it as a string. */
+function valueOf(text: string): unknown {
   try {
-    return JSON.parse(text);
+    return parseTime(text) ?? parseDocument(text);
   } catch {
     return text;
   }
-};
+}
 
-/** The keys that a text can mean: 12 is a number, and may be a text. */
-const keysOf = (text: string): unknown[] => {
+/** The values that a text can mean: 12 is a number or a string, and 2026-03-01 is a time or a string. */
+function candidatesOf(text: string): unknown[] {
   const value = valueOf(text);
-  return value === null ? [text] : typeof value === 'object' || typeof value === 'string' ? [value] : [value, text];
-};
+  return typeof value === 'string' || (value !== null && typeof value === 'object' && !parseTime(text))
+    ? [value]
+    : [value, text];
+}
 
-/** The ends of from..to; undefined if the text is none. */
-const rangeOf = (text: string): [string, string] | undefined => {
+/** The bounds of from..to; undefined if the text is not a range. */
+function rangeOf(text: string): [string, string] | undefined {
   const found = /^(.*?)\.\.(.*)$/.exec(text);
   return found ? [found[1]!, found[2]!] : undefined;
-};
+}
 
-/** Whether the documents come in an order. */
-export const isSorted = ({ isIndex, text }: Filter): boolean => !isIndex || text === '' || rangeOf(text) !== undefined;
+/** Whether the documents are returned in index order. */
+export const isSorted = ({ isIndex, text }: Pick<Filter, 'isIndex' | 'text'>): boolean =>
+  !isIndex || text === '' || rangeOf(text) !== undefined;
 
-export function filtered(source: Term, primaryKey: string, { by, isIndex, text, isDown }: Filter): Term {
+const contains = (value: Term, text: string): Term =>
+  value
+    .coerceTo('string')
+    .match(`(?i)${text.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&')}`)
+    .ne(null);
+
+/** ReQL orders values of different types. A filter compares only values of the same type. */
+const compare = (value: Term, operator: Operator, other: unknown): Term =>
+  value.typeOf().eq(r.expr(other).typeOf()).and(value[operator](other));
+
+/** Matches no document that lacks the field, except with `missing` and `ne`. */
+function matches(row: Term, { field, operator, text }: Condition): Term {
+  if (operator === 'missing') return matches(row, { field, operator: 'exists', text }).not();
+  if (operator === 'ne') return matches(row, { field, operator: 'eq', text }).not();
+  const value = field
+    .split('.')
+    .reduce((parent, name) => r.branch(parent.typeOf().eq('OBJECT'), parent, {})(name), row);
+  if (operator === 'exists') return value.typeOf().ne('').default(false);
+  if (operator === 'contains')
+    return r
+      .branch(value.typeOf().match('^(STRING|NUMBER|ARRAY|OBJECT)$'), contains(value, text), false)
+      .default(false);
+  const candidates = operator === 'eq' || parseTime(text) ? candidatesOf(text) : [valueOf(text)];
+  return r.or(...candidates.map(other => compare(value, operator, other))).default(false);
+}
+
+function searched(source: Term, primaryKey: string, { by, isIndex, text, isDown }: Filter): Term {
   const index = isIndex ? by : primaryKey;
   const order = { index: isDown ? r.desc(index) : index };
   const range = rangeOf(text);
   if (text === '') return source.orderBy(order);
   if (isIndex) {
-    if (!range) return source.getAll(...keysOf(text), { index });
+    if (!range) return source.getAll(...candidatesOf(text).filter(key => key !== null), { index });
     const [low, high] = [range[0] ? valueOf(range[0]) : r.minval, range[1] ? valueOf(range[1]) : r.maxval];
     return source.between(low, high, { index, rightBound: 'closed' }).orderBy(order);
   }
-  const fits = (row: Term): Term => {
+  return source.orderBy(order).filter((row: Term): Term => {
     const value = row(by);
-    if (!range) return value.coerceTo('string').match(`(?i)${text.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&')}`);
+    if (!range) return contains(value, text);
     const [low, high] = range.map(valueOf);
     return r.and(range[0] ? value.ge(low) : true, range[1] ? value.le(high) : true);
-  };
-  return source.orderBy(order).filter(fits);
+  });
+}
+
+/** Conditions that are still being typed are ignored. */
+export function filtered(source: Term, primaryKey: string, filter: Filter): Term {
+  const { match, list } = filter.conditions;
+  const complete = list.filter(({ field, operator, text }) => field !== '' && (text !== '' || !needsValue(operator)));
+  const found = searched(source, primaryKey, filter);
+  return complete.length
+    ? found.filter((row: Term) => r[match === 'all' ? 'and' : 'or'](...complete.map(one => matches(row, one))))
+    : found;
 }

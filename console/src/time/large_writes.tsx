@@ -30,6 +30,7 @@ export function LargeWrites({ writes }: { writes: Activity['large'] }) {
                   {labelOf(write.user)} {describeCounts(write)} of {write.tables.join(', ')}
                 </a>
                 {undoneQueries.value.has(write.query) && <span class="muted"> · undone</span>}
+                {(write.queries ?? 1) > 1 && <span class="muted"> · {plural(write.queries!, 'query', 'queries')}</span>}
                 {(write.times ?? 1) > 1 && <span class="muted"> · {plural(write.times!, 'time')} on that day</span>}
                 <code class="muted truncate">{write.text}</code>
               </div>

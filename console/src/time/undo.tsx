@@ -1,5 +1,5 @@
 // The undo page of one query: a preview, the conflicts, and the button that runs the undo.
-import { useState } from 'preact/hooks';
+import { useRef, useState } from 'preact/hooks';
 import { formatLine, plural, msOf, formatTime } from '../format';
 import { Meter, Pill, ErrorMessage } from '../components/controls';
 import { FieldList } from '../components/document';
@@ -10,7 +10,15 @@ import { Progress, startJob, waitForJob, previewJob } from '../components/jobs';
 import { useQuery } from '../state/query';
 import { href } from '../state/route';
 import { closeDocument, openDocument, opened } from '../state/open_document';
-import { type Conflict, type Returned, type Undo, conflictLines, sumOf, undoneQueries } from '../state/undos';
+import {
+  type Conflict,
+  type Returned,
+  type Undo,
+  conflictLines,
+  loadUndos,
+  sumOf,
+  undoneQueries,
+} from '../state/undos';
 import { urlOf, labelOf } from '../state/writes';
 
 const open = (table: string, key: unknown): void => {
@@ -50,20 +58,30 @@ interface Choices {
 const isCounted = ({ before, after, now }: Conflict): boolean =>
   [before, after, now].every(value => typeof value === 'number');
 
-/** Fields that later writes changed. They stay, unless the user chooses otherwise. onChoose: not given afterwards. */
+/** Fields that later writes changed. They are kept, unless the user chooses otherwise.
+ *  plan: the conflicts before any choice. onChoose: undefined after the undo has run. */
 function Conflicts({
   plan,
+  remaining,
   choices,
   onChoose,
   onExport,
 }: {
   plan: Undo;
+  /** The preview with the current choices. */
+  remaining?: Undo | undefined;
   choices: Choices;
   onChoose?: (choices: Choices) => void;
   onExport: () => void;
 }) {
-  const chosen = onChoose ? [...choices.overwrite, ...choices.delta] : [];
-  const fields = [...new Set([...chosen, ...Object.keys(plan.in_conflict)])];
+  const fields = Object.keys(plan.in_conflict);
+  const outcomeOf = (field: string): string => {
+    const left = remaining?.in_conflict[field] ?? 0;
+    if (!onChoose) return 'kept';
+    if (choices.overwrite.includes(field)) return 'will be overwritten';
+    if (!choices.delta.includes(field)) return 'will be kept';
+    return `the change will be subtracted${left ? `, except in ${plural(left, 'row')}` : ''}`;
+  };
   if (!fields.length) return null;
   const of = (field: string): Conflict[] => plan.conflicts.filter(one => one.field === field).slice(0, 5);
   const choice = (field: string, kind: keyof Choices, label: string) => (
@@ -94,13 +112,15 @@ function Conflicts({
           </button>
         )}
       </header>
-      <p class="muted">Somebody has changed these values after the query. They stay as they are now.</p>
+      <p class="muted">These values were changed again after the query.</p>
       <ul class="list conflicts">
         {fields.map(field => (
           <li key={field}>
             <div class="row wrap apart">
               <strong class="mono">{field || 'the whole row'}</strong>
-              <span class="muted">{plural(plan.in_conflict[field] ?? 0, 'row')}</span>
+              <span class="muted">
+                {plural(plan.in_conflict[field] ?? 0, 'row')}: {outcomeOf(field)}
+              </span>
               {onChoose && field !== '' && field !== '...' && (
                 <span class="row wrap">
                   {choice(field, 'overwrite', 'Overwrite with the old value')}
@@ -197,6 +217,11 @@ export function UndoPage({ name }: { name: string }) {
     signal => previewJob<Undo>('undos', request, signal, setProgress),
     [request],
   );
+  // A chosen field is no conflict any more, but its rows stay listed.
+  const unresolved = useRef<Undo>(undefined);
+  if (value && !choices.overwrite.length && !choices.delta.length) unresolved.current = value;
+  useQuery(loadUndos, [done?.id]);
+  const outcome = done ?? value;
   const earlier = undoneQueries.value.get(name);
   const plan = value ?? (progress?.taken_back.length ? progress : undefined);
   const found = plan?.taken_back[0];
@@ -212,7 +237,11 @@ export function UndoPage({ name }: { name: string }) {
   const exportConflicts = async (): Promise<void> => {
     setFailure(undefined);
     try {
-      const id = await startJob('undos', { ...request, dry_run: true, keep_conflicts: true });
+      const id = await startJob('undos', {
+        ...(done ? request : { queries: [name] }),
+        dry_run: true,
+        keep_conflicts: true,
+      });
       await waitForJob('undos', id);
       download(`conflicts-${name.replace(/[^\w.]/g, '-')}.jsonl`, await conflictLines(id), 'application/jsonl');
     } catch (problem) {
@@ -296,7 +325,21 @@ export function UndoPage({ name }: { name: string }) {
           )}
         </section>
       )}
-      {value && !done && <Conflicts plan={value} choices={choices} onChoose={setChoices} onExport={onExport} />}
+      {outcome?.kept && outcome.kept.length > 0 && (
+        <p class="note">
+          Atomic queries that are kept whole because a part of them conflicts: {outcome.kept.join(', ')}
+          {outcome.more_kept ? ` and ${outcome.more_kept} more` : ''}.
+        </p>
+      )}
+      {unresolved.current && !done && (
+        <Conflicts
+          plan={unresolved.current}
+          remaining={value}
+          choices={choices}
+          onChoose={setChoices}
+          onExport={onExport}
+        />
+      )}
       {done && <Conflicts plan={done} choices={choices} onExport={onExport} />}
       {value && !done && <Preview plan={value} />}
       {plan?.taken_back.length ? null : !error && !isLoading && <Pill>not found</Pill>}

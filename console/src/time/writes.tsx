@@ -4,8 +4,9 @@ import { Empty, ErrorMessage } from '../components/controls';
 import { r, system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { href, setParams, query } from '../state/route';
-import { fetchNow } from '../state/session';
-import { undoneQueries } from '../state/undos';
+import { isAdmin } from '../state/server';
+import { fetchNow, session } from '../state/session';
+import { loadUndos, undoneQueries } from '../state/undos';
 import { type WriteQuery, urlOf, describeCounts, labelOf } from '../state/writes';
 
 interface Change {
@@ -47,7 +48,9 @@ function Line({ write }: { write: Listed }) {
     <li>
       <span class="muted nowrap">{formatTime(msOf(write.time), true)}</span>
       <div class="grow">
-        {isOfRows ? (
+        {isOfRows && !isAdmin.value && write.user !== session.value?.user ? (
+          `${labelOf(write.user)} ${describeCounts(write)} of ${write.tables.join(', ')}`
+        ) : isOfRows ? (
           <a href={urlOf(write.query)}>
             {labelOf(write.user)} {describeCounts(write)} of {write.tables.join(', ')}
           </a>
@@ -71,6 +74,7 @@ export function WritesPage() {
   const since = param('since') || '-1h',
     user = param('user'),
     tables = param('tables');
+  useQuery(loadUndos, []);
   const options = {
     limit: SHOWN,
     ...(user ? { user } : {}),
@@ -84,8 +88,11 @@ export function WritesPage() {
   return (
     <div class="page">
       <header class="stack tight">
-        <a href={href(['time'])}>‹ Time</a>
+        {isAdmin.value && <a href={href(['time'])}>‹ Time</a>}
         <h1>Query history</h1>
+        {!isAdmin.value && (
+          <p class="muted">Writes to the tables that you can read. Open one of your own queries to undo it.</p>
+        )}
       </header>
       <div class="row wrap">
         <select aria-label="Since" value={since} onChange={event => setParams({ since: event.currentTarget.value })}>

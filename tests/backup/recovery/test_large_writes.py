@@ -83,6 +83,7 @@ def test_large_update_is_found_among_single_writes(reload_every):
         "changed": 2300,
         "deleted": 0,
         "times": 1,
+        "queries": 1,
     }
     assert log.reported(from_ms=21 * 60_000) == log.reported(to_ms=20 * 60_000) == []
 
@@ -227,3 +228,26 @@ def test_large_query_is_found_in_shared_entry():
     single, large = (with_mark(row, marks.mark(WritingQuery("anna", "", text), 0)) for text in ("single", "large"))
     log.read(1, 0, [row, single, large, *[row] * MIN_ROWS])
     assert brief(log) == [("1.2", 0, MIN_ROWS + 1, 1)]
+
+
+@pytest.mark.parametrize("reload_every", [7, 1000])
+def test_loop_of_single_updates_is_reported_under_one_id(reload_every):
+    log = Log(reload_every)
+    for number in range(200):
+        log.write(WritingQuery("anna", "10.0.0.7", "update"), number * 10, puts=1)
+        log.write(WritingQuery("app", "10.0.0.1", "insert"), number * 10, puts=1, new=1)
+    log.write(WritingQuery("anna", "10.0.0.7", "update"), 60_000, puts=1)  # after a pause
+    [loop] = log.reported()
+    assert (loop["query"], loop["queries"], loop["changed"], loop["times"]) == ("1..399", 200, 200, 1)
+
+
+def test_steady_traffic_is_routine_and_displaces_no_other_write(monkeypatch):
+    monkeypatch.setattr(large_writes, "MAX_PER_DAY", 1)
+    log = Log()
+    log.write(WritingQuery("anna", "", "large"), 0, puts=MIN_ROWS)
+    for time_ms in range(0, HOUR_MS, 4000):
+        log.write(WritingQuery("app", "", "update"), time_ms, puts=1)
+    assert [(one["user"], one["times"]) for one in log.reported()] == [("anna", 1), ("app", 6)]
+    for _ in range(large_writes.MIN_LOOP_ROWS):
+        log.write(WritingQuery("bob", "", "delete"), HOUR_MS, deletes=1)
+    assert [one["user"] for one in log.reported()] == ["anna", "bob"]

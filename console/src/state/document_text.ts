@@ -1,0 +1,54 @@
+// The text form of documents in editors and filters: JSON with Date("ISO 8601") and Binary("base64").
+import { isTime, isoOf, localOffset } from '../format';
+
+const ISO = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?)(Z|[+-]\d\d:\d\d)?)?$/;
+const BASE64 = /^[A-Za-z\d+/]*={0,2}$/;
+// Strings are matched too, so that their contents are left alone.
+const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\b(Date|Binary)\(\s*"([^"]*)"\s*\)/g;
+
+/** Parses ISO 8601 as a ReQL time; undefined if it is invalid. Without an offset, the browser's time zone applies. */
+export function parseTime(text: string): object | undefined {
+  const [, day, clock = '00:00', zone = ''] = ISO.exec(text) ?? [];
+  const ms = Date.parse(`${day}T${clock}${zone}`);
+  if (Number.isNaN(ms) || !new Date(`${day}T00:00Z`).toISOString().startsWith(day!)) return undefined; // 30 February
+  return { $reql_type$: 'TIME', epoch_time: ms / 1000, timezone: zone === 'Z' ? '+00:00' : zone || localOffset(ms) };
+}
+
+/** Throws on invalid text. */
+export const parseDocument = (text: string): unknown =>
+  JSON.parse(
+    text.replace(TOKEN, (token, kind: string | undefined, data: string) => {
+      if (kind === undefined) return token;
+      const value =
+        kind === 'Date'
+          ? parseTime(data)
+          : BASE64.test(data) && data.length % 4 === 0
+            ? { $reql_type$: 'BINARY', data }
+            : undefined;
+      if (value !== undefined) return JSON.stringify(value);
+      throw new Error(
+        kind === 'Date'
+          ? `${token} is not a valid time, such as Date("2026-03-01T12:00:00Z").`
+          : 'Binary(…) must contain base64.',
+      );
+    }),
+  );
+
+/** The inverse of parseDocument. Times keep their stored offset. */
+export function formatDocument(value: unknown, indent = ''): string {
+  if (value === null || typeof value !== 'object') return JSON.stringify(value);
+  if (isTime(value)) {
+    const text = isoOf(value);
+    const isExact = (parseTime(text) as typeof value | undefined)?.epoch_time === value.epoch_time;
+    return isExact ? `Date("${text}")` : JSON.stringify(value);
+  }
+  const { $reql_type$: type, data } = value as Record<string, unknown>;
+  if (type === 'BINARY') return `Binary("${String(data).replace(/\s/g, '')}")`;
+  const isArray = Array.isArray(value),
+    inner = `${indent}  `;
+  const lines = Object.entries(value).map(
+    ([name, item]) => `${inner}${isArray ? '' : `${JSON.stringify(name)}: `}${formatDocument(item, inner)}`,
+  );
+  const [open, close] = isArray ? '[]' : '{}';
+  return lines.length ? `${open}\n${lines.join(',\n')}\n${indent}${close}` : `${open}${close}`;
+}
