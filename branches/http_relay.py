@@ -37,7 +37,7 @@ class _Messages(Int32StringReceiver):
         """Serves one end of a socket pair, and takes ownership of it."""
         with end:
             end.setblocking(False)
-            reactor.adoptStreamConnection(end.fileno(), socket.AF_UNIX, Factory.forProtocol(lambda: self))  # type: ignore[no-untyped-call]
+            reactor.adoptStreamConnection(end.fileno(), socket.AF_UNIX, Factory.forProtocol(lambda: self))
 
     def _send(self, number: int, payload: bytes = b"") -> None:
         self.sendString(_NUMBER.pack(number) + payload)  # type: ignore[no-untyped-call]

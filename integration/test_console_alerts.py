@@ -1,5 +1,7 @@
 """Alert targets in the console."""
 
+from urllib.parse import urlsplit
+
 import pytest
 
 from integration.backup_kit import SYSTEM, until
@@ -39,20 +41,20 @@ def test_alert_target_is_added_tested_and_removed(conn, page, web):
     assert browser.errors() == []
 
 
-def test_proxy_and_starttls_are_saved(conn, page):
+def test_proxy_and_starttls_are_saved(conn, page, web):
     targets = SYSTEM.table("alert_targets")
     browser = page("cluster")
     try:
         browser.click("text=Add a target")
         browser.fill(".dialog label:nth-of-type(2) input", "chat")
-        browser.fill(".dialog label:nth-of-type(3) input", "http://127.0.0.1:1/hook")
+        browser.fill(".dialog label:nth-of-type(3) input", f"{web.url}/hook")
         browser.fill(".dialog [name=proxy]", "none")
         browser.click("text=Add")
         browser.until_gone(".dialog")
         browser.click("text=Add a target")
         browser.fill(".dialog select", "mail")
         browser.fill(".dialog label:nth-of-type(2) input", "relay")
-        browser.fill(".dialog label:nth-of-type(3) input", "smtp://127.0.0.1:1")
+        browser.fill(".dialog label:nth-of-type(3) input", f"smtp://{urlsplit(web.url).netloc}")
         browser.fill(".dialog label:nth-of-type(4) input", "ops@example.com")
         browser.click(".dialog [name=starttls]")
         capture(browser, "alert-target")

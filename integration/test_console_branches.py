@@ -3,10 +3,8 @@
 import re
 
 import pytest
-import requests
 from rethinkdb import r
 
-from integration import DEADLINE_S
 from integration.console_kit import address, capture, now, paste
 
 BRANCHES = r.db("rethinkdb").table("branches")
@@ -109,15 +107,20 @@ def test_branch_is_browsed_and_queried(server, conn, people, page):
         BRANCHES.delete().run(conn)
 
 
-def test_only_admin_connects_to_a_branch_over_http(server, conn):
+def test_only_admin_opens_a_branch(server, conn, page):
     r.db("rethinkdb").table("users").insert({"id": "eve", "password": "right"}).run(conn)
-    url = f"{address(server)}/ajax/reql/open-new-connection?branch=staging"
-    assert requests.post(url, timeout=DEADLINE_S).status_code == 404
+    url = f"{address(server)}/?branch=staging#/data"
+    browser = page()
+    browser.open(url)
+    browser.until("[role=alert]", "staging")  # it does not exist yet
     BRANCHES.insert({"name": "staging"}).run(conn)
     try:
-        with requests.Session() as web:
-            login = web.post(f"{address(server)}/session", json={"user": "eve", "password": "right"}).json()
-            response = web.post(url, headers={"x-csrf-token": login["token"]}, timeout=DEADLINE_S)
-        assert response.status_code == 403 and "admin" in response.text
+        page("login")
+        browser.fill("[name=user]", "eve")
+        browser.fill("[name=password]", "right")
+        browser.click("form .main")
+        browser.until("#main", "Welcome, eve")
+        browser.open(url)
+        browser.until("[role=alert]", "admin")
     finally:
         BRANCHES.delete().run(conn)

@@ -38,8 +38,8 @@ def test_filter_with_several_conditions(conn, people, page):
     browser.click("text=Match any")
     set_condition(browser, 1, "home.city", "exists")
     set_condition(browser, 2, "seen", "gt", "2026-02-27")
-    x.innerText[0]).join()") == "1,2") => browser.until("#row-0", "P1$|P1\\s")
-    browser.until("#row-1", "P2$|P2\\s") => x.innerText[0]).join()") == "1,2")
+    browser.until("#row-0", r"P1\b")
+    browser.until("#row-1", r"P2\b")
     page(browser.js("return location.hash")[2:])
     browser.until("[role=status].muted", "^2 documents$")
     assert browser.errors() == []
@@ -137,7 +137,7 @@ def test_chart_starts_with_the_servers_history(conn, people, page):
 
 def test_slow_scan_suggests_an_index(conn, people, page):
     browser = page("explore")
-    slow = "r.range(1e6).map(n => n.mod(7)).sum()"
+    slow = "r.range(4e6).map(n => n.mod(7)).sum()"
     paste(browser, f"[r.table('people').filter(p => p('age').gt(25).and(p('age').le(30))).count(), {slow}]")
     browser.press("\ue009", "Enter")
     create, lookup = browser.until(".advice pre", "indexCreate").splitlines()

@@ -14,7 +14,7 @@ from rewinddb.reql.ids import Term
 from rewinddb.reql.permissions import SYSTEM_DB
 from rewinddb.reql.query_parser import parse_query
 
-MAX_ANALYZED_BYTES: Final = 64 << 10
+MAX_ANALYZED_BYTES: Final = 8 << 10  # the analysis runs on the main thread, and is quadratic in the nesting depth
 DEFAULT_DB: Final = "test"
 
 _MIRRORED: Final = {Term.EQ: Term.EQ, Term.LT: Term.GT, Term.LE: Term.GE, Term.GT: Term.LT, Term.GE: Term.LE}
