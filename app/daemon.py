@@ -78,9 +78,7 @@ def run(settings: Settings) -> int:
         from rewinddb.server.cluster.join import join
 
         if is_separating:
-            raise BadSetting(
-                "cluster.as_new_cluster and a token in cluster.join are both set; set only one of them"
-            )
+            raise BadSetting("cluster.as_new_cluster and a token in cluster.join are both set; set only one of them")
         settings = join(settings, directory, _print_line)
     loop = install_reactor()
     if is_separating or cluster.peers or (settings.bootstrap.vault and not directory.has_cluster):

@@ -15,7 +15,7 @@ EXTENDED = (
     "test_beside_rethinkdb.py*",
     "test_branches.py::test_hundred_branches*",
     "test_console*",
-    "test_cut_over_apps.py*",
+    "test_cutover_apps.py*",
     "test_cutover_command.py::*-follow]",
     "test_drivers_js.py*",
     "test_first_steps.py*",
@@ -47,12 +47,12 @@ def _has(*programs):
 
 
 REQUIREMENTS = (
-    ("npm and its registry", _has_npm, ("test_cut_over_apps.py*", "test_drivers_js.py*")),
+    ("npm and its registry", _has_npm, ("test_cutover_apps.py*", "test_drivers_js.py*")),
     ("a C compiler, to give servers their own clocks", _has("cc"), ("test_*clocks.py*",)),
     (
         "a RethinkDB server, named by the environment variable RETHINKDB",
         lambda: BINARY,
-        ("test_cut_over_cluster.py*", "test_following_shards.py*", "test_sharded_source.py*"),
+        ("test_cutover_cluster.py*", "test_replication_shards.py*", "test_sharded_source.py*"),
     ),
     ("a C compiler, to slow down a server's disk", _has("cc"), ("test_slow_disk.py*",)),
     ("chromedriver", _has("chromedriver"), ("test_console*",)),

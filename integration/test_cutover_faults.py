@@ -1,6 +1,6 @@
-"""A short run of the randomized cutover test; `python -m integration.cut_over_faults` runs more seeds."""
+"""A short run of the randomized cutover test; `python -m integration.cutover_faults` runs more seeds."""
 
-from integration.cut_over_faults import run_seeds
+from integration.cutover_faults import run_seeds
 
 
 def test_invariants_hold_under_random_faults(tmp_path, rng):

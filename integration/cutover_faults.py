@@ -1,6 +1,6 @@
 """A randomized test of cutovers and rollbacks under faults.
 
-    python -m integration.cut_over_faults --runs 100 --seed 1 --servers 3
+    python -m integration.cutover_faults --runs 100 --seed 1 --servers 3
 
 The source is a real RethinkDB where RETHINKDB names its binary, and otherwise a second RewindDB. Clients write, read
 and change the schema and the users, while the test switches the owner and kills, pauses or empties the servers that it
