@@ -1,4 +1,4 @@
-"""The clients of the randomized cutover test (`cut_over_faults`), and their record of what was acknowledged."""
+"""The clients of the randomized cutover test (`cutover_faults`), and their record of what was acknowledged."""
 
 import random
 import re

@@ -23,7 +23,7 @@ EXTENDED = (
     "test_many_feeds.py*",
     "test_open_files.py*",
     "test_peers.py::test_many_starts*",  # CI founds a cluster from the Kubernetes manifest, once
-    "test_peers.py::*of_compose*",
+    "test_peers.py::*of_compose]",
     "test_query_limits.py*",
     "test_rethinkdb_files.py*",
     "test_reverse_proxy.py*",

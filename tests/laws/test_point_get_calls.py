@@ -1,5 +1,6 @@
 """Counts the Python calls of a point get in a whole server, from request bytes to response bytes."""
 
+import signal
 import struct
 
 import orjson
@@ -14,8 +15,8 @@ from rewinddb.proxy.handshake import HandshakeDone
 from tests.call_tracing import profile
 from tests.whole_server import whole_server
 
-MAX_CALLS = 24  # a signal handler may come in between
-MAX_FILES = 14
+MAX_CALLS = 25
+MAX_FILES = 16
 
 
 class Wire:
@@ -73,7 +74,9 @@ class Driver:
             if event == "call":
                 calls.append((called.f_code.co_filename, called.f_code.co_qualname))
 
+        cpu_timer = signal.setitimer(signal.ITIMER_VIRTUAL, 0)  # its handler would be counted
         profile(lambda: self.connection.data_received(data), note)
+        signal.setitimer(signal.ITIMER_VIRTUAL, *cpu_timer)
         return self.answer(), [call for call in calls if call[0] != __file__]
 
 

@@ -139,7 +139,7 @@ def test_open_alerts_are_repeated_to_alertmanager(members, web):
 
 def test_failed_log_write_causes_no_duplicate(members, web, monkeypatch):
     """As when the disk is full."""
-    refused, documents = [], members.leader.service.records
+    refused, documents = [], members.leader.documents
     change = documents.change
 
     def refuse(make_effects):
