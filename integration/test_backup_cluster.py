@@ -242,7 +242,7 @@ def test_leadership_transfer_fails_the_running_backup(cluster, tmp_path):
     SYSTEM.table("members").get(successor.id).update({"is_leader": True}).run(conn)
     conn = successor.connect()
     row = ended(conn)
-    assert row["state"] == "failed" and "no longer the leader" in row["error"]
+    assert row["state"] == "failed" and "interrupted" in row["error"]  # either leader may record it
     until(lambda: not list(tmp_path.glob("s*/backup/checkpoint-*")))
     assert image_count(tmp_path / "vault") == 0
     patiently(lambda: vault(conn)["state"] == "ok")

@@ -55,7 +55,7 @@ def test_copy_does_not_write_to_the_vault_of_the_original(original, start, tmp_p
     assert "--as-new-cluster" in error
     [issue] = SYSTEM.table("current_issues").filter({"type": "backup_vault_unavailable"}).run(copied)
     assert issue["critical"] and "--as-new-cluster" in issue["description"]
-    until(lambda: "cannot archive to vault" in copy.output)
+    until(lambda: "--as-new-cluster" in copy.output)
     shipped(conn)
     assert vault(conn)["state"] == "ok" and not list(SYSTEM.table("current_issues").run(conn))
     assert restored(start, tmp_path / "vault", tmp_path / "new") == ["after", "before"]

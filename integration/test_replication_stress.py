@@ -3,13 +3,13 @@
 import random
 import signal
 import socket
-import subprocess
 import threading
 from collections import defaultdict
 from contextlib import suppress
 from itertools import pairwise
 from os import kill
 
+import psutil
 from rethinkdb import r
 from rethinkdb.errors import ReqlError
 
@@ -102,13 +102,18 @@ def is_in_order(versions, kept):
 
 def overflow(source, copy):
     """Suspends the worker while more changes occur than the source buffers."""
-    children = subprocess.run(
-        ["ps", "-o", "pid=,args=", "--ppid", str(copy.pid)], capture_output=True, text=True
-    ).stdout
-    readers = [int(line.split()[0]) for line in children.splitlines() if "app.worker" in line]
-    assert readers, children
-    for reader in readers:
-        kill(reader, signal.SIGSTOP)
+    readers = []
+
+    def suspend_workers():
+        """There is none for a moment after the previous fault."""
+        for child in psutil.Process(copy.pid).children():
+            with suppress(psutil.NoSuchProcess):
+                if "rewinddb.app.worker" in child.cmdline():
+                    child.suspend()
+                    readers.append(child.pid)
+        return readers
+
+    until(suspend_workers)
     with source.connect() as conn:
         rows = r.range(OVERFLOW_ROWS).map(lambda at: {"id": at + KEYS, "by": "overflow"})
         assert DELETED.insert(rows, durability="soft").run(conn)["errors"] == 0
@@ -136,6 +141,7 @@ def test_replica_converges_with_versions_in_order(source, start, tmp_path):
         threading.Thread(target=listen, args=(listening, numbers), daemon=True).start()
         for writer in writers:
             writer.start()
+        until(lambda: sum(map(len, list(numbers.values()))) > KEYS)  # so that some rows have several versions
         faults = ["cut", "kill", "cut", "overflow", "cut"]
         rng.shuffle(faults)
         for fault in faults:
@@ -158,6 +164,5 @@ def test_replica_converges_with_versions_in_order(source, start, tmp_path):
             assert same(there, conn, COUNTED)
             assert same(there, conn, DELETED)
     wire.close()
-    assert sum(map(len, numbers.values())) > KEYS
     for key, versions in numbers.items():
         assert is_in_order(versions, kept.get(key, 0)), f"versions of {key} came out of order: {versions}"
