@@ -18,7 +18,6 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import partial
-from multiprocessing.connection import Connection
 from typing import TYPE_CHECKING, Any, Final
 
 from twisted.internet.defer import Deferred
@@ -28,10 +27,10 @@ from rewinddb.app.feature_gate import FeatureGate
 from rewinddb.app.inherited import NOTHING_INHERITED, Inherited
 from rewinddb.app.storage_files import open_storage, rocks_settings
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
-from rewinddb.backup.service.checkpoints.manager import create_checkpoint_manager
+from rewinddb.backup.service.checkpoints.lifecycle import create_checkpoint_manager
 from rewinddb.backup.service.service import create_backup_service
 from rewinddb.backup.service.time_travel.cache import create_time_travel
-from rewinddb.branches.process import BranchEntryPoint, BranchLaunch
+from rewinddb.branches.process import BranchEntryPoint
 from rewinddb.branches.service import create_branch_service
 from rewinddb.branches.table import branches_table
 from rewinddb.conf.settings import Http, Settings
@@ -439,7 +438,7 @@ class Assembly:
             checkpoints=self.checkpoints,
             history=history,
             launcher=self.backups.launcher,
-            entry_point=BranchEntryPoint(_serve_branch, preload="rewinddb.app.branch_preload"),
+            entry_point=BranchEntryPoint("rewinddb.app.branch_preload"),
         )
         context.system_tables.add(branches_table(self.branches, context))
 
@@ -591,13 +590,6 @@ class Assembly:
         elif collection == OWNERSHIP.name:
             self.replication.protect()
             self.timers.callLater(0, self.cutover.client_hold.sync)
-
-
-def _serve_branch(launch: BranchLaunch, channel: Connection) -> None:
-    """The entry point of a branch's process."""
-    from rewinddb.app.branch_server import serve  # it imports this module
-
-    serve(launch, channel)
 
 
 if TYPE_CHECKING:

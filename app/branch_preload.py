@@ -1,4 +1,4 @@
-"""Preloads the server's modules in the fork server from which all branch processes are forked.
+"""The entry point of branch processes. The fork server imports it once, and each fork calls its `serve`.
 
 A fork is ready after a tenth of the CPU time of a new process, and takes a third of its memory. Nothing here may start
 a thread or open a file, since a fork inherits neither its parent's threads nor its locks.
@@ -13,8 +13,10 @@ import uvloop  # noqa: F401
 from twisted.internet import asyncioreactor  # noqa: F401
 
 import rewinddb.app.assembly
-import rewinddb.app.branch_server
 import rewinddb.app.lifecycle  # noqa: F401
+from rewinddb.app.branch_server import serve
+
+__all__ = ["serve"]
 
 gc.collect()
 gc.freeze()  # otherwise the collector would touch every object and defeat copy-on-write

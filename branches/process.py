@@ -9,9 +9,10 @@ import asyncio
 import logging
 import socket
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from importlib import import_module
 from multiprocessing import get_context
 from multiprocessing.connection import Connection
 from multiprocessing.forkserver import ensure_running
@@ -62,14 +63,17 @@ class BranchLaunch:
 
 @dataclass(frozen=True, slots=True)
 class BranchEntryPoint:
-    """`serve` is a module-level function that runs in the fork. The fork server first imports the module `preload`."""
+    """The main module of a branch's process, as for `python -m`. The fork server imports it in advance."""
 
-    serve: Callable[[BranchLaunch, Connection], None]
-    preload: str
+    module: str
+
+    def serve(self, launch: BranchLaunch, channel: Connection) -> None:
+        """Runs the module's `serve` function, in the fork."""
+        import_module(self.module).serve(launch, channel)
 
     def start_fork_server(self) -> None:
         """Starts the fork server if necessary. Calling this early shortens the first connection to a branch."""
-        _forks.set_forkserver_preload([self.preload])
+        _forks.set_forkserver_preload([self.module])
         ensure_running()
 
 

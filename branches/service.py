@@ -25,7 +25,7 @@ from twisted.internet.task import deferLater
 from twisted.internet.threads import deferToThread
 
 from rewinddb.backup.recovery.checkpoints import CHECKPOINTS_DIR, Checkpoint
-from rewinddb.backup.service.checkpoints.manager import CheckpointManager
+from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.branches.branch import FAILED, PORT_TAKEN, Branch

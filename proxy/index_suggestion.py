@@ -17,7 +17,8 @@ from rewinddb.reql.query_parser import parse_query
 MAX_ANALYZED_BYTES: Final = 8 << 10  # the analysis runs on the main thread, and is quadratic in the nesting depth
 DEFAULT_DB: Final = "test"
 
-_MIRRORED: Final = {Term.EQ: Term.EQ, Term.LT: Term.GT, Term.LE: Term.GE, Term.GT: Term.LT, Term.GE: Term.LE}
+_CONVERSES: Final = {Term.EQ: Term.EQ, Term.LT: Term.GT, Term.LE: Term.GE}  # for swapped operands
+_MIRRORED: Final = _CONVERSES | {converse: operator for operator, converse in _CONVERSES.items()}
 
 
 class Bound(msgspec.Struct, frozen=True):

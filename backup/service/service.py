@@ -17,7 +17,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.threads import deferToThread
 
 from rewinddb.backup.service.archiver import OK, REFUSED, STARTING, UNAVAILABLE, Archiver, ArchiveStatus, ServerLog
-from rewinddb.backup.service.checkpoints.manager import CheckpointManager
+from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.service.context import BackupContext
 from rewinddb.backup.service.documents import BACKUPS, TASKS, VAULTS, BackupJob
 from rewinddb.backup.service.images.backup_runner import BackupRunner, describe_backup
@@ -145,8 +145,10 @@ class BackupService:
         )
         self.restores = RestoreRunner(ports, documents)
         self.undos = UndoRunner(ports)
+        self._create_queues()
 
-        seconds = launcher.seconds
+    def _create_queues(self) -> None:
+        documents, seconds = self.documents, self.launcher.seconds
         self.backup_queue = JobQueue(BACKUPS, documents, seconds=seconds, work=self._back_up, describe=describe_backup)
         self.task_queue = JobQueue(TASKS, documents, seconds=seconds, work=self._tasks.run_task, describe=describe_task)
         self.restore_queue = JobQueue(

@@ -1,3 +1,5 @@
+"""Features that older servers lack are refused until every member supports them and no rollback is possible."""
+
 import pytest
 
 from rewinddb.app.feature_gate import FeatureGate

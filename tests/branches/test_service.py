@@ -46,7 +46,7 @@ class World:
             kept=lambda: (self.path / "rows",),
             source=self,
             in_thread=deferToThread,
-            entry_point=BranchEntryPoint(print, "sys"),
+            entry_point=BranchEntryPoint("sys"),
         )
         self.branches = BranchService(
             self.settings,

@@ -1,6 +1,6 @@
 """Local checkpoints, which allow point-in-time recovery without a vault.
 
-    manager     takes checkpoints periodically and deletes old ones
+    lifecycle   takes checkpoints periodically and deletes old ones
     policy      when one is due, and which to delete
     directory   their files and disk usage
 

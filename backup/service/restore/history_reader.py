@@ -16,7 +16,7 @@ from twisted.internet.defer import Deferred
 from rewinddb.backup.recovery.history_source import HistorySource, SimpleHistoryRequest
 from rewinddb.backup.recovery.local_log import LocalLogInfo, LogSegmentReleased
 from rewinddb.backup.service.archiver import OK, STARTING, Archiver, LogState
-from rewinddb.backup.service.checkpoints.manager import CheckpointManager
+from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, VaultDocument
 from rewinddb.backup.vault_requests import ListVault
 from rewinddb.backup.vaults.access import VaultAccess, VaultRef

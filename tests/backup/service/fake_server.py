@@ -20,7 +20,7 @@ from twisted.internet.task import Clock
 
 from rewinddb.app.worker import run_job
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
-from rewinddb.backup.service.checkpoints.manager import CheckpointClocks, CheckpointLimits, CheckpointManager
+from rewinddb.backup.service.checkpoints.lifecycle import CheckpointClocks, CheckpointLimits, CheckpointManager
 from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.service.tables import backup_tables
 from rewinddb.conf.settings import Backup

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 from twisted.internet.defer import maybeDeferred
 
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
-from rewinddb.backup.service.checkpoints.manager import CheckpointClocks, CheckpointLimits, CheckpointManager
+from rewinddb.backup.service.checkpoints.lifecycle import CheckpointClocks, CheckpointLimits, CheckpointManager
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry, HardState, Snapshot
 from rewinddb.model.effect import PUT_ROW, Kind, encode

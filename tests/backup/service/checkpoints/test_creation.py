@@ -4,7 +4,7 @@ from datetime import datetime
 from types import SimpleNamespace
 
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
-from rewinddb.backup.service.checkpoints.manager import create_checkpoint_manager
+from rewinddb.backup.service.checkpoints.lifecycle import create_checkpoint_manager
 from rewinddb.conf.settings import Checkpoints as CheckpointSettings
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState

@@ -7,7 +7,7 @@ import pytest
 from twisted.internet.defer import DeferredLock, ensureDeferred, fail, succeed
 
 from rewinddb.backup.recovery.restore_jobs import DiffTargets, FindVersions
-from rewinddb.backup.service.checkpoints.manager import RetainedHistory
+from rewinddb.backup.service.checkpoints.lifecycle import RetainedHistory
 from rewinddb.backup.service.documents import VAULTS, parse_vault
 from rewinddb.backup.service.restore.history_reader import ARCHIVE_WAIT_S, HistoryReader
 from rewinddb.backup.service.time_travel.rebuild_jobs import ReadCatalog

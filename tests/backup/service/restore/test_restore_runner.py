@@ -15,7 +15,7 @@ from rewinddb.backup.recovery.chunk_transfer import ChunksTaken, send_chunks
 from rewinddb.backup.recovery.restore_jobs import PastDocument, RowsCounted, TablesFound, TablesRead
 from rewinddb.backup.recovery.row_chunks import RowChunk
 from rewinddb.backup.recovery.target_scan import TableDefinition
-from rewinddb.backup.service.checkpoints.manager import RetainedHistory
+from rewinddb.backup.service.checkpoints.lifecycle import RetainedHistory
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, BackupJob, StoredImage, parse_vault
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.restore.request import RestoreJob

@@ -8,7 +8,7 @@ from twisted.internet.defer import Deferred, maybeDeferred
 
 from rewinddb.backup.recovery.checkpoints import lock_checkpoint
 from rewinddb.backup.service.checkpoints import policy
-from rewinddb.backup.service.checkpoints.manager import MEASURE_INTERVAL_S, RETRY_S, CheckpointLimits
+from rewinddb.backup.service.checkpoints.lifecycle import MEASURE_INTERVAL_S, RETRY_S, CheckpointLimits
 from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from tests.backup.service.checkpoints.kit import DAY_MS, GIB, CheckpointServer
