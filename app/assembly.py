@@ -28,7 +28,7 @@ from rewinddb.app.inherited import NOTHING_INHERITED, Inherited
 from rewinddb.app.storage_files import open_storage, rocks_settings
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
 from rewinddb.backup.service.checkpoints.lifecycle import create_checkpoint_manager
-from rewinddb.backup.service.service import create_backup_service
+from rewinddb.backup.service.startup import create_backup_service
 from rewinddb.backup.service.time_travel.cache import create_time_travel
 from rewinddb.branches.process import BranchEntryPoint
 from rewinddb.branches.service import create_branch_service
@@ -54,7 +54,7 @@ from rewinddb.proxy.server_state import ServerState
 from rewinddb.reql.evaluator import ReqlEvaluator
 from rewinddb.reql.feeds.hub import FeedHub
 from rewinddb.server import VERSION
-from rewinddb.server.alerts.service import start_alerting
+from rewinddb.server.alerts.startup import start_alerting
 from rewinddb.server.cluster.join import server_name
 from rewinddb.server.cluster.join_protocol import TOKEN_PREFIX
 from rewinddb.server.cluster.members import split_address

@@ -14,8 +14,8 @@ from rewinddb.model.clocks import MonotonicSeconds, WallSeconds
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.origin import WritingQuery
+from rewinddb.reql.disk import Disk
 from rewinddb.reql.permissions import ADMIN, PermissionsCache
-from rewinddb.reql.prefetch import Disk
 from rewinddb.reql.profile import Trace
 from rewinddb.reql.responses import DoneCallback, Fibers
 from rewinddb.reql.traffic import TableCounters

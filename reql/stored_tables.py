@@ -14,11 +14,12 @@ from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError, ReqlQueryLogicError
 from rewinddb.model.key_splits import Range, split_points, split_range
 from rewinddb.model.keys import bound_key, key_range, prefix_range, primary_key_bytes
+from rewinddb.reql.disk import ScanChunk
 from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import Node
 from rewinddb.reql.permissions import SYSTEM_DB
-from rewinddb.reql.prefetch import ScanChunk, prefetch_rows, prefetch_scan
+from rewinddb.reql.prefetch import prefetch_rows, prefetch_scan
 from rewinddb.reql.row_sources import FIRST_CHUNK, MAX_CHUNK, IteratorStream, Rows, Stream, chunked
 from rewinddb.reql.traffic import TableCounters
 from rewinddb.reql.values import Table, TableSlice

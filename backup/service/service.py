@@ -34,7 +34,6 @@ from rewinddb.backup.service.restore.restore_runner import RestoreRunner, descri
 from rewinddb.backup.service.restore.row_receiver import RestorePorts
 from rewinddb.backup.service.scheduler import BackupScheduler
 from rewinddb.backup.service.summary import BackupSummary, VaultSummary
-from rewinddb.backup.service.tables import backup_tables
 from rewinddb.backup.service.undo.request import UNDOS
 from rewinddb.backup.service.undo.undo_runner import UndoRunner, describe_undo
 from rewinddb.backup.service.vault_checks import VaultChecks
@@ -53,17 +52,6 @@ from rewinddb.storage.compactions import COMPACTIONS
 LIST_INTERVAL_S: Final = 900.0
 LIST_RETRY_S: Final = 10.0
 CHECKING: Final = "checking"
-
-
-def create_backup_service(
-    server: ServerContext, *, checkpoints: CheckpointManager, log_limit: Callable[[], int]
-) -> BackupService:
-    """Creates the service, connects it to the cluster, and registers its system tables and issues."""
-    service = BackupService(server, checkpoints=checkpoints, log_limit=log_limit)
-    service.connect(server.cluster, server.shared_status)
-    server.system_tables.add(*backup_tables(service, server.settings.backup.enabled))
-    server.issues.add(lambda catalog, form: service.issues())
-    return service
 
 
 class BackupService:

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from rewinddb.backup.service.documents import (
     SCHEDULES,
@@ -29,6 +29,7 @@ from rewinddb.backup.service.documents import (
 from rewinddb.backup.service.history_tables import history_tables
 from rewinddb.backup.service.recovery_window import restorable_table
 from rewinddb.backup.service.restore.request import restores_table
+from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.service.undo.request import undos_table
 from rewinddb.backup.vaults.access import ACCESS_FIELDS, FILE_FIELDS, check_no_secrets
 from rewinddb.backup.vaults.locations import directory_creation_error, location_conflict
@@ -38,9 +39,6 @@ from rewinddb.server.jobs.documents import EVENT_LOG, Row, Timestamp, replace
 from rewinddb.server.jobs.table import job_table
 from rewinddb.server.system_tables import RowChange, SystemTable
 from rewinddb.server.system_tables.row_parser import checked, refuse
-
-if TYPE_CHECKING:
-    from rewinddb.backup.service.service import BackupService
 
 VAULT_FIELDS: Final = (*ACCESS_FIELDS, "required", "retention", "pause")  # those that users can set
 SCHEDULE_FIELDS: Final = frozenset(ScheduleDocument.__struct_fields__) - {"last_due_ms", "runs"}

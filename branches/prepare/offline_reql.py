@@ -18,12 +18,12 @@ from rewinddb.branches.prepare.audit import WriteAudit
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.os_calls import monotonic_seconds, wall_seconds
 from rewinddb.reql.compiler import Compiler
+from rewinddb.reql.disk import NO_DISK
 from rewinddb.reql.env import Data, Env
 from rewinddb.reql.evaluator import ReqlEvaluator
 from rewinddb.reql.ids import Term
 from rewinddb.reql.no_fibers import NoFiber
 from rewinddb.reql.permissions import ADMIN, PermissionsCache
-from rewinddb.reql.prefetch import NO_DISK
 from rewinddb.reql.responses import ATOM, DoneCallback, QueryContext, Response
 from rewinddb.reql.traffic import TableCounters
 from rewinddb.reql.values import Func

@@ -9,7 +9,6 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import partial
 from typing import Any, Final, Protocol
 from uuid import uuid4
 
@@ -21,9 +20,8 @@ from rewinddb.model.backoff import Backoff
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import RewindError
 from rewinddb.model.issue import Issue
-from rewinddb.os_calls import monotonic_seconds
-from rewinddb.server.alerts.delivery import DeliveryFailed, send
-from rewinddb.server.alerts.documents import ALERTS, TARGETS, Alert, AlertTarget, Notification
+from rewinddb.server.alerts.delivery import DeliveryFailed
+from rewinddb.server.alerts.documents import ALERTS, Alert, AlertTarget, Notification
 from rewinddb.server.alerts.messages import ALERTMANAGER, PAGERDUTY, AlertSource
 from rewinddb.server.alerts.state import (
     RESOLVED,
@@ -35,13 +33,7 @@ from rewinddb.server.alerts.state import (
     undelivered,
     with_delivery,
 )
-from rewinddb.server.alerts.targets_table import targets_table
-from rewinddb.server.cluster.cluster import Cluster
-from rewinddb.server.context import ServerContext
-from rewinddb.server.host.work_threads import in_daemon_thread
 from rewinddb.server.jobs.documents import SystemDocuments, replace, time_at, to_datum
-from rewinddb.server.monitoring.issues import LEADERLESS
-from rewinddb.server.monitoring.leader_issues import share_leader_issues
 from rewinddb.server.system_tables import Row
 
 log = logging.getLogger("rewinddb.server")
@@ -62,50 +54,6 @@ Send = Callable[[AlertTarget, AlertSource, Sequence[Notification]], Deferred[Non
 """Notifies a target of alerts. Fails with a RewindError that gives the reason."""
 Modify = Callable[[Mapping[str, Alert]], Mapping[str, Alert | None]]
 """Given all alerts, returns those to store, with None for those to delete."""
-
-
-def start_alerting(context: ServerContext, seconds: MonotonicClock = monotonic_seconds) -> Callable[[], None]:
-    """Adds the table `alert_targets` and returns a function to call once per second."""
-    cluster, directory, settings = context.cluster, context.directory, context.settings.alerts
-    documents = context.documents
-
-    def current_issues() -> Iterable[Issue]:
-        return context.issues.current(context.machine.catalog)
-
-    def create_service(store: AlertStore, issues: Callable[[], Iterable[Issue]]) -> AlertService:
-        return AlertService(
-            store,
-            issues=issues,
-            targets=lambda: documents.all(TARGETS),
-            source=lambda: AlertSource(cluster.name, cluster.cluster_id),
-            send=lambda *message: in_daemon_thread(context.reactor.callFromThread, "alert", partial(send, *message)),
-            seconds=seconds,
-            now_ms=documents.now_ms,
-            delays=AlertDelays(settings.begin_after_ms / 1000, settings.end_after_ms / 1000),
-        )
-
-    replicated = create_service(ReplicatedAlertStore(documents), current_issues)
-    local_store = LocalAlertStore(directory.alert_state, directory.store_alert_state, cluster.cluster_id)
-    local = create_service(local_store, lambda: _leaderless(current_issues(), cluster, local_store.alerts()))
-    context.system_tables.add(targets_table(replicated))
-    context.issues.add(share_leader_issues(SUBJECT, replicated.issues, cluster, context.shared_status))
-
-    def tick() -> None:
-        replicated.tick()
-        local.tick()
-
-    return tick
-
-
-def _leaderless(issues: Iterable[Issue], cluster: Cluster, local_alerts: Mapping[str, Alert]) -> Iterator[Issue]:
-    """Yields the no-leader issue on the one server that reports it: the lowest ID among connected members.
-
-    A server with an open alert in `local_alerts` keeps reporting, however the links change.
-    """
-    if cluster.leader_id is None:
-        connected = [cluster.member_id, *(cluster.linked_members(cluster.member_id) or ())]
-        if any(alert.is_open for alert in local_alerts.values()) or min(connected) == cluster.member_id:
-            yield from (issue for issue in issues if issue.kind == LEADERLESS)
 
 
 class AlertStore(Protocol):

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import re
 from email.utils import parseaddr
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from urllib.parse import SplitResult, urlsplit
 
 from rewinddb.model.errors import ReqlOpFailedError, RewindError
@@ -26,13 +26,11 @@ from rewinddb.server.alerts.messages import (
     PAGERDUTY_URL,
     WEBHOOK,
 )
+from rewinddb.server.alerts.service import AlertService
 from rewinddb.server.alerts.state import without_target
 from rewinddb.server.jobs.documents import replace, to_datum
 from rewinddb.server.system_tables import Row, RowChange, SystemTable
 from rewinddb.server.system_tables.row_parser import RowParser, refuse
-
-if TYPE_CHECKING:
-    from rewinddb.server.alerts.service import AlertService
 
 TEST: Final = "test"
 SETTABLE: Final = (

@@ -12,7 +12,7 @@ from rewinddb.consensus.messages import EntryKind
 from rewinddb.consensus.ports import StateMachine
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, decode_stored
 from rewinddb.model.errors import Corrupt, Overloaded
-from rewinddb.reql.prefetch import Load, ScanChunk
+from rewinddb.reql.disk import Load, ScanChunk
 from rewinddb.reql.responses import DoneCallback
 from rewinddb.server.data.write_order import WriteOrder
 from rewinddb.storage.layout import sindex_prefix, table_prefix

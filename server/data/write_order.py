@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
-from rewinddb.reql.prefetch import Load
+from rewinddb.reql.disk import Load
 from rewinddb.reql.responses import DoneCallback
 
 

@@ -21,10 +21,10 @@ from rethinkdb.ast import ReQLEncoder, RqlQuery
 from rewinddb.model.effect import Kind, encode
 from rewinddb.model.errors import ReqlError, ReqlNonExistenceError, ReqlOpFailedError
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.reql.disk import NO_DISK
 from rewinddb.reql.evaluator import ReqlEvaluator
 from rewinddb.reql.index_functions import index_function
 from rewinddb.reql.permissions import PermissionsCache
-from rewinddb.reql.prefetch import NO_DISK
 from rewinddb.reql.responses import ATOM, PARTIAL, QueryContext, Response
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.data.views import Views, views_table

@@ -15,7 +15,7 @@ from typing import Any
 from rewinddb.conf.settings import Settings
 from rewinddb.consensus.core import RaftCore
 from rewinddb.consensus.messages import NO_MEMBER
-from rewinddb.server.alerts.service import start_alerting
+from rewinddb.server.alerts.startup import start_alerting
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.members import FEATURES, LocalMember, Member
 from rewinddb.server.cluster.shared_status import SharedStatus
