@@ -96,7 +96,7 @@ def test_super_call_can_be_omitted(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_hanging_test_kills_mutant(tried: Trials, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "LEAST_S", 1)
+    monkeypatch.setattr(module, "MIN_S", 1)
     assert tried.noticing(step("pass"), [NOTHING, THREE]) == THREE
 
 

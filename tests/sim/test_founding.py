@@ -89,12 +89,12 @@ def does_not_write_its_vote(process: Process, vote: AcceptorState) -> None:
             508,
             [
                 (discovery_search, "next_step", begins_with_a_majority),
-                (discovery_search, "proposal", proposes_with_a_majority),
+                (discovery_search, "choose_proposal", proposes_with_a_majority),
             ],
         ),
         (84, [(discovery_search, "next_step", begins_before_all_have_accepted)]),
-        (13, [(discovery_search, "proposal", forgets_what_was_accepted)]),
-        (13, [(Process, "keep", does_not_write_its_vote)]),
+        (13, [(discovery_search, "choose_proposal", forgets_what_was_accepted)]),
+        (13, [(Process, "store_vote", does_not_write_its_vote)]),
     ],
     ids=lambda value: value[0][2].__name__ if isinstance(value, list) else "",
 )
