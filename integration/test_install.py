@@ -51,7 +51,8 @@ def test_wheel_has_one_package_and_service_files(wheel):
     assert {"rewinddb.service", "single.yaml"} <= named
     assert named | {"prometheus.yml", "alerts.yml", "logging.yaml"} <= beside
     assert {name.split("/")[0] for name in names if ".dist-info/" not in name and ".data/" not in name} == {"rewinddb"}
-    assert {"rewinddb/conf/single.yaml", "rewinddb/proxy/http.py", "rewinddb/server/commands/main.py"} <= set(names)
+    assert {"rewinddb/conf/single.yaml", "rewinddb/proxy/http.py", "rewinddb/cli/main.py"} <= set(names)
+    assert "rewinddb/moved_modules.txt" in names
 
 
 def test_sdist_has_the_files_that_readme_links(wheel, tmp_path):
