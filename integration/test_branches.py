@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 from rethinkdb import errors, r
 
+from integration import DEADLINE_S
 from integration.backup_kit import SYSTEM, moment, until
 from integration.backup_kit import vault as vault_of
 from integration.cluster_kit import LONG_ELECTION_MS, Cluster
@@ -66,7 +67,7 @@ def refusal(query, conn):
 
 
 def enter(row, **options):
-    return r.connect(host="127.0.0.1", port=row["port"], **options)
+    return r.connect(host="127.0.0.1", port=row["port"], timeout=DEADLINE_S, **options)
 
 
 def is_running(pid):

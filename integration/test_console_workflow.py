@@ -140,7 +140,7 @@ def test_few_presses_of_tab_reach_the_rows(conn, people, page):
     while browser.js(f"{FOCUSED}.className") != "grid":
         browser.press("Tab")
         presses += 1
-        assert presses < 20
+        assert presses < 25  # and not one for each of the 40 tables
     browser.js("find('.tables [aria-current]').focus()")
     browser.press("ArrowDown")
     assert browser.js(f"{FOCUSED}.innerText") == browser.js(

@@ -108,7 +108,7 @@ def test_container_command_explains_migration_of_rethinkdb_files(start, tmp_path
     (tmp_path / "rethinkdb_data").mkdir()
     for name in ("metadata", "log_file"):
         (tmp_path / "rethinkdb_data" / name).touch()
-    with pytest.raises(pytest.fail.Exception, match=r"is RethinkDB's.*rewinddb replicate"):
+    with pytest.raises(pytest.fail.Exception, match=r"RethinkDB data directory.*rewinddb replicate"):
         start(command_of_image())
 
 

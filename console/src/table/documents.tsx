@@ -1,5 +1,5 @@
 // The Documents tab of a table: filter, grid and insert dialog.
-import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { count, plural } from '../format';
 import { Dialog, Empty, ErrorMessage } from '../components/controls';
 import { DocumentEditor } from '../components/document_editor';
@@ -62,14 +62,15 @@ export function Documents({
   const opened = keyIn(doc);
   const [draft, setDraft] = useState<string>();
   const [round, setRound] = useState(0);
-  useEffect(() => {
+  // Layout effects cancel the previous timer at once. One that fired after the next edit would overwrite that edit.
+  useLayoutEffect(() => {
     if (value === requested) return undefined;
     const timer = setTimeout(() => setParams({ value: value || null }), TYPING_MS);
     return () => clearTimeout(timer);
   }, [value]);
   useLayoutEffect(() => setValue(requested), [requested]); // for example, after Back
   const [editedWhere, setEditedWhere] = useState<string | undefined>(where);
-  useEffect(() => {
+  useLayoutEffect(() => {
     if (editedWhere === where) return undefined;
     const timer = setTimeout(() => setParams({ where: editedWhere ?? null }), TYPING_MS);
     return () => clearTimeout(timer);
