@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -16,6 +17,8 @@ from rewinddb.storage import sindex as sindex_module
 from rewinddb.storage.engine import Engine, WriteSet
 from rewinddb.storage.layout import ready_key
 from rewinddb.storage.machine import Machine
+from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.rocks_options import RocksSettings
 from rewinddb.storage.sindex import (
     CLOCK_CHECK_ROWS,
     SHORT_KEYS,
@@ -378,11 +381,20 @@ def test_late_or_incomparable_index_is_maintained(log: AppliedLog, fields: list[
                 assert entries(log, each) == [(b"N%08d\0a" % values[fields[each - 2]], b"a")]
 
 
+@pytest.fixture
+def roomy_engine(tmp_path: Path) -> Iterator[Engine]:
+    """One memtable holds all rows of a test, so a slow flush cannot stall its writes."""
+    engine = RocksEngine(tmp_path / "db", RocksSettings(cache_bytes=512 << 20))
+    yield engine
+    engine.close()
+
+
 @pytest.mark.parametrize(("text_bytes", "row_s", "read_s"), [(50_000, 0, 0), (10, 1e-4, 0), (10, 1e-6, 0.1)])
 def test_build_reads_each_row_about_once_in_bounded_chunks(
-    engine: Engine, monkeypatch: pytest.MonkeyPatch, text_bytes: int, row_s: float, read_s: float
+    roomy_engine: Engine, monkeypatch: pytest.MonkeyPatch, text_bytes: int, row_s: float, read_s: float
 ) -> None:
     """With large rows, with a slow index function, and with a slow disk."""
+    engine = roomy_engine
     reads, chunks, scan_chunk = Reads(), list[list[bytes]](), engine.scan_chunk
     machine = Machine(engine, reads.function, lambda: reads.rows * row_s + len(chunks) * read_s)
     log = table_of_rows(machine, 0)
