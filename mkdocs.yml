@@ -21,7 +21,7 @@ nav:
   - Overview: README.md
   - Start:
       - Installation: docs/install.md
-      - Quick start: docs/guide.md
+      - Quick start: docs/quick-start.md
   - Concepts:
       - Architecture: docs/architecture.md
       - Guarantees: docs/guarantees.md
@@ -33,12 +33,12 @@ nav:
       - Vaults: docs/vaults.md
       - Retention: docs/retention.md
       - Verification: docs/verification.md
-      - Point-in-time recovery: docs/time-travel.md
+      - Point-in-time recovery: docs/point-in-time-recovery.md
       - Undo a query: docs/undo.md
-      - Query history: docs/who-wrote.md
+      - Query history: docs/query-history.md
       - Audit log: docs/audit-log.md
       - Restore into another server: docs/restore-into.md
-      - Time-travel queries: docs/past-queries.md
+      - Time-travel queries: docs/time-travel-queries.md
       - Branches: docs/branches.md
       - Disaster recovery: docs/disaster-recovery.md
   - Operate:
@@ -51,16 +51,16 @@ nav:
       - Monitoring: docs/monitoring.md
       - Alerts: docs/alerts.md
       - Sizing: docs/sizing.md
-      - Beyond one machine: docs/beyond-one-machine.md
+      - Scaling out: docs/scaling-out.md
       - Web console: docs/console.md
       - Reverse proxy: docs/reverse-proxy.md
       - Troubleshooting: docs/troubleshooting.md
   - Migrate from RethinkDB:
       - Choose a method: docs/migration.md
       - Dump, restore and import: docs/dump-and-restore.md
-      - Live replication: docs/from-rethinkdb.md
-      - Proxy mode: docs/in-front-of-rethinkdb.md
-      - Cutover and rollback: docs/cut-over.md
+      - Live replication: docs/live-replication.md
+      - Proxy mode: docs/proxy-mode.md
+      - Cutover and rollback: docs/cutover.md
   - Reference:
       - Commands: docs/commands.md
       - JSON output: docs/json-output.md
@@ -78,5 +78,5 @@ nav:
       - Changelog: CHANGELOG.md
   - Internals:
       - Contributing: CONTRIBUTING.md
-      - Backup internals: docs/images.md
+      - Backup internals: docs/backup-internals.md
       - Design notes and decisions: docs/decisions/README.md

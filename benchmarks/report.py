@@ -79,8 +79,8 @@ PARTS: Final = {
     "backup": Part("docs/performance.md, Backups; README.md", "backup"),
     "undo": Part("docs/undo.md, What it costs", "undo"),
     "growth": Part("docs/performance.md, Growth, and docs/growth.svg", "growth --most 10000000"),
-    "initial_copy": Part("docs/from-rethinkdb.md, Load on the source", "initial_copy --rows 60000"),
-    "upstream": Part("docs/in-front-of-rethinkdb.md, Latency", "upstream --rounds 60"),
+    "initial_copy": Part("docs/live-replication.md, Load on the source", "initial_copy --rows 60000"),
+    "upstream": Part("docs/proxy-mode.md, Latency", "upstream --rounds 60"),
     "branches": Part("docs/branches.md, What it costs", "branches"),
     "cluster": Part("docs/cluster.md, Failover", "cluster"),
 }

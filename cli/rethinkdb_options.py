@@ -307,7 +307,7 @@ def is_conf(path: Path) -> bool:
 
 
 def format_options_table() -> Iterator[str]:
-    """Yields the lines of the table in docs/from-rethinkdb.md."""
+    """Yields the lines of the table in docs/live-replication.md."""
     yield "| option of `rethinkdb` | here |"
     yield "| --- | --- |"
     for option in _TABLE:
@@ -323,7 +323,7 @@ SERVE_OPTIONS: Final = frozenset({"--bind", "--driver-port", "--cluster-port", "
 
 
 def rethinkdb_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Adds the options to a command. They are hidden from its help; docs/from-rethinkdb.md lists them."""
+    """Adds the options to a command. They are hidden from its help; docs/live-replication.md lists them."""
     for option in reversed(_TABLE):
         if option.name not in SERVE_OPTIONS:
             names = [name for name in (option.short, option.name) if name]
@@ -401,7 +401,7 @@ def proxy() -> None:
     """Explain what replaces RethinkDB's proxy mode."""
     raise BadSetting(
         "Every member of a RewindDB cluster serves all queries, so there are no proxy nodes.",
-        "To forward queries to a RethinkDB cluster, set driver.upstream.servers (docs/in-front-of-rethinkdb.md).",
+        "To forward queries to a RethinkDB cluster, set driver.upstream.servers (docs/proxy-mode.md).",
     )
 
 

@@ -31,7 +31,7 @@ driver:
     certificate_file: ""
     key_file: ""
     ca_file: ""
-  # Proxy mode (docs/in-front-of-rethinkdb.md): client connections are relayed to a RethinkDB cluster. This server
+  # Proxy mode (docs/proxy-mode.md): client connections are relayed to a RethinkDB cluster. This server
   # answers only time-travel queries and queries on its own system tables, such as `backups`.
   upstream:
     # The cluster's servers as host or host:port, separated by commas. Empty: proxy mode is off.
@@ -110,7 +110,7 @@ log:
   # The limit on writes that are waiting to become durable. Beyond it, writes are rejected and can be retried.
   uncommitted_bytes: 268_435_456
 
-# Local checkpoints, for point-in-time recovery without a vault (docs/time-travel.md#without-a-vault). They share files
+# Local checkpoints, for point-in-time recovery without a vault (docs/point-in-time-recovery.md#without-a-vault). They share files
 # with the live data, so they take space only for what has changed since.
 checkpoints:
   # The percentage of the disk that checkpoints and their log may use. They shrink when the disk runs low. 0: disabled.
@@ -227,7 +227,7 @@ branches:
   # The cache size of each branch.
   cache_bytes: 67_108_864
 
-# The source of live replication, whose tables are copied here and are read-only (docs/from-rethinkdb.md). Replication
+# The source of live replication, whose tables are copied here and are read-only (docs/live-replication.md). Replication
 # begins when the server starts with this setting, and continues until `rewinddb replicate --stop`. Changes take effect
 # at the next start. At most one source is allowed:
 #

@@ -13,7 +13,7 @@ from typing import Final
 
 BURST_BYTES: Final = 8 << 20
 PERIOD_S: Final = 0.64
-"""Gives 12.5 MiB/s with BURST_BYTES; see docs/decisions/043-pace-of-catching-up.md."""
+"""Gives 12.5 MiB/s with BURST_BYTES; see docs/decisions/043-catch-up-rate-limit.md."""
 ADJUST_INTERVAL_S: Final = 1.0
 MAX_MULTIPLIER: Final = 128
 """The largest burst, as a multiple of BURST_BYTES: more than any link carries in a period."""

@@ -48,7 +48,7 @@ def shell(start, tmp_path):
 def test_readme_and_quick_start(shell, capsys):
     names = {}
     ran = []
-    for block in [*blocks("README.md"), "from rethinkdb import r\nconn = r.connect()", *blocks("docs/guide.md")]:
+    for block in [*blocks("README.md"), "from rethinkdb import r\nconn = r.connect()", *blocks("docs/quick-start.md")]:
         if ELSEWHERE.search(block):
             continue
         ran.append(block)
@@ -86,13 +86,13 @@ def test_backup_pages(shell, tmp_path):
     assert names["r"].db("rethinkdb").table("backup_schedules").count().run(names["conn"]) == 4
 
     run('r.table_drop("people").run(conn)')
-    commands = COMMAND_IN_TABLE.findall((ROOT / "docs" / "time-travel.md").read_text(encoding="utf-8"))
+    commands = COMMAND_IN_TABLE.findall((ROOT / "docs" / "point-in-time-recovery.md").read_text(encoding="utf-8"))
     assert len(commands) == 7
     for command in commands:
         run(command)
     run('r.table_drop("people_before").run(conn)')
     (tmp_path / "restored").rename(tmp_path / "restored before")
-    for block in [*blocks("docs/time-travel.md"), *blocks("docs/past-queries.md")]:
+    for block in [*blocks("docs/point-in-time-recovery.md"), *blocks("docs/time-travel-queries.md")]:
         run(block)
     for block in blocks("docs/dump-and-restore.md"):
         if not block.startswith("jq "):  # another program, for files that MongoDB exports

@@ -3,7 +3,7 @@
 
 system_tables:
   _debug_scratch: Scratch space for tests, as in RethinkDB
-  activity: "[Write activity](past-queries.md#write-activity) over time. Read with `get`"
+  activity: "[Write activity](time-travel-queries.md#write-activity) over time. Read with `get`"
   alert_targets: "[Alert targets](alerts.md#from-a-driver)"
   backup_log: The newest 2,000 backup and restore events
   backup_schedules: "[Schedules](backup.md#schedules)"
@@ -13,22 +13,22 @@ system_tables:
   cluster_config: Cluster options, as in RethinkDB
   connections: "This server's [client connections](users.md#connections). Users see their own"
   current_issues: "[Issues](issues.md) that need attention"
-  cut_overs: "[Cutover and rollback jobs](cut-over.md#from-a-driver)"
+  cut_overs: "[Cutover and rollback jobs](cutover.md#from-a-driver)"
   db_config: Databases
-  differences: "[Differences](past-queries.md#compare-two-points-in-time) between two times. Read with `get`"
-  history: "[Versions of a document](past-queries.md#document-history). Read with `get`"
+  differences: "[Differences](time-travel-queries.md#compare-two-points-in-time) between two times. Read with `get`"
+  history: "[Versions of a document](time-travel-queries.md#document-history). Read with `get`"
   invitations: "[Join tokens](cluster.md#manage-members)"
   jobs: Running queries and index builds. Users see their own
   logs: Recent lines of the server log
   members: "[Cluster members](cluster.md#manage-members)"
   permissions: Grants
   processes: "Each server's main process and [readers](operations.md#more-cores)"
-  recovery_targets: "[Resolves a recovery target](past-queries.md#pin-a-point-in-time) to a log index. Read with `get`"
-  restorable: "The [earliest restorable time](time-travel.md#without-a-vault)"
-  restores: "[Restore jobs](time-travel.md#from-a-driver)"
+  recovery_targets: "[Resolves a recovery target](time-travel-queries.md#pin-a-point-in-time) to a log index. Read with `get`"
+  restorable: "The [earliest restorable time](point-in-time-recovery.md#without-a-vault)"
+  restores: "[Restore jobs](point-in-time-recovery.md#from-a-driver)"
   server_config: Server names and tags
   server_status: Addresses and process details of each server
-  sources: "[Live replication](from-rethinkdb.md) and its status"
+  sources: "[Live replication](live-replication.md) and its status"
   stats: "Query rates, table sizes and [stalls](monitoring.md#stalls)"
   table_config: Table definitions
   table_status: Table availability
@@ -39,7 +39,7 @@ system_tables:
   vault_contents: The inventory of a vault. Read with `get`
   vaults: "[Vaults](vaults.md#fields-of-rethinkdbvaults)"
   views: Open read snapshots. Insert a row to create one, pass its ID in the run option `view`, and delete it afterwards
-  writes: "The [query history](who-wrote.md#from-a-driver). Read with `get`"
+  writes: "The [query history](query-history.md#from-a-driver). Read with `get`"
 
 issues:
   alerts_undelivered: "An [alert target](alerts.md#delivery) has accepted nothing for five minutes"
@@ -69,10 +69,10 @@ issues:
   disk_nearly_full: A server's disk is nearly full
   log_write_error: A server cannot write its server log
   member_not_in_peers: "A member is [missing from `--peers`](disaster-recovery.md#from-five-servers-to-three)"
-  past_short: "The [recovery window](time-travel.md#without-a-vault) is short, for everything or for one table"
+  past_short: "The [recovery window](point-in-time-recovery.md#without-a-vault) is short, for everything or for one table"
   peer_in_other_cluster: "A [peer](cluster.md#servers-that-find-each-other) belongs to another cluster"
-  source_behind: "[Reverse replication](cut-over.md#reverse-replication) is blocked, so a rollback would lose changes"
-  source_table: "A table has a [replication error](from-rethinkdb.md#replication-status)"
+  source_behind: "[Reverse replication](cutover.md#reverse-replication) is blocked, so a rollback would lose changes"
+  source_table: "A table has a [replication error](live-replication.md#replication-status)"
   source_tables: More tables have replication errors than are listed individually
   source_unavailable: Live replication from the source is failing
   source_unfenced: Tables at the source briefly accepted direct writes after a cutover. Those writes are not in RewindDB
@@ -83,7 +83,7 @@ python:
   db.backup: "Backs up the database. `fields`: [those of `backups`](backup.md#from-a-driver)"
   db.backups: Lists the successful backups that contain the database, newest first
   db.restore: "Restores the database to its newest backup, or to the target `to`.
-    `fields`: [those of `restores`](time-travel.md#from-a-driver)"
+    `fields`: [those of `restores`](point-in-time-recovery.md#from-a-driver)"
   r.backup: Backs up everything
   r.backups: Lists the successful full backups, newest first
   r.branch_create: "Creates a branch, and runs the queries in `prepare` before clients can connect.
