@@ -15,6 +15,7 @@ from rethinkdb import errors, r
 from integration import DEADLINE_S, ROOT
 from integration.raw_driver import CONTINUE, SERVER_INFO, RawDriver, encode
 from rewinddb.app.server_process import DRIVER_PORT, FREE_PORTS, StartupFailed
+from rewinddb.server import VERSION
 
 
 def rewinddb(*arguments, environment=None):
@@ -48,7 +49,7 @@ def test_port_conflict_creates_no_directory(tmp_path):
 
 def test_banner_shows_version_port_directory_and_position(start):
     server = start()
-    assert "Running rewinddb 0.1.0..." in server.lines
+    assert f"Running rewinddb {VERSION}..." in server.lines
     assert f"Initializing directory {server.data_dir}" in server.lines
     assert f"Loading data from directory {server.data_dir}" in server.lines
     # The last entry is the leader's update of its own address, which is written at about the same time.

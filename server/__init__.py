@@ -1,3 +1,3 @@
-"""The server process: command line, start and stop, and the wiring of all parts."""
+"""The services that all features use: replicated data, system tables, jobs, membership and monitoring."""
 
-VERSION = "0.1.0"
+VERSION = "0.2.0"  # also the package's version: pyproject.toml reads it from here
