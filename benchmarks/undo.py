@@ -17,7 +17,8 @@ import click
 import psutil
 from rethinkdb import r
 
-from benchmarks.backup import BATCH, DB, MB, SYSTEM, Timing, rewinddb
+from benchmarks.recovery.loaded_server import BATCH_ROWS, DB, SYSTEM
+from benchmarks.timing import MB, Timing, rewinddb
 from rewinddb.app.server_process import ServerProcess
 
 FEW_ROWS = 2300
@@ -30,10 +31,10 @@ def load(server: ServerProcess, rows: int) -> None:
     with server.connect() as conn:
         r.db_create("bench").run(conn)
         DB.table_create("items").run(conn)
-        for begin in range(0, rows, BATCH):
+        for begin in range(0, rows, BATCH_ROWS):
             batch = [
                 {"id": number, "name": f"item {number} of the shop", "price": number % 90 + 10, "stock": number % 7}
-                for number in range(begin, min(begin + BATCH, rows))
+                for number in range(begin, min(begin + BATCH_ROWS, rows))
             ]
             result = ITEMS.insert(batch, durability="soft").run(conn)
             assert not result["errors"], result["first_error"]

@@ -1,0 +1,45 @@
+"""Backup and recovery at several database sizes: python -m benchmarks.recovery [--sizes MB,MB] [--only PART,PART].
+
+For each size, one server is loaded once, and the parts run on it in turn. All processes share this machine's cores, so
+only ratios carry over to other machines. CPU times cover the command, the server and their children.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+import click
+
+from benchmarks.recovery import backups, past, tools
+from benchmarks.recovery.loaded_server import LoadedServer, loaded_server
+
+PARTS: Final[dict[str, Callable[[LoadedServer], None]]] = {
+    "backups": backups.measure,
+    "past": past.measure,
+    "tools": tools.measure,
+}
+DEFAULT_PARTS: Final = [name for name in PARTS if name != "tools"]  # RethinkDB's tools take 100 s per GB
+
+
+@click.command(help=__doc__)
+@click.option("--sizes", default="500,5000", show_default=True, help="Comma-separated sizes of the table, in MB.")
+@click.option("--only", default=",".join(DEFAULT_PARTS), show_default=True, help=f"Parts of: {', '.join(PARTS)}.")
+@click.option("--folder", type=click.Path(path_type=Path), help="Working directory; 6 times the size. [temporary]")
+def main(sizes: str, only: str, folder: Path | None) -> None:
+    selected = only.split(",")
+    if unknown := set(selected) - set(PARTS):
+        raise click.BadParameter(f"there is no part {min(unknown)!r}.", param_hint="--only")
+    if not all(size.isdecimal() and int(size) for size in sizes.split(",")):
+        raise click.BadParameter("expected whole numbers of MB, such as 500,5000.", param_hint="--sizes")
+    for size_mb in map(int, sizes.split(",")):
+        with tempfile.TemporaryDirectory(dir=folder) as name, loaded_server(Path(name), size_mb) as loaded:
+            for part, measure in PARTS.items():
+                if part in selected:
+                    measure(loaded)
+
+
+if __name__ == "__main__":
+    main()

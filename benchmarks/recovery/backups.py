@@ -1,0 +1,27 @@
+"""The first base backup, and the second one after 1 % of the rows have changed."""
+
+from __future__ import annotations
+
+import random
+from typing import Final
+
+from rethinkdb import r
+
+from benchmarks.recovery.loaded_server import BATCH_ROWS, ROWS, LoadedServer
+from benchmarks.timing import MB
+
+CHANGED_SHARE: Final = 0.01
+
+
+def measure(loaded: LoadedServer) -> None:
+    timing, first = loaded.command("backup")
+    first_bytes = first["images"][0]["bytes"]
+    loaded.report("first backup", f"{first_bytes / MB:.1f} MB in {timing.format_rates(loaded.rows, first['bytes'])}")
+    changed = random.Random(0).sample(range(loaded.rows), int(loaded.rows * CHANGED_SHARE))
+    for at in range(0, len(changed), BATCH_ROWS):
+        keys = changed[at : at + BATCH_ROWS]
+        assert loaded.run(ROWS.get_all(*keys).update({"price": r.row["price"] + 1}))["replaced"] == len(keys)
+    timing, second = loaded.command("backup")
+    second_bytes = second["images"][0]["bytes"]
+    share = f"{second_bytes / first_bytes:.1%} of the first"
+    loaded.report("second backup, 1 % changed", f"{second_bytes / MB:.1f} MB in {timing.wall_s:.1f} s: {share}")

@@ -1,0 +1,56 @@
+"""Runs commands beside a server and measures their wall time and CPU time."""
+
+from __future__ import annotations
+
+import json
+import os
+import resource
+import subprocess
+import sys
+import time
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+import click
+
+from rewinddb.app.server_process import ServerProcess
+
+MB: Final = 1_000_000
+
+
+class Timing(NamedTuple):
+    """Wall time, and the total CPU time of the command, the server and their children."""
+
+    wall_s: float
+    cpu_s: float
+
+    def format_rates(self, rows: int, size: int) -> str:
+        rates = f"{rows / self.wall_s:,.0f} rows/s, {size / self.wall_s / MB:.1f} MB/s"
+        return f"{self.wall_s:.1f} s: {rates} (CPU: {self.cpu_s:.1f} s, {self.cpu_s / rows * 1e6:.0f} µs per row)"
+
+    def format_speedup(self, other: Timing) -> str:
+        return f"{other.wall_s / self.wall_s:.1f} times as fast, by CPU time {other.cpu_s / self.cpu_s:.1f}"
+
+
+def cpu_seconds(server: ServerProcess) -> float:
+    """Returns the CPU time of the server, its terminated children and all commands run so far."""
+    fields = Path(f"/proc/{server.pid}/stat").read_text().rpartition(")")[2].split()
+    commands = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK") + commands.ru_utime + commands.ru_stime
+
+
+def run_timed(server: ServerProcess, *command: str) -> tuple[Timing, str]:
+    """Runs a command and returns its timing and standard output."""
+    start, start_cpu = time.monotonic(), cpu_seconds(server)
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    timing = Timing(time.monotonic() - start, cpu_seconds(server) - start_cpu)
+    if done.returncode:
+        raise click.ClickException(f"{' '.join(command)} failed:\n{done.stdout}{done.stderr}")
+    return timing, done.stdout
+
+
+def rewinddb(server: ServerProcess, *arguments: str, remote: bool = True) -> tuple[Timing, Any]:
+    """Runs a subcommand and returns its timing and JSON output."""
+    address = ("-c", f"127.0.0.1:{server.port}") if remote else ()
+    timing, text = run_timed(server, sys.executable, "-m", "rewinddb", *arguments, *address, "--json")
+    return timing, json.loads(text)
