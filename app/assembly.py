@@ -173,6 +173,7 @@ class Assembly:
             machine=self.machine,
             store=self.store,
             log_time=self.log_time,
+            is_branch=self._inherited.is_branch,
         )
         self.recovered_from = self.machine.applied_index
         self.recovered_to = self.store.last_index()

@@ -11,14 +11,17 @@ import os
 import signal
 import socket
 import sys
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
+from multiprocessing import current_process
 from multiprocessing.connection import Connection
 from multiprocessing.reduction import recv_handle
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Any, Final
 
-from twisted.internet.task import LoopingCall
+from twisted.internet.defer import ensureDeferred
+from twisted.internet.task import LoopingCall, deferLater
 
 from rewinddb.app.daemon import Daemon, init_process
 from rewinddb.app.inherited import Inherited
@@ -27,8 +30,12 @@ from rewinddb.branches import process
 from rewinddb.branches.disk import disk_for_branch
 from rewinddb.branches.http_relay import RelayServer
 from rewinddb.branches.record import USED_FILE
+from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.event_loop import install_reactor
+
+if TYPE_CHECKING:
+    from rewinddb.app.assembly import Assembly
 
 log = logging.getLogger("rewinddb.branches")
 
@@ -50,9 +57,8 @@ def serve(launch: process.BranchLaunch, channel: Connection) -> None:
         directory = DataDirectory(Path(settings.server.data_dir))
         loop = install_reactor()
         parent = ParentChannel(channel, launch.space_left)
-        daemon = Daemon(
-            settings, directory, loop, Inherited(launch.sockets, disk_for_branch(lambda: parent.room), DISK_NAME)
-        )
+        inherited = Inherited(launch.sockets, disk_for_branch(lambda: parent.room), DISK_NAME, is_branch=True)
+        daemon = Daemon(settings, directory, loop, inherited)
         if launch.refusal:
             daemon.refuse_writes(launch.refusal)
         daemon.assembly.clients.users.on_next_login = partial(_mark_used, log_file.with_name(USED_FILE))
@@ -82,9 +88,17 @@ def _init_branch_process(log_file: Path) -> None:
     for stream in (1, 2):
         os.dup2(output, stream)
     os.close(output)
+    current_process().daemon = False  # or it could not start the processes that serve its past states
     os.nice(INTERACTIVE_NICENESS)
     with suppress(OSError):  # only Linux has such a file
         OOM_FILE.write_text(OOM_SCORE_ADJ)
+
+
+_CALLS: Final[dict[str, Callable[[Assembly, Any], Awaitable[Any]]]] = {
+    process.LINK_ROWS: lambda assembly, folder: assembly.checkpoints.link_rows(folder),
+    process.DESCRIBE_LOG: lambda assembly, log_index: assembly.backups.history.describe_log(log_index),
+}
+"""What the parent server can request with `BranchProcess.call`."""
 
 
 class ParentChannel:
@@ -94,7 +108,7 @@ class ParentChannel:
         self.room = room
         self._channel = channel
         self._daemon: Daemon
-        self._idle_checks = 0
+        self._idle_checks = self._running_calls = 0
 
     def follow(self, daemon: Daemon, loop: asyncio.AbstractEventLoop, idle_s: float) -> None:
         """Handles the parent's commands, and stops the process after `idle_s` without a connection."""
@@ -107,7 +121,7 @@ class ParentChannel:
     def _check_idle(self, idle_s: float) -> None:
         assembly = self._daemon.assembly
         is_used = assembly.clients.connections or assembly.listener.adopting or not assembly.is_started
-        self._idle_checks = 0 if is_used else self._idle_checks + 1
+        self._idle_checks = 0 if is_used or self._running_calls else self._idle_checks + 1
         if self._idle_checks == IDLE_CHECKS:
             assembly.listener.stop()  # later connections wait for the next process
             self._daemon.stop(f"no connection for {idle_s:.0f} s")
@@ -121,9 +135,8 @@ class ParentChannel:
             self.room = value
         elif command == process.REOPEN:
             self._daemon.reopen()
-        elif command == process.LINK_ROWS:
-            self._link(Path(value))
-
+        elif command == process.CALL:
+            ensureDeferred(self._answer(*value))
         elif command == process.RELAY:
             self._channel.poll(None)  # the socket follows in a second message, and the channel is non-blocking
             self._serve_relay(socket.socket(fileno=recv_handle(self._channel)), value)
@@ -135,12 +148,16 @@ class ParentChannel:
         else:
             assembly.reactor.callLater(POLL_INTERVAL_S, self._serve_relay, end, address)
 
-    def _link(self, directory: Path) -> None:
+    async def _answer(self, number: int, name: str, argument: Any) -> None:
         assembly = self._daemon.assembly
-        if not assembly.is_started:  # the log has not been replayed yet
-            assembly.reactor.callLater(POLL_INTERVAL_S, self._link, directory)
-            return
-        assembly.checkpoints.link_rows(directory).addCallbacks(
-            lambda made: self._channel.send((process.ROWS, made)),
-            lambda failure: self._channel.send((process.FAILED, str(failure.value))),
-        )
+        self._running_calls, self._idle_checks = self._running_calls + 1, 0
+        try:
+            while not assembly.is_started:  # the log has not been replayed yet
+                await deferLater(assembly.reactor, POLL_INTERVAL_S)
+            result = await _CALLS[name](assembly, argument)
+        except Exception as error:
+            if not isinstance(error, RewindError):
+                log.exception("the call `%s` failed", name)
+            result = process.CallFailed(str(error), isinstance(error, Overloaded))
+        self._running_calls -= 1
+        self._channel.send((number, result))

@@ -19,11 +19,13 @@ class Inherited:
         sockets: listening sockets of the driver port; see `proxy.listener.open_sockets`.
         disk: like `disk_usage`, limited to the space that the server may use.
         disk_name: the name of that space in error messages.
+        is_branch: whether there is a parent server.
     """
 
     sockets: Sequence[socket.socket] = ()
     disk: Callable[[Path], tuple[int, int]] = disk_usage
     disk_name: str = DISK_NAME
+    is_branch: bool = False
 
 
 NOTHING_INHERITED: Final = Inherited()

@@ -60,6 +60,7 @@ class Lifecycle:
         server.drivers.update_server_name()
         await self._separate()
         await self._write_initial_data()
+        await server.checkpoints.start_branch_history()
         server.index_builds.wake()
         server.space.begin(server.node, server.replica)
         server.periodic_tasks.start(1.0, now=False)

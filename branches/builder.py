@@ -14,6 +14,7 @@ from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.time_travel.rebuild_jobs import RebuildAll
 from rewinddb.branches.initialization import initialize_branch
+from rewinddb.branches.lineage import Lineage, create_first_checkpoint, new_lineage, write_lineage
 from rewinddb.branches.prepare.statements import PrepareBranch, StatementReport
 from rewinddb.branches.record import DATA_DIR, BranchRequest
 from rewinddb.consensus.node import Node
@@ -93,8 +94,13 @@ class BranchBuilder:
         self._pause = pause
         self._now_ms = now_ms
 
-    async def make(self, request: BranchRequest, folder: Path, source: RowsSource) -> BuiltBranch:
-        """Creates the directory, which must not exist, and removes it on failure. Raises RewindError."""
+    async def make(
+        self, request: BranchRequest, folder: Path, source: RowsSource, parent: Lineage | None = None
+    ) -> BuiltBranch:
+        """Creates the directory, which must not exist, and removes it on failure. Raises RewindError.
+
+        `parent` is the lineage of the branch `request.source`, if it has one.
+        """
         data = folder / DATA_DIR
         try:
             data.mkdir(mode=0o700, parents=True)
@@ -102,11 +108,13 @@ class BranchBuilder:
             if request.at:
                 checkpoint = await self._history.run(RebuildAll(to=request.at, folder=rows), request.at)
             else:
-                checkpoint = await self._link(source, rows)
+                checkpoint = await self.link(source, rows)
             prepared = await self._prepare(request, rows) if request.prepare else []
-            hooked = await self._in_thread(
-                initialize_branch, data, checkpoint.raft_term, request.credential, self._now_ms()
-            )
+            now_ms = self._now_ms()
+            hooked = await self._in_thread(initialize_branch, data, checkpoint.raft_term, request.credential, now_ms)
+            start = await self._in_thread(create_first_checkpoint, rows, checkpoint.raft_term, now_ms)
+            may_be_masked = bool(request.prepare or (request.source and parent is None))
+            await self._in_thread(write_lineage, folder, new_lineage(start, checkpoint, parent, may_be_masked))
         except BaseException:
             await self._in_thread(shutil.rmtree, folder)
             raise
@@ -117,7 +125,8 @@ class BranchBuilder:
         job = PrepareBranch(folder=rows, prepare=request.prepare, credential=request.credential, now_ms=self._now_ms())
         return await self._launcher.start(job).done
 
-    async def _link(self, source: RowsSource, rows: Path) -> Checkpoint:
+    async def link(self, source: RowsSource, rows: Path) -> Checkpoint:
+        """Hard-links the source's current rows into a new directory, and waits if its storage engine is behind."""
         for _ in range(MAX_LINK_RETRIES):
             try:
                 return await source.link_rows(rows)

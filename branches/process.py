@@ -8,11 +8,11 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
-from collections import deque
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from importlib import import_module
+from itertools import count
 from multiprocessing import get_context
 from multiprocessing.connection import Connection
 from multiprocessing.forkserver import ensure_running
@@ -25,20 +25,28 @@ from twisted.internet.threads import deferToThread
 
 from rewinddb.backup.recovery.checkpoints import Checkpoint
 from rewinddb.conf.settings import Settings
-from rewinddb.model.errors import RewindError
+from rewinddb.model.errors import Overloaded, RewindError
 
 log = logging.getLogger("rewinddb.branches")
 
 # Commands from the server.
 SPACE_LEFT: Final = "space left"  # bytes that branches may still use
-LINK_ROWS: Final = "link rows"  # into this directory; answered by ROWS or FAILED
 REOPEN: Final = "reopen"  # log files and certificates
 RELAY: Final = "relay"  # the client's address; followed by a socket (`http_relay`)
-# Responses from a branch's process.
-ROWS: Final = "rows"  # the `Checkpoint` of the linked rows
-FAILED: Final = "failed"  # the error message
+CALL: Final = "call"  # (number, name, argument); answered by (number, result or `CallFailed`)
+# Names of calls.
+LINK_ROWS: Final = "link rows"  # into this directory; returns their `Checkpoint`
+DESCRIBE_LOG: Final = "describe log"  # once it can be read up to this index; returns a `LocalLogInfo`
+
+HAS_ENDED: Final = "The process of the branch has ended."
 
 _forks: Final = get_context("forkserver")
+
+
+@dataclass(frozen=True, slots=True)
+class CallFailed:
+    message: str
+    is_overloaded: bool
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -84,7 +92,8 @@ class BranchProcess:
         self.ended: Deferred[int] = Deferred()
         self.pid: int | None = None
         self._loop = loop
-        self._pending: deque[Deferred[Any]] = deque()
+        self._numbers = count()
+        self._pending: dict[int, Deferred[Any]] = {}
         self._channel, theirs = _forks.Pipe()
         self._process = _forks.Process(target=entry_point.serve, args=(launch, theirs), daemon=True)
 
@@ -131,12 +140,19 @@ class BranchProcess:
 
         self._starting.addCallback(send)
 
+    def call(self, name: str, argument: Any = None) -> Deferred[Any]:
+        """Runs one of the calls of `app.branch_server` once the branch is serving. Fails with RewindError."""
+        response: Deferred[Any] = Deferred()
+        if self._channel.closed:
+            response.errback(RewindError(HAS_ENDED))
+        else:
+            self._pending[number := next(self._numbers)] = response
+            self.send(CALL, (number, name, argument))
+        return response
+
     def link_rows(self, folder: Path) -> Deferred[Checkpoint]:
         """Has the process hard-link its current rows into a new directory."""
-        response: Deferred[Checkpoint] = Deferred()
-        self._pending.append(response)
-        self.send(LINK_ROWS, str(folder))
-        return response
+        return self.call(LINK_ROWS, folder)
 
     def stop(self) -> None:
         """Requests a clean shutdown."""
@@ -149,14 +165,14 @@ class BranchProcess:
 
     def _on_message(self) -> None:
         try:
-            kind, value = self._channel.recv()
+            number, result = self._channel.recv()
         except (EOFError, OSError):
             self._loop.remove_reader(self._channel.fileno())
             return
-        if kind == ROWS:
-            self._pending.popleft().callback(value)
+        if isinstance(result, CallFailed):
+            self._pending.pop(number).errback((Overloaded if result.is_overloaded else RewindError)(result.message))
         else:
-            self._pending.popleft().errback(RewindError(value))
+            self._pending.pop(number).callback(result)
 
     def _on_exit(self) -> None:
         self._loop.remove_reader(self._process.sentinel)
@@ -169,5 +185,5 @@ class BranchProcess:
     def _end(self, code: int) -> None:
         self._channel.close()
         while self._pending:
-            self._pending.popleft().errback(RewindError("The process of the branch has ended."))
+            self._pending.popitem()[1].errback(RewindError(HAS_ENDED))
         self.ended.callback(code)

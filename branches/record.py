@@ -1,6 +1,7 @@
 """A branch's stored record and directory layout.
 
     branches/<name>/branch.json   the record
+    branches/<name>/lineage.json  see `lineage`
     branches/<name>/data/         an ordinary data directory
     branches/<name>/server.log    the output of its process
     branches/<name>/used          an empty file, created at the first login
@@ -62,6 +63,11 @@ class BranchRecord(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def name(self) -> str:
         return self.request.name
+
+    def with_lifetime(self, keep_ms: int, now_ms: int) -> BranchRecord:
+        """Returns the record with a lifetime that counts from now and from each later reset; 0 for unlimited."""
+        request = msgspec.structs.replace(self.request, keep_ms=keep_ms)
+        return msgspec.structs.replace(self, request=request, ends_ms=now_ms + keep_ms if keep_ms else 0)
 
 
 def write_record(folder: Path, record: BranchRecord) -> None:

@@ -31,6 +31,7 @@ from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.branches.branch import FAILED, PORT_TAKEN, Branch
 from rewinddb.branches.builder import BranchBuilder, BuiltBranch, LiveRows, RowsSource
 from rewinddb.branches.disk import disk_for_branch, disk_limit, measure_branches
+from rewinddb.branches.lineage import read_lineage
 from rewinddb.branches.process import REOPEN, SPACE_LEFT, BranchEntryPoint, BranchLaunch, BranchProcess
 from rewinddb.branches.record import (
     CREATING_SUFFIX,
@@ -61,6 +62,7 @@ log = logging.getLogger("rewinddb.branches")
 
 BRANCHES_DIR: Final = "branches"  # in the data directory, so that files can be hard-linked
 MAX_PORTS_TRIED: Final = 1000
+MAX_PAST_STATES: Final = 8  # that a branch serves at once, for `rewinddb at`
 MEASURE_INTERVAL_S: Final = 10.0
 STOP_TIMEOUT_S: Final = 20.0  # at shutdown, branch processes are killed after this time
 
@@ -76,6 +78,7 @@ class BranchHost:
         kept: returns the server's directories whose files branches may share.
         source: links the server's current rows.
         in_thread: runs blocking calls.
+        is_branch: whether the server is itself a branch.
     """
 
     loop: asyncio.AbstractEventLoop
@@ -86,6 +89,7 @@ class BranchHost:
     source: RowsSource
     in_thread: Callable[..., Deferred[Any]]
     entry_point: BranchEntryPoint
+    is_branch: bool = False
 
 
 class BranchService:
@@ -194,7 +198,7 @@ class BranchService:
                 f"The directory of a damaged branch `{request.name}` still exists.",
                 f"Delete {self._folder / request.name}, or choose another name.",
             )
-        self._check_limits()
+        self._check_limits(request)
         async with self._building(request) as (folder, made):
             sockets = await self._free_port()
             try:
@@ -210,8 +214,11 @@ class BranchService:
         await self.measure()
         return branch
 
-    async def reset(self, name: str) -> Branch:
-        """Recreates a branch from its request, on the same port. If that fails, the branch is unchanged."""
+    async def reset(self, name: str, keep_ms: int | None = None) -> Branch:
+        """Recreates a branch from its request, on the same port. If that fails, the branch is unchanged.
+
+        `keep_ms` sets a new lifetime, as `keep` does.
+        """
         old = self.named(name)
         await self._open_port(old)
         if not old.has_port:
@@ -228,6 +235,8 @@ class BranchService:
             record = self._record(old.record.request, made.checkpoint, old.record.port)
             ends_ms = old.record.ends_ms and max(old.record.ends_ms, record.ends_ms)
             record = msgspec.structs.replace(record, ends_ms=ends_ms)
+            if keep_ms is not None:
+                record = record.with_lifetime(keep_ms, record.made_ms)
             await self._server.in_thread(write_record, folder, record)
             branch = await self._replace(old, folder, record, made)
         await self.measure()
@@ -256,11 +265,7 @@ class BranchService:
         """Sets the lifetime, counted from now and from each later reset; 0: until the branch is dropped."""
         async with self._lock:
             branch = self.named(name)
-            record = msgspec.structs.replace(
-                branch.record,
-                request=msgspec.structs.replace(branch.record.request, keep_ms=keep_ms),
-                ends_ms=self._server.now_ms() + keep_ms if keep_ms else 0,
-            )
+            record = branch.record.with_lifetime(keep_ms, self._server.now_ms())
             await self._server.in_thread(write_record, branch.folder, record)
             branch.record = record
             return branch
@@ -280,12 +285,27 @@ class BranchService:
             raise RewindError(f"There is no branch `{name}`.", did_you_mean(name, self._all))
         return self._all[name]
 
+    def awake(self, name: str) -> BranchProcess:
+        """Returns a branch's process, and starts it if necessary."""
+        branch = self.named(name)
+        if not branch.has_port:
+            raise RewindError(
+                f"The branch `{name}` cannot be started, because another program uses its port {branch.record.port}.",
+                "Stop that program.",
+            )
+        return branch.wake()
+
     # -- creation
 
-    def _check_limits(self) -> None:
+    def _check_limits(self, request: BranchRequest) -> None:
         maximum = self._settings.branches.limit
+        if self._server.is_branch and request.read_only and not request.prepare:
+            maximum = MAX_PAST_STATES
         if not maximum:
-            raise RewindError("Branches are disabled on this server: `branches.limit` is 0, as in every branch.")
+            raise RewindError(
+                "Branches are disabled on this server: `branches.limit` is 0, as in every branch.",
+                "Use `rewinddb branch create --from` on its server." if self._server.is_branch else "",
+            )
         if len(self._all) + len(self._creating) >= maximum:
             raise RewindError(f"There are {maximum} branches; `branches.limit` allows no more.", "Drop one first.")
         free, size = disk_for_branch(lambda: self.space_left)(self._data_dir)
@@ -306,12 +326,14 @@ class BranchService:
         """Builds a branch in a temporary directory, which is removed afterwards unless it was renamed."""
         if request.name in self._creating:
             raise RewindError(f"The branch `{request.name}` is already being created.")
-        source = self.named(request.source).wake() if request.source else self._server.source
+        source, parent = self._server.source, None
+        if request.source:
+            source, parent = self.awake(request.source), read_lineage(self.named(request.source).folder)
         self._creating[request.name] = request
         folder = self._folder / f"{request.name}{CREATING_SUFFIX}"
         try:
             warm = self._server.in_thread(self._server.entry_point.start_fork_server)
-            made = await self._builder.make(request, folder, source)
+            made = await self._builder.make(request, folder, source, parent)
             await warm
             yield folder, made
         finally:
@@ -409,6 +431,7 @@ def create_branch_service(
         source=LiveRows(context.node, checkpoints, context.reactor),
         in_thread=deferToThread,
         entry_point=entry_point,
+        is_branch=checkpoints.is_branch,
     )
     builder = BranchBuilder(
         launcher=launcher,

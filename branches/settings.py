@@ -12,7 +12,6 @@ from typing import Final
 
 from rewinddb.conf.settings import (
     Backup,
-    Branches,
     Checkpoints,
     Cluster,
     Http,
@@ -28,6 +27,7 @@ WRITE_HOOKS: Final = "write_hooks"
 OPTIONAL_FEATURES: Final = (HTTP, WRITE_HOOKS)
 """Features that are off in a branch unless its request allows them."""
 SEGMENT_BYTES: Final = 4 << 20  # small WAL segments, to save disk space
+HISTORY_DISK_PERCENT: Final = 90  # the maximum; `branches.max_bytes` is the limit that applies
 
 
 def branch_settings(own: Settings, name: str, port: int, data_dir: Path, allow: tuple[str, ...]) -> Settings:
@@ -38,12 +38,12 @@ def branch_settings(own: Settings, name: str, port: int, data_dir: Path, allow: 
         cluster=Cluster(enabled=False),
         http=Http(enabled=False),
         storage=replace(own.storage, cache_bytes=own.branches.cache_bytes),
-        checkpoints=Checkpoints(disk_percent=0),
+        checkpoints=Checkpoints(disk_percent=HISTORY_DISK_PERCENT),
         log=Log(segment_bytes=SEGMENT_BYTES, retain_bytes=0),
         writes=replace(own.writes, hooks=own.writes.hooks and WRITE_HOOKS in allow),
         limits=own.limits,
         reql=replace(own.reql, http_enabled=own.reql.http_enabled and HTTP in allow),
         backup=Backup(enabled=False),
-        branches=Branches(limit=0),
+        branches=replace(own.branches, limit=0),
         logging=Logging(level=own.logging.level, format=own.logging.format),
     )

@@ -70,9 +70,9 @@ def _update(change: RowChange, branches: BranchService, now_ms: int) -> Coroutin
     changed = {name for name in {*old, *new} if old.get(name) != new.get(name)}
     if changed == {EXPIRES}:
         return branches.keep(change.key, lifetime_ms(new[EXPIRES], now_ms))
-    if changed != {RESET} or new[RESET] is not True:
+    if changed - {EXPIRES} != {RESET} or new[RESET] is not True:
         raise refuse(f"Only `{EXPIRES}` of a branch can be changed. `update({{{RESET}: true}})` resets it.")
-    return branches.reset(change.key)
+    return branches.reset(change.key, lifetime_ms(new.get(EXPIRES), now_ms) if EXPIRES in changed else None)
 
 
 def _wait(change: RowChange, work: Deferred[T]) -> T:

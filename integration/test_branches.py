@@ -16,16 +16,15 @@ from pathlib import Path
 import pytest
 from rethinkdb import errors, r
 
-from integration import DEADLINE_S
 from integration.backup_kit import SYSTEM, moment, until
 from integration.backup_kit import vault as vault_of
+from integration.branch_kit import BRANCHES, enter, make
 from integration.cluster_kit import LONG_ELECTION_MS, Cluster
 from integration.replication_kit import follow, in_step
 from integration.small_disk import SmallDisk
 from rewinddb.app.server_process import COMMAND
 from tests.storage.table_files import traces_of
 
-BRANCHES = SYSTEM.table("branches")
 HTTP_PORT = re.compile("administrative HTTP connections")
 
 
@@ -49,13 +48,6 @@ def small_disk(tmp_path):
     disk.close()
 
 
-def make(conn, name, **request):
-    """Creates a branch and returns its row."""
-    answer = BRANCHES.insert({"name": name, **request}, return_changes="always").run(conn)
-    assert answer["inserted"] == 1, answer
-    return answer["changes"][0]["new_val"]
-
-
 def names(conn):
     return list(BRANCHES["name"].run(conn))
 
@@ -64,10 +56,6 @@ def refusal(query, conn):
     answer = query.run(conn)
     assert answer["errors"] == 1, answer
     return answer["first_error"]
-
-
-def enter(row, **options):
-    return r.connect(host="127.0.0.1", port=row["port"], timeout=DEADLINE_S, **options)
 
 
 def is_running(pid):

@@ -120,6 +120,7 @@ class BackupService:
             sleeper=context.sleeper,
             scratch_dir=context.work_dir,
             check_time=server.log_time.check,
+            is_branch=checkpoints.is_branch,
         )
         ports = RestorePorts(
             data=server.replica,

@@ -52,10 +52,15 @@ RECOVERY_S: Final = 15.0  # after space was freed, the log and the storage engin
 
 @dataclass(frozen=True, slots=True)
 class CheckpointLimits:
-    """`disk_percent` is the checkpoints' share of the disk (0 disables them), `keep_ms` how far back they reach."""
+    """`disk_percent` is the checkpoints' share of the disk (0 disables them), `keep_ms` how far back they reach.
+
+    A branch has one checkpoint, at which its history starts. More would retain files that count against the disk limit
+    of all branches.
+    """
 
     disk_percent: int
     keep_ms: int
+    is_branch: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,7 +118,7 @@ class CheckpointManager:
         self._freed_s = float("-inf")
         self._snapshots_installed = 0  # number of snapshots installed
         self._history_start = 1  # earlier entries belong to another history, even if WAL segments still have them
-        if store.segments and store.first_index() > store.segments[0].first_index:
+        if store.segments and store.first_index() > store.segments[0].first_index and not limits.is_branch:
             self._restart_log_at(store.first_index())
         self.available: tuple[Checkpoint, ...] = ()  # oldest first; starts with BEGINNING if the log is complete
         self._refresh()
@@ -139,6 +144,15 @@ class CheckpointManager:
         return ensureDeferred(link())
 
     @property
+    def is_branch(self) -> bool:
+        return self._limits.is_branch
+
+    async def start_branch_history(self) -> None:
+        """Takes the checkpoint of a branch that has none, such as one of an earlier release. Call before `tick`."""
+        if self.is_branch and self._is_due(self._clocks.seconds()):
+            await ensureDeferred(self._take()).addErrback(self._log_failure)
+
+    @property
     def oldest(self) -> Checkpoint | None:
         """The oldest usable checkpoint; None if there is none or checkpoints are disabled."""
         return self.available[0] if self.available and self._limits.disk_percent else None
@@ -159,7 +173,8 @@ class CheckpointManager:
     def retained(self) -> RetainedHistory:
         self._record_terms()
         checkpoints = tuple(checkpoint for checkpoint in self.available if checkpoint != EMPTY_STATE)
-        return RetainedHistory(self._first_index(), tuple(self._directory.terms), self._directory.path, checkpoints)
+        first = checkpoints[0].log_index + 1 if self.is_branch and checkpoints else self._first_index()
+        return RetainedHistory(first, tuple(self._directory.terms), self._directory.path, checkpoints)
 
     def replaced(self) -> None:
         """Called after a snapshot has replaced the applied state."""
@@ -233,6 +248,8 @@ class CheckpointManager:
 
     def _is_due(self, now_s: float) -> bool:
         if not self._limits.disk_percent or self._spare_bytes() < 0 or now_s - self._failed_s < RETRY_S:
+            return False
+        if self.is_branch and self.available:
             return False
         applied = self._rows.applied_index
         if applied > self._store.last_index():
@@ -314,10 +331,12 @@ class CheckpointManager:
         first, number = self._store.segments[0].first_index, self._store.segments[0].number
         if first < self._history_start:
             return self._history_start
+        known = self._directory.terms[0][0]
         for file in reversed(self._directory.log_files()):
-            if file.number == number - 1 and self._directory.terms[0][0] <= file.first_index:
+            if file.number == number - 1 and (known <= file.first_index or self.is_branch):
                 first, number = file.first_index, file.number
-        return first
+        # The first segment of a branch is named after index 1, but has no entries before the branch's own.
+        return max(first, known + 1) if self.is_branch else first
 
     def _matches_log(self, checkpoint: Checkpoint) -> bool:
         index = checkpoint.log_index
@@ -349,6 +368,7 @@ def create_checkpoint_manager(
     machine: Machine,
     store: LogStore,
     log_time: LogTime,
+    is_branch: bool = False,
 ) -> CheckpointManager:
     """Builds a server's checkpoint manager."""
     began_ms = round(datetime.fromisoformat(data.identity.created).timestamp() * 1000)
@@ -359,7 +379,7 @@ def create_checkpoint_manager(
         clocks=CheckpointClocks(
             monotonic_seconds, log_time.retention_ms, partial(newest_timestamp_ms, store), began_ms
         ),
-        limits=CheckpointLimits(settings.disk_percent, settings.keep_ms),
+        limits=CheckpointLimits(settings.disk_percent, settings.keep_ms, is_branch),
         disk=lambda: disk_usage(data.path),
         in_thread=deferToThread,
     )

@@ -21,7 +21,7 @@ from rewinddb.backup.service.documents import BACKUPS, VAULTS, VaultDocument
 from rewinddb.backup.vault_requests import ListVault
 from rewinddb.backup.vaults.access import VaultAccess, VaultRef
 from rewinddb.backup.vaults.inventory import VaultListing
-from rewinddb.backup.vaults.plan import LogEndsEarly
+from rewinddb.backup.vaults.plan import LogEndsEarly, NoBaseImage
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.model.clock_steps import CLOCK_STEPS, ClockStep, parse_steps
 from rewinddb.model.errors import BadSetting
@@ -36,6 +36,7 @@ ACTIVE_STATES: Final = (OK, STARTING)
 ARCHIVE_WAIT_S: Final = 3.0
 POLL_S: Final = 0.05
 MAX_AHEAD_MS: Final = 4000  # more than the log's clock can lag the system clock, plus a second for rounding
+OUTSIDE_HISTORY: Final = ("NoBaseImage", "NotInLog", "OutsideHistory")  # as `WorkerFailed.kind`
 
 T = TypeVar("T")
 
@@ -64,6 +65,7 @@ class HistoryReader:
         sleeper: Sleeper,
         scratch_dir: Path,
         check_time: Callable[[int], None],
+        is_branch: bool = False,
     ) -> None:
         self._documents = documents
         self._launcher = launcher
@@ -73,6 +75,7 @@ class HistoryReader:
         self._sleeper = sleeper
         self.scratch_dir = scratch_dir
         self._check_time = check_time
+        self._is_branch = is_branch
 
     # -- history queries
 
@@ -100,6 +103,11 @@ class HistoryReader:
         """Waits until an applied entry is on this server's disk. A quorum of other servers may have synced it first."""
         while self._state.archivable_index < log_index:
             await self._sleeper.sleep(POLL_S)
+
+    async def describe_log(self, log_index: int) -> LocalLogInfo:
+        """Describes the local log and checkpoints, once the log can be read up to an applied entry."""
+        await self.wait_until_readable(log_index)
+        return self._local_log(self.now_ms(), self._state.archivable_index)
 
     def is_last_entry_at(self, log_index: int, time_ms: int) -> bool:
         """Whether the local log proves that nothing changed between an entry and a later time in the past.
@@ -143,7 +151,18 @@ class HistoryReader:
                     error.hint = ""  # the hint names the backup that is tried next
                     source = replace(source, without=(*source.without, error.image))
         assert first is not None
-        raise first
+        raise self._explain_in_branch(first) if self._is_branch else first
+
+    def _explain_in_branch(self, error: WorkerFailed) -> WorkerFailed:
+        """Replaces the advice to use a vault, which a branch cannot have."""
+        if error.kind not in OUTSIDE_HISTORY:
+            return error
+        oldest = self._checkpoints.oldest
+        hint = "This branch keeps no history at present, because the disk space for branches ran out."
+        if oldest is not None:
+            hint = f"The history of this branch starts at {format_time(oldest.time_ms)} (log entry {oldest.log_index})."
+        message = "That point in time is not available." if error.kind == NoBaseImage.__name__ else error.message
+        return WorkerFailed(message, hint, error.kind, error.is_of_source)
 
     async def _wait_for_targets(self, targets: Iterable[str]) -> int:
         """Waits for targets slightly in the future, due to rounding or client clock skew. Returns the current time.
