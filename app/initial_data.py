@@ -16,28 +16,27 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.text_files import read_text
+from rewinddb.model.users import USERS, with_credential
 from rewinddb.proxy.auth import make_credential, passwordless_admin
 from rewinddb.proxy.request_origin import is_loopback
-from rewinddb.reql.permissions import USERS
 
 log = logging.getLogger("rewinddb.server")
 
 
 def initial_effects(catalog: Catalog, settings: Admin) -> Iterator[Effect]:
     """Yields the effects to write at startup, usually none. Raises BadSetting if the password cannot be read."""
-    admin = catalog.documents(USERS).get("admin")
+    admin = USERS.get(catalog, "admin")
     if admin is None and "test" not in catalog.databases:
         yield (int(Kind.CREATE_DATABASE), str(uuid4()), "test")
     is_given = bool(settings.initial_password or settings.initial_password_file)
-    if admin is not None and admin.get("has_password"):
+    if admin is not None and admin.has_password:
         if is_given:
             log.info("admin already has a password, so the configured initial password is ignored")
         return
     if admin is None or is_given:
         password = initial_password(settings)
         credential = make_credential(password) if password else passwordless_admin()
-        document = {**credential.applied_to(admin or {}), "has_password": bool(password)}
-        yield (int(Kind.PUT_SYSTEM), USERS, "admin", document)
+        yield USERS.put(catalog, "admin", with_credential(admin, credential.to_document(), bool(password)))
 
 
 def initial_password(settings: Admin) -> str:

@@ -5,15 +5,14 @@ The branch gets new IDs and its own log, whose first entry removes members, vaul
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.effect import Effect
 from rewinddb.model.scratch_databases import is_scratch
-from rewinddb.proxy.auth import Credential
-from rewinddb.reql.permissions import ADMIN, USERS
+from rewinddb.model.users import USERS, StoredCredential, with_credential
+from rewinddb.reql.permissions import ADMIN
 from rewinddb.server.cluster.new_log import copy_effects, create_log
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.storage.catalog_documents import load_catalog
@@ -21,7 +20,7 @@ from rewinddb.storage.rocks import RocksReader
 from rewinddb.storage.rocks_options import RocksSettings
 
 
-def initialize_branch(path: Path, raft_term: int, credential: Mapping[str, Any] | None, now_ms: int) -> list[str]:
+def initialize_branch(path: Path, raft_term: int, credential: StoredCredential | None, now_ms: int) -> list[str]:
     """Initializes `path`, which contains only `rows`, and returns the tables that have a write hook.
 
     `credential` replaces all passwords, unless it is None. Blocks. Raises DiskFull, SyncFailed or Corrupt.
@@ -46,20 +45,20 @@ def initialize_branch(path: Path, raft_term: int, credential: Mapping[str, Any] 
     )
 
 
-def detach_effects(catalog: Catalog, cluster_id: str, credential: Mapping[str, Any] | None) -> list[Effect]:
+def detach_effects(catalog: Catalog, cluster_id: str, credential: StoredCredential | None) -> list[Effect]:
     """Returns the effects that detach a branch from its server. They are idempotent."""
     effects = copy_effects(catalog, cluster_id, keeps_schedules=False)
     if credential is not None:
-        effects += _password_effects(catalog, Credential.from_document(credential))
+        effects += _password_effects(catalog, credential)
     return effects
 
 
-def _password_effects(catalog: Catalog, credential: Credential) -> Iterator[Effect]:
-    for user, document in catalog.documents(USERS).items():
-        if document.get("has_password") or user == ADMIN:
-            yield (int(Kind.PUT_SYSTEM), USERS, user, {**credential.applied_to(document), "has_password": True})
+def _password_effects(catalog: Catalog, credential: StoredCredential) -> Iterator[Effect]:
+    for user, document in USERS.all(catalog).items():
+        if document.has_password or user == ADMIN:
+            yield USERS.put(catalog, user, with_credential(document, credential))
 
 
 def has_passwords(catalog: Catalog) -> bool:
     """Whether any user has a password."""
-    return any(document.get("has_password") for document in catalog.documents(USERS).values())
+    return any(document.has_password for document in USERS.all(catalog).values())

@@ -12,11 +12,12 @@ Invariant: a directory without a suffix is a complete branch. It has a suffix wh
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
 from rewinddb.model.errors import Corrupt
+from rewinddb.model.users import StoredCredential
 from rewinddb.os_calls import sync_path, write_atomically
 
 RECORD_FILE: Final = "branch.json"
@@ -45,7 +46,7 @@ class BranchRequest(msgspec.Struct, frozen=True, kw_only=True):
     source: str = ""
     keep_ms: int = 0
     allow: tuple[str, ...] = ()
-    credential: dict[str, Any] | None = None
+    credential: StoredCredential | None = None
     prepare: str = ""
     read_only: bool = False
 

@@ -11,18 +11,18 @@ import hashlib
 import hmac
 import os
 from collections import OrderedDict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import islice
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 
 from rewinddb.model.clocks import MonotonicClock
+from rewinddb.model.users import StoredCredential, StoredKeys
 from rewinddb.os_calls import monotonic_seconds
 
 K = TypeVar("K")
 V = TypeVar("V")
 
-LOCKED: Final = "is_locked"  # user document field: all logins fail until a password is set
 DEFAULT_ITERATIONS: Final = 4096  # as in RethinkDB; also reported for unknown users
 _SALT_BYTES: Final = 16
 _MAX_CACHED_KEYS: Final = 64
@@ -61,38 +61,33 @@ class Credential:
     def __repr__(self) -> str:
         return f"Credential(iterations={self.iterations})"  # keys stay out of logs
 
-    def to_document(self) -> dict[str, Any]:
-        """Returns the JSON form stored in the catalog's user collection."""
-        salt = base64.b64encode(self.salt).decode()
-        document = {"salt": salt, "iterations": self.iterations, **_keys_document((self.stored_key, self.server_key))}
+    def to_document(self) -> StoredCredential:
+        salt, stored_key, server_key = _encode(self.salt, self.stored_key, self.server_key)
+        latin1 = None
         if self.latin1 is not None:
-            # Include the salt: older versions leave this field in place when the password changes.
-            document["latin1"] = {"salt": salt, **_keys_document(self.latin1)}
-        return document
-
-    def applied_to(self, document: Mapping[str, Any]) -> dict[str, Any]:
-        """Returns a copy of a user document with its credential replaced by this one."""
-        others = {name: value for name, value in document.items() if name not in ("latin1", LOCKED)}
-        return {**others, **self.to_document()}
+            latin1_stored, latin1_server = _encode(*self.latin1)
+            latin1 = StoredKeys(salt=salt, stored_key=latin1_stored, server_key=latin1_server)
+        return StoredCredential(
+            salt=salt, iterations=self.iterations, stored_key=stored_key, server_key=server_key, latin1=latin1
+        )
 
     @classmethod
-    def from_document(cls, document: Mapping[str, Any]) -> Credential:
-        """The inverse of `to_document`."""
-        latin1 = document.get("latin1")
+    def from_document(cls, document: StoredCredential) -> Credential:
+        latin1 = document.latin1
         return cls(
-            base64.b64decode(document["salt"]),
-            document["iterations"],
-            *_keys_from_document(document),
-            _keys_from_document(latin1) if latin1 is not None and latin1["salt"] == document["salt"] else None,
+            base64.b64decode(document.salt),
+            document.iterations,
+            *_decode_keys(document),
+            _decode_keys(latin1) if latin1 is not None and latin1.salt == document.salt else None,
         )
 
 
-def _keys_document(keys: Keys) -> dict[str, Any]:
-    return {name: base64.b64encode(key).decode() for name, key in zip(("stored_key", "server_key"), keys, strict=True)}
+def _encode(*values: bytes) -> list[str]:
+    return [base64.b64encode(value).decode() for value in values]
 
 
-def _keys_from_document(document: Mapping[str, Any]) -> Keys:
-    return base64.b64decode(document["stored_key"]), base64.b64decode(document["server_key"])
+def _decode_keys(document: StoredKeys) -> Keys:
+    return base64.b64decode(document.stored_key), base64.b64decode(document.server_key)
 
 
 def make_credential(
@@ -224,16 +219,16 @@ class CredentialCache:
     """Looks up credentials by user name, parsing each user document once.
 
     Args:
-        documents: Returns the user documents, which are replaced but never modified in place.
+        document_of: Returns a user's document, or None for an unknown user.
     """
 
-    def __init__(self, documents: Callable[[], Mapping[str, Mapping[str, Any]]]) -> None:
-        self._documents = documents
-        self._cache: dict[str, tuple[Mapping[str, Any], Credential]] = {}
+    def __init__(self, document_of: Callable[[str], StoredCredential | None]) -> None:
+        self._document_of = document_of
+        self._cache: dict[str, tuple[StoredCredential, Credential]] = {}
 
     def lookup(self, user: str) -> Credential | None:
         """Returns the user's credential, or None for an unknown user."""
-        document = self._documents().get(user)
+        document = self._document_of(user)
         if document is None:
             self._cache.pop(user, None)
             return None

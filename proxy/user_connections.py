@@ -9,26 +9,33 @@ import logging
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from rewinddb import open_files
 from rewinddb.proxy.user_slots import UserSlots
 
 log = logging.getLogger("rewinddb.proxy")
 
-MAX_CONNECTIONS: Final = "max_connections"  # fields of a user's document
-MAX_QUERY_SECONDS: Final = "max_query_seconds"
 RESERVED_FOR_ADMIN: Final = 20  # connections, or a fiftieth of a smaller limit
 FAIR_SHARE_FACTOR: Final = 9  # see `UserSlots`
 ABORT_AFTER_S: Final = 1.0  # time for a last error to reach a driver
 
-UserLimitsLookup = Callable[[str], Mapping[str, Any]]
-"""Returns a user's limits, under the field names above."""
+
+class UserLimits(Protocol):
+    """The limits in a user's document. None means no limit."""
+
+    @property
+    def max_connections(self) -> int | None: ...
+    @property
+    def max_query_seconds(self) -> int | None: ...
 
 
-def no_limits(user: str) -> Mapping[str, Any]:
+UserLimitsLookup = Callable[[str], UserLimits | None]
+"""Returns a user's limits, or None for an unknown user."""
+
+
+def no_limits(user: str) -> None:
     """The `UserLimitsLookup` of a server whose users have no limits."""
-    return {}
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,9 +75,10 @@ class UserConnections:
     def refusal(self, user: str) -> str | None:
         """Returns the reason to refuse an authenticated user another connection, or None."""
         other_processes = self._clients.others.users
-        limit = self._limits_of(user).get(MAX_CONNECTIONS)
+        limits = self._limits_of(user)
+        limit = None if limits is None else limits.max_connections
         if limit is not None and self.counts[user] + other_processes.get(user, 0) >= limit:
-            return f"User `{user}` has reached the limit of {limit} connections (field `{MAX_CONNECTIONS}`)."
+            return f"User `{user}` has reached the limit of {limit} connections (field `max_connections`)."
         max_free = open_files.DESCRIPTORS.free() if self._is_short_of_files else None
         if not self._slots.can_acquire(user, other_processes, max_free):
             return f"Too many connections: the rest are reserved for users other than `{user}` (`limits.connections`)."
@@ -145,7 +153,7 @@ class UserConnections:
 
     def cancel_overdue_queries(self) -> None:
         """Cancels queries that exceed their user's time limit. Must be called periodically."""
-        limits = {user: self._limits_of(user).get(MAX_QUERY_SECONDS) for user in self.counts}
+        limits = {user: found.max_query_seconds for user in self.counts if (found := self._limits_of(user))}
         if not any(limits.values()):
             return
         now_s = self._clients.fibers.seconds()
@@ -161,7 +169,7 @@ class UserConnections:
                     connection.kill(
                         query,
                         f"The query was cancelled after {limit_s:g} seconds, the time limit of user "
-                        f"`{connection.user}` (field `{MAX_QUERY_SECONDS}`).",
+                        f"`{connection.user}` (field `max_query_seconds`).",
                     )
 
     def _logged_in(self) -> Iterator[Any]:

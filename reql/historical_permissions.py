@@ -1,7 +1,7 @@
 """Permissions on dropped tables and databases, and on historical data. Used by every way of reading past data.
 
 When a table or database is dropped, its grants move from the user documents to the `dropped_rights` collection, keyed
-by its UUID, and they are reinstated if it is restored. For a table that a restore replaced, only its successor ("heir")
+by its UUID, and they are reinstated if it is restored. For a table that a restore replaced, only its successor
 is recorded, and the successor's permissions apply.
 
 Invariant: reading a table's history requires permission on the table as it is now, and on whichever table has its name
@@ -11,23 +11,45 @@ nobody could see or revoke them.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
+import msgspec
+
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import Collection, Document, replace
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.scratch_databases import SCRATCH_UUID
-from rewinddb.reql.permissions import ADMIN, SYSTEM_DB_UUID, USERS, Permissions, Scope, UserGrants, with_scope
+from rewinddb.model.users import SYSTEM_DB_UUID, USERS, Scope, UserGrants
+from rewinddb.model.users import current_grants as current_grants
+from rewinddb.reql.permissions import ADMIN, Permissions
 
-DROPPED_GRANTS: Final = "dropped_rights"
-MAX_EVICTABLE_RECORDS: Final = 1000  # records kept that have no denial or heir; evicting one grants nothing
+MAX_EVICTABLE_RECORDS: Final = 1000  # records kept that have no denial or successor; evicting one grants nothing
 
-Document = dict[str, Any]
-"""{"at": number, "users": {name: {"scope": Scope, "despite": [...]}}} or {"at": number, "heir": UUID}.
 
-`despite` lists the permissions that were granted although the database or global scope denied them.
-"""
+class SavedGrants(Document, frozen=True, kw_only=True):
+    """A user's permissions on a dropped object. `despite` lists those that overrode a denial in a wider scope."""
+
+    scope: Scope
+    despite: list[str]
+
+
+class DroppedObject(Document, frozen=True, kw_only=True, omit_defaults=True):
+    """The record of a dropped table or database. It has either `users` or `successor`.
+
+    Attributes:
+        sequence: Greater than that of all earlier records.
+        users: The saved permissions, by user name.
+        successor: The UUID of the table that replaced this one.
+    """
+
+    sequence: int = msgspec.field(name="at")
+    users: dict[str, SavedGrants] | None = None
+    successor: str | None = msgspec.field(name="heir", default=None)
+
+
+DROPPED_GRANTS: Final = Collection("dropped_rights", DroppedObject)
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,11 +84,6 @@ class HistoricalPermissions(Permissions):
         return HistoricalTable(
             database, self._then.databases_by_uuid[database].name, table, None if named is None else named.name
         )
-
-
-def current_grants(catalog: Catalog, user: str) -> UserGrants:
-    """Returns a user's current grants; empty for an unknown user."""
-    return UserGrants(catalog.documents(USERS).get(user, {}).get("permissions", {}))
 
 
 def has_historical_permission(
@@ -117,23 +134,23 @@ def is_denied(now: Catalog, user: str, permission: str, source: HistoricalTable)
 
 def is_known(now: Catalog, source: HistoricalTable) -> bool:
     """Whether a table, or its database, is or was one of this server's."""
-    present = now.databases_by_uuid.keys() | now.tables_by_uuid.keys() | now.documents(DROPPED_GRANTS).keys()
+    present = {*now.databases_by_uuid, *now.tables_by_uuid, *now.documents(DROPPED_GRANTS.name)}
     return source.database in present or source.table in present
 
 
 def latest_successor(now: Catalog, table: str) -> str:
     """Returns the table's UUID, or that of its latest successor through restores."""
-    records, seen = now.documents(DROPPED_GRANTS), set()
+    seen = set()
     while _existing_table(now, table) is None and table not in seen:
         seen.add(table)
-        table = records.get(table, {}).get("heir", table)
+        record = DROPPED_GRANTS.get(now, table)
+        table = (record and record.successor) or table
     return table
 
 
 def grant_on_dropped(now: Catalog, user: str, uuid: str, permission: str) -> bool | None:
     """Returns a user's grant (True) or denial (False) on a dropped table or database, or None."""
-    scope: Scope = _saved_grants(now, user, uuid)["scope"]
-    return scope.get(permission)
+    return _saved_grants(now, user, uuid).scope.get(permission)
 
 
 def restored_scope(now: Catalog, user: str, uuid: str, is_denied_by_wider_scope: Callable[[str], bool]) -> Scope:
@@ -145,19 +162,18 @@ def restored_scope(now: Catalog, user: str, uuid: str, is_denied_by_wider_scope:
     saved = _saved_grants(now, user, uuid)
     return {
         name: setting
-        for name, setting in saved["scope"].items()
-        if not setting or name in saved["despite"] or not is_denied_by_wider_scope(name)
+        for name, setting in saved.scope.items()
+        if not setting or name in saved.despite or not is_denied_by_wider_scope(name)
     }
 
 
-def _saved_grants(now: Catalog, user: str, uuid: str) -> dict[str, Any]:
-    saved = now.documents(DROPPED_GRANTS).get(uuid, {}).get("users", {}).get(user)
-    if saved is None:  # earlier versions left it in the user's document
-        grants = current_grants(now, user)
-        scope = grants.tables.get(uuid) or grants.databases.get(uuid) or {}
-        return {"scope": scope, "despite": list(scope)}
-    found: dict[str, Any] = saved
-    return found
+def _saved_grants(now: Catalog, user: str, uuid: str) -> SavedGrants:
+    record = DROPPED_GRANTS.get(now, uuid)
+    if record is not None and record.users and user in record.users:
+        return record.users[user]
+    grants = current_grants(now, user)  # earlier versions left them in the user's document
+    scope = grants.tables.get(uuid) or grants.databases.get(uuid) or {}
+    return SavedGrants(scope=scope, despite=list(scope))
 
 
 def _existing_table(now: Catalog, table: str) -> Any:
@@ -175,7 +191,7 @@ def _is_system_table(table: str) -> bool:
 
 def with_permission_effects(catalog: Catalog, effects: list[Effect]) -> list[Effect]:
     """Extends an entry's effects with the permission changes for the objects that it drops or restores."""
-    if any(effect[0] in _DROPS or (effect[0] in _DOCUMENTS and effect[1] == USERS) for effect in effects):
+    if any(effect[0] in _DROPS or (effect[0] in _DOCUMENTS and effect[1] == USERS.name) for effect in effects):
         return [*effects, *_PermissionEffects(catalog, effects).additional_effects()]
     return effects
 
@@ -189,7 +205,8 @@ class _PermissionEffects:
 
     def __init__(self, catalog: Catalog, effects: list[Effect]) -> None:
         self._catalog = catalog
-        self._documents = {name: dict(catalog.documents(name)) for name in (USERS, DROPPED_GRANTS)}
+        self._after = Catalog()  # has only the two collections, as `effects` leave them
+        self._after.system = {name: dict(catalog.documents(name)) for name in (USERS.name, DROPPED_GRANTS.name)}
         self._written: set[str] = set()  # users
         self._deleted: set[str] = set()
         self._dropped: dict[str, bool] = {}  # UUID -> whether it is a database
@@ -197,25 +214,24 @@ class _PermissionEffects:
         self._created_databases: set[str] = set()
         for effect in effects:
             self._read(effect)
-        self._before = {name: dict(documents) for name, documents in self._documents.items()}
+        self._users = dict(USERS.all(self._after))
+        self._records = dict(DROPPED_GRANTS.all(self._after))
 
     def additional_effects(self) -> list[Effect]:
-        for uuid in self._created_databases & self._documents[DROPPED_GRANTS].keys():
+        for uuid in self._created_databases & self._records.keys():
             self._reinstate(uuid)
         affected = set(self._written)
         if self._dropped:
-            affected |= {
-                name for name, document in self._documents[USERS].items() if self._has_dropped_grants(document)
-            }
-        for name in affected & self._documents[USERS].keys() - {ADMIN}:
+            affected |= {name for name, user in self._users.items() if self._has_dropped_grants(user.permissions)}
+        for name in affected & self._users.keys() - {ADMIN}:
             self._move_grants(name)
         for uuid, is_database in self._dropped.items():
-            if is_database and uuid not in self._documents[DROPPED_GRANTS]:
-                self._put(uuid, {"users": {}})
-        for name in self._deleted - self._documents[USERS].keys():
+            if is_database and uuid not in self._records:
+                self._records[uuid] = self._new_record()
+        for name in self._deleted - self._users.keys():
             self._remove_user(name)
         self._evict_oldest()
-        return list(self._differences())
+        return [*USERS.changes(self._after, self._users), *DROPPED_GRANTS.changes(self._after, self._records)]
 
     def _read(self, effect: Effect) -> None:
         kind = effect[0]
@@ -229,29 +245,21 @@ class _PermissionEffects:
             self._created_databases.add(effect[1])
         elif kind == Kind.CREATE_TABLE:
             self._created_tables.add(effect[2])
-        elif kind in _DOCUMENTS and effect[1] in self._documents:
-            documents = self._documents[effect[1]]
-            if kind == Kind.PUT_SYSTEM:
-                documents[effect[2]] = effect[3]
-            else:
-                documents.pop(effect[2], None)
-            if effect[1] == USERS:
+        elif kind in _DOCUMENTS and effect[1] in self._after.system:
+            self._after.apply(effect)
+            if effect[1] == USERS.name:
                 (self._written if kind == Kind.PUT_SYSTEM else self._deleted).add(effect[2])
 
-    def _has_dropped_grants(self, document: Document) -> bool:
-        """Whether a user has grants on a dropped object. Kept cheap, since there may be many users."""
-        granted = document.get("permissions", {})
-        scopes = [found for kind in ("tables", "databases") if (found := granted.get(kind))]
-        return any(uuid in found for found in scopes for uuid in self._dropped)
+    def _has_dropped_grants(self, grants: UserGrants) -> bool:
+        """Kept cheap, since there may be many users."""
+        return any(uuid in scopes for scopes in (grants.tables, grants.databases) if scopes for uuid in self._dropped)
 
     def _is_dropped(self, uuid: str, present: Mapping[str, Any], created: set[str]) -> bool:
         return uuid in self._dropped or (uuid not in present and uuid not in created)
 
     def _move_grants(self, name: str) -> None:
         """Moves a user's grants on dropped tables and databases into `dropped_rights`."""
-        document = self._documents[USERS][name]
-        granted = document.get("permissions", {})
-        grants = UserGrants(granted)
+        grants = self._users[name].permissions
         catalog = self._catalog
         dropped: list[tuple[str, tuple[str, ...], Scope, str | None]] = []
         for uuid, scope in grants.tables.items():
@@ -263,71 +271,54 @@ class _PermissionEffects:
             for uuid, scope in grants.databases.items()
             if uuid != SYSTEM_DB_UUID and self._is_dropped(uuid, catalog.databases_by_uuid, self._created_databases)
         ]
-        if not dropped:
-            return
+        remaining = grants
         for uuid, target, scope, database in dropped:
-            granted = with_scope(granted, target, {})
-            record = self._documents[DROPPED_GRANTS].get(uuid, {"users": {}})
-            if "heir" not in record:
+            remaining = remaining.with_scope(target, {})
+            record = self._records.get(uuid) or self._new_record()
+            if record.users is not None:
                 wider = {**grants.global_scope, **grants.databases.get(database or "", {})}
                 despite = [permission for permission in scope if wider.get(permission) is False]
-                saved = {"scope": scope, "despite": despite}
-                self._put(uuid, {**record, "users": {**record["users"], name: saved}})
-        self._documents[USERS][name] = {**document, "permissions": granted}
+                saved = SavedGrants(scope=scope, despite=despite)
+                self._records[uuid] = replace(record, users={**record.users, name: saved})
+        self._users[name] = replace(self._users[name], permissions=remaining)
 
     def _reinstate(self, database: str) -> None:
         """Reinstates the grants on a database that a restore or replication recreated with the same UUID."""
-        for name in self._documents[DROPPED_GRANTS].pop(database).get("users", {}):
-            document = self._documents[USERS].get(name)
-            if document is None:
-                continue
-            granted = document.get("permissions", {})
-            global_scope = granted.get("global", {})
-            denied = {permission for permission, setting in global_scope.items() if setting is False}
-            scope = restored_scope(self._catalog, name, database, denied.__contains__)
-            setting = granted.get("databases", {}).get(database, {})
-            document = {**document, "permissions": with_scope(granted, (database,), {**scope, **setting})}
-            self._documents[USERS][name] = document
+        for name in self._users.keys() & (self._records.pop(database).users or {}):
+            grants = self._users[name].permissions
+            denied = {permission for permission, setting in grants.global_scope.items() if setting is False}
+            scope = restored_scope(self._catalog, name, database, denied.__contains__) | grants.scope_at((database,))
+            self._users[name] = replace(self._users[name], permissions=grants.with_scope((database,), scope))
 
     def _remove_user(self, name: str) -> None:
         """Removes a deleted user's grants, so that a new user of the same name does not inherit them."""
-        for uuid, record in list(self._documents[DROPPED_GRANTS].items()):
-            if name in record.get("users", {}):
-                users = {other: saved for other, saved in record["users"].items() if other != name}
-                self._documents[DROPPED_GRANTS][uuid] = {**record, "users": users}
+        for uuid, record in self._records.items():
+            if record.users and name in record.users:
+                users = {other: saved for other, saved in record.users.items() if other != name}
+                self._records[uuid] = replace(record, users=users)
 
-    def _put(self, uuid: str, record: Document) -> None:
-        records = self._documents[DROPPED_GRANTS]
-        if "at" not in record:
-            record = {"at": 1 + max((other["at"] for other in records.values()), default=0), **record}
-        records[uuid] = record
+    def _new_record(self) -> DroppedObject:
+        return DroppedObject(sequence=_next_sequence(self._records), users={})
 
     def _evict_oldest(self) -> None:
-        records = self._documents[DROPPED_GRANTS]
+        records = self._records
         if len(records) <= MAX_EVICTABLE_RECORDS:
             return
         evictable = [uuid for uuid, record in records.items() if _is_evictable(record)]
-        evictable.sort(key=lambda uuid: records[uuid]["at"])
+        evictable.sort(key=lambda uuid: records[uuid].sequence)
         for uuid in evictable[: max(0, len(evictable) - MAX_EVICTABLE_RECORDS)]:
             del records[uuid]
 
-    def _differences(self) -> Iterator[Effect]:
-        for collection, documents in self._documents.items():
-            before = self._before[collection]
-            for key, document in documents.items():
-                if before.get(key) is not document:
-                    yield int(Kind.PUT_SYSTEM), collection, key, document
-            for key in before.keys() - documents.keys():
-                yield int(Kind.DELETE_SYSTEM), collection, key
+
+def _is_evictable(record: DroppedObject) -> bool:
+    return record.users is not None and all(all(saved.scope.values()) for saved in record.users.values())
 
 
-def _is_evictable(record: Document) -> bool:
-    return "heir" not in record and all(all(saved["scope"].values()) for saved in record["users"].values())
+def _next_sequence(records: Mapping[str, DroppedObject]) -> int:
+    return 1 + max((record.sequence for record in records.values()), default=0)
 
 
-def successor_record(catalog: Catalog, successor: str) -> Document:
-    """Builds the record of a table that `successor` replaces."""
-    return {
-        "at": 1 + max((record["at"] for record in catalog.documents(DROPPED_GRANTS).values()), default=0),
-        "heir": successor,
-    }
+def successor_effect(catalog: Catalog, replaced: str, successor: str) -> Effect:
+    """Returns the effect that records which table replaces another. Both are UUIDs."""
+    record = DroppedObject(sequence=_next_sequence(DROPPED_GRANTS.all(catalog)), successor=successor)
+    return DROPPED_GRANTS.put(catalog, replaced, record)

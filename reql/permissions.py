@@ -1,72 +1,34 @@
 """Permission checks, following RethinkDB's rules (auth/user.cc, user_context.cc, permissions.cc). No I/O.
 
-A permission is granted, denied or unset at three scopes: table, database and global. The narrowest scope that sets it
-wins, and the default is to deny. `admin` may do everything; its `env.permissions` is None, so a check costs one
+`model/users` resolves a user's grants. `admin` may do everything; its `env.permissions` is None, so a check costs one
 comparison. Other users are checked on every access, so a grant takes effect from the next batch. Successful checks are
 cached per catalog revision, which every permission change increments.
-
-The system database does not inherit from the global scope, so by default only `admin` sees it. Tables that a restore is
-still building (model/scratch_databases) are accessible only to `admin`; grants apply once they get their final names.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError
-from rewinddb.model.scratch_databases import SCRATCH_UUID
+from rewinddb.model.users import SYSTEM_DB_UUID as SYSTEM_DB_UUID
+from rewinddb.model.users import USERS, Scope, current_grants
 
 ADMIN: Final = "admin"
-USERS: Final = "users"  # the catalog collection whose documents hold the grants
 SYSTEM_DB: Final = "rethinkdb"
-SYSTEM_DB_UUID: Final = "b99b9572-8e53-5fef-9a2b-5e6aba3edf1c"
 
 LOCAL: Final = ("config", "read", "write")
 GLOBAL: Final = ("config", "connect", "read", "write")
 
-Scope = dict[str, bool]  # permission name -> granted or denied; absent if unset
-_EMPTY: Final[dict[str, Any]] = {}
-
 MAX_CACHED_USERS: Final = 1000  # users whose permission checks are cached
-
-
-class UserGrants:
-    """What a user's document grants: `{"global": Scope, "databases": {uuid: Scope}, "tables": {uuid: Scope}}`."""
-
-    __slots__ = ("databases", "global_scope", "tables")
-
-    def __init__(self, granted: Mapping[str, Any]) -> None:
-        self.global_scope: Scope = granted.get("global", _EMPTY)
-        self.databases: Mapping[str, Scope] = granted.get("databases", _EMPTY)
-        self.tables: Mapping[str, Scope] = granted.get("tables", _EMPTY)
-
-    def has(self, permission: str, database: str | None = None, table: str | None = None) -> bool:
-        """Whether the user has the permission on a table (UUID), on a database, or globally."""
-        setting = self._setting(permission, database, table)
-        if setting is None and database != SYSTEM_DB_UUID:
-            setting = self.global_scope.get(permission)
-        return setting is True and not (database is not None and database.startswith(SCRATCH_UUID))
-
-    def denies(self, permission: str, database: str, table: str) -> bool:
-        """Whether the permission is explicitly denied on the table or its database."""
-        return self._setting(permission, database, table) is False
-
-    def _setting(self, permission: str, database: str | None, table: str | None) -> bool | None:
-        setting = None
-        if table is not None:
-            setting = self.tables.get(table, _EMPTY).get(permission)
-        if setting is None and database is not None:
-            setting = self.databases.get(database, _EMPTY).get(permission)
-        return setting
 
 
 def affects_permissions(effect: Effect) -> bool:
     """Whether a catalog change may affect table permissions, so that changefeeds must check them again."""
     kind = effect[0]
-    return kind == Kind.ALTER_TABLE or (kind in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM) and effect[1] == USERS)
+    return kind == Kind.ALTER_TABLE or (kind in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM) and effect[1] == USERS.name)
 
 
 class Permissions:
@@ -92,8 +54,7 @@ class Permissions:
             self._allowed.clear()
         elif check in self._allowed:
             return
-        document = catalog.documents(USERS).get(self.user, _EMPTY)  # empty for an unknown or deleted user
-        grants = UserGrants(document.get("permissions", _EMPTY))
+        grants = current_grants(catalog, self.user)
         if not grants.has(permission, database, table) or (
             permission == "write" and not grants.has("read", database, table)
         ):
@@ -170,26 +131,3 @@ def reject_unexpected_keys(keys: Iterable[str]) -> None:
     names = sorted(keys, key=str.encode)
     if names:
         raise ReqlOpFailedError(f"Unexpected key(s) `{'`, `'.join(names)}`.")
-
-
-def with_scope(granted: Mapping[str, Any], target: tuple[str, ...], scope: Scope) -> dict[str, Any]:
-    """Returns grants with one scope replaced. `target` is (), (database UUID,) or (database UUID, table UUID)."""
-    out = {**granted}
-    if not target:
-        out["global"] = scope
-        return out
-    kind = "databases" if len(target) == 1 else "tables"
-    targets = {**granted.get(kind, _EMPTY)}
-    if scope:
-        targets[target[-1]] = scope
-    else:
-        targets.pop(target[-1], None)
-    out[kind] = targets
-    return out
-
-
-def scope_at(granted: Mapping[str, Any], target: tuple[str, ...]) -> Scope:
-    """Returns the scope of a user's grants for one target."""
-    kind = "databases" if len(target) == 1 else "tables"
-    scope: Scope = granted.get(kind, _EMPTY).get(target[-1], {}) if target else granted.get("global", {})
-    return scope

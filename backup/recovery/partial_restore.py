@@ -25,11 +25,10 @@ from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import list_contents
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.users import USERS
 from rewinddb.storage.bulk_load import BulkLoad
 from rewinddb.storage.catalog_documents import creation_effects
 from rewinddb.storage.checkpoint_reader import CheckpointReader
-
-USERS = "users"
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,4 +159,4 @@ def _missing_data(parts: PartialRestorePlan, surveys: Sequence[TargetScan], cata
     missing = {table_id: name for table_id, name in named.items() if table_id not in {*catalog.tables, *dropped}}
     touched = {table_id for found in surveys for table_id in found.touched}
     others = touched - {*catalog.tables, *dropped, *missing}
-    return MissingData(tuple(sorted(missing.values())), len(others), bool(catalog.documents(USERS)))
+    return MissingData(tuple(sorted(missing.values())), len(others), bool(catalog.documents(USERS.name)))

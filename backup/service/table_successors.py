@@ -18,7 +18,7 @@ def successor_of(catalog: Catalog, uuid: str) -> Table | None:
 
 def successors(catalog: Catalog) -> dict[str, Table]:
     """`successor_of` for every UUID that has one."""
-    uuids = (*catalog.tables_by_uuid, *catalog.documents(DROPPED_GRANTS))
+    uuids = (*catalog.tables_by_uuid, *catalog.documents(DROPPED_GRANTS.name))
     return {uuid: table for uuid in uuids if (table := successor_of(catalog, uuid)) is not None}
 
 

@@ -16,6 +16,7 @@ import orjson
 from msgspec import Struct
 
 from rewinddb.model.errors import BadSetting, Path
+from rewinddb.model.users import StoredCredential
 from rewinddb.proxy.query_analysis import iter_terms
 from rewinddb.reql.ids import Term
 from rewinddb.reql.permissions import SYSTEM_DB
@@ -141,5 +142,5 @@ class PrepareBranch(SimpleRequest[list[StatementReport]], tag="prepare_branch", 
 
     folder: pathlib.Path
     prepare: str
-    credential: dict[str, Any] | None
+    credential: StoredCredential | None
     now_ms: int

@@ -7,7 +7,7 @@ system tables, a grant on a database or on everything is complemented by denials
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from rewinddb.migration.cutover.inventory import SHARED_SYSTEM_NAMES, scope_names
 from rewinddb.migration.cutover.worker.inventory import EVERYTHING, Grants, Inventory, is_granted
@@ -15,13 +15,12 @@ from rewinddb.migration.cutover.worker.messages import SourceAdmin
 from rewinddb.migration.replication.documents import REPLICATED_USERS
 from rewinddb.migration.replication.users import locked_user
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
-from rewinddb.proxy.auth import LOCKED, Credential, make_credential
-from rewinddb.reql.permissions import ADMIN, LOCAL, SYSTEM_DB, USERS
-from rewinddb.server.jobs.documents import Row, delete_effect, put_effect
+from rewinddb.model.users import USERS, User, UserGrants, with_credential
+from rewinddb.proxy.auth import Credential, make_credential
+from rewinddb.reql.permissions import ADMIN, LOCAL, SYSTEM_DB
 from rewinddb.server.system_tables.table import system_table_uuid
-
-COPIED_SALT: Final = "copied_salt"  # in the document of `admin`: the salt of a password that a cutover has set
 
 
 class Accounts(NamedTuple):
@@ -33,21 +32,19 @@ class Accounts(NamedTuple):
         unshared: The users whose local password may differ from the source's.
     """
 
-    documents: dict[str, Row]
+    documents: dict[str, User]
     replicated: list[str]
     unshared: set[str]
 
     def effects(self, catalog: Catalog) -> list[Effect]:
-        present = catalog.documents(USERS)
-        changed = [put_effect(USERS, name, user) for name, user in self.documents.items() if present.get(name) != user]
-        return [*changed, *(delete_effect(USERS, name) for name in sorted(present.keys() - self.documents.keys()))]
+        return USERS.changes(catalog, self.documents)
 
 
 def accounts_after_cutover(
     catalog: Catalog, source: Inventory, admin: SourceAdmin, system_tables: Iterable[str]
 ) -> Accounts:
     """`system_tables` are the names of all local system tables."""
-    present, replicated_before = catalog.documents(USERS), REPLICATED_USERS.all(catalog)
+    present, replicated_before = USERS.all(catalog), REPLICATED_USERS.all(catalog)
     names = {**scope_names(catalog), **{system_table_uuid(name): f"{SYSTEM_DB}.{name}" for name in system_tables}}
     shared = {*source.tables, *SHARED_SYSTEM_NAMES.values()}
     local_tables = {uuid: name for uuid, name in names.items() if "." in name and name not in shared}
@@ -56,19 +53,17 @@ def accounts_after_cutover(
     replicated = sorted(source.users.keys() - documents.keys())
     for name in replicated:
         permissions = _permissions(source.users[name].grants, uuids, local_tables)
-        documents[name] = {**(present.get(name) or locked_user()), "permissions": permissions}
+        documents[name] = replace(present.get(name) or locked_user(), permissions=permissions)
     unshared = {
         name
         for name, user in documents.items()
-        if name in source.users
-        and not user.get(LOCKED)
-        and (user.get("has_password") or source.users[name].has_password)
+        if name in source.users and not user.is_locked and (user.has_password or source.users[name].has_password)
     }
     documents[ADMIN], is_shared = _admin(present[ADMIN], source.users[ADMIN].has_password, admin.password)
     return Accounts(documents, replicated, unshared - {ADMIN} if is_shared else unshared)
 
 
-def _permissions(grants: Grants, uuids: Mapping[str, str], local_tables: Mapping[str, str]) -> Row:
+def _permissions(grants: Grants, uuids: Mapping[str, str], local_tables: Mapping[str, str]) -> UserGrants:
     """Translates grants. `uuids` maps scope names to UUIDs; `local_tables` names the local-only tables by UUID."""
     known = {scope: dict(granted) for scope, granted in grants.items() if scope in uuids}
     tables = {uuids[scope]: granted for scope, granted in known.items() if "." in scope}
@@ -76,10 +71,10 @@ def _permissions(grants: Grants, uuids: Mapping[str, str], local_tables: Mapping
         if uuid not in tables and (denied := [one for one in LOCAL if is_granted(grants, one, name)]):
             tables[uuid] = dict.fromkeys(denied, False)
     databases = {uuids[scope]: granted for scope, granted in known.items() if "." not in scope}
-    return {"global": dict(grants.get(EVERYTHING, {})), "databases": databases, "tables": tables}
+    return UserGrants(global_scope=dict(grants.get(EVERYTHING, {})), databases=databases, tables=tables)
 
 
-def _admin(document: Row, has_source_password: bool, password: str | None) -> tuple[Row, bool]:
+def _admin(document: User, has_source_password: bool, password: str | None) -> tuple[User, bool]:
     """Returns the document of `admin` and whether it has the source's password. Keeps one that the operator set."""
     if not has_source_password:
         password = ""
@@ -87,7 +82,7 @@ def _admin(document: Row, has_source_password: bool, password: str | None) -> tu
         return document, False
     if Credential.from_document(document).matches(password):
         return document, True
-    if not password or (document.get("has_password") and document.get(COPIED_SALT) != document["salt"]):
+    if not password or (document.has_password and document.copied_salt != document.salt):
         return document, False
-    copied = make_credential(password).applied_to(document)
-    return {**copied, "has_password": True, COPIED_SALT: copied["salt"]}, True
+    copied = with_credential(document, make_credential(password).to_document())
+    return replace(copied, copied_salt=copied.salt), True

@@ -149,7 +149,7 @@ class Cutover(Handover):
         self._require_accepted(self._differences(accounts))
         if tables.keys() != hooks.keys():
             raise RewindError("The source's tables were changed during the cutover.")
-        salts = {name: user["salt"] for name, user in accounts.documents.items()}
+        salts = {name: user.salt for name, user in accounts.documents.items()}
         owned = Ownership(
             state=OWNED,
             attempt=self._job.id,

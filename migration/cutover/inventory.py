@@ -9,8 +9,8 @@ from rewinddb.dump.stored_functions import hook_blob, index_blob
 from rewinddb.migration.cutover.worker.inventory import EVERYTHING, Grants, IndexEntry, Inventory, TableEntry, UserEntry
 from rewinddb.migration.upstream.local_queries import RETHINKDB_SYSTEM_TABLES
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.users import User, UserGrants
 from rewinddb.reql.permissions import SYSTEM_DB, SYSTEM_DB_UUID
-from rewinddb.server.jobs.documents import Row
 from rewinddb.server.system_tables.table import system_table_uuid
 
 SHARED_SYSTEM_NAMES: Final = {
@@ -28,7 +28,7 @@ class LocalData(Protocol):
 
 
 def local_inventory(
-    data: LocalData, source_ids: Mapping[int, str], users: Mapping[str, Row], replicas: int
+    data: LocalData, source_ids: Mapping[int, str], users: Mapping[str, User], replicas: int
 ) -> Inventory:
     """Describes this cluster.
 
@@ -59,7 +59,7 @@ def local_inventory(
     return Inventory(
         databases={name: database.uuid for name, database in catalog.databases.items()},
         tables=tables,
-        users={name: UserEntry(bool(user.get("has_password")), _grants(user, names)) for name, user in users.items()},
+        users={name: UserEntry(user.has_password, _grants(user.permissions, names)) for name, user in users.items()},
     )
 
 
@@ -72,8 +72,7 @@ def scope_names(catalog: Catalog) -> dict[str, str]:
     return names
 
 
-def _grants(user: Row, names: Mapping[str, str]) -> Grants:
-    permissions = user.get("permissions", {})
-    scoped = {**permissions.get("databases", {}), **permissions.get("tables", {})}
-    grants = {EVERYTHING: permissions.get("global"), **{names[key]: scoped[key] for key in scoped if key in names}}
+def _grants(permissions: UserGrants, names: Mapping[str, str]) -> Grants:
+    scoped = {**permissions.databases, **permissions.tables}
+    grants = {EVERYTHING: permissions.global_scope, **{names[key]: scoped[key] for key in scoped if key in names}}
     return {scope: granted for scope, granted in grants.items() if granted}

@@ -34,8 +34,8 @@ from rewinddb.model.backoff import Backoff
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
+from rewinddb.model.users import USERS
 from rewinddb.proxy.auth import Credential
-from rewinddb.reql.permissions import USERS
 from rewinddb.server.jobs.documents import SystemDocuments, replace
 from rewinddb.server.jobs.launcher import WorkerLauncher
 from rewinddb.server.jobs.supervisor import Supervisor
@@ -141,8 +141,8 @@ class ReverseReplicationService:
         if source is None or state is None:
             return
         if not state.passwords:  # stored by a version that did not replicate users
-            users = catalog.documents(USERS)
-            state = replace(state, passwords={name: users[name]["salt"] for name in delegated_users(catalog)})
+            users = USERS.all(catalog)
+            state = replace(state, passwords={name: users[name].salt for name in delegated_users(catalog)})
         self.state, self._announced = state, 0
         self._is_auditing, self._audited_s, self._audit_error = False, 0.0, ""
         self._requests = SourceRequests(self._supervisor.send)

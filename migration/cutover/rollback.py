@@ -10,7 +10,6 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
-from rewinddb.migration.cutover.accounts import COPIED_SALT
 from rewinddb.migration.cutover.checks import SET_PASSWORD, Problem, format_names
 from rewinddb.migration.cutover.differences import ROLLBACK, compare
 from rewinddb.migration.cutover.inventory import local_inventory
@@ -53,9 +52,9 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.scratch_databases import scratch_databases
-from rewinddb.proxy.auth import LOCKED
-from rewinddb.reql.permissions import ADMIN, USERS
-from rewinddb.server.jobs.documents import put_effect, replace
+from rewinddb.model.users import USERS
+from rewinddb.reql.permissions import ADMIN
+from rewinddb.server.jobs.documents import replace
 from rewinddb.server.jobs.queue import Job
 
 MAX_LAG_ENTRIES: Final = 20_000  # a few seconds of work
@@ -122,8 +121,8 @@ class Rollback(Handover):
                 table.write_hook = state.hooks.get(table.id)  # which will replace the fence
         for name, user in local.inventory.users.items():
             document = local.users[name]
-            user.is_password_shared = state.passwords.get(name) == document["salt"]
-            if name in source.users and (document.get(LOCKED) or (name == ADMIN and user.is_password_shared)):
+            user.is_password_shared = state.passwords.get(name) == document.salt
+            if name in source.users and (document.is_locked or (name == ADMIN and user.is_password_shared)):
                 user.has_password = source.users[name].has_password  # the source authenticates this user
         found = compare(local.inventory, source, ROLLBACK)
         if local.is_restoring:
@@ -187,13 +186,12 @@ class Rollback(Handover):
     def _user_effects(self, catalog: Catalog, owned: Ownership, source_id: str) -> Iterator[Effect]:
         """Discards the passwords that were set since the cutover, because the source can change them unnoticed."""
         salts = owned.salts  # None after a cutover by a version that did not replicate passwords
-        for name, user in catalog.documents(USERS).items():
-            has_new_password = salts is not None and salts.get(name) != user["salt"] and name in self._source.users
+        for name, user in USERS.all(catalog).items():
+            has_new_password = salts is not None and salts.get(name) != user.salt and name in self._source.users
             if name != ADMIN and (name in (owned.users or ()) or (has_new_password and name not in (salts or ()))):
                 yield REPLICATED_USERS.put(catalog, name, ReplicatedUser(source=source_id))
                 if has_new_password:
-                    fields = {field: value for field, value in user.items() if field != "latin1"}
-                    yield put_effect(USERS, name, {**fields, **locked_user()})
+                    yield USERS.put(catalog, name, locked_user(user))
 
     def _abort(self) -> None:
         self._context.change(abort_rollback)
@@ -215,7 +213,7 @@ class _LocalState:
 
     def __init__(self, context: CutoverContext) -> None:
         catalog = context.data.catalog
-        self.users = dict(catalog.documents(USERS))
+        self.users = USERS.all(catalog)
         self.is_restoring = bool(scratch_databases(catalog))
         ids = {table_id: str(table_id) for table_id in catalog.tables}
         self.inventory = local_inventory(context.data, ids, self.users, context.server_count())
@@ -240,8 +238,8 @@ def abort_rollback(catalog: Catalog) -> list[Effect]:
 def finish_problems(catalog: Catalog, reverse: ReverseReplicationService) -> Iterator[Problem]:
     """Reports the users who cannot log in without the source, and the writes that only the source may have."""
     require_owned(catalog)
-    users = catalog.documents(USERS)
-    if lacking := [name for name in delegated_users(catalog) if users[name].get(COPIED_SALT) != users[name]["salt"]]:
+    users = USERS.all(catalog)
+    if lacking := [name for name in delegated_users(catalog) if users[name].copied_salt != users[name].salt]:
         yield Problem(False, f"These users have no password here: {format_names(lacking)}.", SET_PASSWORD)
     if reverse.unfenced:
         yield Problem(

@@ -16,24 +16,24 @@ from rewinddb.migration.upstream.servers import UpstreamServers
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import RewindError
 from rewinddb.model.user_paths import expand_home
-from rewinddb.proxy.auth import LOCKED
+from rewinddb.model.users import USERS
 from rewinddb.proxy.delegated_login import AuthLink
-from rewinddb.reql.permissions import ADMIN, USERS
+from rewinddb.reql.permissions import ADMIN
 
 
 def delegated_users(catalog: Catalog) -> list[str]:
     """Returns the users whom the source authenticates."""
-    return sorted(name for name in catalog.documents(USERS) if _is_delegated(catalog, name))
+    return sorted(name for name in USERS.all(catalog) if _is_delegated(catalog, name))
 
 
 def _is_delegated(catalog: Catalog, user: str) -> bool:
-    document = catalog.documents(USERS).get(user)
+    document = USERS.get(catalog, user)
     if document is None:
         return False
     if user == ADMIN:
         owner = ownership(catalog)
-        return owner is not None and owner.admin_salt == document["salt"]
-    return bool(document.get(LOCKED))
+        return owner is not None and owner.admin_salt == document.salt
+    return document.is_locked
 
 
 class SourceLogins:

@@ -15,41 +15,42 @@ from collections.abc import Iterable, Mapping
 from rewinddb.migration.replication.documents import REPLICATED_USERS, ReplicatedUser, replicas
 from rewinddb.migration.replication.worker.messages import Grant, SourceCatalog
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
-from rewinddb.proxy.auth import DEFAULT_ITERATIONS, LOCKED, Credential
-from rewinddb.reql.permissions import ADMIN, LOCAL, USERS, Scope
-from rewinddb.server.jobs.documents import Row, delete_effect, put_effect
+from rewinddb.model.users import USERS, Scope, User, UserGrants, with_credential
+from rewinddb.proxy.auth import DEFAULT_ITERATIONS, Credential
+from rewinddb.reql.permissions import ADMIN, LOCAL
 
 
 def user_effects(catalog: Catalog, source_id: str, source: SourceCatalog) -> list[Effect]:
     """Returns the effects that make the replicated users match the source's, if those are known."""
     if source.users is None:
         return []
-    replicated, documents = REPLICATED_USERS.all(catalog), catalog.documents(USERS)
+    replicated, documents = REPLICATED_USERS.all(catalog), USERS.all(catalog)
     effects: list[Effect] = []
     for name, grants in source.users.items():
         old = documents.get(name)
         if grants is None or name == ADMIN or (old is not None and name not in replicated):
             continue
-        document = {**(old or locked_user()), "permissions": _permissions(catalog, source.databases, grants)}
+        document = replace(old or locked_user(), permissions=_permissions(catalog, source.databases, grants))
         if name not in replicated:
             effects.append(REPLICATED_USERS.put(catalog, name, ReplicatedUser(source=source_id)))
         if document != old:
-            effects.append(put_effect(USERS, name, document))
+            effects.append(USERS.put(catalog, name, document))
     for name in sorted(replicated.keys() - source.users.keys()):
         effects.append(REPLICATED_USERS.delete(name))
         if name in documents:
-            effects.append(delete_effect(USERS, name))
+            effects.append(USERS.delete(name))
     return effects
 
 
-def locked_user() -> Row:
-    """Returns a user document with random keys, which no password matches."""
+def locked_user(user: User | None = None) -> User:
+    """Returns `user`, or a new user, with random keys, which no password matches."""
     keys = Credential(secrets.token_bytes(16), DEFAULT_ITERATIONS, secrets.token_bytes(32), secrets.token_bytes(32))
-    return {**keys.to_document(), "has_password": True, LOCKED: True}
+    return replace(with_credential(user, keys.to_document()), is_locked=True)
 
 
-def _permissions(catalog: Catalog, source_databases: Mapping[str, str], grants: Iterable[Grant]) -> Row:
+def _permissions(catalog: Catalog, source_databases: Mapping[str, str], grants: Iterable[Grant]) -> UserGrants:
     """Translates a user's grants at the source to grants on the replicas."""
     by_scope: dict[tuple[str, ...], Scope] = {
         scope: {name: granted[name] for name in LOCAL if name in granted} for scope, granted in grants
@@ -66,4 +67,4 @@ def _permissions(catalog: Catalog, source_databases: Mapping[str, str], grants: 
         for uuid in source_ids.keys() & {table.uuid for table in database.tables.values()}:
             if granted := {**inherited, **by_scope.get((database_id, source_ids[uuid]), {})}:
                 tables[uuid] = granted
-    return {"databases": databases, "tables": tables}
+    return UserGrants(databases=databases, tables=tables)

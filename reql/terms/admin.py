@@ -7,8 +7,10 @@ from typing import Any
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog import Table as CatalogTable
+from rewinddb.model.documents import replace
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.users import USERS
 from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
 from rewinddb.reql.layouts import LAYOUT_OPTARGS, check_name, parse_layout
@@ -20,8 +22,6 @@ from rewinddb.reql.permissions import (
     apply_grant,
     require_config,
     require_config_of_all,
-    scope_at,
-    with_scope,
 )
 from rewinddb.reql.registry import NEVER, term, unevaluated
 from rewinddb.reql.terms.select import default_db, find_table
@@ -193,16 +193,15 @@ def grant(env: Env, *arguments: Any) -> dict[str, Any]:
     _require_grant_permission(env)
 
     def change(catalog: Catalog, allocate_id: Any) -> tuple[list[Any], tuple[Any, Any]]:
-        document = catalog.documents("users").get(user)
+        document = USERS.get(catalog, user)
         if document is None:
             raise ReqlOpFailedError(f"User `{user}` not found.")
-        granted = document.get("permissions", {})
-        old = scope_at(granted, target)
+        old = document.permissions.scope_at(target)
         new = apply_grant(old, requested, not target)
         if new == old:
             return [], (old, new)
-        document = {**document, "permissions": with_scope(granted, target, new)}
-        return [(int(Kind.PUT_SYSTEM), "users", user, document)], (old, new)
+        document = replace(document, permissions=document.permissions.with_scope(target, new))
+        return [USERS.put(catalog, user, document)], (old, new)
 
     old, new = env.data.change_catalog(change, env.query)
     return {"granted": 1, "permissions_changes": [{"old_val": old or None, "new_val": new or None}]}

@@ -80,12 +80,13 @@ def read_members(catalog: Catalog, cluster_id: str) -> dict[int, Member]:
     Ignores documents of another cluster, which restored data may contain.
     """
     found = {}
-    servers = catalog.documents(SERVERS)
+    servers = SERVERS.all(catalog)
     for key, document in catalog.documents(MEMBERS).items():
         if document.get("cluster_id") == cluster_id:
             known = {name: value for name, value in document.items() if name in _FIELDS}
             known["first_name"] = known["name"]
-            known["name"] = servers.get(known["server_id"], known).get("name", known["name"])
+            if config := servers.get(known["server_id"]):
+                known["name"] = config.name
             found[int(key)] = Member(**{**known, "features": tuple(document.get("features", ()))})
     return found
 

@@ -16,7 +16,7 @@ from typing import Final
 
 import msgspec
 
-from rewinddb.model.effect import Kind
+from rewinddb.model import documents
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.pseudo_time import make_time
 from rewinddb.reql.env import Env
@@ -37,7 +37,7 @@ from rewinddb.server.cluster.members import (
     with_reported_fields,
 )
 from rewinddb.server.system_tables import Row, RowChange, SystemTable
-from rewinddb.server.system_tables.server_info import SERVERS
+from rewinddb.server.system_tables.server_info import SERVERS, ServerConfig
 
 SERVER_NAME: Final = re.compile(r"[A-Za-z0-9_-]+\Z")
 CHANGE_TIMEOUT_S: Final = 20.0  # how long a write waits for its change, which continues afterwards
@@ -97,8 +97,9 @@ def _rename(change: RowChange, members: Mapping[int, Member], member: Member) ->
         raise ReqlOpFailedError(
             f"Cannot rename server `{member.name}` to `{name}` because server `{name}` already exists."
         )
-    known = change.catalog.documents(SERVERS).get(member.server_id, {"tags": ["default"], "cache_size_mb": "auto"})
-    change.effects.append((int(Kind.PUT_SYSTEM), SERVERS, member.server_id, {**known, "name": name}))
+    known = SERVERS.get(change.catalog, member.server_id)
+    renamed = ServerConfig(name=name) if known is None else documents.replace(known, name=name)
+    change.effects.append(SERVERS.put(change.catalog, member.server_id, renamed))
     return {**(change.old or {}), "name": name}
 
 

@@ -25,7 +25,7 @@ CLUSTER_LOCAL_COLLECTIONS: Final = (
     "restores",
     "backup_tasks",
     "undos",
-    SERVERS,
+    SERVERS.name,
     "sources",
     "followed_tables",
     "followed_users",

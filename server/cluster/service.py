@@ -28,6 +28,7 @@ from rewinddb.model.effect import Effect
 from rewinddb.model.errors import BadSetting, Corrupt, ReqlError, RewindError
 from rewinddb.model.issue import Issue
 from rewinddb.model.undecodable import UNDECODABLE
+from rewinddb.model.users import USERS
 from rewinddb.os_calls import boot_ns
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import Forwarder
@@ -341,7 +342,7 @@ class ClusterService:
     @property
     def is_empty(self) -> bool:
         """Whether the cluster's initial data has not been written yet."""
-        return "admin" not in self._machine.catalog.documents("users")
+        return USERS.get(self._machine.catalog, "admin") is None
 
     def founding_effects(self) -> list[Effect]:
         """Returns the effects that create the founding members' documents, if the cluster is still empty."""

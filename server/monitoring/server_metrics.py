@@ -17,9 +17,10 @@ from prometheus_client.registry import Collector
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.issue import Issue
+from rewinddb.model.users import current_grants
 from rewinddb.proxy.metrics import ClientsCollector
 from rewinddb.proxy.pages import HttpContent
-from rewinddb.reql.permissions import ADMIN, SYSTEM_DB, SYSTEM_DB_UUID, UserGrants
+from rewinddb.reql.permissions import ADMIN, SYSTEM_DB, SYSTEM_DB_UUID
 from rewinddb.server import VERSION
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.health import UNREACHABLE
@@ -42,7 +43,7 @@ def monitoring_pages(context: ServerContext, *collectors: Collector) -> HttpCont
 def _may_read(catalog: Catalog, user: str, database: str, table: str) -> bool:
     if user == ADMIN:
         return True
-    permissions = UserGrants(catalog.documents("users").get(user, {}).get("permissions", {}))
+    permissions = current_grants(catalog, user)
     if database == SYSTEM_DB:
         return permissions.has("read", SYSTEM_DB_UUID, system_table_uuid(table))
     parent = catalog.databases.get(database)

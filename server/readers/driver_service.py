@@ -16,6 +16,7 @@ from rewinddb import open_files
 from rewinddb.conf.settings import Settings
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.users import USERS
 from rewinddb.proxy.auth import CredentialCache, UserDirectory
 from rewinddb.proxy.clients import ClientLimits, Clients, PeerProcessClients
 from rewinddb.proxy.connection import SendConnection
@@ -25,7 +26,7 @@ from rewinddb.proxy.query_guard import CHECK_INTERVAL_S, MemoryUsage, QueryGuard
 from rewinddb.proxy.query_log import QueryLog
 from rewinddb.reql.feeds.hub import FeedHub
 from rewinddb.reql.large_trees import free_nodes
-from rewinddb.reql.permissions import USERS, affects_permissions
+from rewinddb.reql.permissions import affects_permissions
 from rewinddb.reql.responses import Evaluator
 from rewinddb.server.data.world import QueryDefaults
 from rewinddb.server.host.cpu import TimeSliceTuner, cpu_wait_s, start_cpu_timer
@@ -95,7 +96,7 @@ class DriverService:
         self.clients = Clients(
             evaluator,
             UserDirectory(
-                CredentialCache(lambda: latest_catalog().documents(USERS)).lookup, bytes.fromhex(login_secret)
+                CredentialCache(lambda user: USERS.get(latest_catalog(), user)).lookup, bytes.fromhex(login_secret)
             ),
             fibers,
             timers,
@@ -105,7 +106,7 @@ class DriverService:
             server_version=RETHINKDB_VERSION,
             waited_s=cpu_wait_s,
             query_log=query_log_of(settings, catalog),
-            limits_of=lambda user: catalog.documents(USERS).get(user, {}),
+            limits_of=lambda user: USERS.get(catalog, user),
             other_servers=auth_servers,
             others=others,
             feed_target=feed_target,
@@ -139,15 +140,15 @@ class DriverService:
             self._feeds.recheck()
         if kind == Kind.DROP_TABLE:
             self._feeds.on_table_dropped(effect[1])
-        elif kind == Kind.DELETE_SYSTEM and effect[1] == USERS:
+        elif kind == Kind.DELETE_SYSTEM and effect[1] == USERS.name:
             self.clients.users.close_user_connections(effect[2])
-        elif kind in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM) and effect[1] == SERVERS:
+        elif kind in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM) and effect[1] == SERVERS.name:
             self.update_server_name()
 
     def state_replaced(self) -> None:
         """Handles a replacement of the whole applied state, such as by a snapshot."""
         self.update_server_name()
-        self.clients.users.keep_only(self._catalog.documents(USERS))
+        self.clients.users.keep_only(self._catalog.documents(USERS.name))
         self._feeds.recheck()
 
     def update_server_name(self) -> None:

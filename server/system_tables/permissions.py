@@ -11,8 +11,9 @@ from typing import Any
 
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Kind
+from rewinddb.model.documents import replace
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.users import USERS, Scope, Target, UserGrants
 from rewinddb.reql.env import Env
 from rewinddb.reql.permissions import (
     ADMIN,
@@ -20,18 +21,12 @@ from rewinddb.reql.permissions import (
     LOCAL,
     SYSTEM_DB,
     SYSTEM_DB_UUID,
-    USERS,
-    Scope,
     apply_grant,
     reject_unexpected_keys,
-    scope_at,
-    with_scope,
 )
 from rewinddb.server.system_tables import fields
 from rewinddb.server.system_tables.server_info import Row
 from rewinddb.server.system_tables.table import RowChange, SystemTable
-
-Target = tuple[str, ...]  # (), (database UUID,) or (database UUID, table UUID)
 
 SystemTableName = Callable[[str], str | None]
 """UUID of a system table -> its name, None if there is none."""
@@ -81,21 +76,20 @@ class _IdentifierFormatter:
 def _rows(names: _IdentifierFormatter) -> Iterator[Row]:
     yield _row(names, ADMIN, (), dict.fromkeys(GLOBAL, True))
     yield _row(names, ADMIN, (SYSTEM_DB_UUID,), dict.fromkeys(LOCAL, True))
-    for user, document in names.catalog.documents(USERS).items():
+    for user, document in USERS.all(names.catalog).items():
         if user != ADMIN:
-            for target, scope in _targets(names, document.get("permissions", {})):
+            for target, scope in _targets(names, document.permissions):
                 yield _row(names, user, target, scope)
 
 
-def _targets(names: _IdentifierFormatter, granted: dict[str, Any]) -> Iterator[tuple[Target, Scope]]:
-    if granted.get("global"):
-        yield (), granted["global"]
-    for database, scope in granted.get("databases", {}).items():
+def _targets(names: _IdentifierFormatter, granted: UserGrants) -> Iterator[tuple[Target, Scope]]:
+    if granted.global_scope:
+        yield (), granted.global_scope
+    for database, scope in granted.databases.items():
         yield (database,), scope
-    for table, scope in granted.get("tables", {}).items():
-        database = names.database_of(table)
-        if database is not None:
-            yield (database, table), scope
+    for table, scope in granted.tables.items():
+        if (parent := names.database_of(table)) is not None:
+            yield (parent, table), scope
 
 
 def _row(names: _IdentifierFormatter, user: str, target: Target, scope: Scope) -> Row:
@@ -113,21 +107,21 @@ def _write(change: RowChange, names: _IdentifierFormatter) -> Row | None:
     user, target = _parse_key(names, change.key)
     if user == ADMIN:
         raise ReqlOpFailedError(f"The permissions of the user `{user}` can't be modified.")
-    document = change.catalog.documents(USERS).get(user)
+    document = USERS.get(change.catalog, user)
     if document is None:
         raise ReqlOpFailedError(f"No user named `{user}`.")
-    granted = document.get("permissions", {})
+    granted = document.permissions
     scope: Scope = {}
     if change.new is not None:
         _check_names(change.new, names, user, target)
         if "permissions" not in change.new:
             raise ReqlOpFailedError("Expected a field `permissions`.")
-        scope = apply_grant(scope_at(granted, target), change.new["permissions"], not target)
+        scope = apply_grant(granted.scope_at(target), change.new["permissions"], not target)
         known = ("id", "user", "permissions", "database", "table")[: 3 + len(target)]
         reject_unexpected_keys(set(change.new) - set(known))
-    if scope != scope_at(granted, target):
-        changed = {**document, "permissions": with_scope(granted, target, scope)}
-        change.effects.append((int(Kind.PUT_SYSTEM), USERS, user, changed))
+    if scope != granted.scope_at(target):
+        changed = replace(document, permissions=granted.with_scope(target, scope))
+        change.effects.append(USERS.put(change.catalog, user, changed))
     if not scope:
         return None
     return _row(names, user, target, scope)

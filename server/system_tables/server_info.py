@@ -6,16 +6,29 @@ such as ports, is local to each server.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.documents import Collection, Document, Number
 from rewinddb.reql.layouts import DEFAULT_TAG, TaggedServer
 
 Row = dict[str, Any]
 
-SERVERS: Final = "servers"  # server id -> {"name", "tags", "cache_size_mb"}
+CacheSize = Number | Literal["auto"]
+"""In MiB."""
+
+
+class ServerConfig(Document, frozen=True, kw_only=True):
+    """A server's settings, once a user has changed one. Stored under the server's ID."""
+
+    name: str
+    tags: tuple[str, ...] = (DEFAULT_TAG,)
+    cache_size_mb: CacheSize = "auto"
+
+
+SERVERS: Final = Collection("servers", ServerConfig)
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,14 +55,13 @@ class ClusterServer:
     """A server of the cluster.
 
     Attributes:
-        cache_size_mb: As configured: a number or "auto".
         is_voter: False for a learner, whose replicas do not vote.
         connected_to: The IDs of the servers that it is connected to.
     """
 
     site: ServerInfo
     tags: tuple[str, ...]
-    cache_size_mb: Any
+    cache_size_mb: CacheSize
     is_voter: bool = True
     is_leader: bool = True
     is_reachable: bool = True
@@ -74,14 +86,9 @@ class ClusterServer:
 
 def configured_server(site: ServerInfo, catalog: Catalog, **status: Any) -> ClusterServer:
     """A server with its current configuration. `status` supplies further `ClusterServer` fields."""
-    changed: Mapping[str, Any] = catalog.documents(SERVERS).get(site.server_id, {})
-    name = changed.get("name", site.name)
-    return ClusterServer(
-        site if name == site.name else replace(site, name=name),
-        tuple(changed.get("tags", (DEFAULT_TAG,))),
-        changed.get("cache_size_mb", "auto"),
-        **status,
-    )
+    config = SERVERS.get(catalog, site.server_id) or ServerConfig(name=site.name)
+    site = site if config.name == site.name else replace(site, name=config.name)
+    return ClusterServer(site, config.tags, config.cache_size_mb, **status)
 
 
 ListServers = Callable[[ServerInfo, Catalog], list[ClusterServer]]

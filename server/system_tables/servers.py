@@ -7,21 +7,36 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from rewinddb.model import datum as d
-from rewinddb.model.effect import Kind
+from rewinddb.model.documents import Collection, Document, Number, to_datum
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.pseudo_time import make_time
 from rewinddb.reql.env import Env
 from rewinddb.server.system_tables import fields
-from rewinddb.server.system_tables.server_info import SERVERS, ClusterServer, Row, ServerInfo, ServerRegistry
+from rewinddb.server.system_tables.server_info import (
+    SERVERS,
+    ClusterServer,
+    Row,
+    ServerConfig,
+    ServerInfo,
+    ServerRegistry,
+)
 from rewinddb.server.system_tables.table import RowChange, SystemTable
 
 log = logging.getLogger("rewinddb.server")
 
-CLUSTER: Final = "cluster"  # the catalog's collection: "heartbeat" -> {"heartbeat_timeout_secs"}
 HEARTBEAT_S: Final = 10
 MIN_HEARTBEAT_S: Final = 2
 MAX_CACHE_MB: Final = (1 << 63) / (1 << 20)
 WRONG_FORMAT: Final = "The row you're trying to put into `rethinkdb.server_config` has the wrong format. "
+
+
+class HeartbeatConfig(Document, frozen=True, kw_only=True):
+    """The only row of `cluster_config`."""
+
+    heartbeat_timeout_secs: Number
+
+
+CLUSTER_CONFIG: Final = Collection("cluster", HeartbeatConfig)
 
 
 def server_config_row(server: ClusterServer) -> Row:
@@ -46,10 +61,10 @@ def server_config_table(registry: ServerRegistry) -> SystemTable:
             raise ReqlOpFailedError("It's illegal to delete rows from the `rethinkdb.server_config` system table.")
         with fields.error_prefix(WRONG_FORMAT):
             server_id, document = _read_server(change.new)
-        _check_collision(registry.servers(change.catalog), server_id, change.old["name"], document["name"])
-        if {"id": server_id, **document} != change.old:
-            change.effects.append((int(Kind.PUT_SYSTEM), SERVERS, server_id, document))
-            if document["name"] != change.old["name"]:
+        _check_collision(registry.servers(change.catalog), server_id, change.old["name"], document.name)
+        if {"id": server_id, **to_datum(document)} != change.old:
+            change.effects.append(SERVERS.put(change.catalog, server_id, document))
+            if document.name != change.old["name"]:
                 change.after = _logged(change.old["name"], change.new)
         return change.new
 
@@ -64,7 +79,7 @@ def _logged(old_name: str, new: Row) -> Callable[[], Row]:
     return after
 
 
-def _read_server(new: Row) -> tuple[str, Row]:
+def _read_server(new: Row) -> tuple[str, ServerConfig]:
     """Validates a row. Returns (server ID, the document to store)."""
     row = fields.FieldReader(new)
     given = row.require("name")
@@ -78,7 +93,7 @@ def _read_server(new: Row) -> tuple[str, Row]:
         tags = set(fields.array_of(given, lambda tag: fields.name(tag, "server tag")))
     cache_mb = _read_cache_size(row.require("cache_size_mb"))
     row.end()
-    return server_id, {"name": name, "tags": sorted(tags), "cache_size_mb": cache_mb}
+    return server_id, ServerConfig(name=name, tags=tuple(sorted(tags)), cache_size_mb=cache_mb)
 
 
 def _read_cache_size(given: Any) -> Any:
@@ -137,8 +152,8 @@ def _server_status_row(server: ClusterServer, servers: list[ClusterServer], form
 
 def cluster_config_table() -> SystemTable:
     def rows(env: Env, form: str) -> list[Row]:
-        changed = env.data.catalog.documents(CLUSTER).get("heartbeat", {})
-        seconds = changed.get("heartbeat_timeout_secs", HEARTBEAT_S)
+        changed = CLUSTER_CONFIG.get(env.data.catalog, "heartbeat")
+        seconds = HEARTBEAT_S if changed is None else changed.heartbeat_timeout_secs
         return [{"heartbeat_timeout_secs": seconds, "id": "heartbeat"}]
 
     return SystemTable("cluster_config", rows, write=_write_cluster_config, is_listed=True, changes_catalog=True)
@@ -158,6 +173,6 @@ def _write_cluster_config(change: RowChange) -> Row | None:
         raise ReqlOpFailedError("The heartbeat timeout must be at least two seconds")
     row.end()
     if seconds != change.old["heartbeat_timeout_secs"]:
-        document = {"heartbeat_timeout_secs": seconds}
-        change.effects.append((int(Kind.PUT_SYSTEM), CLUSTER, "heartbeat", document))
+        document = HeartbeatConfig(heartbeat_timeout_secs=seconds)
+        change.effects.append(CLUSTER_CONFIG.put(change.catalog, "heartbeat", document))
     return change.new

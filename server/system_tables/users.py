@@ -1,8 +1,5 @@
 """The system tables `users` (auth/user.cc, password.cc) and `user_credentials`, which holds password verifiers.
 
-A user is a document in the catalog collection `users`: SCRAM salt, iterations, stored key and server key, whether the
-password is empty, and the user's permissions.
-
 Invariant: a password is converted to keys immediately and never appears in the log, a table or a response.
 """
 
@@ -16,19 +13,19 @@ from typing import Any, Final
 from twisted.internet import threads
 
 from rewinddb.model import datum as d
-from rewinddb.model.effect import Kind
+from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError
-from rewinddb.proxy.auth import LOCKED, Credential, make_credential
-from rewinddb.proxy.user_connections import MAX_CONNECTIONS, MAX_QUERY_SECONDS
+from rewinddb.model.users import USERS, User, with_credential
+from rewinddb.proxy.auth import Credential, make_credential
 from rewinddb.reql.env import Env
-from rewinddb.reql.permissions import ADMIN, USERS, reject_unexpected_keys
+from rewinddb.reql.permissions import ADMIN, reject_unexpected_keys
 from rewinddb.server.system_tables import fields
 from rewinddb.server.system_tables.server_info import Row
 from rewinddb.server.system_tables.table import RowChange, SystemTable
 
 MAX_ITERATIONS: Final = 10_000_000  # about four seconds of work; more is a mistake or an attack
 MAX_LIMIT: Final = 1_000_000_000
-LIMITS: Final = (MAX_CONNECTIONS, MAX_QUERY_SECONDS)  # row fields that are present only when set
+LIMITS: Final = ("max_connections", "max_query_seconds")  # row fields that are present only when set
 CHEAP_ITERATIONS: Final = 8192  # about three milliseconds
 
 MakeCredential = Callable[[Any, str, int | None], Credential]
@@ -50,10 +47,10 @@ def derive_in_thread(env: Env, password: str, iterations: int | None) -> Credent
 
 def users_table(make: MakeCredential) -> SystemTable:
     def rows(env: Env, form: str) -> Iterator[Row]:
-        return (_user_row(name, document) for name, document in env.data.catalog.documents(USERS).items())
+        return (_user_row(name, document) for name, document in USERS.all(env.data.catalog).items())
 
     def row(env: Env, key: Any, form: str) -> Row | None:
-        document = env.data.catalog.documents(USERS).get(key) if key.__class__ is str else None
+        document = USERS.get(env.data.catalog, key) if key.__class__ is str else None
         return None if document is None else _user_row(key, document)
 
     def write(change: RowChange) -> Row | None:
@@ -62,31 +59,30 @@ def users_table(make: MakeCredential) -> SystemTable:
     return SystemTable("users", rows, row, write, is_listed=True, changes_catalog=True)
 
 
-def _user_row(name: str, document: dict[str, Any]) -> Row:
-    password = None if document.get(LOCKED) else bool(document.get("has_password"))
-    row: Row = {"id": name, "password": password}
-    return row | {field: document[field] for field in LIMITS if field in document}
+def _user_row(name: str, user: User) -> Row:
+    row: Row = {"id": name, "password": None if user.is_locked else user.has_password}
+    return row | {field: limit for field in LIMITS if (limit := getattr(user, field)) is not None}
 
 
 def _write_user(change: RowChange, make: MakeCredential) -> Row | None:
     name = change.key
     if name.__class__ is not str or change.is_key_generated:
         raise ReqlOpFailedError(f"Expected a username as the primary key, got {d.print_datum(name)}.")
-    document = change.catalog.documents(USERS).get(name)
+    document = USERS.get(change.catalog, name)
     if change.new is None:
         if name == ADMIN:
             raise ReqlOpFailedError(f"The user `{name}` can't be deleted.")
         if document is None:
             raise ReqlOpFailedError(f"User `{name}` not found.")
-        change.effects.append((int(Kind.DELETE_SYSTEM), USERS, name))
+        change.effects.append(USERS.delete(name))
         return None
     changed = _updated_document(change, document, make)
-    if changed is not document:
-        change.effects.append((int(Kind.PUT_SYSTEM), USERS, name, changed))
+    if changed != document:
+        change.effects.append(USERS.put(change.catalog, name, changed))
     return _user_row(name, changed)
 
 
-def _updated_document(change: RowChange, document: dict[str, Any] | None, make: MakeCredential) -> dict[str, Any]:
+def _updated_document(change: RowChange, document: User | None, make: MakeCredential) -> User:
     """The user's document, updated from the new row."""
     new = change.new
     assert new is not None
@@ -95,20 +91,19 @@ def _updated_document(change: RowChange, document: dict[str, Any] | None, make: 
     if "password" not in new:
         raise ReqlOpFailedError("Expected a field named `password`.")
     reject_unexpected_keys(set(new) - {"id", "password", *LIMITS})
-    limits = _limits(change.key, new)
+    connections, query_seconds = (_limit(change.key, new, field) for field in LIMITS)
     requested = new["password"]
-    if requested is None and document is not None and document.get(LOCKED):
+    if requested is None and document is not None and document.is_locked:
         requested = True  # keep the current password
     iterations = None
     if requested.__class__ is bool:
-        has_password = document is not None and bool(document.get("has_password"))
+        has_password = document is not None and document.has_password
         if requested and not has_password:
             raise ReqlOpFailedError(
                 "Expected an object or string to set the password, or `false` to keep it unset, got true."
             )
         if document is not None and requested == has_password:
-            changed = {**{field: value for field, value in document.items() if field not in LIMITS}, **limits}
-            return document if changed == document else changed
+            return replace(document, max_connections=connections, max_query_seconds=query_seconds)
         requested = ""
     elif d.type_name(requested) == "OBJECT":
         requested, iterations = _parse_password_object(requested)
@@ -116,23 +111,23 @@ def _updated_document(change: RowChange, document: dict[str, Any] | None, make: 
         raise ReqlOpFailedError(
             f"Expected an object, string or boolean for `password`, got {d.print_datum(requested)}."
         )
-    credential = make(change.env, requested, iterations)
-    others = {field: value for field, value in (document or {}).items() if field not in LIMITS}
-    return {**credential.applied_to(others), "has_password": requested != "", **limits}
+    changed = with_credential(document, make(change.env, requested, iterations).to_document(), requested != "")
+    return replace(changed, max_connections=connections, max_query_seconds=query_seconds)
 
 
-def _limits(name: str, new: Row) -> dict[str, int]:
-    """Validates and returns a user's limits. A null or missing field means no limit."""
-    limits = {field: new[field] for field in LIMITS if new.get(field) is not None}
-    if limits and name == ADMIN:
+def _limit(name: str, new: Row, field: str) -> int | None:
+    """Validates and returns one of a user's limits. A null or missing field means no limit."""
+    value = new.get(field)
+    if value is None:
+        return None
+    if name == ADMIN:
         raise ReqlOpFailedError(f"The user `{name}` cannot have limits.")
-    for field, value in limits.items():
-        if not d.is_number(value) or value != int(value) or not 1 <= value <= MAX_LIMIT:
-            raise ReqlOpFailedError(
-                f"Expected `{field}` to be an integer from 1 to {MAX_LIMIT}, or null for no limit, "
-                f"got {d.print_datum(value)}."
-            )
-    return {field: int(value) for field, value in limits.items()}
+    if not d.is_number(value) or value != int(value) or not 1 <= value <= MAX_LIMIT:
+        raise ReqlOpFailedError(
+            f"Expected `{field}` to be an integer from 1 to {MAX_LIMIT}, or null for no limit, "
+            f"got {d.print_datum(value)}."
+        )
+    return int(value)
 
 
 def _parse_password_object(requested: dict[str, Any]) -> tuple[str, int]:
@@ -170,19 +165,18 @@ def credentials_table() -> SystemTable:
     """
 
     def rows(env: Env, form: str) -> Iterator[Row]:
-        for name, document in env.data.catalog.documents(USERS).items():
-            if document.get("has_password"):
-                yield {"id": name, **Credential.from_document(document).to_document()}
+        for name, document in USERS.all(env.data.catalog).items():
+            if document.has_password:
+                yield {"id": name, **to_datum(Credential.from_document(document).to_document())}
 
     def write(change: RowChange) -> Row | None:
-        document = change.document(USERS)
+        document = USERS.get(change.catalog, change.key) if change.key.__class__ is str else None
         if document is None:
             raise ReqlOpFailedError(f"User `{change.key}` not found.")
         if change.new is None:
             raise ReqlOpFailedError("Credentials are deleted with their user, in `rethinkdb.users`.")
-        credential = _credential(change.new)
-        changed = {**credential.applied_to(document), "has_password": True}
-        change.effects.append((int(Kind.PUT_SYSTEM), USERS, change.key, changed))
+        changed = with_credential(document, _credential(change.new).to_document())
+        change.effects.append(USERS.put(change.catalog, change.key, changed))
         return change.new
 
     return SystemTable("user_credentials", rows, write=write, changes_catalog=True, admin_only=True)

@@ -7,6 +7,7 @@ from rewinddb.consensus.logstore import LogStore
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind, decode_stored
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
+from rewinddb.model.users import USERS, UserGrants
 from rewinddb.proxy.auth import make_credential
 from rewinddb.server.cluster.members import MEMBERS
 from rewinddb.server.cluster.new_log import DISABLED_COLLECTIONS, DROPPED_COLLECTIONS
@@ -14,8 +15,10 @@ from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from tests.storage.storage_log import NEW_DATABASE, SMALL, AppliedLog, new_table, put
+from tests.user_documents import new_user, user_effect
 
-ANN = {"has_password": True, "salt": "old", "permissions": {"global": {"read": True}}}
+ANN = new_user("old", permissions=UserGrants(global_scope={"read": True}))
+BOB = new_user()
 
 
 @pytest.fixture
@@ -32,8 +35,8 @@ def rows(tmp_path):
             for collection in (*DROPPED_COLLECTIONS, *DISABLED_COLLECTIONS)
         )
     )
-    log.add((Kind.PUT_SYSTEM, "users", "ann", ANN), (Kind.PUT_SYSTEM, "users", "bob", {"has_password": False}))
-    log.add((Kind.PUT_SYSTEM, "users", "admin", {"has_password": False}))
+    log.add(user_effect("ann", ANN), user_effect("bob", BOB))
+    log.add(user_effect("admin"))
     machine.flush()
     yield machine
     machine.close()
@@ -52,10 +55,10 @@ def test_only_data_users_and_permissions_remain(rows):
     for collection in (*DROPPED_COLLECTIONS, *DISABLED_COLLECTIONS, MEMBERS):
         assert catalog.documents(collection) == {}, collection
     assert list(catalog.databases) == ["test"]
-    ann, bob, admin = (catalog.documents("users")[name] for name in ("ann", "bob", "admin"))
-    assert ann == {**ANN, **new}
-    assert bob == {"has_password": False}
-    assert admin["stored_key"] == new["stored_key"] and admin["has_password"]
+    ann, bob, admin = (USERS.get(catalog, name) for name in ("ann", "bob", "admin"))
+    assert (ann.stored_key, ann.permissions) == (new.stored_key, ANN.permissions)
+    assert bob == BOB
+    assert admin.stored_key == new.stored_key and admin.has_password
     assert has_passwords(catalog) and not has_passwords(Catalog())
     assert [effect for effect in detach_effects(catalog, "another cluster", None) if effect[1] != "users"] == []
 

@@ -4,10 +4,13 @@ import pytest
 
 from rewinddb.branches.record import RECORD_FILE, BranchRecord, BranchRequest, read_record, write_record
 from rewinddb.model.errors import Corrupt
+from rewinddb.proxy.auth import make_credential
 
 
 def test_record_round_trip(tmp_path):
-    request = BranchRequest(name="a", at="index:7", keep_ms=5, allow=("http",), credential={"salt": "x"})
+    request = BranchRequest(
+        name="a", at="index:7", keep_ms=5, allow=("http",), credential=make_credential("x", 1).to_document()
+    )
     record = BranchRecord(request=request, port=28100, log_index=7, moment_ms=1, made_ms=2, ends_ms=7)
     write_record(tmp_path, record)
     assert read_record(tmp_path) == record

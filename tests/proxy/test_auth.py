@@ -7,8 +7,9 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from rewinddb.model.documents import replace
+from rewinddb.model.users import with_credential
 from rewinddb.proxy.auth import (
-    LOCKED,
     Credential,
     CredentialCache,
     LoginThrottle,
@@ -17,6 +18,7 @@ from rewinddb.proxy.auth import (
     passwordless_admin,
 )
 from tests.example_counts import examples
+from tests.user_documents import new_user
 
 
 class Clock:
@@ -66,10 +68,10 @@ def test_password_matches_in_each_driver_encoding(password, forms):
 def test_stale_latin1_keys_are_ignored():
     """Older versions leave `latin1` in the document when they change the password."""
     old, new = make_credential("für"), make_credential("other")
-    left = {**old.to_document(), **new.to_document()}
-    assert "latin1" in left
+    left = with_credential(None, replace(new.to_document(), latin1=old.to_document().latin1))
+    assert left.latin1 is not None
     assert not Credential.from_document(left).matches("für".encode("latin-1"))
-    assert new.applied_to(left) == new.to_document()
+    assert with_credential(left, new.to_document()).latin1 is None
 
 
 def test_credential_repr_omits_keys():
@@ -126,7 +128,7 @@ def test_password_change_invalidates_the_cache():
 def test_credential_cache_follows_the_documents():
     first, second = make_credential("a", 1), make_credential("b", 1)
     documents = {"bob": first.to_document()}
-    credentials = CredentialCache(lambda: documents)
+    credentials = CredentialCache(documents.get)
     assert credentials.lookup("bob") == first
     assert credentials.lookup("bob") is credentials.lookup("bob")
     documents["bob"] = second.to_document()
@@ -283,10 +285,8 @@ def test_directory_refuses_throttled_attempts(failures, refused):
 
 def test_new_credential_unlocks_and_keeps_other_fields():
     new = make_credential("new", 1)
-    assert new.applied_to({LOCKED: True, "permissions": {"global": {}}}) == {
-        "permissions": {"global": {}},
-        **new.to_document(),
-    }
+    user = with_credential(new_user(is_locked=True, max_connections=3), new.to_document())
+    assert (user.is_locked, user.max_connections, Credential.from_document(user)) == (False, 3, new)
 
 
 def test_dummy_salt_depends_on_the_server_secret():

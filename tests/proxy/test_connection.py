@@ -17,8 +17,9 @@ from rewinddb.proxy.frames import answer_frame
 from rewinddb.proxy.handshake import MAGIC_V0_3, MAGIC_V0_4, MAGIC_V1_0, WIRE_JSON
 from rewinddb.proxy.query_log import QueryLog
 from rewinddb.proxy.scan_throttle import LONG_READ_RESPONSES, PAUSE_S
-from rewinddb.proxy.user_connections import MAX_CONNECTIONS, MAX_QUERY_SECONDS, no_limits
+from rewinddb.proxy.user_connections import no_limits
 from rewinddb.reql.responses import DeferredResponse, Response
+from tests.user_documents import new_user
 
 LOG_IN = struct.pack("<III", MAGIC_V0_4, 0, WIRE_JSON)
 WAIT, CHANGES, RANGE, SYNC = 177, 152, 173, 138
@@ -382,27 +383,27 @@ def test_one_user_cannot_take_all_connections(world):
 
 
 def test_per_user_connection_limit(world):
-    limits = {"bob": {MAX_CONNECTIONS: 1}}
-    w = world(limits_of=lambda user: limits.get(user, {}))
+    limits = {"bob": new_user(max_connections=1)}
+    w = world(limits_of=limits.get)
     connection = Connection(w.clients, HandoffState("bob", False))
     connection.connected(FakeTransport(), ("10.0.0.7", 4711))
-    assert MAX_CONNECTIONS in w.clients.users.refusal("bob")
+    assert "max_connections" in w.clients.users.refusal("bob")
     assert w.clients.users.refusal("admin") is None
     connection.connection_lost(None)
     assert w.clients.users.refusal("bob") is None
 
 
 def test_refused_user_gets_an_error(world):
-    w = world(limits_of=lambda user: {MAX_CONNECTIONS: 0})
+    w = world(limits_of=lambda user: new_user(max_connections=0))
     _, wire = w.connect(log_in=b"")
     connection, wire = w.connect(log_in=b"")
     connection.data_received(LOG_IN)
-    assert wire.written.startswith(b"ERROR: ") and MAX_CONNECTIONS.encode() in wire.written
+    assert wire.written.startswith(b"ERROR: ") and b"max_connections" in wire.written
     assert wire.is_closed
 
 
 def test_per_user_query_time_limit(world, frame):
-    w = world(limits_of=lambda user: {MAX_QUERY_SECONDS: 5})
+    w = world(limits_of=lambda user: new_user(max_query_seconds=5))
     connection, wire = w.connect()
     connection.data_received(frame(1, [1, [CHANGES, []]]) + frame(2, [1, [RANGE, [1000]]]))
     connection.data_received(frame(1, b"[2]"))
@@ -416,7 +417,7 @@ def test_per_user_query_time_limit(world, frame):
     w.clients.users.cancel_overdue_queries()
     [(token, response)] = w.take_responses(wire)
     assert (token, response["t"]) == (3, 18)
-    assert MAX_QUERY_SECONDS in response["r"][0]
+    assert "max_query_seconds" in response["r"][0]
     connection.data_received(frame(2, b"[2]"))  # an idle stream is unaffected
     [(token, response)] = w.take_responses(wire)
     assert (token, len(response["r"])) == (2, 100)

@@ -106,5 +106,5 @@ async def test_server_with_different_salt_is_not_trusted(serving):
     with pytest.raises(ReqlAuthError):
         await in_thread(ask, here.port, "bob", "")
     assert await in_thread(ask, here.port, "bob", "secret") == ["bob", 1]
-    servers.salt = there.users["bob"].to_document()["salt"]
+    servers.salt = there.users["bob"].to_document().salt
     assert await in_thread(ask, here.port, "bob", "") == ["bob", 1]

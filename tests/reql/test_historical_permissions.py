@@ -9,6 +9,7 @@ from rethinkdb import r
 
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError
+from rewinddb.model.users import current_grants
 from rewinddb.reql.historical_permissions import (
     DROPPED_GRANTS,
     MAX_EVICTABLE_RECORDS,
@@ -18,7 +19,7 @@ from rewinddb.reql.historical_permissions import (
     is_known,
     latest_successor,
     restored_scope,
-    successor_record,
+    successor_effect,
 )
 from rewinddb.reql.permissions import SYSTEM_DB_UUID
 from rewinddb.server.data.views import ViewData
@@ -68,7 +69,7 @@ class UserWorld(SmallWorld):
                 (int(Kind.DROP_TABLE), old.table_id),
                 (int(Kind.ALTER_TABLE), new.table_id, {"name": "t"}),
                 (int(Kind.PUT_SYSTEM), "users", "ann", moved),
-                (int(Kind.PUT_SYSTEM), DROPPED_GRANTS, old.uuid, successor_record(catalog, new.uuid)),
+                successor_effect(catalog, old.uuid, new.uuid),
             ]
             return effects, None
 
@@ -182,9 +183,9 @@ def test_database_grants_are_restored_with_the_database(world: UserWorld) -> Non
     world.run(DB.grant("ann", {"config": True}))
     world.run(r.db_drop("test"))
     world.run(r.grant("ann", {"config": False}))
-    assert uuid in world.machine.catalog.documents(DROPPED_GRANTS)
+    assert uuid in world.machine.catalog.documents(DROPPED_GRANTS.name)
     world.data.change_catalog(lambda catalog, allocate_id: ([(int(Kind.CREATE_DATABASE), uuid, "test")], None))
-    assert uuid not in world.machine.catalog.documents(DROPPED_GRANTS)
+    assert uuid not in world.machine.catalog.documents(DROPPED_GRANTS.name)
     world.run(CREATE)
     assert world.ann_reads()
     assert not world.ann_reads(DB.table_drop("t")), "a later global denial applies"
@@ -205,14 +206,14 @@ def test_grants_on_objects_created_in_the_same_entry_are_kept(world: UserWorld) 
     world.data.change_catalog(change)
     assert world.ann_reads(r.db("back").table("t"))
     assert world.ann_reads(r.db("back").table_create("u"))
-    assert not world.machine.catalog.documents(DROPPED_GRANTS)
+    assert not world.machine.catalog.documents(DROPPED_GRANTS.name)
 
 
 def test_table_created_and_dropped_in_one_entry_leaves_no_record(world: UserWorld) -> None:
     job = (int(Kind.PUT_SYSTEM), "restores", "one", {"state": "done"})  # unrelated effects are ignored
     made = (int(Kind.CREATE_TABLE), 99, "7ab1e000-0000-4000-8000-000000000099", "d1000000", "u", "id", {})
     world.data.change_catalog(lambda catalog, allocate_id: ([job, made, (int(Kind.DROP_TABLE), 99)], None))
-    assert not world.machine.catalog.documents(DROPPED_GRANTS)
+    assert not world.machine.catalog.documents(DROPPED_GRANTS.name)
     assert world.machine.catalog.documents("restores") == {"one": {"state": "done"}}
 
 
@@ -258,7 +259,7 @@ def test_legacy_denial_in_the_user_document_applies_and_is_migrated(world: UserW
     assert "'tables': {'7ab" in users_text(world)
     assert not world.ann_reads(at="then")
     world.run(r.grant("ann", {"connect": True}))
-    assert "'tables': {}" in users_text(world)
+    assert not current_grants(world.machine.catalog, "ann").tables
     assert not world.ann_reads(at="then")
 
 
@@ -267,7 +268,7 @@ def test_only_records_without_denials_are_evicted(world: UserWorld, monkeypatch:
     assert MAX_EVICTABLE_RECORDS > 100
     world.run(on_table(DENY))
     world.run(DROP)
-    [denied] = world.machine.catalog.documents(DROPPED_GRANTS)
+    [denied] = world.machine.catalog.documents(DROPPED_GRANTS.name)
     world.make_table("t", [])
     replaced = world.machine.catalog.databases["test"].tables["t"].uuid
     world.replace()
@@ -277,7 +278,7 @@ def test_only_records_without_denials_are_evicted(world: UserWorld, monkeypatch:
         dropped.append(world.machine.catalog.databases["test"].tables[f"t{at}"].uuid)
         world.run(on_table(READ, f"t{at}"))
         world.run(DB.table_drop(f"t{at}"))
-    records = world.machine.catalog.documents(DROPPED_GRANTS)
+    records = world.machine.catalog.documents(DROPPED_GRANTS.name)
     assert set(records) == {denied, replaced, *dropped[-5:]}
     ages = [records[uuid]["at"] for uuid in (denied, replaced, *dropped[-5:])]
     assert ages == sorted(set(ages)), "the order survives a restart"

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-import orjson
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec import convert
 from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
@@ -16,18 +16,12 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError
 from rewinddb.model.scratch_databases import SCRATCH_UUID
+from rewinddb.model.users import UserGrants, current_grants
 from rewinddb.reql.feeds.hub import FeedHub
-from rewinddb.reql.permissions import (
-    MAX_CACHED_USERS,
-    SYSTEM_DB_UUID,
-    UserGrants,
-    affects_permissions,
-    apply_grant,
-    scope_at,
-    with_scope,
-)
+from rewinddb.reql.permissions import MAX_CACHED_USERS, SYSTEM_DB_UUID, affects_permissions, apply_grant
 from rewinddb.reql.responses import PARTIAL
 from tests.reql.conftest import SmallWorld
+from tests.user_documents import user_effect
 
 SCOPES = st.dictionaries(st.sampled_from(["read", "write", "config"]), st.booleans())
 DATABASES = st.sampled_from(["d1", "d2", SYSTEM_DB_UUID])
@@ -51,20 +45,20 @@ def test_narrowest_scope_wins(granted: dict[str, Any], permission: str, database
         None if database == SYSTEM_DB_UUID else granted.get("global", {}).get(permission),
     ]
     narrowest = next((value for value in setting if value is not None), False)
-    assert UserGrants(granted).has(permission, database, table) is narrowest
+    assert convert(granted, UserGrants).has(permission, database, table) is narrowest
 
 
 @pytest.mark.parametrize("of_table", [None, False, True])
 @pytest.mark.parametrize("of_database", [None, False, True])
 def test_denies_ignores_the_global_scope(of_table: bool | None, of_database: bool | None) -> None:
     on_table, on_database = ({} if setting is None else {"read": setting} for setting in (of_table, of_database))
-    grants = UserGrants({"global": {"read": False}, "databases": {"d1": on_database}, "tables": {"t1": on_table}})
+    grants = UserGrants(global_scope={"read": False}, databases={"d1": on_database}, tables={"t1": on_table})
     assert grants.denies("read", "d1", "t1") == (of_table is False or (of_table is None and of_database is False))
 
 
 def test_restore_scratch_tables_ignore_grants() -> None:
     hidden, yes = SCRATCH_UUID + "1", {"read": True}
-    grants = UserGrants({"global": yes, "databases": {hidden: yes}, "tables": {"t1": yes}})
+    grants = UserGrants(global_scope=yes, databases={hidden: yes}, tables={"t1": yes})
     assert (grants.has("read", hidden), grants.has("read", hidden, "t1"), grants.has("read")) == (False, False, True)
 
 
@@ -72,12 +66,12 @@ def test_restore_scratch_tables_ignore_grants() -> None:
 def test_grant_changes_only_its_target(
     granted: dict[str, Any], scope: dict[str, bool], target: tuple[str, ...]
 ) -> None:
-    before = orjson.dumps(granted)
-    changed = with_scope(granted, target, scope)
-    assert scope_at(changed, target) == scope
-    assert orjson.dumps(granted) == before
+    grants = convert(granted, UserGrants)
+    changed = grants.with_scope(target, scope)
+    assert changed.scope_at(target) == scope
+    assert grants == convert(granted, UserGrants)
     for other in {(), ("d1",), ("d2",), ("d1", "t1"), ("d1", "t2")} - {target}:
-        assert scope_at(changed, other) == scope_at(granted, other)
+        assert changed.scope_at(other) == grants.scope_at(other)
 
 
 @given(SCOPES, st.dictionaries(st.sampled_from(["read", "write", "config", "connect"]), st.none() | st.booleans()))
@@ -405,22 +399,21 @@ def test_revocation_applies_to_the_next_query(world: UserWorld, name: str) -> No
 def test_every_effect_that_changes_permissions_triggers_a_recheck() -> None:
     catalog = Catalog()
     one, two = "0de00000-0000-4000-8000-000000000001", "0de00000-0000-4000-8000-000000000002"
-    granted = {"permissions": {"databases": {one: {"read": True}}}}
     changes: list[Any] = [
         (Kind.CREATE_DATABASE, one, "one"),
         (Kind.CREATE_DATABASE, two, "two"),
         (Kind.CREATE_TABLE, 1, "7ab", one, "t", "id", {}),
-        (Kind.PUT_SYSTEM, "users", "ann", granted),
+        user_effect("ann", permissions=UserGrants(databases={one: {"read": True}})),
         (Kind.ALTER_TABLE, 1, {"database": two}),
         (Kind.RENAME_DATABASE, two, "three"),
-        (Kind.PUT_SYSTEM, "users", "ann", {"permissions": {"tables": {"7ab": {"read": True}}}}),
+        user_effect("ann", permissions=UserGrants(tables={"7ab": {"read": True}})),
         (Kind.ALTER_TABLE, 1, {"name": "u"}),
         (Kind.DELETE_SYSTEM, "users", "ann"),
     ]
 
     def is_allowed() -> bool:
         table = catalog.tables.get(1)
-        grants = UserGrants(catalog.documents("users").get("ann", {}).get("permissions", {}))
+        grants = current_grants(catalog, "ann")
         return table is not None and grants.has("read", table.database, table.uuid)
 
     seen = []

@@ -11,21 +11,21 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.documents import replace
+from rewinddb.model.effect import Effect
+from rewinddb.model.users import USERS, User, UserGrants
 from rewinddb.reql.historical_permissions import (
     DROPPED_GRANTS,
     HistoricalTable,
-    current_grants,
     has_historical_permission,
     is_denied,
     is_known,
     restored_scope,
-    successor_record,
+    successor_effect,
 )
-from rewinddb.reql.permissions import ADMIN, LOCAL, USERS, UserGrants, scope_at, with_scope
+from rewinddb.reql.permissions import ADMIN, LOCAL
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,41 +54,35 @@ def grant_effects(
     result: list[str] = []
     old_of = {new: old for old, new in replaced.items()}
     for user, document in _non_admin_users(catalog):
-        granted = before = document.get("permissions", {})
+        grants = document.permissions
         for copy in copies:
-            granted = _updated_grants(catalog, user, granted, copy, old_of.get(copy.table))
-        if granted != before:
-            effects.append((int(Kind.PUT_SYSTEM), USERS, user, {**document, "permissions": granted}))
-        result += _user_warnings(catalog, user, UserGrants(granted), copies)
-    effects += [
-        (int(Kind.PUT_SYSTEM), DROPPED_GRANTS, old, successor_record(catalog, new)) for old, new in replaced.items()
-    ]
-    known = catalog.documents(DROPPED_GRANTS)
-    effects += [(int(Kind.DELETE_SYSTEM), DROPPED_GRANTS, copy.table) for copy in copies if copy.table in known]
+            grants = _updated_grants(catalog, user, grants, copy, old_of.get(copy.table))
+        if grants != document.permissions:
+            effects.append(USERS.put(catalog, user, replace(document, permissions=grants)))
+        result += _user_warnings(catalog, user, grants, copies)
+    effects += [successor_effect(catalog, old, new) for old, new in replaced.items()]
+    effects += [DROPPED_GRANTS.delete(copy.table) for copy in copies if DROPPED_GRANTS.get(catalog, copy.table)]
     return effects, result
 
 
-def _updated_grants(
-    catalog: Catalog, user: str, granted: dict[str, Any], copy: TableCopy, old: str | None
-) -> dict[str, Any]:
+def _updated_grants(catalog: Catalog, user: str, grants: UserGrants, copy: TableCopy, old: str | None) -> UserGrants:
     """Returns a user's grants, updated for one restored table. `old` is the table that it replaces."""
     target = ("", copy.table)
     if old is not None:
-        scope = scope_at(granted, ("", old))
+        scope = grants.scope_at(("", old))
     elif copy.table == copy.original.table:
-        permissions = UserGrants(granted)
         scope = restored_scope(
-            catalog, user, copy.table, lambda permission: permissions.denies(permission, copy.database, "")
+            catalog, user, copy.table, lambda permission: grants.denies(permission, copy.database, "")
         )
     else:
         scope = {}
-    now = UserGrants(with_scope(granted, target, scope))
+    now = grants.with_scope(target, scope)
     denied = {
         permission: False
         for permission in LOCAL
         if now.has(permission, copy.database, copy.table) and is_denied(catalog, user, permission, copy.original)
     }
-    return with_scope(granted, target, {**scope, **denied})
+    return grants.with_scope(target, {**scope, **denied})
 
 
 def exposure_warnings(catalog: Catalog, copies: Iterable[TableCopy]) -> list[str]:
@@ -96,8 +90,8 @@ def exposure_warnings(catalog: Catalog, copies: Iterable[TableCopy]) -> list[str
     copies = list(copies)
     return [
         text
-        for user, _ in _non_admin_users(catalog)
-        for text in _user_warnings(catalog, user, current_grants(catalog, user), copies)
+        for user, document in _non_admin_users(catalog)
+        for text in _user_warnings(catalog, user, document.permissions, copies)
     ]
 
 
@@ -113,5 +107,5 @@ def _user_warnings(catalog: Catalog, user: str, permissions: UserGrants, copies:
             yield f"User `{user}` may read {copy.name}, but not {original}, where its rows come from."
 
 
-def _non_admin_users(catalog: Catalog) -> Iterator[tuple[str, dict[str, Any]]]:
-    return ((user, document) for user, document in catalog.documents(USERS).items() if user != ADMIN)
+def _non_admin_users(catalog: Catalog) -> Iterator[tuple[str, User]]:
+    return ((user, document) for user, document in USERS.all(catalog).items() if user != ADMIN)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
 from rewinddb.dump.driver_client import r
 from rewinddb.migration.cutover.worker.inventory import EVERYTHING, Grants, grants_by_user
@@ -17,15 +17,14 @@ from rewinddb.migration.cutover.worker.schema_replay import SchemaReplay
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.scratch_databases import SCRATCH_UUID
 from rewinddb.model.selection import SYSTEM_DATABASE
+from rewinddb.model.users import USERS, User, UserGrants
 
 _USERS: Final = r.db(SYSTEM_DATABASE).table("users")
 _PERMISSIONS: Final = r.db(SYSTEM_DATABASE).table("permissions")
 
-Row = dict[str, Any]
-
 
 def is_user_change(effect: Effect) -> bool:
-    return effect[0] in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM) and effect[1] == "users"
+    return effect[0] in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM) and effect[1] == USERS.name
 
 
 def apply_user_change(replay: SchemaReplay, effect: Effect, passwords: Mapping[str, str]) -> None:
@@ -41,16 +40,17 @@ def apply_user_change(replay: SchemaReplay, effect: Effect, passwords: Mapping[s
         replay.run(f"delete user {name}", _USERS.get_all(name).delete())
         replay.state.passwords.pop(name, None)
         return
-    _put_password(replay, name, effect[3], passwords)
+    user = USERS.decode(effect[3])
+    _put_password(replay, name, user, passwords)
     if name != "admin" and replay.run(f"find user {name}", _USERS.get(name)) is not None:
-        _put_grants(replay, name, _desired_grants(replay, effect[3].get("permissions", {})))
+        _put_grants(replay, name, _desired_grants(replay, user.permissions))
 
 
-def _put_password(replay: SchemaReplay, name: str, document: Row, passwords: Mapping[str, str]) -> None:
-    shared, salt = replay.state.passwords, document["salt"]
+def _put_password(replay: SchemaReplay, name: str, user: User, passwords: Mapping[str, str]) -> None:
+    shared, salt = replay.state.passwords, user.salt
     if shared.get(name) == salt:
         return
-    password = passwords.get(salt) if document.get("has_password") else ""
+    password = passwords.get(salt) if user.has_password else ""
     if password is None and name == "admin":  # a random one would lock the operator out
         return
     row = {"id": name, "password": secrets.token_hex(32) if password is None else password or False}
@@ -61,16 +61,16 @@ def _put_password(replay: SchemaReplay, name: str, document: Row, passwords: Map
         shared[name] = salt
 
 
-def _desired_grants(replay: SchemaReplay, permissions: Row) -> Grants:
+def _desired_grants(replay: SchemaReplay, permissions: UserGrants) -> Grants:
     """A user's permissions under the names of the source, without those on objects that it does not have."""
     local = replay.local
-    grants: Grants = {EVERYTHING: permissions.get("global", {})}
-    for uuid, scope in permissions.get("databases", {}).items():
+    grants: Grants = {EVERYTHING: permissions.global_scope}
+    for uuid, scope in permissions.databases.items():
         if uuid in local.system:
             grants[local.system[uuid]] = scope
         elif (uuid in local.databases or uuid in replay.state.databases) and not uuid.startswith(SCRATCH_UUID):
             grants[replay.database(uuid)] = scope
-    for uuid, scope in permissions.get("tables", {}).items():
+    for uuid, scope in permissions.tables.items():
         if uuid in local.system:
             grants[local.system[uuid]] = scope
         elif uuid in local.tables and (table := replay.table(local.tables[uuid])) is not None:

@@ -9,14 +9,12 @@ from rewinddb.migration.replication.documents import REPLICATED_USERS
 from rewinddb.migration.replication.users import locked_user
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
-from rewinddb.proxy.auth import LOCKED, Credential, make_credential
-from rewinddb.reql.permissions import SYSTEM_DB_UUID, UserGrants
+from rewinddb.model.users import USERS
+from rewinddb.proxy.auth import Credential
+from rewinddb.reql.permissions import SYSTEM_DB_UUID
 from rewinddb.server.jobs.documents import put_effect
 from rewinddb.server.system_tables.table import system_table_uuid
-
-
-def user(password):
-    return {**make_credential(password, 1).to_document(), "has_password": bool(password)}
+from tests.user_documents import new_user, user_effect
 
 
 def after_cutover(grants=None, local_admin=None, source_password="", is_password_known=True):
@@ -25,8 +23,8 @@ def after_cutover(grants=None, local_admin=None, source_password="", is_password
         (Kind.CREATE_DATABASE, "shop", "shop"),
         (Kind.CREATE_TABLE, 1, "items", "shop", "items", "id", {}),
         (Kind.CREATE_TABLE, 2, "own", "shop", "own", "id", {}),
-        put_effect("users", "admin", local_admin or user("")),
-        put_effect("users", "leaver", locked_user()),
+        user_effect("admin", local_admin or new_user("")),
+        user_effect("leaver", locked_user()),
         put_effect(REPLICATED_USERS.name, "leaver", {"source": "main"}),
     ):
         catalog.apply(effect)
@@ -36,17 +34,17 @@ def after_cutover(grants=None, local_admin=None, source_password="", is_password
     accounts = accounts_after_cutover(catalog, source, admin, ["stats", "vaults"])
     for effect in accounts.effects(catalog):
         catalog.apply(effect)
-    return catalog.documents("users"), accounts.unshared
+    return USERS.all(catalog), accounts.unshared
 
 
 def test_users_are_those_of_the_source_at_the_cutover():
     users, unshared = after_cutover()
-    assert (sorted(users), users["app"][LOCKED], unshared) == (["admin", "app"], True, set())
+    assert (sorted(users), users["app"].is_locked, unshared) == (["admin", "app"], True, set())
 
 
 def test_grants_do_not_reach_tables_that_the_source_lacks():
     users, _ = after_cutover({"": {"read": True, "connect": True}, "rethinkdb": {"read": True}})
-    permissions = UserGrants(users["app"]["permissions"])
+    permissions = users["app"].permissions
     assert permissions.has("read", "shop", "items") and permissions.has("connect")
     assert permissions.has("read", SYSTEM_DB_UUID, system_table_uuid("stats"))
     assert not permissions.has("read", "shop", "own")
@@ -55,7 +53,7 @@ def test_grants_do_not_reach_tables_that_the_source_lacks():
 
 def test_global_grant_can_be_revoked_globally():
     users, _ = after_cutover({"": {"write": True}})
-    assert not UserGrants({**users["app"]["permissions"], "global": {}}).has("write", "shop", "items")
+    assert not users["app"].permissions.with_scope((), {}).has("write", "shop", "items")
 
 
 @pytest.mark.parametrize(
@@ -70,9 +68,9 @@ def test_global_grant_can_be_revoked_globally():
     ],
 )
 def test_admin_gets_the_password_of_the_source_unless_it_has_one(local, source, is_known, valid, is_shared):
-    users, unshared = after_cutover(None, user(local), source, is_known)
+    users, unshared = after_cutover(None, new_user(local), source, is_known)
     assert Credential.from_document(users["admin"]).matches(valid)
-    assert (users["admin"]["has_password"], "admin" not in unshared) == (bool(valid), is_shared)
+    assert (users["admin"].has_password, "admin" not in unshared) == (bool(valid), is_shared)
 
 
 def test_copied_admin_password_is_replaced_at_the_next_cutover():

@@ -19,11 +19,10 @@ from rewinddb.migration.cutover.worker.messages import DirectClient, SurveyResul
 from rewinddb.migration.replication.documents import SourceDocument
 from rewinddb.migration.replication.status import LastComparison, SourceStatus, TableStatus
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Kind
 from rewinddb.model.issue import Issue
-from rewinddb.proxy.auth import LOCKED
 from rewinddb.server.cluster.members import FEATURES
 from rewinddb.server.jobs.documents import Timestamp, replace
+from tests.user_documents import user_effect
 
 NOW_S = 1_000_000.0
 EQUAL = LastComparison(time=Timestamp(epoch_time=NOW_S - 100), rows=1, different=0, keys=[], is_whole=True)
@@ -76,8 +75,8 @@ def test_source_problems_are_acceptable(changes, is_fatal, message):
 
 def test_user_name_that_source_cannot_authenticate_is_fatal():
     catalog = Catalog()
-    for name, document in {"admin": {}, "a=b": {LOCKED: True}, "bob": {LOCKED: True}, "own": {}}.items():
-        catalog.apply((int(Kind.PUT_SYSTEM), "users", name, document))
+    for name in ("admin", "a=b", "bob", "own"):
+        catalog.apply(user_effect(name, is_locked=name in ("a=b", "bob")))
     [(is_fatal, message)] = summarize(user_problems(catalog))
     assert is_fatal and "a=b" in message and "bob" not in message
 

@@ -130,7 +130,7 @@ def test_silent_source_is_reported():
 
 def test_password_is_resent_until_applied_and_never_stored():
     leader, credential = Leader(), make_credential("secret", 1)
-    salt = credential.to_document()["salt"]
+    salt = credential.to_document().salt
     leader.service.note_password(credential, "secret")
     leader.service.stop()
     leader.tick()

@@ -31,9 +31,10 @@ from rewinddb.migration.replication.users import locked_user
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import RewindError
-from rewinddb.proxy.auth import LOCKED, make_credential, passwordless_admin
+from rewinddb.model.users import current_grants
 from rewinddb.server.jobs.documents import Timestamp, put_effect, replace, to_datum
 from rewinddb.server.jobs.queue import Job
+from tests.user_documents import new_user, user_effect
 
 SHOP, USERS = "11111111-0000-4000-8000-000000000001", "22222222-0000-4000-8000-000000000001"
 SOURCE = SourceDocument(id="main", url="rethinkdb://db1", databases=["db"])
@@ -64,8 +65,8 @@ class World:
         for effect in (
             (int(Kind.CREATE_DATABASE), SHOP, "shop"),
             (int(Kind.CREATE_TABLE), 1, USERS, SHOP, "users", "id", {}),
-            put_effect("users", "admin", passwordless_admin().to_document()),
-            put_effect("users", "bob", {**locked_user(), "permissions": {}}),
+            user_effect("admin"),
+            user_effect("bob", locked_user()),
             SOURCES.put(self.catalog, "main", SOURCE),
             put_effect(REPLICATED_TABLES.name, "there", LINK),
             put_effect(REPLICATED_USERS.name, "bob", {"source": "main"}),
@@ -189,7 +190,7 @@ def test_one_entry_makes_this_cluster_the_owner():
     assert (world.states, world.table.is_fenced, world.job.row.held_ms) == ([HOLDING, OWNED], True, 0)
     assert read_only_reasons(catalog) == {} and not SOURCES.all(catalog)
     assert CUTOVERS.get(catalog, "job").state == "successful"
-    assert catalog.documents("users")["bob"]["permissions"]["global"] == {"read": True, "config": True}
+    assert current_grants(catalog, "bob").global_scope == {"read": True, "config": True}
     assert (state.index, state.tables, state.databases) == (77, {"1": "there"}, {SHOP: "db"})
 
 
@@ -253,7 +254,7 @@ def test_permission_revoked_just_before_the_cutover_stays_revoked():
 
     run(world.cutover())
 
-    assert world.catalog.documents("users")["bob"]["permissions"]["global"] == {}
+    assert current_grants(world.catalog, "bob").global_scope == {}
 
 
 def test_committed_cutover_counts_even_if_its_acknowledgement_was_lost():
@@ -324,13 +325,13 @@ def test_rollback_is_not_successful_while_the_fence_stands():
 
 def test_password_set_here_is_reported_and_does_not_outlive_the_rollback():
     world = after_cutover()
-    bob = make_credential("new", 1).applied_to(world.catalog.documents("users")["bob"])
-    world.catalog.apply(put_effect("users", "bob", bob))
+    bob = new_user("new", permissions=current_grants(world.catalog, "bob"))
+    world.catalog.apply(user_effect("bob", bob))
     assert [problem.is_fatal for problem in world.rollback().check()] == [False]
 
     run(world.rollback())
 
-    assert world.catalog.documents("users")["bob"][LOCKED]
+    assert world.catalog.documents("users")["bob"]["is_locked"]
 
 
 def test_no_rollback_after_finish():

@@ -8,8 +8,9 @@ from rewinddb.migration.replication.users import user_effects
 from rewinddb.migration.replication.worker.messages import SourceCatalog
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
+from rewinddb.model.users import USERS, current_grants
 from rewinddb.proxy.auth import Credential
-from rewinddb.reql.permissions import UserGrants
+from tests.user_documents import new_user, user_effect
 
 SHOP = "11111111-0000-4000-8000-000000000001"
 OPEN, OWN = "22222222-0000-4000-8000-000000000001", "22222222-0000-4000-8000-000000000002"
@@ -35,7 +36,7 @@ def sync(catalog, **users):
 
 
 def permissions_of(catalog, user):
-    return UserGrants(catalog.documents("users")[user]["permissions"])
+    return current_grants(catalog, user)
 
 
 def test_global_grant_covers_only_replicated_tables(catalog):
@@ -54,14 +55,14 @@ def test_database_grant_excludes_local_tables(catalog):
 
 def test_no_password_is_accepted(catalog):
     sync(catalog, bob=[])
-    assert not Credential.from_document(catalog.documents("users")["bob"]).matches("")
+    assert not Credential.from_document(USERS.get(catalog, "bob")).matches("")
 
 
 def test_local_users_are_kept_and_replicated_ones_are_deleted(catalog):
-    own = {"has_password": False, "permissions": {}}
-    catalog.apply((int(Kind.PUT_SYSTEM), "users", "ann", own))
+    own = new_user()
+    catalog.apply(user_effect("ann", own))
     sync(catalog, ann=[[[], {"read": True}]], bob=[], admin=[[[], {"read": True}]])
-    assert catalog.documents("users")["ann"] == own
+    assert USERS.get(catalog, "ann") == own
     assert "admin" not in catalog.documents("users")
     sync(catalog)
     assert list(catalog.documents("users")) == ["ann"]

@@ -12,6 +12,7 @@ from rewinddb.server.cluster.join_protocol import decode_token, invitation_key
 from rewinddb.server.cluster.members import LEARNER, REMOVED, VOTER, Member, read_members, role_of
 from rewinddb.server.cluster.members_tables import members_table
 from tests.reql.conftest import SmallWorld
+from tests.user_documents import user_effect
 
 KEY = "ab" * 32
 
@@ -216,7 +217,7 @@ def test_invitations_are_limited_and_expire(world):
 
 def test_only_admin_sees_members_and_invitations(world):
     world.user = "bob"
-    world.apply((40, "users", "bob", {}))
+    world.apply(user_effect("bob"))
     for table in (MEMBERS, INVITATIONS):
         with pytest.raises(ReqlPermissionError):
             world.run(table)

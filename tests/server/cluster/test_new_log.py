@@ -14,5 +14,9 @@ from rewinddb.server.system_tables.server_info import SERVERS
 def test_collection_names_match_their_owners():
     backup = (VAULTS, BACKUPS, TASKS, RESTORES, UNDOS)
     replication = (SOURCES, REPLICATED_TABLES, REPLICATED_USERS, COMPARISONS, OWNERSHIP)
-    assert set(DROPPED_COLLECTIONS) == {SERVERS, COPY_STATES, *(one.name for one in (*backup, *replication, ALERTS))}
+    assert set(DROPPED_COLLECTIONS) == {
+        SERVERS.name,
+        COPY_STATES,
+        *(one.name for one in (*backup, *replication, ALERTS)),
+    }
     assert set(DISABLED_COLLECTIONS) == {SCHEDULES.name, TARGETS.name}

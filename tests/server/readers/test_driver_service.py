@@ -10,15 +10,16 @@ from twisted.internet.task import Clock
 from rewinddb.conf.settings import Settings
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlError
+from rewinddb.model.users import USERS
 from rewinddb.proxy.clients import NO_PEER_PROCESSES
 from rewinddb.proxy.connection import Connection, HandoffState
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.reql.feeds.hub import FeedHub
-from rewinddb.reql.permissions import USERS
 from rewinddb.server.host.memory import ProcessMemory
 from rewinddb.server.readers.driver_service import DriverService
 from rewinddb.server.system_tables.server_info import SERVERS
 from tests.reql.conftest import SmallWorld
+from tests.user_documents import user_effect
 
 T = r.db("test").table("t")
 
@@ -47,7 +48,7 @@ class Served(SmallWorld):
         self.machine.on_catalog = self.service.catalog_changed
         self.make_table("t", [{"id": 1}])
         for user in ("admin", "ann"):
-            self.apply((Kind.PUT_SYSTEM, USERS, user, {"id": user}))
+            self.apply(user_effect(user))
 
     def connect(self, user):
         """The open connection of a driver."""
@@ -70,9 +71,9 @@ def served():
 
 def test_server_info_follows_renames(served):
     assert served.reported_name() == "small"
-    served.apply((Kind.PUT_SYSTEM, SERVERS, served.server_uuid, {"name": "renamed"}))
+    served.apply((Kind.PUT_SYSTEM, SERVERS.name, served.server_uuid, {"name": "renamed"}))
     assert served.reported_name() == "renamed"
-    served.apply((Kind.DELETE_SYSTEM, SERVERS, served.server_uuid))
+    served.apply((Kind.DELETE_SYSTEM, SERVERS.name, served.server_uuid))
     assert served.reported_name() == "small"
 
 
@@ -80,7 +81,7 @@ def test_deleting_a_user_closes_its_connections(served):
     ann, admin = served.connect("ann"), served.connect("admin")
     served.apply((Kind.DELETE_SYSTEM, "another collection", "ann"))
     assert not ann.is_closed
-    served.apply((Kind.DELETE_SYSTEM, USERS, "ann"))
+    served.apply((Kind.DELETE_SYSTEM, USERS.name, "ann"))
     assert ann.is_closed
     assert not admin.is_closed
 
@@ -97,7 +98,7 @@ def test_revoking_read_permission_ends_feeds(served):
     served.run(r.grant("ann", {"read": True}))
     served.user = "ann"
     cursor = served.start(T.changes()).cursor
-    served.apply((Kind.PUT_SYSTEM, USERS, "ann", {"id": "ann"}))
+    served.apply(user_effect("ann"))
     with pytest.raises(ReqlError, match="permission"):
         cursor.first_batch()
 
@@ -109,7 +110,8 @@ def test_state_replacement_rechecks_names_users_and_permissions(served):
     ann, admin = served.connect("ann"), served.connect("admin")
     served.machine.on_catalog = None  # replacing the state reports no individual effects
     served.apply(
-        (Kind.PUT_SYSTEM, SERVERS, served.server_uuid, {"name": "renamed"}), (Kind.DELETE_SYSTEM, USERS, "ann")
+        (Kind.PUT_SYSTEM, SERVERS.name, served.server_uuid, {"name": "renamed"}),
+        (Kind.DELETE_SYSTEM, USERS.name, "ann"),
     )
     assert not ann.is_closed
     served.service.state_replaced()

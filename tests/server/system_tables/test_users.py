@@ -12,11 +12,14 @@ from rethinkdb import r
 from twisted.internet import threads
 from twisted.internet.defer import maybeDeferred
 
-from rewinddb.model.effect import Kind
-from rewinddb.proxy.auth import DEFAULT_ITERATIONS, LOCKED, Credential, make_credential
+from rewinddb.model import users
+from rewinddb.model.documents import to_datum
+from rewinddb.model.users import UserGrants
+from rewinddb.proxy.auth import DEFAULT_ITERATIONS, Credential, make_credential
 from rewinddb.server.system_tables.table import system_table_uuid
 from rewinddb.server.system_tables.users import CHEAP_ITERATIONS, MAX_ITERATIONS, MAX_LIMIT, derive_in_thread
 from tests.reql.conftest import DATABASE, SmallWorld
+from tests.user_documents import user_effect
 
 SYSTEM = r.db("rethinkdb")
 USERS = SYSTEM.table("users")
@@ -26,18 +29,17 @@ SYSTEM_DB_UUID = "b99b9572-8e53-5fef-9a2b-5e6aba3edf1c"
 USERS_UUID = system_table_uuid("users")
 
 
-LATIN1 = make_credential("Schlüssel", 1).to_document()["latin1"]
+LATIN1 = to_datum(make_credential("Schlüssel", 1).to_document())["latin1"]
 
 
 @pytest.fixture(autouse=True)
 def _people(world: SmallWorld) -> None:
     world.make_table("t", [])
-    document = {**make_credential("").to_document(), "has_password": False}
-    world.apply((Kind.PUT_SYSTEM, "users", "admin", document), (Kind.PUT_SYSTEM, "users", "ann", document))
+    world.apply(user_effect("admin"), user_effect("ann"))
 
 
 def credential(world: SmallWorld, user: str) -> Credential:
-    return Credential.from_document(world.machine.catalog.documents("users")[user])
+    return Credential.from_document(users.USERS.get(world.machine.catalog, user))
 
 
 def test_set_keep_and_unset_a_password(world: SmallWorld) -> None:
@@ -55,8 +57,7 @@ def test_set_keep_and_unset_a_password(world: SmallWorld) -> None:
 
 
 def test_locked_user_has_a_null_password_until_set(world: SmallWorld) -> None:
-    locked = {**make_credential("nobody knows").to_document(), "has_password": True, LOCKED: True}
-    world.apply((Kind.PUT_SYSTEM, "users", "bob", locked))
+    world.apply(user_effect("bob", password="nobody knows", is_locked=True))
     bob = USERS.get("bob")
     assert world.run(bob) == {"id": "bob", "password": None}
     assert world.run(bob.replace(lambda row: row))["unchanged"] == 1
@@ -167,7 +168,10 @@ def test_credentials_can_be_copied_between_servers(world: SmallWorld, password: 
 
 
 def test_stale_latin1_keys_are_dropped(world: SmallWorld) -> None:
-    older, newer = make_credential("Schlüssel", 1).to_document(), make_credential("secret", 1).to_document()
+    older, newer = (
+        to_datum(make_credential("Schlüssel", 1).to_document()),
+        to_datum(make_credential("secret", 1).to_document()),
+    )
     world.run(CREDENTIALS.insert({"id": "ann", **newer, "latin1": older["latin1"]}, conflict="replace"))
     assert credential(world, "ann").matches("secret")
     assert not credential(world, "ann").matches("Schlüssel".encode("latin-1"))
@@ -192,12 +196,12 @@ def test_stale_latin1_keys_are_dropped(world: SmallWorld) -> None:
     ],
 )
 def test_invalid_credentials(complaint: Callable[..., str], change: dict[str, Any], message: str) -> None:
-    row = {"id": "ann", **make_credential("x", 1).to_document(), **change}
+    row = {"id": "ann", **to_datum(make_credential("x", 1).to_document()), **change}
     assert complaint(CREDENTIALS.insert(row, conflict="replace")) == message
 
 
 def test_credentials_need_an_existing_user(complaint: Callable[..., str]) -> None:
-    row = {"id": "nobody", **make_credential("x", 1).to_document()}
+    row = {"id": "nobody", **to_datum(make_credential("x", 1).to_document())}
     assert complaint(CREDENTIALS.insert(row)) == "User `nobody` not found."
 
 
@@ -308,7 +312,7 @@ def test_replacing_a_row_sets_the_password_and_drops_limits(world: SmallWorld) -
 
 def test_writing_credentials_keeps_permissions(world: SmallWorld) -> None:
     world.run(r.grant("ann", {"read": True}))
-    row = {"id": "ann", **make_credential("secret", 1).to_document()}
+    row = {"id": "ann", **to_datum(make_credential("secret", 1).to_document())}
     assert world.run(CREDENTIALS.insert(row))["inserted"] == 1
     assert (world.run(CREDENTIALS), world.run(USERS.get("ann")["password"])) == ([row], True)
     assert world.run(PERMISSIONS.get(["ann"])["permissions"]) == {"read": True}
@@ -324,7 +328,7 @@ def test_non_string_key_matches_no_row(world: SmallWorld, name: str) -> None:
 
 def test_dropped_or_revoked_grants_are_not_shown_as_active(world: SmallWorld) -> None:
     gone = {"0de00000-0000-4000-8000-000000000000": {"read": True}}
-    world.apply((Kind.PUT_SYSTEM, "users", "ann", {"permissions": {"global": {}, "databases": gone, "tables": gone}}))
+    world.apply(user_effect("ann", permissions=UserGrants(databases=gone, tables=gone)))
     assert world.run(PERMISSIONS.filter({"user": "ann"}).without("id")) == [
         {"user": "ann", "database": "__deleted_database__", "permissions": {"read": True}}
     ]

@@ -6,6 +6,7 @@ from itertools import count
 from pathlib import Path
 
 import pytest
+from msgspec import convert
 
 from rewinddb.backup.recovery.target_scan import TableDefinition
 from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore
@@ -15,6 +16,7 @@ from rewinddb.backup.service.restore.writing import (
     put_documents,
     table_options,
 )
+from rewinddb.model.documents import to_datum
 from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Kind, encode
 from rewinddb.model.errors import BadSetting, NotLeader, Overloaded, RewindError, UnfitArchive
 from rewinddb.model.keys import primary_key_bytes
@@ -22,6 +24,7 @@ from rewinddb.model.origin import WritingQuery
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.model.scratch_databases import scratch_databases
 from rewinddb.model.selection import TableName
+from rewinddb.model.users import UserGrants, current_grants
 from rewinddb.reql.evaluator import ReqlEvaluator  # noqa: F401  (fills the registry before index functions are compiled)
 from rewinddb.reql.historical_permissions import (
     DROPPED_GRANTS,
@@ -30,7 +33,6 @@ from rewinddb.reql.historical_permissions import (
     with_permission_effects,
 )
 from rewinddb.reql.index_functions import index_function
-from rewinddb.reql.permissions import UserGrants, with_scope
 from rewinddb.reql.responses import WaitTimeout
 from rewinddb.server.jobs.documents import Timestamp, replace
 from rewinddb.server.system_tables.db_config import drop_effects
@@ -38,6 +40,7 @@ from rewinddb.storage.catalog_documents import copy_catalog
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
+from tests.user_documents import user_effect
 
 SETTINGS = RocksSettings(cache_bytes=8 << 20, memtable_bytes=1 << 20)
 FUNCTION = [69, [[2, [1]], [170, [[10, [1]], "b"]]]]
@@ -362,7 +365,7 @@ def test_existing_table_is_replaced_only_on_request(data: DirectData) -> None:
     granted = {"tables": {live: {"read": True}, "other": {"read": True}}, "global": {"connect": True}}
     data.commit([(int(Kind.CREATE_TABLE), 1, live, "d1", "orders", "id", {})], "hard")
     data.commit([(PUT_ROW, 1, primary_key_bytes("mine"), b'{"id":"mine"}')], "hard")
-    data.commit([(int(Kind.PUT_SYSTEM), "users", "eve", {"permissions": granted})], "hard")
+    data.commit([user_effect("eve", permissions=convert(granted, UserGrants))], "hard")
     commits = data.commits
     with pytest.raises(BadSetting, match=r"shop\.orders already exists"):
         restore(data, target(7, "shop.orders"))
@@ -425,11 +428,11 @@ def test_databases_get_distinct_uuids(data: DirectData) -> None:
 
 
 def grants_of(data: DirectData, user: str) -> UserGrants:
-    return UserGrants(data.catalog.documents("users")[user]["permissions"])
+    return current_grants(data.catalog, user)
 
 
 def put_user(data: DirectData, name: str, **permissions) -> None:
-    data.commit([(int(Kind.PUT_SYSTEM), "users", name, {"permissions": permissions})], "hard")
+    data.commit([user_effect(name, permissions=convert(permissions, UserGrants))], "hard")
 
 
 def may(data: DirectData, user: str, name: str) -> list[str]:
@@ -453,7 +456,7 @@ def test_scratch_database_is_admin_only(data: DirectData) -> None:
         granted = {"global": EVERYTHING, "databases": {database.uuid: EVERYTHING}}
         granted["tables"] = {table.uuid: EVERYTHING for table in database.tables.values()}
         for table in database.tables.values():
-            for held in (grants_of(data, "eve"), UserGrants(granted)):
+            for held in (grants_of(data, "eve"), convert(granted, UserGrants)):
                 seen.extend(held.has(right, database.uuid, table.uuid) for right in EVERYTHING)
                 seen.extend(held.has(right, database.uuid) for right in EVERYTHING)
 
@@ -496,8 +499,7 @@ def test_later_grant_on_replaced_table_is_kept(data: DirectData) -> None:
 def grant(data: DirectData, user: str, name: str, **scope: bool) -> None:
     database, table = name.split(".")
     target = ("", data.catalog.databases[database].tables[table].uuid)
-    granted = data.catalog.documents("users")[user]["permissions"]
-    put_user(data, user, **with_scope(granted, target, scope))
+    put_user(data, user, **to_datum(grants_of(data, user).with_scope(target, scope)))
 
 
 def drop(data: DirectData, name: str) -> None:
@@ -517,7 +519,7 @@ def test_grants_of_dropped_table_are_restored(data: DirectData) -> None:
         put_user(data, user)
         grant(data, user, "shop.orders", read=True, config=True)
     drop(data, "shop.orders")
-    assert [data.catalog.documents("users")[user]["permissions"]["tables"] for user in ("eve", "bob")] == [{}, {}]
+    assert [grants_of(data, user).tables for user in ("eve", "bob")] == [{}, {}]
     put_user(data, "bob", databases={"d1": {"read": False}})  # after the drop: overrides the earlier grant
     data.change_catalog(lambda catalog, unused: ([(int(Kind.DELETE_SYSTEM), "users", "kim")], None))
     put_user(data, "kim")  # another user of that name
@@ -525,7 +527,7 @@ def test_grants_of_dropped_table_are_restored(data: DirectData) -> None:
     restoring.run()
     assert [may(data, user, "shop.orders") for user in ("eve", "bob", "kim")] == [["read", "config"], ["config"], []]
     assert restoring.opened == []
-    assert UUID[:-1] + "7" not in data.catalog.documents(DROPPED_GRANTS), "the table exists again"
+    assert UUID[:-1] + "7" not in data.catalog.documents(DROPPED_GRANTS.name), "the table exists again"
 
 
 def test_revoked_grant_is_not_restored(data: DirectData) -> None:

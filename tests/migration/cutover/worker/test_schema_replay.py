@@ -13,6 +13,7 @@ from rewinddb.migration.cutover.worker.fence import is_fenced
 from rewinddb.migration.cutover.worker.messages import ReverseState
 from rewinddb.migration.cutover.worker.schema_replay import SchemaReplay, is_schema_change
 from rewinddb.migration.cutover.worker.user_replay import apply_user_change, is_user_change
+from rewinddb.model import users
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ToolFailed
 from rewinddb.proxy.auth import Credential
@@ -32,7 +33,7 @@ class Pair:
         self.here, self.there, self.version = SmallWorld(), FakeRemoteServer(), version
         self.effects, self.passwords = [], {}
         self.local = local_catalog(self.here.machine.catalog)
-        self.here.system.on_password = lambda made, text: self.passwords.update({made.to_document()["salt"]: text})
+        self.here.system.on_password = lambda made, text: self.passwords.update({made.to_document().salt: text})
         self.here.machine.on_catalog = self.effects.append
         self.replay = self.replay_from(NOTHING)
 
@@ -243,7 +244,7 @@ def test_user_without_write_access_to_system_tables_renames_by_copying():
 
 
 def accepts(world, name, password):
-    return Credential.from_document(world.machine.catalog.documents("users")[name]).matches(password)
+    return Credential.from_document(users.USERS.get(world.machine.catalog, name)).matches(password)
 
 
 def test_users_passwords_and_grants_are_replicated():
