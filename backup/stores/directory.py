@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TypeVar
 
-from rewinddb.backup.stores.store import DIRECTORY_MODE, FILE_MODE, partial_name
+from rewinddb.backup.stores.store import DIRECTORY_MODE, FILE_MODE, StoreTraits, partial_name
 from rewinddb.os_calls import sync_path, write_atomically
 
 T = TypeVar("T")
@@ -21,6 +21,8 @@ T = TypeVar("T")
 
 class DirectoryStore:
     """Stores objects as files. Files and directories below `root` are accessible to their owner only."""
+
+    traits = StoreTraits(is_local=True)
 
     def __init__(self, root: str) -> None:
         self._root = Path(root)
@@ -58,11 +60,12 @@ class DirectoryStore:
     def sync(self, directory: str) -> None:
         sync_path(Path(directory))
 
-    def delete(self, path: str) -> None:
-        Path(path).unlink(missing_ok=True)
+    def delete(self, *paths: str) -> None:
+        for path in paths:
+            Path(path).unlink(missing_ok=True)
 
-    def files(self, directory: str) -> list[tuple[str, int]]:
-        return list(_files(directory))
+    def files(self, directory: str, after: str = "") -> list[tuple[str, int]]:
+        return list(_files(directory, after))
 
     def directories(self, directory: str) -> list[str]:
         paths = ((name, _call_if_exists(os.lstat, f"{directory}/{name}")) for name in _names(directory))
@@ -81,14 +84,16 @@ class DirectoryStore:
         return Path(directory).stat().st_mode & 0o777
 
 
-def _files(directory: str) -> Iterator[tuple[str, int]]:
+def _files(directory: str, after: str) -> Iterator[tuple[str, int]]:
     for name in _names(directory):
         path = f"{directory}/{name}"
+        if path <= after:
+            continue
         found = _call_if_exists(os.stat, path)
         if found is None:
             continue  # deleted since it was listed
         if stat.S_ISDIR(found.st_mode):
-            yield from _files(path)
+            yield from _files(path, after)
         else:
             yield path, found.st_size
 

@@ -11,7 +11,7 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from rewinddb.backup.stores.directory import DirectoryStore
-from rewinddb.backup.stores.store import ObjectStore
+from rewinddb.backup.stores.store import ObjectStore, StoreTraits
 from rewinddb.model.errors import BadSetting
 
 CACHED_LISTINGS: Final = frozenset({"s3", "s3a", "gs", "gcs", "abfs", "az"})
@@ -32,6 +32,7 @@ def open_store(url: str, options: Mapping[str, Any]) -> tuple[ObjectStore, str]:
     from fsspec.core import url_to_fs  # type: ignore[import-untyped]  # takes 50 ms to import
 
     from rewinddb.backup.stores.fsspec_store import BoundedFileSystem, FsspecStore  # imports asyncio
+    from rewinddb.backup.stores.s3 import S3Store
 
     scheme = urlsplit(url).scheme
     opened: list[str] = []
@@ -49,12 +50,13 @@ def open_store(url: str, options: Mapping[str, Any]) -> tuple[ObjectStore, str]:
     fs = open_fs({**fresh, **(_without_client_retries(options) if scheme in S3_SCHEMES else options)})
     if scheme in S3_SCHEMES:
         fs.retries = S3_ATTEMPTS
+        return S3Store(fs), opened[0]
     protocols = {fs.protocol} if isinstance(fs.protocol, str) else set(fs.protocol)
     if protocols & {"file", "local"}:
         return DirectoryStore(opened[0]), opened[0]
-    if scheme in CACHED_LISTINGS - S3_SCHEMES:
+    if scheme in CACHED_LISTINGS:
         fs = BoundedFileSystem(fs, opened[0])
-    return FsspecStore(fs, bool(ATOMIC_PUTS & protocols)), opened[0]
+    return FsspecStore(fs, bool(ATOMIC_PUTS & protocols), StoreTraits(is_local="memory" in protocols)), opened[0]
 
 
 def _without_client_retries(options: Mapping[str, Any]) -> dict[str, Any]:

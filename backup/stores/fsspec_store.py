@@ -1,4 +1,4 @@
-"""Vault storage backend for fsspec file systems: S3, Google Cloud, Azure and others.
+"""Vault storage backend for fsspec file systems: Google Cloud, Azure and others.
 
 Uses only the fsspec functions that raise when the store is unreachable: `info`, `ls`, and `find` where the file system
 implements it natively.
@@ -9,10 +9,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Iterator
 from contextlib import suppress
-from typing import Any
+from typing import Any, Final
 
 from rewinddb.backup.stores.deadlines import run_with_probe, write_deadline_s
-from rewinddb.backup.stores.store import partial_name
+from rewinddb.backup.stores.store import StoreTraits, partial_name
+
+REMOTE: Final = StoreTraits()
 
 
 class BoundedFileSystem:
@@ -49,7 +51,8 @@ class BoundedFileSystem:
 class FsspecStore:
     """Stores objects in the fsspec file system `fs`. With `is_atomic`, its writes are atomic and need no rename."""
 
-    def __init__(self, fs: Any, is_atomic: bool) -> None:
+    def __init__(self, fs: Any, is_atomic: bool, traits: StoreTraits = REMOTE) -> None:
+        self.traits = traits
         self._fs = fs
         self._is_atomic = is_atomic
         self._has_find = _has_native_find(fs.wrapped if isinstance(fs, BoundedFileSystem) else fs)
@@ -82,14 +85,19 @@ class FsspecStore:
     def sync(self, directory: str) -> None:
         """Does nothing: these stores acknowledge a write once it is durable."""
 
-    def delete(self, path: str) -> None:
-        if self.size(path) is not None:  # some file systems raise other errors than FileNotFoundError
-            with suppress(FileNotFoundError):
+    def delete(self, *paths: str) -> None:
+        for path in paths:
+            try:
                 self._fs.rm_file(path)
+            except FileNotFoundError:
+                continue
+            except Exception:
+                if self.size(path) is not None:  # some file systems report a missing object with another error
+                    raise
 
-    def files(self, directory: str) -> list[tuple[str, int]]:
+    def files(self, directory: str, after: str = "") -> list[tuple[str, int]]:
         self._fs.invalidate_cache()
-        return list(self._walk(directory))
+        return [(path, size) for path, size in self._walk(directory) if not after or path > after]
 
     def _walk(self, directory: str) -> Iterator[tuple[str, int]]:
         if self._has_find:

@@ -22,7 +22,7 @@ from asyncssh import (
 )
 from fsspec.asyn import sync  # type: ignore[import-untyped]
 
-from rewinddb.backup.stores.store import DIRECTORY_MODE, FILE_MODE, partial_name
+from rewinddb.backup.stores.store import DIRECTORY_MODE, FILE_MODE, StoreTraits, partial_name
 from rewinddb.model.errors import BadSetting
 
 T = TypeVar("T")
@@ -47,6 +47,8 @@ def connect(open_fs: Callable[[Mapping[str, Any]], Any], options: Mapping[str, A
 
 class SftpStore:
     """Stores objects through `fs`, a connected sshfs file system."""
+
+    traits = StoreTraits()
 
     def __init__(self, fs: Any, client_options: Mapping[str, Any]) -> None:
         self._fs = fs
@@ -87,12 +89,13 @@ class SftpStore:
     def sync(self, directory: str) -> None:
         """Does nothing: SFTP cannot sync a directory, so durability depends on the server's file system."""
 
-    def delete(self, path: str) -> None:
+    def delete(self, *paths: str) -> None:
+        [path] = paths
         with suppress(FileNotFoundError):
             self._do(lambda sftp: sftp.remove(path))
 
-    def files(self, directory: str) -> list[tuple[str, int]]:
-        return self._do(lambda sftp: _files(sftp, directory))
+    def files(self, directory: str, after: str = "") -> list[tuple[str, int]]:
+        return [(path, size) for path, size in self._do(lambda sftp: _files(sftp, directory)) if path > after]
 
     def directories(self, directory: str) -> list[str]:
         async def folders(sftp: SFTPClient) -> list[str]:

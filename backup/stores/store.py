@@ -8,7 +8,7 @@ absence and must not be used for this.
 from __future__ import annotations
 
 import secrets
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 PARTIAL_MARKER: Final = ".part-"  # marks the names of incomplete files
 DIRECTORY_MODE: Final = 0o700  # vaults hold all data and the users' credentials
@@ -16,8 +16,24 @@ FILE_MODE: Final = 0o600
 GROUP_AND_OTHER_BITS: Final = 0o077
 
 
+class StoreTraits(NamedTuple):
+    """What requests to a store cost.
+
+    Attributes:
+        is_local: a request is a system call, which is neither billed nor slow.
+        lists_ranges: listing the end of a directory costs nothing for the rest of it.
+        max_deletes: how many objects one request deletes.
+    """
+
+    is_local: bool = False
+    lists_ranges: bool = False
+    max_deletes: int = 1
+
+
 class ObjectStore(Protocol):
     """Objects addressed by path. On failure, every method raises OSError or an error of the client library."""
+
+    traits: StoreTraits
 
     def read(self, path: str) -> bytes:
         """Raises FileNotFoundError if the store reports that the object does not exist."""
@@ -31,11 +47,14 @@ class ObjectStore(Protocol):
     def sync(self, directory: str) -> None:
         """Makes the entries of a directory durable."""
 
-    def delete(self, path: str) -> None:
-        """Deletes an object if it exists."""
+    def delete(self, *paths: str) -> None:
+        """Deletes up to `traits.max_deletes` objects, if they exist."""
 
-    def files(self, directory: str) -> list[tuple[str, int]]:
-        """Lists (path, size) of all objects below a directory. A missing directory counts as empty."""
+    def files(self, directory: str, after: str = "") -> list[tuple[str, int]]:
+        """Lists (path, size) of the objects below a directory, or of those whose path sorts after `after`.
+
+        A missing directory counts as empty. `after` is meant for directories without subdirectories.
+        """
 
     def directories(self, directory: str) -> list[str]:
         """Lists subdirectories, including empty ones. Returns nothing if directories are only name prefixes."""

@@ -20,13 +20,14 @@ import re
 import secrets
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from operator import methodcaller
 from pathlib import Path
 from typing import Any, Final, TypeVar
 from urllib.parse import urlsplit
 
 from rewinddb.backup.stores.factory import open_store
-from rewinddb.backup.stores.store import GROUP_AND_OTHER_BITS, PARTIAL_MARKER, ObjectStore
+from rewinddb.backup.stores.store import GROUP_AND_OTHER_BITS, PARTIAL_MARKER, ObjectStore, StoreTraits
 from rewinddb.backup.vaults.locations import local_directory
 from rewinddb.backup.vaults.sealing import DEFAULT_LEVEL, Keyring, digest, seal, unseal
 from rewinddb.model.errors import BadSetting, RewindError, UnfitArchive
@@ -74,6 +75,7 @@ class Vault:
     Args:
         options: options for the storage client, or a function that returns them on each reconnect.
         retry_delays_s: delays between the attempts of a request (see RETRY_DELAYS_S); empty for a single attempt.
+        connect: opens the store, given the URL and the options.
     """
 
     def __init__(
@@ -83,17 +85,19 @@ class Vault:
         keyring: Keyring | None = None,
         level: int = DEFAULT_LEVEL,
         retry_delays_s: Sequence[float] = (),
+        connect: Callable[[str, Options], tuple[ObjectStore, str]] = open_store,
     ) -> None:
         check_url(url)
         self.url = url
         self.keyring = keyring if keyring is not None else Keyring()
         self.level = level
         self._options = options
+        self._connect = connect
         self._retry_delays_s = retry_delays_s
         self._open_lock = threading.Lock()
         self._store: ObjectStore | None = None
         self._root = ""
-        self._try("open", lambda store: None)
+        self.traits: StoreTraits = self._try("open", lambda store: store.traits)
 
     def __getstate__(self) -> dict[str, Any]:
         """Omits the connection, so that the receiving process opens its own."""
@@ -110,12 +114,15 @@ class Vault:
         self.put_stored(name, sealed.stored)
         return sealed.sha256, len(sealed.stored)
 
-    def put_stored(self, name: str, stored: bytes, sync_directory: bool = True) -> None:
-        """Stores sealed bytes. Unless `sync_directory`, a power loss before `sync` may lose the object."""
+    def put_stored(self, name: str, stored: bytes, sync_directory: bool = True, is_new: bool = False) -> None:
+        """Stores sealed bytes. Unless `sync_directory`, a power loss before `sync` may lose the object.
+
+        `is_new` states that nobody else writes this name, which saves a remote store the request that checks it.
+        """
         path = self._path(name)
 
         def put(store: ObjectStore) -> None:
-            if store.size(path) is None:
+            if (is_new and not store.traits.is_local) or store.size(path) is None:
                 store.write(path, stored, sync_directory)
             elif store.read(path) != stored:
                 raise UnfitArchive(f"{name} exists in {self.url} with other content; objects are written once.")
@@ -162,17 +169,26 @@ class Vault:
         """Deletes an object if it exists."""
         self._with_retries(f"delete {name}", lambda store: store.delete(self._path(name)))
 
+    def delete_many(self, names: Iterable[str]) -> None:
+        """Deletes those of the objects that exist, in as few requests as the store allows."""
+        paths, limit = [(name, self._path(name)) for name in names], self.traits.max_deletes
+        for at in range(0, len(paths), limit):
+            batch = paths[at : at + limit]
+            self._with_retries(f"delete {batch[0][0]}", methodcaller("delete", *(path for _, path in batch)))
+
     def names(self, directory: str) -> list[tuple[str, int]]:
         """Lists (name, size) of all objects below a directory, sorted. Raises VaultUnavailable, never returns a part.
 
         Skips incomplete uploads, and foreign files whose names are not valid object names.
         """
-        return [
-            (name, size) for name, size in self._listed(directory) if PARTIAL_MARKER not in name and NAME.match(name)
-        ]
+        return _complete_objects(self._listed(directory))
 
-    def _listed(self, directory: str) -> list[tuple[str, int]]:
-        found = self._with_retries(f"list {directory}", lambda store: store.files(self._path(directory)))
+    def names_after(self, name: str) -> list[tuple[str, int]]:
+        """Like `names`, for the objects that sort after `name` in its directory. That object need not exist."""
+        return _complete_objects(self._listed(name.rpartition("/")[0], self._path(name)))
+
+    def _listed(self, directory: str, after: str = "") -> list[tuple[str, int]]:
+        found = self._with_retries(f"list {directory}", lambda store: store.files(self._path(directory), after))
         return sorted((path[len(self._root) + 1 :], size) for path, size in found)
 
     def sweep(self, directory: str) -> int:
@@ -279,12 +295,16 @@ class Vault:
 
     def _open(self) -> tuple[ObjectStore, str]:
         options = self._options() if callable(self._options) else self._options
-        return open_store(self.url, options or {})
+        return self._connect(self.url, options or {})
 
     def _path(self, name: str) -> str:
         if (PARTIAL_MARKER not in name and not NAME.match(name)) or ".." in name.split("/"):
             raise UnfitArchive(f"{name!r} is not a valid name for an object in a vault.")
         return f"{self._root}/{name}"
+
+
+def _complete_objects(listed: Iterable[tuple[str, int]]) -> list[tuple[str, int]]:
+    return [(name, size) for name, size in listed if PARTIAL_MARKER not in name and NAME.match(name)]
 
 
 def parse_other_owner(error: str) -> str:

@@ -16,6 +16,7 @@ from fsspec import AbstractFileSystem
 from fsspec.asyn import AsyncFileSystem
 from fsspec.implementations.local import LocalFileSystem
 from fsspec.implementations.memory import MemoryFileSystem
+from s3fs import S3FileSystem
 
 from rewinddb.backup.stores import factory
 from rewinddb.backup.stores.directory import DirectoryStore
@@ -303,6 +304,51 @@ def test_s3_listings_are_not_cached(s3):
     assert not one.exists("log/a") and one.names("log") == []
     with pytest.raises(NotInVault):
         one.get_stored("log/a")
+
+
+@pytest.mark.slow
+def test_s3_operations_take_one_request_each(s3, monkeypatch):
+    store, root = open_store("s3://bucket/vault", s3)
+    sent, call = [], S3FileSystem._get_s3_method_kwargs
+    refused = set()
+
+    def count(fs, method, *lists, **arguments):
+        sent.append(method.__name__)
+        if refused & {method.__name__, *arguments}:
+            raise OSError("not implemented")
+        return call(fs, method, *lists, **arguments | ({"MaxKeys": 3} if "Prefix" in arguments else {}))
+
+    def requests(operation, *arguments):
+        sent.clear()
+        return operation(*arguments), list(sent)
+
+    monkeypatch.setattr(S3FileSystem, "_get_s3_method_kwargs", count)
+    log = f"{root}/log"
+    a, b, c, d, e = paths = [f"{log}/{name}" for name in "abcde"]
+    assert requests(store.files, log) == ([], ["list_objects_v2"])
+    assert requests(store.size, a) == (None, ["head_object"])
+    for path in (*paths, f"{log}s/other"):
+        assert requests(store.write, path, b"rows", True) == (None, ["put_object"])
+    assert requests(store.read, a) == (b"rows", ["get_object"])
+    assert requests(store.size, a) == (4, ["head_object"])
+    assert requests(store.files, log) == ([(path, 4) for path in paths], ["list_objects_v2"] * 2)
+    assert requests(store.files, log, c) == ([(d, 4), (e, 4)], ["list_objects_v2"])
+    assert requests(store.delete, a, b, f"{log}/none") == (None, ["delete_objects"])
+    refused |= {"delete_objects", "StartAfter"}  # as some compatible stores do
+    assert store.files(log, c) == [(d, 4), (e, 4)]
+    store.delete(c, d)
+    assert store.files(log) == [(e, 4)]
+    refused.add("delete_object")
+    with pytest.raises(OSError, match="not implemented"):
+        store.delete(d, e)
+
+
+def test_end_of_a_directory_is_listed_and_several_objects_are_deleted(vault):
+    for name in "abcd":
+        vault.put_stored(f"log/{name}", b"x")
+    assert vault.names_after("log/b") == vault.names_after("log/bb") == [("log/c", 1), ("log/d", 1)]
+    vault.delete_many(["log/a", "log/none", "log/c"])
+    assert vault.names("log") == [("log/b", 1), ("log/d", 1)]
 
 
 def test_s3_write_times_out_before_the_lease_does():

@@ -1,0 +1,69 @@
+"""Vault storage backend for S3, where every request is billed: each operation is one request.
+
+On its own, s3fs sends a HEAD before each GET, and a LIST after each HEAD that finds nothing.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any, Final
+
+from rewinddb.backup.stores.fsspec_store import FsspecStore
+from rewinddb.backup.stores.store import StoreTraits
+
+MAX_DELETES: Final = 1000  # S3's limit for one DeleteObjects request
+
+
+class S3Store(FsspecStore):
+    """Stores objects through `fs`, an s3fs file system. Paths are "bucket/key"."""
+
+    def __init__(self, fs: Any) -> None:
+        super().__init__(fs, is_atomic=True, traits=StoreTraits(lists_ranges=True, max_deletes=MAX_DELETES))
+        fs.max_concurrency = 1  # otherwise a read first requests the object's size
+
+    def size(self, path: str) -> int | None:
+        bucket, _, key = path.partition("/")
+        try:
+            return int(self._fs.call_s3("head_object", self._fs.kwargs, Bucket=bucket, Key=key)["ContentLength"])
+        except FileNotFoundError:
+            return None
+
+    def delete(self, *paths: str) -> None:
+        for path in paths if len(paths) == 1 else self._delete_batch(paths):
+            with suppress(FileNotFoundError):
+                self._fs.rm_file(path)
+
+    def _delete_batch(self, paths: tuple[str, ...]) -> tuple[str, ...]:
+        """Returns the paths that must be deleted singly, which also raises the reason if one cannot be deleted."""
+        bucket = paths[0].partition("/")[0]
+        objects = [{"Key": path.partition("/")[2]} for path in paths]
+        try:
+            response = self._fs.call_s3("delete_objects", Bucket=bucket, Delete={"Objects": objects, "Quiet": True})
+        except OSError:
+            return paths  # some compatible stores lack this request
+        return paths if response.get("Errors") else ()
+
+    def files(self, directory: str, after: str = "") -> list[tuple[str, int]]:
+        try:
+            found = self._list_objects(directory, after)
+        except OSError:
+            if not after:
+                raise
+            found = self._list_objects(directory, "")  # some compatible stores refuse StartAfter
+        return [(path, size) for path, size in found if path > after]
+
+    def _list_objects(self, directory: str, after: str) -> list[tuple[str, int]]:
+        bucket, _, prefix = f"{directory}/".partition("/")
+        position = {"StartAfter": after.partition("/")[2]} if after else {}
+        found: list[tuple[str, int]] = []
+        while True:
+            try:
+                page = self._fs.call_s3("list_objects_v2", Bucket=bucket, Prefix=prefix, **position)
+            except FileNotFoundError:  # no such bucket
+                if found:
+                    raise
+                return []
+            found += [(f"{bucket}/{one['Key']}", int(one["Size"])) for one in page.get("Contents", ())]
+            if not page.get("IsTruncated"):
+                return found
+            position = {"ContinuationToken": page["NextContinuationToken"]}
