@@ -14,8 +14,8 @@ from typing import Final
 
 from rewinddb.backup.vaults.manifest import ArchivedSegment
 from rewinddb.backup.vaults.plan import ReplayPlan, ReplayStep
+from rewinddb.backup.vaults.segment_reader import SegmentReader
 from rewinddb.backup.vaults.vault import Vault
-from rewinddb.backup.vaults.vault_contents import read_segment
 from rewinddb.consensus.messages import EntryKind
 from rewinddb.model.effect import time_of
 from rewinddb.model.errors import UnfitArchive
@@ -58,13 +58,13 @@ def iter_entries(vault: Vault, plan: ReplayPlan) -> Generator[LogEntry, None, No
 
 def _prefetch_segments(vault: Vault, plan: ReplayPlan) -> Iterator[tuple[ReplayStep, ArchivedSegment]]:
     """Yields the segments of a plan in order, with prefetching."""
-    pool = ThreadPoolExecutor(READ_AHEAD, thread_name_prefix="vault")
+    pool, read = ThreadPoolExecutor(READ_AHEAD, thread_name_prefix="vault"), SegmentReader(vault).read
     try:
-        in_flight = deque(pool.submit(read_segment, vault, replay.segment) for replay in plan.replays[:READ_AHEAD])
+        in_flight = deque(pool.submit(read, replay.segment) for replay in plan.replays[:READ_AHEAD])
         for at, replay in enumerate(plan.replays):
             part = in_flight.popleft().result()
             for following in plan.replays[at + READ_AHEAD : at + READ_AHEAD + 1]:
-                in_flight.append(pool.submit(read_segment, vault, following.segment))
+                in_flight.append(pool.submit(read, following.segment))
             yield replay, part
     finally:
         # Do not wait: the garbage collector may close this generator on one of the pool's own threads.

@@ -14,6 +14,7 @@ import shutil
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Final
@@ -29,8 +30,9 @@ from rewinddb.backup.vaults.manifest import ImageBlock, ImageManifest, SliceName
 from rewinddb.backup.vaults.plan import ReplayPlan, StopPoint, plan_restore
 from rewinddb.backup.vaults.retention import missing_entries
 from rewinddb.backup.vaults.sealing import content_hash
-from rewinddb.backup.vaults.shipping import covered_segments
-from rewinddb.backup.vaults.vault import DamagedLabel, Vault, VaultUnavailable
+from rewinddb.backup.vaults.segment_ranges import covered_segments
+from rewinddb.backup.vaults.segment_reader import SegmentReader
+from rewinddb.backup.vaults.vault import DamagedLabel, NotInVault, Vault, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import (
     IMAGES,
     LOG,
@@ -174,8 +176,9 @@ def _check_objects(
         for block in _blocks(image):
             if block.name in contents.sizes:  # otherwise already reported as missing
                 objects.append((block.name, lambda block=block: _read_block(vault, block)))  # type: ignore[misc]
+    reader = SegmentReader(vault)
     for segment in contents.segments:
-        objects.append((segment.name, lambda segment=segment: _read_slice(vault, segment)))  # type: ignore[misc]
+        objects.append((segment.name, partial(_read_slice, vault, reader, segment)))
     chosen = [(name, read) for name, read in objects if part is None or is_in_part(name, *part)]
 
     def check(item: tuple[str, Callable[[], tuple[int, int]]]) -> tuple[str, tuple[int, int] | RewindError]:
@@ -211,8 +214,12 @@ def _read_block(vault: Vault, block: ImageBlock) -> tuple[int, int]:
     return len(rows), block.stored_bytes
 
 
-def _read_slice(vault: Vault, segment: SliceName) -> tuple[int, int]:
-    read_segment(vault, segment)
+def _read_slice(vault: Vault, reader: SegmentReader, segment: SliceName) -> tuple[int, int]:
+    try:
+        read_segment(vault, segment)
+    except NotInVault:
+        if reader.read_elsewhere(segment) is None:  # otherwise it was merged since the listing
+            raise
     return 0, segment.stored_bytes
 
 

@@ -6,11 +6,14 @@ is copied last.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 from rewinddb.backup.vaults.access import check_still_mounted
+from rewinddb.backup.vaults.manifest import SliceName
 from rewinddb.backup.vaults.sealing import key_for
+from rewinddb.backup.vaults.segment_ranges import covered_segments
 from rewinddb.backup.vaults.vault import LABEL, NotInVault, Vault
 from rewinddb.backup.vaults.vault_contents import (
     HOLDS,
@@ -18,6 +21,7 @@ from rewinddb.backup.vaults.vault_contents import (
     LOG,
     MARKS,
     list_contents,
+    list_segments,
     mark_name,
     record_expired_index,
 )
@@ -54,11 +58,11 @@ def _copy(source: Vault, target: Vault, progress: Progress, images: Collection[s
     existing = {name for directory in (IMAGES, LOG, MARKS, HOLDS) for name, _ in target.names(directory)}
     chosen = [image for image in contents.images if images is None or image.image in images]
     chosen = [image for image in chosen if f"{IMAGES}/{image.image}/manifest" not in existing]
-    names = [*(segment.name for segment in contents.segments), *map(mark_name, contents.marks)]
-    names += [f"{HOLDS}/{image}" for image in contents.held]
+    names = [*map(mark_name, contents.marks), *(f"{HOLDS}/{image}" for image in contents.held)]
     names = [name for name in names if name not in existing]
     blocks = [block for image in chosen for table in image.tables for block in table.blocks]
     total = sum(block.name not in existing for block in blocks) + len(chosen) + len(names)
+    total += sum(segment.name not in existing for segment in contents.segments)
     objects = size = 0
 
     def copy(name: str, sha256: str | None = None) -> None:
@@ -83,14 +87,32 @@ def _copy(source: Vault, target: Vault, progress: Progress, images: Collection[s
                 if block.name not in existing:
                     copy(block.name, block.sha256)
         copy(f"{IMAGES}/{image.image}/manifest")
+    _copy_log(source, contents.segments, existing, copy)
     for name in names:
-        try:
+        with suppress(NotInVault):  # the mark was replaced, or the hold released, after the listing
             copy(name)
-        except NotInVault:
-            if name.startswith(f"{LOG}/"):
-                raise
-            # The mark was replaced, or the hold released, after the listing.
     if contents.expired_index and not any(name.startswith(f"{LOG}/") for name in existing):
         record_expired_index(target, contents.expired_index)  # a target that already had log follows its own retention
     problems = tuple(f"{name} is not copied: {reason}" for name, reason in contents.damaged)
     return CopyResult(len(chosen), objects, size, problems)
+
+
+def _copy_log(
+    source: Vault, segments: Sequence[SliceName], existing: Collection[str], copy: Callable[[str], None]
+) -> None:
+    """Copies the segments that the target lacks, or the merged ones that have replaced them since the listing."""
+    done = set(existing)
+    while segments:
+        gone: dict[SliceName, NotInVault] = {}
+        for segment in segments:
+            if segment.name not in done:
+                done.add(segment.name)
+                try:
+                    copy(segment.name)
+                except NotInVault as error:
+                    gone[segment] = error
+        covers = covered_segments([*list_segments(source), *gone]) if gone else {}
+        for segment, reason in gone.items():
+            if segment.name not in covers or covers[segment.name].name == segment.name:
+                raise reason
+        segments = [covers[segment.name] for segment in gone]

@@ -14,7 +14,8 @@ from typing import Final
 import msgspec
 import orjson
 
-from rewinddb.model.effect import Effect
+from rewinddb.consensus.messages import EntryKind
+from rewinddb.model.effect import Effect, time_of
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.undecodable import UNDECODABLE
 
@@ -184,6 +185,11 @@ class ArchivedSegment:
     cluster_id: str
     entries: Sequence[tuple[int, int, int, bytes]]
     format: int = FORMAT
+
+
+def entry_times(entries: Sequence[tuple[int, int, int, bytes]]) -> list[int]:
+    """Returns the timestamps of the entries that have one. Raft's own entries have none."""
+    return [time_of(data) for _, _, kind, data in entries if kind == EntryKind.NORMAL and data]
 
 
 def encode_segment(part: ArchivedSegment) -> bytes:

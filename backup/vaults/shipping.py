@@ -10,7 +10,7 @@ a gap at any time: a merge writes and verifies the large segment first, and remo
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any, Final
@@ -21,6 +21,7 @@ from rewinddb.backup.vaults.lease import AS_NEW_CLUSTER_HINT
 from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, decode_segment, encode_segment, merged_name
 from rewinddb.backup.vaults.plan import IdleMark
 from rewinddb.backup.vaults.sealing import UnknownKey, seal, unseal
+from rewinddb.backup.vaults.segment_ranges import covered_segments, gaps_between
 from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import is_truncated, list_marks, list_segments, mark_name, read_segment
 from rewinddb.model.clocks import MonotonicClock
@@ -394,28 +395,6 @@ class Shipper:
 def _time_of(record: Record) -> int | None:
     is_batch = record.kind == FIRST_ENTRY_KIND and record.payload
     return time_of(record.payload) if is_batch else None
-
-
-def gaps_between(segments: Iterable[SliceName]) -> Iterator[tuple[SliceName, int, int]]:
-    """Yields (preceding segment, first entry, last entry) for each gap between segments."""
-    before: SliceName | None = None
-    for segment in sorted(segments, key=lambda segment: (segment.first_index, -segment.last_index)):
-        if before is not None and segment.first_index > before.last_index + 1:
-            yield before, before.last_index + 1, segment.first_index - 1
-        if before is None or segment.last_index > before.last_index:
-            before = segment
-
-
-def covered_segments(segments: Iterable[SliceName]) -> dict[str, SliceName]:
-    """Maps the name of each segment that is contained in another to the containing segment."""
-    covered: dict[str, SliceName] = {}
-    cover: SliceName | None = None
-    for segment in sorted(segments, key=lambda segment: (segment.first_index, -segment.last_index)):
-        if cover is not None and segment.last_index <= cover.last_index:
-            covered[segment.name] = cover
-        else:
-            cover = segment
-    return covered
 
 
 def segments_to_merge(segments: Sequence[SliceName]) -> list[SliceName]:

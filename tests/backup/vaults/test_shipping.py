@@ -14,6 +14,7 @@ from rewinddb.backup.vaults.lease import LeaseHeld
 from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_segment
 from rewinddb.backup.vaults.plan import IdleMark
 from rewinddb.backup.vaults.sealing import ZSTD, Keyring, UnknownKey, new_key
+from rewinddb.backup.vaults.segment_ranges import covered_segments, gaps_between
 from rewinddb.backup.vaults.shipping import (
     MAX_LATE_WRITE_MS,
     MAX_MERGE_SEGMENTS,
@@ -24,8 +25,6 @@ from rewinddb.backup.vaults.shipping import (
     LastSegmentMissing,
     ShippedSegment,
     Shipper,
-    covered_segments,
-    gaps_between,
     merged_name,
     segments_to_merge,
 )
