@@ -20,7 +20,7 @@ from zlib import crc32
 
 import msgspec
 
-from rewinddb.backup.vaults.manifest import SliceName
+from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, decode_stored, encode, packed_contents
 from rewinddb.model.errors import Corrupt
 from rewinddb.model.origin import is_catalog_mark
@@ -86,6 +86,7 @@ class KeyFilter(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
 class _SegmentFilter(msgspec.Struct, array_like=True):
     format: int
+    cluster_id: str
     filter: KeyFilter | None
 
 
@@ -177,19 +178,19 @@ def filter_name(segment: SliceName) -> str:
     return f"{FILTERS}/{segment.name.partition('/')[2]}"
 
 
-def build_filter(entries: Sequence[StoredEntry]) -> bytes:
-    """Returns the content of the object `filter_name` for a segment with these entries."""
-    return msgspec.msgpack.encode(_SegmentFilter(FORMAT, describe_entries(entries)))
+def build_filter(part: ArchivedSegment) -> bytes:
+    """Returns the content of the object `filter_name` for a segment."""
+    return msgspec.msgpack.encode(_SegmentFilter(FORMAT, part.cluster_id, describe_entries(part.entries)))
 
 
-def decode_filter(content: bytes, segment: SliceName) -> KeyFilter | None:
+def decode_filter(content: bytes, segment: SliceName, cluster_id: str) -> KeyFilter | None:
     """Decodes what `build_filter` returned. Returns None unless it describes exactly this segment."""
     try:
         stored = _SEGMENT_FILTER.decode(content)
     except UNDECODABLE:
         return None
     found = stored.filter
-    if stored.format != FORMAT or found is None:
+    if (stored.format, stored.cluster_id) != (FORMAT, cluster_id) or found is None:
         return None
     is_same = (found.first_index, found.last_index) == (segment.first_index, segment.last_index)
     has_times = not found.max_ms or found.max_ms == segment.last_ms
