@@ -116,13 +116,13 @@ def _measure(
 @click.command()
 @click.option("--data-mb", default=5120, help="The size of the table.")
 @click.option("--cache-mb", default=512, help="The cache of each server: at most a tenth of the table.")
-@click.option("--row-bytes", default=1000, help="The size of a row.")
+@click.option("--row-bytes", default=4000, help="The size of a row.")
 @click.option("--latency-ms", "latencies", multiple=True, default=(0.0, 2.0), help="Added to each read. Repeatable.")
 @click.option("--clients", "client_counts", multiple=True, default=(1, 64), help="Connections. Repeatable.")
 @click.option("--workload", "workloads", multiple=True, default=list(WORKLOADS), type=click.Choice(list(WORKLOADS)))
 @click.option("--seconds", default=5.0, help="The duration of each measurement.")
 @click.option("--rounds", default=3, help="Measurements of each server; the median is printed.")
-@click.option("--directory", type=click.Path(exists=True, file_okay=False), help="Where to keep the data.")
+@click.option("--directory", type=click.Path(exists=True, file_okay=False), help="Keeps the data for later runs.")
 def disk(
     *,
     data_mb: int,
@@ -139,13 +139,15 @@ def disk(
     if data_mb < MIN_CACHE_MULTIPLE * cache_mb:
         raise click.UsageError(f"--data-mb must be at least {MIN_CACHE_MULTIPLE} times --cache-mb.")
     rows = (data_mb << 20) // row_bytes
-    with tempfile.TemporaryDirectory(dir=directory) as root, ExitStack() as stack:
-        slow_disk = SlowDisk(Path(root))
-        directories = {name: Path(root, name) for name in products()}
+    with tempfile.TemporaryDirectory() as scratch, ExitStack() as stack:
+        slow_disk = SlowDisk(Path(scratch))
+        directories = {name: Path(directory or scratch, f"{name}-{rows}x{row_bytes}") for name in products()}
         servers = {}
         for name, data in directories.items():
-            with _server(name, data, cache_mb) as server:
-                _load(server, rows, row_bytes)
+            if not (loaded := data.with_suffix(".loaded")).exists():
+                with _server(name, data, cache_mb) as server:
+                    _load(server, rows, row_bytes)
+                loaded.touch()
             with patch.dict(os.environ, slow_disk.environment):
                 servers[name] = stack.enter_context(_server(name, data, cache_mb))
             with r.connect("127.0.0.1", servers[name].port) as conn:
