@@ -30,7 +30,7 @@ FOLDERS := app backup branches cli conf consensus dump migration model proxy req
 	pictures docs site clean
 .NOTPARALLEL:
 
-demo: .venv/.compiled  ## the example of the README against a server of its own, then stop
+demo: .venv/.compiled  ## restores a dropped table and undoes a wrong update, on a temporary server
 	$(BIN)/python -m rewinddb.cli.demo
 
 serve: .venv/.compiled  ## a server on RethinkDB's ports, data in rewinddb_data/

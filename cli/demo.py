@@ -1,4 +1,4 @@
-"""`make demo`: drops a table and restores it, step by step, on a temporary server.
+"""`make demo`: restores a dropped table and undoes a wrong update, step by step, on a temporary server.
 
 It uses only public interfaces, the official driver with `import rewinddb` and the `rewinddb` command, and checks each
 result.
@@ -31,6 +31,11 @@ class Demo:
 
     def run(self) -> None:
         """Runs all steps. Exits if a result is wrong."""
+        self.restore_dropped_table()
+        self.undo_wrong_update()
+        self.conn.close()
+
+    def restore_dropped_table(self) -> None:
         self.step("Create the database mydb and in it the table mytable")
         self.run_query("r.db_create('mydb')", r.db_create("mydb"))
         self.run_query("r.db('mydb').table_create('mytable')", r.db("mydb").table_create("mytable"))
@@ -52,7 +57,23 @@ class Demo:
         click.echo(f"    restore {restored['state']}: {', '.join(restored['restored'])}, {restored['rows']} rows")
         self.step("John and Jane are back, as they were when the backup was made")
         self.show(["Jane", "John"])
-        self.conn.close()
+
+    def undo_wrong_update(self) -> None:
+        self.step("An update that was meant for John lacks its filter, and renames everybody")
+        self.run_query("r.db('mydb').table('mytable').update({'name': 'Jack'})", self.table.update({"name": "Jack"}))
+        self.show(["Jack", "Jack"])
+        history = r.db("rethinkdb").table("writes").get(["-1h", "latest"])
+        query_id = history["writes"][0]["query"].run(self.conn)
+        self.step("Before anybody notices, Jane's row gets a city")
+        later_write = self.table.get(2).update({"city": "Oslo"})
+        self.run_query("r.db('mydb').table('mytable').get(2).update({'city': 'Oslo'})", later_write)
+        self.step("Find the wrong update in the query history, and undo it")
+        self.command("writes", "mydb.mytable")
+        self.command("undo", query_id)
+        self.step("The names are back, and the later write is kept")
+        self.show(["Jane", "John"])
+        if self.table.get(2).run(self.conn).get("city") != "Oslo":
+            raise SystemExit("The demo failed: the undo lost the later write.")
 
     def step(self, title: str) -> None:
         self.step_number += 1
@@ -93,7 +114,7 @@ class Demo:
 def main() -> None:
     with tempfile.TemporaryDirectory(prefix="rewinddb-demo-") as name:
         directory = Path(name)
-        click.secho("RewindDB demo: drop a table and restore it.", bold=True)
+        click.secho("RewindDB demo: restore a dropped table, and undo a wrong update.", bold=True)
         with ServerProcess(directory / "data") as server:
             click.echo(f"A server runs on port {server.port} with its data in {server.data_dir}.")
             Demo(server, directory).run()

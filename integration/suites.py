@@ -18,7 +18,7 @@ EXTENDED = (
     "test_cutover_apps.py*",
     "test_cutover_command.py::*-follow]",
     "test_drivers_js.py*",
-    "test_first_steps.py*",
+    "test_guides.py*",
     "test_install.py*",
     "test_many_feeds.py*",
     "test_open_files.py*",
@@ -55,6 +55,7 @@ REQUIREMENTS = (
         ("test_cutover_cluster.py*", "test_replication_shards.py*", "test_sharded_source.py*"),
     ),
     ("a C compiler, to slow down a server's disk", _has("cc"), ("test_slow_disk.py*",)),
+    ("jq", _has("jq"), ("test_guides.py::*dump-and-restore*",)),
     ("chromedriver", _has("chromedriver"), ("test_console*",)),
     (
         "axe-core: run `make console`",

@@ -12,12 +12,11 @@ import pytest
 
 from integration import DEADLINE_S
 from integration.cluster_kit import wait_until
-from integration.readers_kit import ROOT
 from tests import pem
+from tests.manual.code_blocks import read_blocks
 
 NAME = "db.example.org"
-BLOCKS = re.findall(r"^((?:    .*\n)+)", (ROOT / "docs/reverse-proxy.md").read_text(encoding="utf-8"), re.MULTILINE)
-NGINX, CADDY, NGINX_PATH, CADDY_PATH = (re.sub("^    ", "", block, flags=re.MULTILINE) for block in BLOCKS)
+NGINX, CADDY, NGINX_PATH, CADDY_PATH = (block.code for block in read_blocks("docs/reverse-proxy.md"))
 EVENTS = "daemon off; pid {folder}/pid; error_log stderr; events {{}}\nhttp {{ access_log off; {paths}\n"
 PATHS = " ".join(
     f"{kind}_temp_path {{folder}}/{kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")

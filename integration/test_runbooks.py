@@ -1,14 +1,13 @@
 """The runbooks of docs/disaster-recovery.md, executed with the commands of deploy/kubernetes.yaml."""
 
 import http.client
-import re
 
 import pytest
 from rethinkdb import r
 
-from integration import ROOT
 from integration.cluster_kit import wait_until
 from integration.stateful_set import StatefulSet
+from tests.manual.code_blocks import read_blocks
 
 SYSTEM = r.db("rethinkdb")
 APPLY, ROLL_OUT = "kubectl apply -f kubernetes.yaml", "kubectl rollout status statefulset rewinddb"
@@ -16,8 +15,7 @@ APPLY, ROLL_OUT = "kubectl apply -f kubernetes.yaml", "kubectl rollout status st
 
 def runbook(heading):
     """The blocks of commands below a heading, each a list of lines."""
-    section = (ROOT / "docs/disaster-recovery.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
-    return [[line.strip() for line in block.splitlines()] for block in re.findall(r"(?:^    .+\n)+", section, re.M)]
+    return [block.code.splitlines() for block in read_blocks("docs/disaster-recovery.md") if block.heading == heading]
 
 
 @pytest.fixture

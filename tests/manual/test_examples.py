@@ -1,16 +1,19 @@
-"""Checks that the commands in the manual exist and have the flags that it gives them."""
+"""Checks the examples of the manual without running them; `integration/test_guides.py` runs them."""
 
 import re
 
 import click
+import pytest
 
 from rewinddb.cli.dump import restore as restore_archive
 from rewinddb.cli.main import main
 from rewinddb.cli.restore import restore_point_in_time
+from rewinddb.conf.settings import load
+from tests.manual.code_blocks import BLOCK, EXECUTABLE, SHOWN_ONLY, parse, read_blocks, written_pages
 from tests.manual.reference import ROOT
 
 # From `rewinddb` or the deployment guide's `rdb` to the end of the code span, line or shell command.
-INVOCATION = re.compile(r"(?:`|^ {4}|\$ |-- |\| |/bin/)(?:rewinddb|rdb) ([a-z][^`#|>\n]*)", re.MULTILINE)
+INVOCATION = re.compile(r"(?:`|^|^ {4}|\$ |-- |\| |/bin/)(?:rewinddb|rdb) ([a-z][^`#|>\n]*)", re.MULTILINE)
 
 
 def unknown_words(line):
@@ -40,3 +43,25 @@ def test_documented_commands_and_flags_exist():
     ]
     assert len(lines) > 100
     assert [(name, line, unknown) for name, line in lines if (unknown := unknown_words(line))] == []
+
+
+@pytest.mark.parametrize("page", written_pages())
+def test_no_example_escapes_its_test(page):
+    """A block without a known language would not be run, and a misplaced comment would have no effect."""
+    assert {block.language for block in read_blocks(page)} <= {*EXECUTABLE, *SHOWN_ONLY, "test"}
+    prose = BLOCK.sub("", (ROOT / page).read_text(encoding="utf-8"))
+    assert re.findall(r"(?<=\n\n) {4,}\S.*|^ *```.*|^<!-- (?:test|file|not run).*", prose, re.MULTILINE) == []
+
+
+def test_documented_settings_are_valid(tmp_path):
+    examples = [block.code for page in written_pages() for block in read_blocks(page) if block.language == "yaml"]
+    assert examples
+    file = tmp_path / "settings.yaml"
+    for example in examples:
+        file.write_text(re.sub(r"(?<=_file: )[^\s,}]+", str(file), example))  # named files must exist
+        load(file)
+
+
+def test_commands_span_lines_and_omit_output():
+    [block] = parse("```console\n$ one \\\n  two\nit's output\nb$ jq '.\n.' # it's a comment\n```")
+    assert list(block.commands()) == [("", "one \\\n  two"), ("b", "jq '.\n.' # it's a comment")]
