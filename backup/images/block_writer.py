@@ -78,7 +78,7 @@ class BlockWriter:
         self._encoder.encode_into((keys, rows), self._content)
         checksum = content_hash(self._content)
         stored, sha256 = seal(name, self._content, self._vault.keyring, self._vault.level)
-        block = ImageBlock(name, len(rows), sum(map(len, rows)), len(stored), sha256, checksum)
+        block = ImageBlock(name, len(rows), sum(map(len, rows)), len(stored), sha256, checksum, keys[0].hex())
         uploaded = self._wait_for_uploads(MAX_CONCURRENT_UPLOADS)
         self._in_flight.append(self._uploads.submit(self._store, StoredBlock(block, table_id, keys[0]), stored))
         return uploaded

@@ -1,12 +1,12 @@
 """Reads the row blocks of a base backup and verifies their hashes and row counts against the manifest.
 
-`image_loading` uses this to fill a data directory, and `recovery/row_chunks` to send rows to a running server.
+`table_reader` combines blocks into the rows of a table.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 from typing import Final, NamedTuple, TypeVar
@@ -30,7 +30,7 @@ class BlockContent(NamedTuple):
     plain: bytes
 
     def rows(self) -> tuple[list[bytes], list[bytes]]:
-        """Returns (keys, rows). Raises UnfitArchive if the row count differs from the manifest."""
+        """Returns (keys, rows). Raises UnfitArchive if the row count or first key differs from the manifest."""
         block = self.block
         try:
             keys, rows = decode_rows(self.plain)
@@ -38,6 +38,8 @@ class BlockContent(NamedTuple):
             raise UnfitArchive(f"{block.name} is not a block of rows: {error.message}.") from error
         if len(rows) != block.rows:
             raise UnfitArchive(f"{block.name} holds {len(rows)} rows; its manifest says {block.rows}.")
+        if block.first_key and keys[:1] != [block.low]:
+            raise UnfitArchive(f"{block.name} does not begin with the key that its manifest says.")
         return keys, rows
 
 
@@ -57,12 +59,12 @@ def read_block(vault: Vault, block: ImageBlock) -> tuple[list[bytes], list[bytes
 
 
 def read_ahead(
-    read: Callable[[Vault, ImageBlock], ResultT], vault: Vault, blocks: Sequence[ImageBlock]
-) -> Iterator[ResultT]:
+    read: Callable[[Vault, ImageBlock], ResultT], vault: Vault, blocks: Sequence[ImageBlock], ahead: int = READ_AHEAD
+) -> Generator[ResultT, None, None]:
     """Yields `read(vault, block)` for each block in order, prefetching in threads."""
-    with ThreadPoolExecutor(READ_AHEAD, thread_name_prefix="vault") as pool:
-        in_flight = deque(pool.submit(read, vault, block) for block in blocks[:READ_AHEAD])
-        remaining = iter(blocks[READ_AHEAD:])
+    with ThreadPoolExecutor(ahead, thread_name_prefix="vault") as pool:
+        in_flight = deque(pool.submit(read, vault, block) for block in blocks[:ahead])
+        remaining = iter(blocks[ahead:])
         try:
             while in_flight:
                 part = in_flight.popleft().result()

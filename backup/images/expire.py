@@ -2,20 +2,22 @@
 
 Invariant: nothing is deleted merely because a listing omitted something. An object is deleted on the basis of a
 manifest that was read or of the timestamp in its own name, and only after a direct check for each object that would
-protect it. A manifest is deleted before its blocks, so a listed backup is always complete. The next run cleans up after
-an interrupted deletion or backup.
+protect it. A manifest is deleted before its blocks, and a backup before those that it depends on, so a listed backup is
+always complete. The next run cleans up after an interrupted deletion or backup.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Final
 
 from rewinddb.backup.images.integrity import CHECKS, Progress, find_damaged
 from rewinddb.backup.vaults.access import VaultMissing
+from rewinddb.backup.vaults.chains import dependants
 from rewinddb.backup.vaults.history_choice import select_history
 from rewinddb.backup.vaults.manifest import ImageManifest
 from rewinddb.backup.vaults.retention import (
@@ -24,12 +26,13 @@ from rewinddb.backup.vaults.retention import (
     RetentionPolicy,
     StillRequired,
     check_deletion,
+    check_no_dependants,
     plan_expiry,
     qualifying_images,
     required_images,
 )
 from rewinddb.backup.vaults.sealing import UnknownKey
-from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.vault import NotInVault, Vault
 from rewinddb.backup.vaults.vault_contents import (
     HOLDS,
     IMAGES,
@@ -40,6 +43,7 @@ from rewinddb.backup.vaults.vault_contents import (
     read_manifest,
     record_expired_index,
     unfinished_images,
+    with_dependants,
 )
 from rewinddb.backup.vaults.vault_time import listing_end_ms, with_corrected_times
 from rewinddb.model.errors import UnfitArchive
@@ -70,7 +74,7 @@ def expire(
         now_ms: the current time; capped at the end of the vault's log.
         running_since_ms: start time of the oldest running backup, if any. A backup may take days.
     """
-    contents = _list_checked(vault)
+    contents, manifests = _list_checked(vault)
     now_ms = _cap_at_log_end(vault, contents, now_ms)
     begun_before_ms = now_ms - ABANDONED_AFTER_MS
     if running_since_ms is not None:
@@ -80,15 +84,17 @@ def expire(
     select_history(contents)
     segments = (*contents.segments, *contents.truncated)
     expiry = plan_expiry(contents.images, segments, contents.held, policy, now_ms)
-    held = {image for image in expiry.images if vault.exists(f"{HOLDS}/{image}")}
-    if held:  # held after the listing
-        expiry = plan_expiry(contents.images, segments, contents.held | held, policy, now_ms)
     relied_on = _relied_on(contents.images, expiry.images, policy, now_ms)
     for image, reason in find_damaged(vault, relied_on, progress, record_checks=not dry_run).items():
         raise _damage_error(vault, image, reason)
+    if expiry.images:  # reading took time, during which backups may have been held or taken
+        held = {image for image in expiry.images if vault.exists(f"{HOLDS}/{image}")}
+        expiry = plan_expiry(
+            contents.images, segments, contents.held | held, policy, now_ms, _unlisted(vault, contents)
+        )
     leftovers = _leftovers(vault, contents, begun_before_ms)
     if not dry_run:
-        for image in (*expiry.images, *leftovers):
+        for image in (*_dependants_first(expiry.images, manifests), *leftovers):
             delete_image(vault, image)
         if expiry.gap_until > contents.expired_index:
             record_expired_index(vault, expiry.gap_until)
@@ -110,22 +116,39 @@ def _damage_error(vault: Vault, image: str, reason: str) -> UnfitArchive:
     )
 
 
-def _list_checked(vault: Vault) -> VaultContents:
+def _list_checked(vault: Vault) -> tuple[VaultContents, list[ImageManifest]]:
     """Lists the vault, counting base backups with missing blocks as damaged so that they satisfy no retention rule.
 
-    Raises VaultMissing if the vault disappeared during the listing.
+    Also returns all readable manifests, damaged or not. Raises VaultMissing if the vault disappeared meanwhile.
     """
     label = vault.label()
     contents = list_contents(vault)
-    incomplete = {
-        image.image: (manifest_name(image.image), missing)
-        for image in contents.images
-        if (missing := next(missing_blocks(vault, contents, image), None)) is not None
-    }
+    missing = ((image.image, next(missing_blocks(vault, contents, image), None)) for image in contents.images)
+    incomplete = with_dependants(contents.images, {image: reason for image, reason in missing if reason})
     if vault.label() != label:
         raise VaultMissing(vault)
     complete = with_corrected_times([image for image in contents.images if image.image not in incomplete])
-    return replace(contents, images=tuple(complete), damaged=(*contents.damaged, *incomplete.values()))
+    damaged = (*contents.damaged, *((manifest_name(image), reason) for image, reason in incomplete.items()))
+    return replace(contents, images=tuple(complete), damaged=damaged), [*contents.images, *contents.orphans]
+
+
+def _unlisted(vault: Vault, contents: VaultContents) -> list[ImageManifest]:
+    """Returns the base backups that were completed after the listing `contents`, or that it omitted."""
+    names = {name.split("/")[1] for name in (*contents.sizes, *dict(vault.names(IMAGES)))} | contents.held
+    names -= {image.image for image in contents.images} | {name.split("/")[1] for name, _ in contents.damaged}
+    found = []
+    for image in sorted(names):
+        with suppress(NotInVault):
+            found.append(read_manifest(vault, image))
+    return found
+
+
+def _dependants_first(names: Collection[str], manifests: Sequence[ImageManifest]) -> list[str]:
+    """Orders base backups for deletion."""
+    chosen = [image for image in manifests if image.image in names]
+    roots = set(names) - {image.image for image in chosen if image.depends_on in names}
+    later = [image for image, _ in dependants(chosen, roots)]  # parents first
+    return [*reversed(later), *(name for name in names if name not in later)]
 
 
 def delete_images(
@@ -141,17 +164,18 @@ def delete_images(
     A damaged backup cannot be restored, so retention neither protects it nor counts it.
 
     Raises:
-        StillRequired: retention or a hold covers a backup, or it does not exist.
+        StillRequired: retention or a hold covers a backup, one that is not named depends on it, or it does not exist.
         UnknownKey: a backup cannot be decrypted here, and may be intact.
     """
-    contents = _list_checked(vault)
+    contents, manifests = _list_checked(vault)
+    check_no_dependants(chosen, manifests)
     now_ms = _cap_at_log_end(vault, contents, now_ms)
     damaged = {name.split("/")[1] for name, _ in contents.damaged}.intersection(chosen)
     for image in damaged:
-        _check_damaged(vault, image)
+        _check_damaged(vault, image, manifests)
     required = required_images(contents.images, contents.held, policy, now_ms)
     requested = [image for image in contents.images if image.image in chosen and image.image in required]
-    damaged |= find_damaged(vault, requested, progress, record_checks=False).keys()
+    damaged |= find_damaged(vault, requested, progress, record_checks=False).keys() & chosen
     for image in damaged & contents.held:
         raise StillRequired(f"The image {image} cannot be deleted: it is held.", "To delete it, release the hold.")
     others = [image for image in contents.images if image.image not in damaged]
@@ -166,7 +190,8 @@ def delete_images(
             [error.message, *(f"{name} does not count: {reason}" for name, reason in uncounted.items())]
         )
         raise
-    for image in () if dry_run else chosen:
+    check_no_dependants(chosen, _unlisted(vault, contents))
+    for image in () if dry_run else _dependants_first(chosen, manifests):
         delete_image(vault, image)
 
 
@@ -179,13 +204,16 @@ def _relied_on(
     return [image for image in qualifying_images(remaining, policy, now_ms) if frozenset(image.selection) in parts]
 
 
-def _check_damaged(vault: Vault, image: str) -> None:
-    """Raises UnknownKey if the manifest is unreadable only because its key is missing."""
+def _check_damaged(vault: Vault, image: str, manifests: Sequence[ImageManifest]) -> None:
+    """Raises UnknownKey if the backup's chain ends at a manifest that is unreadable only because its key is missing."""
+    parents = {manifest.image: manifest.depends_on for manifest in manifests}
+    while parent := parents.pop(image, None):
+        image = parent
     try:
         read_manifest(vault, image)
     except UnknownKey:
         raise
-    except UnfitArchive:
+    except (UnfitArchive, NotInVault):
         return
 
 

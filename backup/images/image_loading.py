@@ -17,7 +17,8 @@ from pathlib import Path
 from typing import Final
 
 from rewinddb.backup.images.block_writer import init_worker, kill_pool, sigint_blocked, worker_vault
-from rewinddb.backup.images.blocks import check_count, read_ahead, read_block
+from rewinddb.backup.images.blocks import check_count
+from rewinddb.backup.images.table_reader import TablePart, read_rows, split_table, whole_table
 from rewinddb.backup.vaults.manifest import ImageBlock, TableImage
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.control_groups import core_count
@@ -57,7 +58,7 @@ class ImageLoader:
         loaded = 0
         for table in ordered:
             before = loaded
-            for keys, rows in read_ahead(read_block, self._vault, table.blocks):
+            for keys, rows in read_rows(self._vault, whole_table(table)):
                 load.add(table.table_id, keys, rows)
                 loaded += len(rows)
                 progress(table.name, loaded, total)
@@ -67,7 +68,7 @@ class ImageLoader:
         """Has worker processes write one sorted file per run of blocks, and ingests the files in key order."""
         pool = ProcessPoolExecutor(self._workers, get_context("spawn"), init_worker, (self._vault,))
         try:
-            runs = ((table, run) for table in tables for run in split_into_runs(table.blocks))
+            runs = ((table, run) for table in tables for run in self._parts(whole_table(table)))
             waiting: deque[tuple[TableImage, Future[SortedFile | None]]] = deque()
 
             def submit(count: int) -> None:
@@ -95,6 +96,9 @@ class ImageLoader:
             raise
         pool.shutdown(wait=True)
 
+    def _parts(self, table: TablePart) -> Iterator[TablePart]:
+        return split_table(self._vault, table, list(split_into_runs(table.blocks)))
+
 
 def split_into_runs(blocks: Sequence[ImageBlock]) -> Iterator[tuple[ImageBlock, ...]]:
     """Splits a table's blocks into consecutive runs of about RUN_BYTES of rows."""
@@ -110,11 +114,9 @@ def split_into_runs(blocks: Sequence[ImageBlock]) -> Iterator[tuple[ImageBlock, 
         yield tuple(run)
 
 
-def _load_run(
-    run: tuple[ImageBlock, ...], table_id: int, path: Path, settings: RocksSettings, is_packed: bool
-) -> SortedFile | None:
+def _load_run(run: TablePart, table_id: int, path: Path, settings: RocksSettings, is_packed: bool) -> SortedFile | None:
     """Writes a run of blocks to a sorted file, in a worker process. Returns None if there are no rows."""
-    return write_sorted(path, table_id, read_ahead(read_block, worker_vault(), run), settings, is_packed)
+    return write_sorted(path, table_id, read_rows(worker_vault(), run), settings, is_packed)
 
 
 def _result(future: Future[SortedFile | None]) -> SortedFile | None:

@@ -1,20 +1,23 @@
 """Verifies that base backups are readable before retention relies on them to delete others.
 
-    checks/<image>      the backup has been read in full once
+    checks/<image>                  the backup's own blocks have been read once
+    images/<image>/damaged-<kind>   it failed a check
 
-A backup counts for retention only after all its blocks have been read and their hashes checked. This is done once per
-backup. If `verify` finds damage later, the backup stops counting.
+A backup counts for retention only after all blocks of its chain have been read and their hashes checked. This is done
+once per block. If a later check finds damage, the backup stops counting, and no new backup builds on it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from typing import Final
 
 from rewinddb.backup.images.blocks import read_ahead, read_block
 from rewinddb.backup.vaults.manifest import ImageBlock, ImageManifest
 from rewinddb.backup.vaults.sealing import UnknownKey
-from rewinddb.backup.vaults.vault import NotInVault, Vault
+from rewinddb.backup.vaults.vault import NotInVault, Vault, VaultUnavailable
+from rewinddb.backup.vaults.vault_contents import DAMAGED_FILES, IMAGES, with_dependants
 from rewinddb.model.errors import UnfitArchive
 
 CHECKS: Final = "checks"
@@ -23,8 +26,8 @@ Progress = Callable[[str, int, int], None]
 
 
 def first_damage(vault: Vault, image: ImageManifest, progress: Progress) -> str:
-    """Describes the first damage in a base backup, or returns "". Raises VaultUnavailable or UnknownKey."""
-    blocks = [block for table in image.tables for block in table.blocks]
+    """Describes the first damage in a backup's own blocks, or returns "". Raises VaultUnavailable or UnknownKey."""
+    blocks = image.blocks
     try:
         for done, _ in enumerate(read_ahead(_read, vault, blocks), 1):
             progress("files", done, len(blocks))
@@ -44,18 +47,46 @@ def find_damaged(
 ) -> dict[str, str]:
     """Returns the base backups that cannot be restored, with reasons. Skips those that were verified before.
 
-    With `record_checks`, successful checks are recorded in the vault.
+    The result includes their damaged ancestors. With `record_checks`, the outcomes are recorded in the vault.
     """
     known = {name.removeprefix(f"{CHECKS}/") for name, _ in vault.names(CHECKS)}
     damaged = {}
-    for image in images:
+    chains = {one.image: one for image in images for one in image.chain}.values()
+    for image in chains:
         if image.image in known:
             continue
         if reason := first_damage(vault, image, progress):
             damaged[image.image] = reason
         elif record_checks:
             vault.put(f"{CHECKS}/{image.image}", b"")
-    return damaged
+    if record_checks:
+        record_damage(vault, damaged)
+    return with_dependants(chains, damaged)
+
+
+def record_damage(vault: Vault, images: Collection[str], mark: str = DAMAGED_FILES) -> None:
+    """Marks base backups as damaged, until a verification finds them intact."""
+    clear_checks(vault, images)
+    for image in images:
+        if not vault.exists(name := f"{IMAGES}/{image}/{mark}"):
+            vault.put(name, b"")
+
+
+def damaged_ancestor(image: ImageManifest, error: Exception) -> str | None:
+    """Returns the backup in the chain of `image`, possibly itself, whose object an error is about."""
+    return next((one.image for one in image.chain if f"{IMAGES}/{one.image}/" in str(error)), None)
+
+
+@contextmanager
+def recording_damage(vault: Vault, image: ImageManifest) -> Iterator[None]:
+    """Records the damage that reading the chain of `image` runs into."""
+    try:
+        yield
+    except UnfitArchive as error:
+        if not isinstance(error, UnknownKey) and (damaged := damaged_ancestor(image, error)):
+            with suppress(VaultUnavailable):  # the vault may be read-only; keep the original error
+                record_damage(vault, [damaged])
+        raise
 
 
 def clear_checks(vault: Vault, images: Collection[str]) -> None:

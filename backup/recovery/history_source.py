@@ -93,10 +93,11 @@ class HistorySource(Struct, frozen=True, kw_only=True):
             return self._plan_locally(target, names)
         vault = self.vault.open()
         planned = plan_from_vault(vault, target, image, names, history, self.without, self.log)
-        sha256 = self.own_images.get(planned.plan.image.image)
         if self.log is not None and not self.is_chosen:
             check_same_history(planned.known, local_history(self.log), planned.plan.last_index)
-        return replace(planned, is_own=sha256 is not None and is_stored_as(vault, planned.plan.image, sha256))
+        own, chain = self.own_images, planned.plan.image.chain
+        is_own = all(one.image in own and is_stored_as(vault, one, own[one.image]) for one in chain)
+        return replace(planned, is_own=is_own)
 
     def _plan_locally(self, target: RecoveryTarget, names: Sequence[str]) -> RestorePlan:
         """Raises NoBaseImage, saying how far back the local history reaches.

@@ -8,14 +8,14 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Callable, Collection, Iterator, Sequence
-from functools import lru_cache
 from pathlib import Path
 from typing import Final, Protocol
 from weakref import finalize
 
 from rewinddb.backup.images.block_writer import spare_worker_count
-from rewinddb.backup.images.blocks import BlockContent, read_ahead, read_block, read_content
+from rewinddb.backup.images.blocks import BlockContent
 from rewinddb.backup.images.image_loading import ImageLoader, Progress
+from rewinddb.backup.images.table_reader import find_rows, read_contents, read_rows, whole_table
 from rewinddb.backup.recovery.checkpoints import lock_checkpoint
 from rewinddb.backup.vaults.manifest import ImageManifest, TableImage
 from rewinddb.backup.vaults.vault import Vault
@@ -28,7 +28,6 @@ from rewinddb.storage.rocks_options import DEFAULT_SETTINGS, RocksSettings
 
 SCRATCH_SETTINGS: Final = RocksSettings(cache_bytes=32 << 20, memtable_bytes=32 << 20, memtables=2)
 KEYS_PER_READ: Final = 256
-SCAN_THRESHOLD_BLOCKS: Final = 8  # with more than one key per this many blocks, scan instead of searching
 NOT_LINKED: Final = ("LOCK", "LOG")  # per-directory RocksDB files
 
 RowReducer = Callable[[bytes], bytes]
@@ -45,7 +44,7 @@ class ImageRows(Protocol):
         """
 
     def blocks(self, table: TableImage) -> Iterator[BlockContent] | None:
-        """Returns a table's compressed blocks, or None if the rows are not stored as blocks."""
+        """Returns a table's rows as blocks, or None if the rows are not stored as blocks."""
 
     def find(self, table: TableImage, keys: Collection[bytes], keep: RowReducer = bytes) -> dict[bytes, bytes]:
         """Returns the existing rows for `keys`, each reduced by `keep`."""
@@ -64,7 +63,7 @@ def image_catalog(image: ImageManifest) -> Catalog:
 
 
 class VaultRows:
-    """The rows of a base backup in a vault. Blocks are verified as they are read."""
+    """The rows of a full or incremental base backup in a vault. Blocks are verified as they are read."""
 
     def __init__(self, vault: Vault, image: ImageManifest) -> None:
         self._vault = vault
@@ -85,43 +84,13 @@ class VaultRows:
             raise
 
     def blocks(self, table: TableImage) -> Iterator[BlockContent] | None:
-        return read_ahead(read_content, self._vault, table.blocks)
+        return read_contents(self._vault, table)
 
     def find(self, table: TableImage, keys: Collection[bytes], keep: RowReducer = bytes) -> dict[bytes, bytes]:
-        """Uses binary search over the blocks if there are few keys."""
-        found: dict[bytes, bytes] = {}
-        blocks = table.blocks
-        if len(keys) * SCAN_THRESHOLD_BLOCKS > len(blocks):
-            for block in blocks:
-                found.update(_matching_rows(read_block(self._vault, block), keys, keep))
-            return found
-
-        @lru_cache(maxsize=len(blocks).bit_length() + 1)  # one search path; the next key's starts the same way
-        def read(position: int) -> tuple[list[bytes], list[bytes]]:
-            return read_block(self._vault, blocks[position])
-
-        for key in sorted(keys):
-            low, high = 0, len(blocks)
-            while low < high:
-                middle = (low + high) // 2
-                part = read(middle)
-                if part[0] and key < part[0][0]:
-                    high = middle
-                elif part[0] and key > part[0][-1]:
-                    low = middle + 1
-                else:
-                    found.update(_matching_rows(part, (key,), keep))
-                    break
-        return found
+        return {key: keep(row) for key, row in find_rows(self._vault, table, keys)}
 
     def keys(self, table: TableImage) -> Iterator[bytes]:
-        return (key for block in table.blocks for key in read_block(self._vault, block)[0])
-
-
-def _matching_rows(
-    part: tuple[Sequence[bytes], Sequence[bytes]], keys: Collection[bytes], keep: RowReducer
-) -> Iterator[tuple[bytes, bytes]]:
-    return ((key, keep(row)) for key, row in zip(*part, strict=True) if key in keys)
+        return (key for keys, _ in read_rows(self._vault, whole_table(table)) for key in keys)
 
 
 class CheckpointRows:

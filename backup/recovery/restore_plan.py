@@ -11,6 +11,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from typing import Any, Final, TypeVar
 
+from rewinddb.backup.images.integrity import damaged_ancestor
 from rewinddb.backup.recovery.combined_log import extend_with_local_log
 from rewinddb.backup.recovery.local_log import LocalLogInfo
 from rewinddb.backup.recovery.sources import AvailableHistory, RestoreSource, vault_history
@@ -177,8 +178,8 @@ def suggesting_workarounds(planned: RestorePlan) -> Iterator[None]:
     try:
         yield
     except (UnfitArchive, VaultUnavailable) as error:
-        image = planned.plan.image.image
-        if f"{IMAGES}/{image}/" in error.message and (other := _older_image(planned)) is not None:
+        image = damaged_ancestor(planned.plan.image, error)
+        if image is not None and (other := _older_image(planned, image)) is not None:
             hint = f"The base backup {other} also reaches the target: use it (--image {other})."
             raise DamagedImage(error.message, hint, image) from error
         for replay in planned.plan.replays:
@@ -198,13 +199,13 @@ def reporting_damaged_images() -> Iterator[None]:
         raise
 
 
-def _older_image(planned: RestorePlan) -> str | None:
-    """Returns the newest older base backup that covers the same tables and can reach the plan's end."""
-    plan, contents = planned.plan, planned.contents
+def _older_image(planned: RestorePlan, damaged: str) -> str | None:
+    """Returns the newest other base backup that covers the same tables and reaches the plan's end without `damaged`."""
+    plan, contents = planned.plan, planned.contents.without([damaged])
     older = [
         image
         for image in contents.images
-        if covers(image.selection, plan.image.selection) and image.log_index < plan.image.log_index
+        if covers(image.selection, plan.image.selection) and image.log_index <= plan.image.log_index
     ]
     for image in reversed(older):
         with suppress(LogGap, LogEndsEarly):

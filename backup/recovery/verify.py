@@ -4,7 +4,8 @@
     files      also reads every object (or the k-th of n parts of them) and checks its hash and content
     rows       also rebuilds each base backup, from the previous one and the log where possible, and compares rows
 
-Damage is listed in the report, not raised. An unreachable vault raises an error.
+Damage is listed in the report, not raised, and the damaged base backups are marked in the vault. An unreachable
+vault raises an error.
 """
 
 from __future__ import annotations
@@ -15,16 +16,18 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import islice
+from itertools import chain, islice, zip_longest
 from pathlib import Path
 from typing import Final
 
 from rewinddb.backup.images.blocks import read_block
 from rewinddb.backup.images.image_loading import Progress
-from rewinddb.backup.images.integrity import clear_checks
+from rewinddb.backup.images.integrity import record_damage
+from rewinddb.backup.images.table_reader import read_rows, whole_table
 from rewinddb.backup.recovery.rebuild import rebuild
 from rewinddb.backup.recovery.sources import vault_source
 from rewinddb.backup.vault_requests import VerifySummary
+from rewinddb.backup.vaults.chains import dependants
 from rewinddb.backup.vaults.history_choice import describe_fork, select_history
 from rewinddb.backup.vaults.manifest import ImageBlock, ImageManifest, SliceName, TableImage
 from rewinddb.backup.vaults.plan import ReplayPlan, StopPoint, plan_restore
@@ -34,9 +37,12 @@ from rewinddb.backup.vaults.segment_ranges import covered_segments
 from rewinddb.backup.vaults.segment_reader import SegmentReader
 from rewinddb.backup.vaults.vault import DamagedLabel, NotInVault, Vault, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import (
+    DAMAGED_FILES,
+    DAMAGED_ROWS,
     IMAGES,
     LOG,
     VaultContents,
+    dependency_problem,
     list_contents,
     missing_blocks,
     read_segment,
@@ -114,14 +120,23 @@ def verify(
     _check_listing(vault, contents, report)
     if depth in (FILES, ROWS):
         _check_objects(vault, contents, report, progress, part)
+    with_bad_files = set(report.damaged)
     if depth == ROWS:
         assert scratch is not None, "the depth `rows` needs a scratch directory"
         for one in [select_history(contents, history.history) for history in contents.histories] or [contents]:
             _check_rows(vault, one, report, progress, scratch)
+    outcomes = {DAMAGED_FILES: with_bad_files, DAMAGED_ROWS: report.damaged - with_bad_files}
+    is_conclusive = {DAMAGED_FILES: depth != MANIFEST and part is None, DAMAGED_ROWS: depth == ROWS}
     try:
-        clear_checks(vault, report.damaged)
+        for mark, damaged in outcomes.items():
+            record_damage(vault, damaged, mark)
+            for image in contents.images if is_conclusive[mark] else ():
+                if image.image not in report.damaged and (name := f"{IMAGES}/{image.image}/{mark}") in contents.sizes:
+                    vault.delete(name)
     except VaultUnavailable as error:  # the vault may be read-only
         report.notes.append(f"the damaged images could not be recorded, so `expire` may still count them: {error}")
+    for name, ancestor in list(dependants(contents.images, report.damaged)):
+        report.add(dependency_problem(name, ancestor), name)
     return report
 
 
@@ -143,13 +158,8 @@ def _check_listing(vault: Vault, contents: VaultContents, report: VerifyReport) 
     _check_chain(contents, report)
 
 
-def _blocks(image: ImageManifest) -> Iterator[ImageBlock]:
-    for table in image.tables:
-        yield from table.blocks
-
-
 def _check_chain(contents: VaultContents, report: VerifyReport) -> None:
-    """Checks that the log has no gap after the oldest full backup."""
+    """Checks that the log has no gap after the oldest whole-server backup."""
     full = [image for image in contents.images if image.is_full]
     if not contents.images:
         report.add("there is no image, so nothing can be restored: take one with `rewinddb backup`")
@@ -173,7 +183,7 @@ def _check_objects(
 ) -> None:
     objects: list[tuple[str, Callable[[], tuple[int, int]]]] = []
     for image in contents.images:
-        for block in _blocks(image):
+        for block in image.blocks:
             if block.name in contents.sizes:  # otherwise already reported as missing
                 objects.append((block.name, lambda block=block: _read_block(vault, block)))  # type: ignore[misc]
     reader = SegmentReader(vault)
@@ -227,7 +237,7 @@ def _read_slice(vault: Vault, reader: SegmentReader, segment: SliceName) -> tupl
 
 
 def _check_rows(vault: Vault, contents: VaultContents, report: VerifyReport, progress: Progress, scratch: Path) -> None:
-    """Rebuilds every full backup, from the previous one and the log where possible."""
+    """Rebuilds every whole-server backup, from the previous one and the log where possible."""
     full = [image for image in contents.images if image.is_full]
     inside = covered_segments(contents.segments)
     segments = [segment for segment in contents.segments if segment.name not in inside]
@@ -256,8 +266,10 @@ def rebuild_and_compare(
     try:
         rebuild(vault_source(vault, plan), scratch, progress)
         with CheckpointReader(scratch) as found:
-            for problem in compare_with_manifest(found, image):
-                report.add(f"the image {image.image} from {plan.image.image}: {problem}", _blamed_image(plan, image))
+            # An incremental backup that the log contradicts must not become the parent of further ones.
+            blamed = image.image if image.ancestors else _blamed_image(plan, image)
+            for problem in compare_with_manifest(found, image, vault):
+                report.add(f"the image {image.image} from {plan.image.image}: {problem}", blamed)
             report.rows += sum(found.counts.values())
     finally:
         shutil.rmtree(scratch, ignore_errors=True)
@@ -268,8 +280,11 @@ def _blamed_image(plan: ReplayPlan, image: ImageManifest) -> str:
     return image.image if plan.image.image == image.image and not plan.replays else ""
 
 
-def compare_with_manifest(found: CheckpointReader, image: ImageManifest) -> Iterator[str]:
-    """Yields the differences between a rebuilt directory and a manifest."""
+def compare_with_manifest(found: CheckpointReader, image: ImageManifest, vault: Vault | None = None) -> Iterator[str]:
+    """Yields the differences between a rebuilt directory and a base backup.
+
+    A full backup's manifest has the hashes for that. The rows of an incremental one are read from `vault`.
+    """
     if found.applied_index != image.log_index:
         yield f"it is at log index {found.applied_index}, not {image.log_index}"
     tables = {table.table_id: table for table in image.tables}
@@ -278,9 +293,24 @@ def compare_with_manifest(found: CheckpointReader, image: ImageManifest) -> Iter
         if table is None or table_id not in found.catalog.tables:
             yield f"table number {table_id} is in one and not in the other"
             continue
-        count, is_same = _compare_table(found, table)
+        if table.is_incremental:
+            assert vault is not None, "an incremental backup can be compared only with its vault"
+            count, is_same = _compare_rows(found, table, vault)
+        else:
+            count, is_same = _compare_table(found, table)
         if count != table.rows or not is_same:
             yield f"table {table.database}.{table.name} has {count} rows for {table.rows}, or other contents"
+
+
+def _compare_rows(found: CheckpointReader, table: TableImage, vault: Vault) -> tuple[int, bool]:
+    """Returns a rebuilt table's row count, and whether its rows equal those in the vault."""
+    rebuilt = chain.from_iterable(zip(part.keys, part.rows, strict=True) for part in found.blocks(table.table_id))
+    stored = chain.from_iterable(zip(*batch, strict=True) for batch in read_rows(vault, whole_table(table)))
+    count, is_same = 0, True
+    for one, other in zip_longest(rebuilt, stored):
+        count += one is not None
+        is_same = is_same and one == other
+    return count, is_same
 
 
 def _compare_table(found: CheckpointReader, table: TableImage) -> tuple[int, bool]:

@@ -1,7 +1,7 @@
 """Copies base backups and the archived log from one vault to another.
 
 Objects are verified and copied in their stored, encrypted form, so both vaults need the same keys. A backup's manifest
-is copied last.
+is copied after its blocks, and after the backups that it depends on.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class CopyResult:
 
 
 def copy_vault(source: Vault, target: Vault, progress: Progress, images: Collection[str] | None = None) -> CopyResult:
-    """Copies what the target lacks: the log, and all base backups or those in `images`.
+    """Copies what the target lacks: the log, and all base backups or those in `images` with their chains.
 
     Raises UnfitArchive for a damaged object.
     """
@@ -56,11 +56,12 @@ def copy_vault(source: Vault, target: Vault, progress: Progress, images: Collect
 def _copy(source: Vault, target: Vault, progress: Progress, images: Collection[str] | None) -> CopyResult:
     contents = list_contents(source)
     existing = {name for directory in (IMAGES, LOG, MARKS, HOLDS) for name, _ in target.names(directory)}
-    chosen = [image for image in contents.images if images is None or image.image in images]
-    chosen = [image for image in chosen if f"{IMAGES}/{image.image}/manifest" not in existing]
+    requested = [image for image in contents.images if images is None or image.image in images]
+    needed = {one.image: one for image in requested for one in image.chain}  # parents first
+    chosen = [image for image in needed.values() if f"{IMAGES}/{image.image}/manifest" not in existing]
     names = [*map(mark_name, contents.marks), *(f"{HOLDS}/{image}" for image in contents.held)]
     names = [name for name in names if name not in existing]
-    blocks = [block for image in chosen for table in image.tables for block in table.blocks]
+    blocks = [block for image in chosen for block in image.blocks]
     total = sum(block.name not in existing for block in blocks) + len(chosen) + len(names)
     total += sum(segment.name not in existing for segment in contents.segments)
     objects = size = 0
@@ -82,10 +83,9 @@ def _copy(source: Vault, target: Vault, progress: Progress, images: Collection[s
         progress("objects", objects, total)
 
     for image in chosen:
-        for table in image.tables:
-            for block in table.blocks:
-                if block.name not in existing:
-                    copy(block.name, block.sha256)
+        for block in image.blocks:
+            if block.name not in existing:
+                copy(block.name, block.sha256)
         copy(f"{IMAGES}/{image.image}/manifest")
     _copy_log(source, contents.segments, existing, copy)
     for name in names:

@@ -5,6 +5,7 @@ System tables and `--json` show these structs, so their field names are public. 
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from contextlib import suppress
 
 from msgspec import Struct, structs
@@ -12,11 +13,14 @@ from msgspec import Struct, structs
 from rewinddb.backup.vaults.manifest import ImageSummary, summarize_image
 from rewinddb.backup.vaults.plan import RestorableRange, oldest_restorable_times, restorable_ranges
 from rewinddb.backup.vaults.vault import DamagedLabel, Vault
-from rewinddb.backup.vaults.vault_contents import VaultContents, list_contents
+from rewinddb.backup.vaults.vault_contents import VaultContents, known_damage, list_contents
 
 
 class ListedImage(ImageSummary, frozen=True, kw_only=True):
+    """`damage` says why the backup cannot be restored, if that is known."""
+
     held: bool = False
+    damage: str | None = None
 
 
 class ListedHistory(Struct, frozen=True):
@@ -72,7 +76,8 @@ def list_vault(vault: Vault) -> VaultListing:
         min((segment.first_index for segment in contents.segments), default=None),
         max((segment.last_index for segment in contents.segments), default=None),
     )
-    oldest = oldest_restorable_times(contents.images, contents.segments)
+    damage = known_damage(vault, contents, contents.images)
+    oldest = oldest_restorable_times(contents.without(damage).images, contents.segments)
     return VaultListing(
         url=vault.url,
         cluster_id=None if label is None else label["cluster_id"],
@@ -88,10 +93,14 @@ def list_vault(vault: Vault) -> VaultListing:
             for history in contents.histories
         ],
         images=[
-            ListedImage(**structs.asdict(summarize_image(image)), held=image.image in contents.held)
+            ListedImage(
+                **structs.asdict(summarize_image(image)),
+                held=image.image in contents.held,
+                damage=damage.get(image.image),
+            )
             for image in contents.images
         ],
-        ranges=[_extend_to_idle_mark(contents, found) for found in _ranges(contents)],
+        ranges=[_extend_to_idle_mark(contents, found) for found in _ranges(contents, damage)],
         reaches=[SelectionWindow(list(selection), since_ms) for selection, since_ms in oldest.items()],
         log=log,
         stored_bytes=log.bytes + sum(image.stored_bytes for image in contents.images),
@@ -99,11 +108,14 @@ def list_vault(vault: Vault) -> VaultListing:
     )
 
 
-def _ranges(contents: VaultContents) -> list[RestorableRange]:
+def _ranges(contents: VaultContents, damaged: Collection[str]) -> list[RestorableRange]:
     """Returns the restorable ranges of all histories."""
-    if not contents.histories:
-        return restorable_ranges(contents.images, contents.segments)
-    return [found for history in contents.histories for found in restorable_ranges(history.images, history.segments)]
+    logs = [(history.images, history.segments) for history in contents.histories]
+    return [
+        found
+        for images, segments in logs or [(contents.images, contents.segments)]
+        for found in restorable_ranges((image for image in images if image.image not in damaged), segments)
+    ]
 
 
 def _extend_to_idle_mark(contents: VaultContents, found: RestorableRange) -> RestorableRange:

@@ -5,11 +5,12 @@ The manifest is written last, so its presence shows that a base backup is comple
 
 from __future__ import annotations
 
+import re
 import secrets
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field, replace
 from datetime import UTC, datetime
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 import orjson
@@ -20,8 +21,14 @@ from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.undecodable import UNDECODABLE
 
 FORMAT: Final = 1
+INCREMENTAL_FORMAT: Final = 2  # of incremental backups' manifests, which earlier builds therefore refuse
+FULL: Final = "full"
+INCREMENTAL: Final = "incremental"
+DELETED: Final = b""  # stands for the row of a deleted key in the blocks of an incremental table
 MAX_BLOCKS: Final = 10_000_000
 OWN_LOG: Final = "own-log"  # name of the placeholder base backup that precedes a server's local log
+_LINKS: Final = ("previous", "ancestors")  # fields that `chains` fills in and that are not stored
+_HEX: Final = re.compile(r"(?:[0-9a-f]{2})*")
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +38,7 @@ class ImageBlock:
     Attributes:
         stored_bytes, sha256: of the object as stored.
         content_hash: `sealing.content_hash` of the content before compression; "" in older backups.
+        first_key: the block's first key in hex; "" in older backups.
     """
 
     name: str
@@ -39,13 +47,22 @@ class ImageBlock:
     stored_bytes: int
     sha256: str
     content_hash: str = ""
+    first_key: str = ""
+
+    @property
+    def low(self) -> bytes:
+        return bytes.fromhex(self.first_key)
 
 
 @dataclass(frozen=True, slots=True)
 class TableImage:
     """One table in a base backup.
 
-    `row_hash` is the `storage.rows` hash of all rows, or "" if every block has a `content_hash`.
+    Attributes:
+        rows, row_bytes: of the whole table. For an incremental table, `row_bytes` is an estimate.
+        row_hash: the `storage.rows` hash of all rows, or "" if every block has a `content_hash`.
+        blocks: the objects that this backup stores. `images/table_reader` reads the table's rows.
+        is_incremental: the blocks hold only the rows that differ from `previous`, the table in the parent backup.
     """
 
     table_id: int
@@ -56,6 +73,17 @@ class TableImage:
     row_bytes: int
     row_hash: str
     blocks: tuple[ImageBlock, ...]
+    is_incremental: bool = False
+    previous: TableImage | None = field(default=None, compare=False, repr=False)
+
+    @property
+    def layers(self) -> tuple[tuple[ImageBlock, ...], ...]:
+        """The blocks that make up the table, by backup, oldest first. Raises UnfitArchive if it is not linked."""
+        if not self.is_incremental:
+            return (self.blocks,)
+        if self.previous is None:
+            raise UnfitArchive(f"The changes to {self.database}.{self.name} cannot be read without the parent backup.")
+        return (*self.previous.layers, self.blocks)
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,9 +91,11 @@ class ImageManifest:
     """Describes a base backup (image): all rows at one log index.
 
     Attributes:
-        selection: "db" or "db.table" names; empty for a full backup.
+        selection: "db" or "db.table" names; empty for the whole server.
         catalog: effects that recreate the catalog, including users and permissions.
         left_out: (table_id, "db.table") of the tables that existed but were not selected.
+        depends_on: the backup on which this incremental one builds; None for a full backup.
+        ancestors: all backups that it depends on, oldest first.
     """
 
     image: str
@@ -80,9 +110,26 @@ class ImageManifest:
     catalog: tuple[Effect, ...]
     tables: tuple[TableImage, ...]
     format: int = FORMAT
-    parent: str | None = None  # the base backup from which this one was synthesized by replaying the archived log
+    parent: str | None = None  # the base backup from which this one was synthesized or consolidated; not a dependency
     next_id: int = 0  # the catalog's next unused table or index ID
     left_out: tuple[tuple[int, str], ...] = ()
+    depends_on: str | None = None
+    ancestors: tuple[ImageManifest, ...] = field(default=(), compare=False, repr=False)
+
+    @property
+    def chain(self) -> tuple[ImageManifest, ...]:
+        """The backups that a restore of this one needs, oldest first."""
+        return (*self.ancestors, self)
+
+    @property
+    def order(self) -> tuple[int, bool, str]:
+        """Sorts backups from old to new. A consolidated backup follows the incremental one that it equals."""
+        return self.log_index, self.depends_on is None, self.image
+
+    @property
+    def blocks(self) -> list[ImageBlock]:
+        """The blocks that this backup itself stores."""
+        return [block for table in self.tables for block in table.blocks]
 
     @property
     def rows(self) -> int:
@@ -94,11 +141,16 @@ class ImageManifest:
 
     @property
     def stored_bytes(self) -> int:
-        return sum(block.stored_bytes for table in self.tables for block in table.blocks)
+        return sum(block.stored_bytes for block in self.blocks)
+
+    @property
+    def restore_bytes(self) -> int:
+        """The stored bytes that a restore reads, including those in ancestors."""
+        return sum(block.stored_bytes for table in self.tables for layer in table.layers for block in layer)
 
     @property
     def is_full(self) -> bool:
-        """Whether this is a full backup, on which the whole log can be replayed."""
+        """Whether it covers the whole server, so that the whole log can be replayed on it."""
         return not self.selection
 
 
@@ -128,7 +180,16 @@ def image_name(time_ms: int, log_index: int) -> str:
 
 
 def encode(manifest: ImageManifest) -> bytes:
-    return orjson.dumps(asdict(manifest), option=orjson.OPT_SORT_KEYS)
+    return orjson.dumps(asdict(_unlinked(manifest), dict_factory=_stored_fields), option=orjson.OPT_SORT_KEYS)
+
+
+def _stored_fields(fields: list[tuple[str, Any]]) -> dict[str, Any]:
+    return {name: value for name, value in fields if name not in _LINKS}
+
+
+def _unlinked(manifest: ImageManifest) -> ImageManifest:
+    tables = tuple(table if table.previous is None else replace(table, previous=None) for table in manifest.tables)
+    return replace(manifest, tables=tables, ancestors=())
 
 
 def decode(text: bytes, name: str) -> ImageManifest:
@@ -137,12 +198,20 @@ def decode(text: bytes, name: str) -> ImageManifest:
         manifest = msgspec.json.decode(text, type=ImageManifest)
     except UNDECODABLE as error:
         raise UnfitArchive(f"The manifest {name} is malformed: {error}.") from error
-    if manifest.format != FORMAT:
-        raise UnfitArchive(f"The manifest {name} has format {manifest.format}; this version reads {FORMAT}.")
+    if manifest.format not in (FORMAT, INCREMENTAL_FORMAT):
+        raise UnfitArchive(
+            f"The manifest {name} has format {manifest.format}; this version reads up to {INCREMENTAL_FORMAT}."
+        )
+    changes = [table for table in manifest.tables if table.is_incremental]
+    if not (manifest.format == INCREMENTAL_FORMAT) == (manifest.depends_on is not None) == bool(changes):
+        raise UnfitArchive(f"The manifest {name} describes neither a full nor an incremental backup.")
+    has_keys = all(block.first_key for table in changes for block in table.blocks)
+    if not has_keys or not all(_HEX.fullmatch(block.first_key) for block in manifest.blocks):
+        raise UnfitArchive(f"The manifest {name} has a block without a valid first key.")
     numbers = (manifest.log_index, manifest.raft_term, manifest.time_ms, manifest.began_ms, manifest.ended_ms)
     if any(abs(number) >= 1 << 64 for number in (*numbers, manifest.rows, manifest.row_bytes, manifest.stored_bytes)):
         raise UnfitArchive(f"The manifest {name} holds a number that is out of range.")
-    return manifest
+    return _unlinked(manifest)
 
 
 @dataclass(frozen=True, slots=True)
@@ -225,7 +294,10 @@ class TableSummary(msgspec.Struct, frozen=True):
 
 
 class ImageSummary(msgspec.Struct, frozen=True, kw_only=True):
-    """A base backup as listings show it. The field names are public."""
+    """A base backup as listings show it. The field names are public.
+
+    `rows` and `bytes` describe the data that it restores, `stored_bytes` the objects that it added to the vault.
+    """
 
     image: str
     log_index: int
@@ -237,6 +309,8 @@ class ImageSummary(msgspec.Struct, frozen=True, kw_only=True):
     selection: list[str] = []
     parent: str | None = None
     tables: list[TableSummary] = []
+    kind: str = FULL
+    depends_on: str | None = None
 
 
 def summarize_image(manifest: ImageManifest) -> ImageSummary:
@@ -251,4 +325,6 @@ def summarize_image(manifest: ImageManifest) -> ImageSummary:
         selection=list(manifest.selection),
         parent=manifest.parent,
         tables=[TableSummary(table.database, table.name, table.rows, table.row_bytes) for table in manifest.tables],
+        kind=FULL if manifest.depends_on is None else INCREMENTAL,
+        depends_on=manifest.depends_on,
     )

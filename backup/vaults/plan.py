@@ -70,12 +70,14 @@ class ReplayPlan:
     @property
     def stored_bytes(self) -> int:
         """The number of bytes to read from the vault."""
-        return self.image.stored_bytes + sum(replay.segment.stored_bytes for replay in self.replays)
+        return self.image.restore_bytes + sum(replay.segment.stored_bytes for replay in self.replays)
 
     def describe(self) -> list[str]:
         """Returns one line of text per step."""
         image = self.image
         lines = [f"install image {image.image} (log index {image.log_index}, {image.rows} rows)"]
+        if image.ancestors:
+            lines[0] += f", with the images that it depends on: {', '.join(one.image for one in image.ancestors)}"
         for replay in self.replays:
             lines.append(f"replay {replay.segment.name}: entries {replay.first_index} to {replay.last_index}")
         if self.until_ms is not None:
@@ -115,7 +117,7 @@ def plan_restore(
         names = sorted({name for image in known for name in image.selection})
         raise NoBaseImage(
             f"The vault holds no image of the whole server or of all requested tables, only of {', '.join(names)}.",
-            "Select only those, or take a full backup with `rewinddb backup`.",
+            "Select only those, or back up the whole server with `rewinddb backup`.",
         )
     base = _choose_base(eligible, stop)
     chain, end = _chain(segments, base.log_index, stop)
@@ -139,7 +141,7 @@ def _choose_base(images: Sequence[ImageManifest], stop: StopPoint) -> ImageManif
         or (stop.time_ms is not None and image.time_ms <= stop.time_ms)
     ]
     if eligible:
-        return max(eligible, key=lambda image: image.log_index)
+        return max(eligible, key=lambda image: (image.log_index, -len(image.ancestors)))
     if not images:
         raise NoBaseImage(
             "The vault holds no image of the whole server or of all requested tables.",

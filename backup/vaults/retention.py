@@ -1,7 +1,7 @@
 """Applies a retention policy: decides which base backups and archived log segments may be deleted.
 
-Planning does no I/O. Anything covered by a hold or by any rule of the policy is kept. Without a policy, nothing is
-deleted.
+Planning does no I/O. Anything covered by a hold or by any rule of the policy is kept, with all that it depends on.
+Without a policy, nothing is deleted.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, fields
 from typing import Any, Final
 
+from rewinddb.backup.vaults.chains import dependants
 from rewinddb.backup.vaults.manifest import ImageManifest, SliceName
 from rewinddb.backup.vaults.plan import IdleMark
 from rewinddb.model.errors import BadSetting, RewindError
@@ -18,7 +19,7 @@ DAY_MS: Final = 86_400_000
 
 
 class StillRequired(RewindError):
-    """A base backup cannot be deleted because the retention policy or a hold covers it."""
+    """A base backup cannot be deleted because the retention policy or a hold covers it, or another depends on it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,8 +69,8 @@ class ExpiryPlan:
 
     Attributes:
         kept: backup name -> reason for keeping it.
-        gap_until: the last log entry that may be deleted although an older backup remains because of a hold; 0 if there
-            is none. `missing_entries` needs it to distinguish expired entries from lost ones.
+        gap_until: the last log entry that may be deleted although an older backup remains as a hold or a dependency; 0
+            if there is none. `missing_entries` needs it to distinguish expired entries from lost ones.
     """
 
     images: tuple[str, ...]
@@ -84,23 +85,31 @@ def plan_expiry(
     held: Collection[str],
     policy: RetentionPolicy,
     now_ms: int,
+    unlisted: Iterable[ImageManifest] = (),
 ) -> ExpiryPlan:
-    """Returns what has expired. The log is kept from the oldest full backup that the policy itself keeps."""
+    """Returns what has expired. The log is kept from the oldest whole-server backup that the policy itself keeps.
+
+    `unlisted` are further base backups. They satisfy no rule, but what they depend on is kept.
+    """
     if policy.is_empty:
         return ExpiryPlan((), (), {image.image: "no retention is set" for image in images})
     reasons = required_images(images, held, policy, now_ms)
+    chains = {image.image: image.chain for image in images}
+    for image in unlisted:
+        for ancestor in chains.get(image.depends_on or "", ()):
+            reasons.setdefault(ancestor.image, _needed_by(image))
     expiring = tuple(image.image for image in images if image.image not in reasons)
-    based = [image for image in images if image.is_full and image.image in reasons and reasons[image.image] != _HELD]
-    floor = min((image.log_index for image in based), default=0)
-    is_older_held = any(image.is_full and image.log_index < floor for image in images if image.image in reasons)
+    covered = _covered_by_policy(images, policy, now_ms)
+    floor = min((image.log_index for image in images if image.is_full and image.image in covered), default=0)
+    is_older_kept = any(image.is_full and image.log_index < floor for image in images if image.image in reasons)
     expired = tuple(segment for segment in segments if segment.last_index <= floor)
-    return ExpiryPlan(expiring, expired, reasons, floor if is_older_held else 0)
+    return ExpiryPlan(expiring, expired, reasons, floor if is_older_kept else 0)
 
 
 def missing_entries(
     images: Iterable[ImageManifest], segments: Iterable[SliceName], marks: Iterable[IdleMark], expired_index: int
 ) -> list[tuple[int, int]]:
-    """Returns the (first, last) ranges missing from the log after the oldest full backup, except expired ones.
+    """Returns the (first, last) ranges missing from the log after the oldest whole-server backup, unless expired.
 
     `expired_index` is the highest `ExpiryPlan.gap_until` applied so far.
     """
@@ -116,9 +125,6 @@ def missing_entries(
     newest = max((mark.index for mark in marks), default=0)
     found.append((max(position, *full) + 1, newest))
     return [(first, last) for first, last in found if first <= last]
-
-
-_HELD: Final = "it is held"
 
 
 def qualifying_images(images: Sequence[ImageManifest], policy: RetentionPolicy, now_ms: int) -> list[ImageManifest]:
@@ -137,7 +143,7 @@ def qualifying_images(images: Sequence[ImageManifest], policy: RetentionPolicy, 
 def _by_selection(images: Iterable[ImageManifest]) -> Iterable[list[ImageManifest]]:
     """Groups base backups by selection, newest first."""
     groups: dict[tuple[str, ...], list[ImageManifest]] = {}
-    for image in sorted(images, key=lambda image: (image.log_index, image.image), reverse=True):
+    for image in sorted(images, key=lambda image: image.order, reverse=True):
         groups.setdefault(tuple(sorted(image.selection)), []).append(image)
     return groups.values()
 
@@ -145,7 +151,23 @@ def _by_selection(images: Iterable[ImageManifest]) -> Iterable[list[ImageManifes
 def required_images(
     images: Sequence[ImageManifest], held: Collection[str], policy: RetentionPolicy, now_ms: int
 ) -> dict[str, str]:
-    """Returns the base backups that must be kept, with reasons. Each selection is counted separately."""
+    """Returns the base backups that must be kept, with reasons."""
+    reasons = _covered_by_policy(images, policy, now_ms)
+    for image in images:
+        if image.image in held:
+            reasons.setdefault(image.image, "it is held")
+    for image in [image for image in images if image.image in reasons]:
+        for ancestor in image.ancestors:
+            reasons.setdefault(ancestor.image, _needed_by(image))
+    return reasons
+
+
+def _needed_by(image: ImageManifest) -> str:
+    return f"the image {image.image} depends on it"
+
+
+def _covered_by_policy(images: Sequence[ImageManifest], policy: RetentionPolicy, now_ms: int) -> dict[str, str]:
+    """Returns the base backups that a rule covers, with reasons. Each selection is counted separately."""
     reasons: dict[str, str] = {}
     for newest_first in _by_selection(images):
         for rank, image in enumerate(newest_first):
@@ -154,9 +176,6 @@ def required_images(
                 reasons[image.image] = reason
         if policy.window_days is not None and newest_first[0].is_full:
             reasons |= _window(newest_first, now_ms - int(policy.window_days * DAY_MS), reasons)
-    for image in images:
-        if image.image in held:
-            reasons.setdefault(image.image, _HELD)
     return reasons
 
 
@@ -179,6 +198,17 @@ def _window(newest_first: Sequence[ImageManifest], begin_ms: int, known: Mapping
         if image.time_ms <= begin_ms:
             break
     return found
+
+
+def check_no_dependants(chosen: Collection[str], images: Iterable[ImageManifest]) -> None:
+    """Raises StillRequired if a base backup that is not in `chosen` depends on one that is."""
+    if found := list(dependants(images, chosen)):
+        needed = found[0][1]
+        names = ", ".join(image for image, root in found if root == needed)
+        raise StillRequired(
+            f"The image {needed} cannot be deleted, because others depend on it: {names}.",
+            "Delete them together with it. To keep the newest state, run `rewinddb consolidate` first.",
+        )
 
 
 def check_deletion(

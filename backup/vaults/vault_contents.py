@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 
+from rewinddb.backup.vaults.chains import dependants, link_chains
 from rewinddb.backup.vaults.histories import LogHistory, find_histories
 from rewinddb.backup.vaults.manifest import (
     ArchivedSegment,
@@ -28,6 +29,8 @@ LOG = "log"
 HOLDS = "holds"
 MARKS = "marks"
 EXPIRED = "expired"
+DAMAGED_FILES = "damaged-files"  # an empty object beside a manifest: one of the backup's blocks failed a check
+DAMAGED_ROWS = "damaged-rows"  # likewise: its blocks are intact, but do not yield the right rows
 
 _IS_INDEX = re.compile(r"[0-9a-f]{16}\Z")
 
@@ -41,7 +44,9 @@ class VaultContents:
     """One listing of a vault.
 
     Attributes:
-        damaged: (name, reason) of each unreadable manifest.
+        images: the base backups whose chain is complete, linked (see `chains`).
+        damaged: (name, reason) of each manifest that is unreadable or in `orphans`.
+        orphans: incremental backups that depend on one that is missing or unreadable.
         truncated: segments whose objects are too small to be valid.
         sizes: object name -> size, for all blocks and manifests.
         expired_index: retention has deleted the log after held backups up to this index.
@@ -58,12 +63,14 @@ class VaultContents:
     histories: tuple[LogHistory, ...] = ()  # empty unless the log has forked
     clock_steps: tuple[ClockStep, ...] = ()  # in addition to those recorded in base backups (see `clock_jumps`)
     has_all_clock_steps: bool = False  # whether the known clock steps are complete
+    orphans: tuple[ImageManifest, ...] = ()
     describe: Callable[[ImageManifest], ImageManifest] = _identity
     """Fills in a manifest's catalog and tables, which the listing of a server's checkpoints omits."""
 
     def without(self, images: Collection[str]) -> VaultContents:
-        """Returns the contents without the named base backups."""
-        return replace(self, images=tuple(image for image in self.images if image.image not in images))
+        """Returns the contents without the named base backups and those that depend on them."""
+        kept = (image for image in self.images if not any(one.image in images for one in image.chain))
+        return replace(self, images=tuple(kept))
 
 
 def list_contents(vault: Vault) -> VaultContents:
@@ -72,22 +79,9 @@ def list_contents(vault: Vault) -> VaultContents:
     The order of the reads matters because of concurrent writes. Marks are read before the log, so they never point past
     its end. The expiry index is read after it, so it accounts for any deleted segments.
     """
-    images, damaged = [], []
-    locked: UnknownKey | None = None
     sizes = dict(vault.names(IMAGES))
-    for name in sizes:
-        if name.endswith("/manifest"):
-            try:
-                images.append(read_manifest(vault, name.split("/")[1]))
-            except NotInVault:
-                continue  # deleted since it was listed
-            except UnfitArchive as error:
-                damaged.append((name, str(error)))
-                locked = error if isinstance(error, UnknownKey) else locked
-    if locked is not None and not images:
-        raise locked
+    images, orphans, damaged = _read_chains(vault, sizes)
     marks = list_marks(vault)
-    images.sort(key=lambda image: (image.log_index, image.image))
     found = list_segments(vault)
     segments = tuple(segment for segment in found if not is_truncated(segment))
     return VaultContents(
@@ -100,12 +94,67 @@ def list_contents(vault: Vault) -> VaultContents:
         sizes,
         expired_index(vault),
         find_histories(images, segments, partial(read_segment, vault)),
+        orphans=tuple(orphans),
     )
 
 
+def _read_chains(
+    vault: Vault, names: Collection[str]
+) -> tuple[list[ImageManifest], list[ImageManifest], list[tuple[str, str]]]:
+    """Reads the manifests among `names`. Returns the `images`, `orphans` and `damaged` of `VaultContents`."""
+    manifests: dict[str, ImageManifest] = {}
+    errors: dict[str, UnfitArchive] = {}
+    waiting = [name.split("/")[1] for name in names if name.endswith("/manifest")]
+    seen = set(waiting)
+    for image in waiting:  # grows during the loop
+        try:
+            manifests[image] = manifest = read_manifest(vault, image)
+        except NotInVault:
+            continue  # deleted since it was listed
+        except UnfitArchive as error:
+            errors[image] = error
+            continue
+        if manifest.depends_on is not None and manifest.depends_on not in seen:  # listings are not atomic
+            seen.add(manifest.depends_on)
+            waiting.append(manifest.depends_on)
+    locked = [error for error in errors.values() if isinstance(error, UnknownKey)]
+    if locked and not manifests:
+        raise locked[-1]
+    images = sorted(link_chains(manifests.values()), key=lambda image: image.order)
+    linked = {image.image for image in images}
+    # Expiry deletes a backup before its parent, so one that no longer exists was not left behind by it.
+    orphans = [one for name, one in manifests.items() if name not in linked and vault.exists(manifest_name(name))]
+    damaged = [(manifest_name(image), str(error)) for image, error in errors.items()]
+    for orphan in orphans:
+        parent = str(orphan.depends_on)
+        state = "damaged" if parent in errors or parent in manifests else "missing"
+        damaged.append((manifest_name(orphan.image), dependency_problem(orphan.image, parent, state)))
+    return images, orphans, damaged
+
+
+def dependency_problem(image: str, ancestor: str, state: str = "damaged") -> str:
+    return f"the image {image} depends on {ancestor}, which is {state}"
+
+
+def with_dependants(images: Iterable[ImageManifest], damage: Mapping[str, str]) -> dict[str, str]:
+    """Extends a map from damaged base backups to reasons by the backups that depend on them."""
+    return {**damage, **{image: dependency_problem(image, root) for image, root in dependants(images, damage)}}
+
+
+def known_damage(vault: Vault, contents: VaultContents, images: Collection[ImageManifest]) -> dict[str, str]:
+    """Returns those of `images` that a listing shows to be unrestorable, with reasons. Reads no blocks."""
+    damage = {}
+    for image in images:
+        if missing := next(missing_blocks(vault, contents, image), None):
+            damage[image.image] = missing
+        elif any(f"{IMAGES}/{image.image}/{mark}" in contents.sizes for mark in (DAMAGED_FILES, DAMAGED_ROWS)):
+            damage[image.image] = f"the image {image.image} failed a check; `rewinddb verify` reports the details"
+    return with_dependants(images, damage)
+
+
 def missing_blocks(vault: Vault, contents: VaultContents, image: ImageManifest) -> Iterator[str]:
-    """Yields a message for each block of a base backup that is missing or has the wrong size."""
-    for block in (block for table in image.tables for block in table.blocks):
+    """Yields a message for each of a base backup's own blocks that is missing or has the wrong size."""
+    for block in image.blocks:
         size = contents.sizes.get(block.name)
         if size is None:
             if not vault.exists(block.name):  # listings are not atomic: the block may have been added during this one

@@ -16,6 +16,7 @@ from rewinddb.backup.images import image_loading
 from rewinddb.backup.images.block_writer import init_worker
 from rewinddb.backup.images.blocks import read_block
 from rewinddb.backup.images.image_loading import ImageLoader, max_worker_count, split_into_runs
+from rewinddb.backup.images.table_reader import TablePart
 from rewinddb.backup.recovery.image_rows import image_catalog
 from rewinddb.backup.vaults.manifest import ImageBlock, TableImage
 from rewinddb.backup.vaults.sealing import Keyring, new_key
@@ -115,7 +116,7 @@ def test_worker_writes_one_file_per_run(tmp_path: Path, monkeypatch: pytest.Monk
     load = BulkLoad(tmp_path / "loaded", SETTINGS)
     for table in sorted(image.tables, key=lambda table: table.table_id):
         for run in split_into_runs(table.blocks):
-            file = image_loading._load_run(run, table.table_id, load.new_file(), SETTINGS, True)
+            file = image_loading._load_run(TablePart(run), table.table_id, load.new_file(), SETTINGS, True)
             assert file is not None
             load.adopt(file)
     assert load.counts == {table.table_id: table.rows for table in image.tables if table.rows}

@@ -15,7 +15,6 @@ from rewinddb.backup.images import capture_tables
 from rewinddb.backup.images.blocks import read_block
 from rewinddb.backup.images.capture import capture
 from rewinddb.backup.images.integrity import find_damaged
-from rewinddb.backup.recovery import image_rows
 from rewinddb.backup.recovery.drill import drill
 from rewinddb.backup.recovery.image_rows import VaultRows
 from rewinddb.backup.recovery.rebuild import rebuild
@@ -500,7 +499,6 @@ def test_leftovers_of_a_killed_backup_are_noted(vault):
 
 def test_single_rows_are_read_from_their_blocks_only(tmp_path, history, monkeypatch):
     monkeypatch.setattr(capture_tables, "BLOCK_BYTES", 100)
-    monkeypatch.setattr(image_rows, "SCAN_THRESHOLD_BLOCKS", 1)
     vault = Vault(f"memory://{tmp_path}/searched")
     history.steps(200)
     history.image(vault)

@@ -90,6 +90,8 @@ def test_summary_has_totals_and_duration():
         "seconds": 2.5,
         "selection": ["shop"],
         "parent": "i2",
+        "kind": "full",
+        "depends_on": None,
         "tables": [
             {"db": "shop", "table": "a", "rows": 3, "bytes": 30},
             {"db": "shop", "table": "b", "rows": 1, "bytes": 10},
