@@ -19,7 +19,6 @@ from rewinddb.app.new_cluster.restore_directory import NewCluster, restore_to_di
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.partial_restore import PartialRestorePlan
 from rewinddb.backup.recovery.restore_plan import RestorePlan
-from rewinddb.backup.service.time_travel.indexes import build_indexes
 from rewinddb.conf.settings import load
 from rewinddb.model.formatting import format_time
 
@@ -43,7 +42,6 @@ def serve_point_in_time(
     """Restores the target, builds its indexes and serves it until stopped. Returns the exit code."""
     with scratch_directory(options.scratch) as scratch:
         cluster = restore_to_directory(planned, scratch / "data", progress, now_ms)
-        build_indexes(cluster.data_dir / "rows", progress)
         on_ready(cluster)
         return _serve(cluster, options)
 

@@ -14,7 +14,6 @@ from rewinddb.backup.images.capture import capture as capture_image
 from rewinddb.backup.images.expire import delete_image, delete_images
 from rewinddb.backup.images.expire import expire as apply_retention
 from rewinddb.backup.images.image_loading import Progress
-from rewinddb.backup.recovery.drill import drill as run_drill
 from rewinddb.backup.recovery.synthesis import synthesise as synthesise_image
 from rewinddb.backup.recovery.verify import verify as verify_vault
 from rewinddb.backup.vault_requests import (
@@ -52,7 +51,7 @@ from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.server.jobs.pipe import SimplePipe, WorkerPipe
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 
-PROGRESS_PHASES: Final = frozenset({"log", "files", "objects"})  # progress phases other than "rows"
+PROGRESS_PHASES: Final = frozenset({"log", "files", "objects", "indexes"})  # progress phases other than "rows"
 
 
 def progress_reporter(pipe: SimplePipe) -> Progress:
@@ -132,6 +131,8 @@ def verify(request: VerifyVault, pipe: SimplePipe) -> VerifySummary:
 
 
 def drill(request: RunDrill, pipe: SimplePipe) -> DrillReport:
+    from rewinddb.backup.recovery.drill import drill as run_drill  # loads all ReQL terms, which takes 0.3 s
+
     return run_drill(request.vault.open(), request.scratch, progress_reporter(pipe))
 
 

@@ -164,6 +164,8 @@ class DrillReport(Struct, frozen=True, kw_only=True):
     """The outcome of a restore drill.
 
     Attributes:
+        restore_seconds: the time until a restored server would be ready: base backup, log and indexes.
+        indexes, index_seconds: the secondary indexes that were built, and their part of that time.
         compared_with_log: whether the base backup was also rebuilt from the previous one and the log.
         problems: differences from the manifests.
         not_in_step: replicated tables that were out of sync.
@@ -176,6 +178,8 @@ class DrillReport(Struct, frozen=True, kw_only=True):
     bytes: int
     entries: int
     restore_seconds: float
+    indexes: int
+    index_seconds: float
     compared_with_log: bool
     problems: list[str]
     not_in_step: list[Any] | UnsetType = UNSET

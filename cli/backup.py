@@ -270,7 +270,7 @@ def _format_contents(images: int, segments: int, separator: str) -> str:
 @vault_options
 @client_options
 def drill(**flags: Any) -> None:
-    """Test a restore: restore the latest state into a temporary directory, check it, and report the time taken."""
+    """Test a restore: restore the latest state into a temporary directory, check it, and report the recovery time."""
 
     def run_locally(vault: Vault, progress: RestoreProgressBar) -> object:
         from rewinddb.backup.recovery.drill import drill as run_drill
@@ -286,8 +286,11 @@ def drill(**flags: Any) -> None:
 def _format_drill(name: str, result: Row) -> list[str]:
     seconds = result["restore_seconds"]
     restored = f"{plural(result['rows'], 'row')} as of log index {result['log_index']}"
+    indexes = result.get("indexes")  # earlier servers build none
+    ready = f"{name}: ready after {seconds} s, of which {result.get('index_seconds')} s for "
     return [
         f"{name}: {restored} in {seconds} s ({format_rate(result['rows'], seconds)}), no differences",
+        *([ready + plural(indexes, "index", "indexes")] if indexes else []),
         *format_gap_lines(result),
     ]
 

@@ -99,7 +99,8 @@ class Output:
 class RestoreProgressBar:
     """Adapts a bar to a `Progress` callback, (phase, done, total). The bar restarts with each phase."""
 
-    TITLES: Final = {"log": "replaying the log", "files": "reading files"}  # any other phase is a table's name
+    TITLES: Final = {"log": "replaying the log", "files": "reading files", "indexes": "building indexes"}
+    """Any other phase is a table's name."""
 
     def __init__(self, bar: ProgressBar) -> None:
         self._bar = bar

@@ -202,7 +202,7 @@ def _restore_into_directory(
     planned, cluster = retry_with_older_image(
         partial(plan_full_restore, vault, target, image, history), run_restore, output.warn
     )
-    state, base = cluster.rebuilt, planned.base
+    state, built, base = cluster.rebuilt, cluster.indexes, planned.base
     gaps = gaps_field(gaps_at_restore(state, base.source, base.contents.segments))
     warnings = [] if cluster.missing_data is None else list(cluster.missing_data.in_words())
     for line in warnings:
@@ -214,6 +214,7 @@ def _restore_into_directory(
         f"{plural(state.rows, 'row')} in {plural(cluster.tables, 'table')} as of log index {state.log_index} "
         f"({format_time(state.time_ms)}), {plural(state.entries, 'log entry', 'log entries')} replayed",
         f"{cluster.seconds:.2f} seconds, {format_rate(state.rows, cluster.seconds)}; new cluster {cluster.cluster_id}",
+        *([f"{plural(built.count, 'index', 'indexes')} built in {built.seconds:.2f} seconds"] if built.count else []),
         *([f"Restored: {', '.join(names)}"] if warnings else []),
         *format_gap_lines(gaps),
         f"Start it with: rewinddb serve --data-dir {data_dir}",
@@ -234,6 +235,8 @@ def _restore_into_directory(
         "next_vault": next_vault,
         "rows": state.rows,
         "log_entries": state.entries,
+        "indexes": built.count,
+        "index_seconds": round(built.seconds, 3),
         "seconds": round(cluster.seconds, 3),
         **gaps,
         "plan": planned.as_plain(),

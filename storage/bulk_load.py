@@ -71,6 +71,18 @@ def write_sorted(
     return SortedFile(path, table_id, count, first, last)
 
 
+def write_entries(path: Path, keys: Sequence[bytes], values: Sequence[bytes]) -> None:
+    """Writes at least one engine key, in ascending order, to an SST file for `RocksEngine.ingest`."""
+    writer: Any = SstFileWriter(file_options(DEFAULT_SETTINGS, is_packed=True))
+    try:
+        writer.open(str(path))
+        for key, value in zip(keys, values, strict=True):
+            writer[key] = value
+    except Exception as error:  # rocksdict raises plain Exception
+        raise convert_error(error) from error
+    _finish(writer)
+
+
 def file_options(settings: RocksSettings, is_packed: bool) -> Options:
     """Options for SST files. RocksDB applies its bottommost compression setting to them."""
     options = database_options(settings)

@@ -14,7 +14,15 @@ from typing import Final, NamedTuple
 from rewinddb.model.catalog import Catalog
 from rewinddb.storage.catalog_documents import load_catalog
 from rewinddb.storage.engine import scan
-from rewinddb.storage.layout import COUNTS_HIGH, COUNTS_LOW, PREFIX_BYTES, id_in_key, prefix_end, table_prefix
+from rewinddb.storage.layout import (
+    COUNTS_HIGH,
+    COUNTS_LOW,
+    PREFIX_BYTES,
+    id_in_key,
+    prefix_end,
+    ready_key,
+    table_prefix,
+)
 from rewinddb.storage.rocks import RocksReader
 from rewinddb.storage.rocks_options import RocksSettings
 
@@ -48,6 +56,10 @@ class CheckpointReader:
     def count(self, table_id: int) -> int:
         """The exact number of rows of a table."""
         return self.counts.get(table_id, 0)
+
+    def index_ready(self, index_id: int) -> bool:
+        """Whether a secondary index is complete."""
+        return self._reader.get(ready_key(index_id)) is not None
 
     def span(self, table_id: int) -> tuple[bytes, bytes] | None:
         """The key range [low, high) of a table's rows; None if it has none."""

@@ -554,7 +554,12 @@ class Machine:
     @property
     def indexes_waiting(self) -> list[int]:
         """The ids of the secondary indexes that are not ready, in the order in which they are built."""
-        return list(self._builder.waiting)
+        return [*self._builder.deferred, *self._builder.waiting]
+
+    @property
+    def index_builder(self) -> SindexBuilder:
+        """The builder for the current engine."""
+        return self._builder
 
     def _index_is_ready(self, sindex: Sindex) -> None:
         if self.on_index_ready is not None:

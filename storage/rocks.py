@@ -69,6 +69,7 @@ CHECKPOINT_WAIT_S: Final = 2.0  # how long a checkpoint waits for an entry to be
 SLOW_SCAN_S: Final = 150e-6  # a slower scan may have skipped many tombstones
 SLOW_ROW_S: Final = 5e-6  # added to that threshold for each row
 MAX_REVERSE_SKIPS: Final = 100  # tombstones in one step, after which a reverse scan looks up where it must end
+INGEST_FILES: Final = SLOWDOWN_FILES // 2  # level 0 file count up to which a running engine ingests more
 PAUSES_S: Final = (0.001, 0.002, 0.004)  # how long a write waits for a stall to pass
 
 PROPERTIES: Final = {
@@ -509,6 +510,18 @@ class RocksEngine(RocksReader):
             raise convert_error(error) from error
         self._forget()
 
+    def check_ingest_room(self) -> None:
+        """Raises Overloaded while compactions are behind, since a file that overlaps others enters level 0."""
+        if self._level0_files() < INGEST_FILES:
+            return
+        if self._db.property_int_value(PROPERTIES["background_errors"]):
+            raise NoSpace("the storage engine cannot compact its files", "Check the disk, and free space on it.")
+        COMPACTIONS.resume()
+        raise Overloaded("the storage engine is behind with its compactions")
+
+    def _level0_files(self) -> int:
+        return int(self._db.property_value("rocksdb.num-files-at-level0") or 0)
+
     def _forget(self) -> None:
         self._caches.forget()
         self._tombstones.forget()
@@ -518,7 +531,7 @@ class RocksEngine(RocksReader):
         if not self._lock.acquire(timeout=CHECKPOINT_WAIT_S):
             raise Overloaded("a large entry is being applied")
         try:
-            if int(self._db.property_value("rocksdb.num-files-at-level0") or 0) + 1 >= SLOWDOWN_FILES:
+            if self._level0_files() + 1 >= SLOWDOWN_FILES:
                 # or it would block holding the GIL
                 raise Overloaded("the storage engine is behind with its compactions")
             with self._closing:

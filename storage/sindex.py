@@ -12,6 +12,8 @@ entries of a row adjacent.
 Invariant: until an index is ready, it has entries for exactly the rows with keys up to `cursor`. Row changes maintain
 this immediately, and the builder advances the cursor, for several indexes together if their cursors are equal. Both run
 on the same thread. Builds are not logged, so an unfinished one starts over after a restart.
+
+Restored tables are indexed faster by `sindex_bulk`. Their entry changes are *deferred* meanwhile.
 """
 
 from __future__ import annotations
@@ -35,15 +37,43 @@ TARGET_USE: Final = 0.5  # a chunk is sized for this share of its limits, so tha
 WRITE_ENTRIES: Final = 1000  # maximum entries per write, so that it does not hold the GIL too long
 UNLIMITED_KEYS, SHORT_KEYS, LONG_KEYS = b"\1", b"\2", b"\3"
 """Markers of a ready index: built without a key size limit; all keys within the limit; has long keys (`long_keys`)."""
+ENTRY_OVERHEAD_BYTES: Final = 120  # of an entry in a dict
 CATCH_UP_ROWS: Final = 20_000  # an index built up to at most this many rows waits for newer ones to catch up
+
+
+class DeferredEntries:
+    """The last value of each entry that changed during a bulk build, or None. Beyond `max_bytes` all are discarded."""
+
+    def __init__(self, max_bytes: int) -> None:
+        self.changes: dict[bytes, bytes | None] = {}
+        self.has_overflowed = False
+        self._free_bytes = max_bytes
+
+    def record(self, changes: dict[bytes, bytes | None]) -> None:
+        known = self.changes
+        self._free_bytes += _memory_bytes({key: known[key] for key in changes if key in known}) - _memory_bytes(changes)
+        known.update(changes)
+        self.has_overflowed |= self._free_bytes < 0
+        if self.has_overflowed:
+            known.clear()
+
+    def take(self, count: int) -> dict[bytes, bytes | None]:
+        """Removes and returns up to `count` changes."""
+        taken = dict(self.changes.popitem() for _ in range(min(count, len(self.changes))))
+        self._free_bytes += _memory_bytes(taken)
+        return taken
+
+
+def _memory_bytes(changes: dict[bytes, bytes | None]) -> int:
+    return sum(ENTRY_OVERHEAD_BYTES + len(key) + len(value or b"") for key, value in changes.items())
 
 
 class Sindex:
     """The state of one secondary index on this replica."""
 
     __slots__ = (
-        "chunk_rows", "cursor", "fields", "function", "has_long_keys", "has_unlimited_keys", "index_id", "is_ready",
-        "is_swept", "prefix", "rows_done", "table_id",
+        "chunk_rows", "cursor", "deferred", "fields", "function", "has_long_keys", "has_unlimited_keys", "index_id",
+        "is_ready", "is_swept", "prefix", "rows_done", "table_id",
     )  # fmt: skip
 
     def __init__(self, table_id: int, index_id: int, mark: bytes | None = None) -> None:
@@ -64,6 +94,7 @@ class Sindex:
             self.has_unlimited_keys = False
         self.cursor = b""  # the primary key of the last row that was indexed
         self.is_swept = False  # whether the entries of an earlier build have been deleted
+        self.deferred: DeferredEntries | None = None  # set during a bulk build
         self.rows_done = 0
         self.chunk_rows = CLOCK_CHECK_ROWS  # how many rows the builder reads next
 
@@ -83,6 +114,17 @@ class Sindex:
         found = dict.fromkeys(entry_keys(prefix, short, primary_key), primary_key) if short else {}
         for key, value in long_entries(entry_keys(b"", long, primary_key), primary_key):
             found[prefix + key] = value
+        return found
+
+    def entries_of_rows(self, primary_keys: list[bytes], rows: Rows) -> dict[bytes, bytes]:
+        """The engine keys and values for decoded rows. The function must be set."""
+        assert self.function is not None
+        prefix, found = self.prefix, {}
+        for primary_key, index_keys in zip(primary_keys, self.function.keys_of(rows), strict=True):
+            if len(index_keys) == 1 and len(index_keys[0]) <= MAX_KEY_BYTES:
+                found[prefix + index_keys[0] + primary_key] = primary_key
+            else:
+                found.update(self.entries(index_keys, primary_key))
         return found
 
 
@@ -131,7 +173,7 @@ class IndexedTable:
         `old` and `new` are None for an absent row.
         """
         # rows beyond the cursor are left to the builder
-        covering = [sindex for sindex in sindexes if sindex.is_ready or primary_key <= sindex.cursor]
+        covering = [sindex for sindex in sindexes if sindex.is_ready or primary_key <= sindex.cursor or sindex.deferred]
         if not covering:
             return
         if self._decode is None:
@@ -144,6 +186,10 @@ class IndexedTable:
             old_keys = keys_of(old_rows)[0] if old_rows is not None else []
             new_keys = keys_of(new_rows)[0] if new_rows is not None else []
             if old_keys == new_keys:
+                continue
+            if sindex.deferred is not None:
+                removed = dict.fromkeys(sindex.entries(old_keys, primary_key))
+                sindex.deferred.record({**removed, **sindex.entries(new_keys, primary_key)})
                 continue
             had_long_keys = sindex.has_long_keys
             for entry in sindex.entries(old_keys, primary_key):
@@ -195,12 +241,33 @@ class SindexBuilder:
         self._clock = clock
         self._on_ready = on_ready
         self.waiting: dict[int, Sindex] = {}
+        self.deferred: dict[int, Sindex] = {}  # left to a bulk build
 
     def add(self, sindex: Sindex) -> None:
         self.waiting[sindex.index_id] = sindex
 
     def forget(self, index_id: int) -> None:
         self.waiting.pop(index_id, None)
+        self.deferred.pop(index_id, None)
+
+    def defer(self, index_id: int, changes: DeferredEntries) -> Sindex:
+        """Leaves a waiting index to a bulk build, until `complete` or `resume`."""
+        sindex = self.deferred[index_id] = self.waiting.pop(index_id)
+        sindex.restart()
+        sindex.deferred = changes
+        return sindex
+
+    def complete(self, sindex: Sindex) -> None:
+        """Declares a deferred index ready. Its entries and its marker must have been written."""
+        del self.deferred[sindex.index_id]
+        sindex.deferred, sindex.is_ready = None, True
+        self._on_ready(sindex)
+
+    def resume(self, sindex: Sindex) -> None:
+        """Takes an index back and starts it over, unless it is ready or was dropped."""
+        if self.deferred.pop(sindex.index_id, None) is not None:
+            sindex.restart()
+            self.add(sindex)
 
     def step(self, budget_s: float) -> bool:
         """Builds for about `budget_s` seconds, or until the engine stalls. Returns whether work remains."""

@@ -3,13 +3,13 @@
     <directory>.restoring/    locked; identity.json with fresh ids, rows/, log/   ──renamed──►   <directory>/
 
 Invariant: a restored server can never join its old cluster. The cluster, server and log get new IDs, and the log starts
-as described in `new_log`. Schedules are disabled unless the new cluster replaces its predecessor.
+as described in `new_log`. Schedules are disabled unless the new cluster replaces its predecessor. All secondary indexes
+are built before the rename, so no server can become ready without them.
 """
 
 from __future__ import annotations
 
 import shutil
-import sys
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -18,18 +18,16 @@ from typing import Final
 
 from rewinddb.app.new_cluster.separation import successor_effects
 from rewinddb.backup.images.image_loading import Progress, max_worker_count
+from rewinddb.backup.recovery.index_build import BuiltIndexes, check_and_build_indexes
 from rewinddb.backup.recovery.partial_restore import MissingData, PartialRestorePlan, rebuild_from_partial_backups
 from rewinddb.backup.recovery.rebuild import RebuildResult, rebuild
 from rewinddb.backup.recovery.restore_plan import RestorePlan, suggesting_workarounds
-from rewinddb.backup.recovery.target_scan import TableDefinition
-from rewinddb.backup.service.restore.request import check_definitions
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import BadSetting, DiskFull
 from rewinddb.model.formatting import format_size
 from rewinddb.os_calls import sync_path
 from rewinddb.server.cluster.new_log import copy_effects, create_log
 from rewinddb.server.host.data_directory import DataDirectory
-from rewinddb.server.host.event_loop import RECURSION_LIMIT
 from rewinddb.storage.catalog_documents import load_catalog
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
@@ -42,7 +40,7 @@ class NewCluster:
     """The result of a restore into a directory.
 
     Attributes:
-        seconds: duration of the whole restore.
+        seconds: duration of the whole restore, including the indexes.
         missing_data: what could not be restored, if the vault has no full backup.
     """
 
@@ -51,6 +49,7 @@ class NewCluster:
     server_id: str
     rebuilt: RebuildResult
     tables: int
+    indexes: BuiltIndexes
     seconds: float
     missing_data: MissingData | None = None
 
@@ -88,8 +87,7 @@ def restore_to_directory(
             with suggesting_workarounds(planned):
                 rebuilt = rebuild(planned.source, directory.rows, progress, workers=max_worker_count())
         catalog = _read_catalog(directory.rows)
-        sys.setrecursionlimit(max(sys.getrecursionlimit(), RECURSION_LIMIT))
-        check_definitions(TableDefinition.of(catalog, table) for table in catalog.tables.values())
+        indexes = check_and_build_indexes(directory.rows, catalog, progress)
         cluster_id = directory.identity.cluster_id
         if predecessor:
             effects = successor_effects(catalog, cluster_id, rebuilt.log_index, now_ms(), predecessor)
@@ -108,7 +106,7 @@ def restore_to_directory(
     identity = directory.identity
     seconds = time.monotonic() - began_s
     return NewCluster(
-        data_dir, identity.cluster_id, identity.server_id, rebuilt, len(catalog.tables), seconds, missing_data
+        data_dir, identity.cluster_id, identity.server_id, rebuilt, len(catalog.tables), indexes, seconds, missing_data
     )
 
 

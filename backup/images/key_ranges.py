@@ -39,6 +39,11 @@ class KeyRangeQueue:
             if not self._cut(self._waiting.popleft()):
                 break
 
+    @property
+    def has_waiting(self) -> bool:
+        """Whether `next_range` would return a range at once."""
+        return bool(self._waiting)
+
     def next_range(self) -> KeyRange | None:
         """Takes a range, waiting if another reader may still return one. Returns None when all work is done."""
         with self._ready:

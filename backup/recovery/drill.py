@@ -1,6 +1,7 @@
 """A restore drill: restores a vault's latest state, times it, checks the rows and deletes them.
 
-It runs a complete restore, so its duration is the real RTO for this vault on this machine.
+It runs a complete restore, including the secondary indexes, so its duration is the real RTO for this vault on
+this machine.
 """
 
 from __future__ import annotations
@@ -11,8 +12,9 @@ from pathlib import Path
 
 from msgspec import UNSET
 
-from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.images.image_loading import Progress, max_worker_count
 from rewinddb.backup.recovery.gap_report import gaps_at_restore
+from rewinddb.backup.recovery.index_build import check_and_build_indexes
 from rewinddb.backup.recovery.rebuild import rebuild
 from rewinddb.backup.recovery.sources import vault_source
 from rewinddb.backup.recovery.verify import VerifyReport, check_free_space, compare_with_manifest, rebuild_and_compare
@@ -35,7 +37,8 @@ def drill(vault: Vault, scratch: Path, progress: Progress) -> DrillReport:
     scratch.parent.mkdir(parents=True, exist_ok=True)
     report = VerifyReport("rows")
     try:
-        rebuilt = rebuild(source, scratch, progress)
+        rebuilt = rebuild(source, scratch, progress, workers=max_worker_count())
+        indexes = check_and_build_indexes(scratch, rebuilt.catalog, progress)
         restore_s = time.monotonic() - began_s
         with CheckpointReader(scratch) as found:
             counted = {table_id: sum(len(part.rows) for part in found.blocks(table_id)) for table_id in found.counts}
@@ -57,6 +60,8 @@ def drill(vault: Vault, scratch: Path, progress: Progress) -> DrillReport:
         bytes=plan.image.row_bytes,
         entries=rebuilt.entries,
         restore_seconds=round(restore_s, 3),
+        indexes=indexes.count,
+        index_seconds=round(indexes.seconds, 3),
         compared_with_log=steps is not None,
         problems=report.problems,
         not_in_step=gaps_at_restore(rebuilt, source, contents.segments) or UNSET,

@@ -55,7 +55,7 @@ class TargetScan:
 
 
 class TableDefinition(Struct, frozen=True, kw_only=True):
-    """A table at a recovery target. It may come from an untrusted vault; see `restore.request.check_definitions`."""
+    """A table at a recovery target. It may come from an untrusted vault; see `definitions.check_definitions`."""
 
     table_id: int
     uuid: str

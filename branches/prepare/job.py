@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from rewinddb.backup.images.image_loading import Progress
-from rewinddb.backup.service.time_travel.indexes import build_indexes
+from rewinddb.backup.recovery.index_build import build_indexes
 from rewinddb.branches.initialization import detach_effects
 from rewinddb.branches.prepare.audit import WriteAudit, no_change_warning
 from rewinddb.branches.prepare.masking import rewrite_table

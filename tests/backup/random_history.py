@@ -24,6 +24,7 @@ from rewinddb.storage.rocks_options import RocksSettings
 CLUSTER = "c1"
 SETTINGS = RocksSettings(cache_bytes=8 << 20, memtable_bytes=1 << 20)
 FIELD_B = {"function": [69, [[2, [1]], [170, [[10, [1]], "b"]]]], "multi": False, "geo": False}
+HOOK = {"function": [69, [[2, [1, 2, 3]], [10, [3]]]], "query": "x"}
 
 Rows = dict[bytes, bytes]
 
@@ -210,7 +211,7 @@ class History:
         table_id = self.rng.choice(list(self.model.tables))
         table = self.model.tables[table_id]
         table.hook = not table.hook
-        return [(int(Kind.SET_WRITE_HOOK), table_id, {"function": [1], "query": "x"} if table.hook else None)]
+        return [(int(Kind.SET_WRITE_HOOK), table_id, HOOK if table.hook else None)]
 
     # -- the vault
 

@@ -134,7 +134,7 @@ def test_verification_and_drill_reports(vault: Vault, tmp_path: Path) -> None:
     whole = to_builtins(verify(vault, ROWS, nothing, tmp_path / "scratch").summary())
     assert whole == {**summary, "depth": ROWS, "rows": 5 + 2, "notes": []}
     tried = to_builtins(drill(vault, tmp_path / "scratch", nothing))
-    assert tried.pop("restore_seconds") > 0
+    assert tried.pop("restore_seconds") > tried.pop("index_seconds") >= 0
     assert tried == {
         "image": "image-4",
         "log_index": 8,
@@ -142,6 +142,7 @@ def test_verification_and_drill_reports(vault: Vault, tmp_path: Path) -> None:
         "rows": 5 + 3,
         "bytes": 2 * ROW_BYTES,
         "entries": 4,
+        "indexes": 0,
         "compared_with_log": False,
         "problems": [],
     }

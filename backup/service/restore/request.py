@@ -5,12 +5,13 @@ An invalid request is rejected before anything is read or written.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 from msgspec import UNSET, UnsetType
 
+from rewinddb.backup.recovery.definitions import check_definitions
 from rewinddb.backup.recovery.target_scan import TableDefinition
 from rewinddb.backup.service.documents import check_key_and_name, vault_names
 from rewinddb.backup.vaults.access import access_for_url, check_no_secrets, parse_access
@@ -19,13 +20,11 @@ from rewinddb.backup.vaults.replication_gaps import GapReport
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.datum_types import TIME
-from rewinddb.model.errors import BadSetting, UnfitArchive
+from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_time, plural
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.selection import NAME, SYSTEM_DATABASE, Renames, TableName, parse_name
 from rewinddb.model.suggestions import did_you_mean
-from rewinddb.reql import terms as _terms  # noqa: F401  (registers the ReQL terms)
-from rewinddb.reql.index_functions import compile_function
 from rewinddb.reql.permissions import ADMIN
 from rewinddb.server.jobs.documents import (
     Collection,
@@ -276,33 +275,6 @@ def check_names_free(catalog: Catalog, targets: Sequence[TableToRestore]) -> Non
 def find_table(catalog: Catalog, name: TableName) -> Table | None:
     database = catalog.databases.get(name.database)
     return None if database is None else database.tables.get(str(name.table))
-
-
-def check_definitions(tables: Iterable[TableDefinition]) -> None:
-    """Validates names and compiles every index and hook function. Raises UnfitArchive.
-
-    An invalid function would crash the server that applies it.
-    """
-    for table in tables:
-        name = f"{table.name.database}.{table.name.table}"
-        if not all(isinstance(part, str) and NAME.fullmatch(part) for part in table.name):
-            raise UnfitArchive(f"{name!r} is not a valid table name.")
-        if not isinstance(table.primary_key, str) or not table.primary_key:
-            raise UnfitArchive(f"The primary key of {name} has no name.")
-        for index, definition in table.indexes.items():
-            _check_function(f"the index `{index}` of {name}", definition)
-        if table.write_hook is not None:
-            _check_function(f"the write hook of {name}", table.write_hook)
-
-
-def _check_function(what: str, definition: Any) -> None:
-    try:
-        compile_function(definition["function"])
-        for flag in ("multi", "geo"):
-            if definition.get(flag) not in (None, True, False):
-                raise UnfitArchive(f"`{flag}` is {definition[flag]!r}")
-    except Exception as error:  # any failure means that no server wrote this definition
-        raise UnfitArchive(f"The function of {what} cannot be used: {error}.") from error
 
 
 def restore_origin(job: RestoreJob, targets: Sequence[TableToRestore]) -> WritingQuery:

@@ -20,6 +20,7 @@ from rewinddb.server.alerts.documents import ALERTS, TARGETS
 from rewinddb.server.alerts.targets_table import parse_target
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.jobs.documents import to_datum
+from rewinddb.storage.checkpoint_reader import CheckpointReader
 from tests.backup.service.fake_server import SYSTEM, FakeServer
 
 
@@ -59,6 +60,9 @@ def test_server_starts_on_the_restored_directory(source, tmp_path, monkeypatch):
     assert made.tables == 1 and made.rebuilt.rows == 6 and made.rebuilt.log_index == plan.plan.last_index
     assert made.cluster_id != old.cluster_id and made.server_id != old.server_id
     assert [path.name for path in (tmp_path / "new").iterdir()] == ["data"]
+    with CheckpointReader(made.data_dir / "rows") as stored:
+        [table] = stored.catalog.tables.values()
+        assert made.indexes.count == 1 and stored.index_ready(table.indexes["n"].index_id)
     store = LogStore(tmp_path / "new" / "data" / "log", made.rebuilt.log_index)
     [first] = store.entries(made.rebuilt.log_index + 1, store.last_index() + 1, 1 << 20)
     state, members = store.initial_state()

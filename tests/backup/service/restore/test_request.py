@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from rewinddb.backup.recovery.definitions import check_definitions
 from rewinddb.backup.recovery.target_scan import TableDefinition
 from rewinddb.backup.service.restore.request import (
     TableToRestore,
-    check_definitions,
     check_names_free,
     parse_restore,
     rename_tables,

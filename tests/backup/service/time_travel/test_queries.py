@@ -4,7 +4,6 @@ import pytest
 from rethinkdb import r
 from twisted.internet.defer import maybeDeferred
 
-from rewinddb.backup.service.time_travel import indexes
 from rewinddb.backup.service.time_travel.cache import TimeTravelCache
 from rewinddb.model.errors import ReqlOpFailedError
 
@@ -12,9 +11,8 @@ T = r.table("t")
 
 
 @pytest.fixture
-def source(world, monkeypatch):
+def source(world):
     """Prices that a query sets to 0, in a vault and the log."""
-    monkeypatch.setattr(indexes, "BUILD_S", 0.0)
     cache = TimeTravelCache(
         world.service.history,
         folder=world.folder.path / "backup",

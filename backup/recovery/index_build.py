@@ -1,0 +1,78 @@
+"""Builds the missing secondary indexes of a storage directory that is not being served yet."""
+
+from __future__ import annotations
+
+import shutil
+import sys
+import time
+from collections.abc import Iterable
+from contextlib import closing
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from rewinddb.backup.images.image_loading import Progress, max_worker_count
+from rewinddb.backup.recovery.definitions import check_definitions
+from rewinddb.backup.recovery.index_files import write_index_files
+from rewinddb.backup.recovery.target_scan import TableDefinition
+from rewinddb.model.catalog import Catalog, Index
+from rewinddb.model.errors import Overloaded
+from rewinddb.server.host.event_loop import RECURSION_LIMIT
+from rewinddb.storage.checkpoint_reader import CheckpointReader
+from rewinddb.storage.machine import Machine
+from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.rocks_options import RocksSettings
+from rewinddb.storage.sindex_bulk import BulkIndexBuild, IndexFiles
+
+SETTINGS: Final = RocksSettings(cache_bytes=64 << 20)
+STALL_RETRY_S: Final = 0.01
+
+
+@dataclass(frozen=True, slots=True)
+class BuiltIndexes:
+    count: int
+    seconds: float
+
+
+def check_and_build_indexes(rows: Path, catalog: Catalog, progress: Progress) -> BuiltIndexes:
+    """Completes a directory that was restored from a vault. Raises UnfitArchive, or as `build_indexes`."""
+    sys.setrecursionlimit(max(sys.getrecursionlimit(), RECURSION_LIMIT))
+    check_definitions(TableDefinition.of(catalog, table) for table in catalog.tables.values())
+    began_s = time.monotonic()
+    count = build_indexes(rows, progress)
+    return BuiltIndexes(count, time.monotonic() - began_s)
+
+
+def build_indexes(rows: Path, progress: Progress, requested: Iterable[Index] | None = None) -> int:
+    """Builds the missing indexes among `requested` (None for all) and returns their number.
+
+    Raises Corrupt, DiskFull or RewindError.
+    """
+    with CheckpointReader(rows) as reader:
+        if requested is None:
+            requested = (index for table in reader.catalog.tables.values() for index in table.indexes.values())
+        missing = [index.index_id for index in requested if not reader.index_ready(index.index_id)]
+    if not missing:
+        return 0
+    sys.setrecursionlimit(max(sys.getrecursionlimit(), RECURSION_LIMIT))
+    scratch = rows.with_name(f"{rows.name}.indexing")
+    shutil.rmtree(scratch, ignore_errors=True)
+    try:
+        _ingest(rows, missing, write_index_files(rows, missing, scratch, progress, max_worker_count()))
+    finally:
+        shutil.rmtree(scratch, ignore_errors=True)
+    return len(missing)
+
+
+def _ingest(rows: Path, index_ids: list[int], files: IndexFiles) -> None:
+    with closing(RocksEngine(rows, SETTINGS)) as engine:
+        machine = Machine(engine)
+        build = BulkIndexBuild(machine, index_ids)
+        build.supply(files)
+        while True:
+            try:
+                if not build.step():
+                    break
+            except Overloaded:
+                time.sleep(STALL_RETRY_S)
+        machine.flush()

@@ -1,0 +1,112 @@
+"""Completes secondary indexes with SST files that were computed from a checkpoint, while rows may keep changing.
+
+    begin: entry changes are deferred ──► checkpoint ──► files ──► ingest ──► write the deferred changes ──► ready
+
+Invariant: the files, overwritten by the deferred changes, are the entries of the current rows. That holds for any
+checkpoint taken after the build began, because the deferred changes have the last state of every entry that changed
+since. Like any unfinished build, this one starts over after a restart.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final, cast
+
+from msgspec import Struct
+
+from rewinddb.model.errors import Overloaded
+from rewinddb.storage.engine import WriteSet
+from rewinddb.storage.layout import prefix_end, ready_key
+from rewinddb.storage.machine import Machine
+from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.sindex import WRITE_ENTRIES, DeferredEntries
+
+MAX_DEFERRED_BYTES: Final = 64 << 20
+
+
+class IndexFiles(Struct, frozen=True):
+    """SST files with all entries of some indexes, and the IDs of those that have long keys."""
+
+    paths: list[Path]
+    with_long_keys: list[int]
+
+
+class BulkIndexBuild:
+    """Takes waiting indexes away from a machine's builder. Use it on the machine's thread, and end with `close`."""
+
+    def __init__(self, machine: Machine, index_ids: Iterable[int], max_deferred_bytes: int = MAX_DEFERRED_BYTES):
+        self._machine = machine
+        self._engine = cast(RocksEngine, machine.engine)
+        self._builder = machine.index_builder
+        self._deferred = DeferredEntries(max_deferred_bytes)
+        self._sindexes = [self._builder.defer(index_id, self._deferred) for index_id in index_ids]
+        self._paths: deque[Path] = deque()
+        self._is_swept = False
+
+    @property
+    def is_obsolete(self) -> bool:
+        """Whether the build cannot go on: an index was dropped, the state was replaced, or too many rows changed."""
+        is_current = all(sindex.index_id in self._machine.index_builder.deferred for sindex in self._sindexes)
+        return not is_current or self._machine.index_builder is not self._builder or self._deferred.has_overflowed
+
+    def set_progress(self, share: float) -> None:
+        """Sets the progress that `index_status` shows, from 0 to 1."""
+        for sindex in self._sindexes:
+            sindex.rows_done = int(share * self._machine.store.count(sindex.table_id))
+
+    def supply(self, files: IndexFiles) -> None:
+        """Provides the files, which must be on the engine's file system and are moved into it by `step`."""
+        self._paths.extend(files.paths)
+        for sindex in self._sindexes:
+            sindex.has_long_keys |= sindex.index_id in files.with_long_keys
+
+    def step(self) -> bool:
+        """Does a few milliseconds of work, after `supply`. Returns whether work remains.
+
+        Raises Overloaded if it has to be called again later, and otherwise as `Engine.write`.
+        """
+        if self.is_obsolete:
+            return False
+        if self._machine.has_partial_entry:
+            raise Overloaded("an entry is being applied")
+        if not self._is_swept:
+            self._sweep()
+        elif self._paths:
+            self._engine.check_ingest_room()
+            self._engine.ingest([self._paths.popleft()])
+        else:
+            return self._write_deferred()
+        return True
+
+    def close(self) -> None:
+        """Returns the indexes that are not ready to the builder, which starts them over."""
+        for sindex in self._sindexes:
+            self._builder.resume(sindex)
+
+    def _sweep(self) -> None:
+        """Deletes what an earlier build left. A needless tombstone would keep the files out of the lowest level."""
+        changes = WriteSet()
+        for sindex in self._sindexes:
+            if self._engine.scan_chunk(sindex.prefix, prefix_end(sindex.prefix), 1)[0]:
+                changes.delete_range(sindex.prefix, prefix_end(sindex.prefix))
+        if changes.ranges:
+            self._engine.write(changes, self._engine.applied_index)
+        self._is_swept = True
+
+    def _write_deferred(self) -> bool:
+        changes = WriteSet()
+        changes.rows = self._deferred.take(WRITE_ENTRIES)
+        is_last = not self._deferred.changes
+        markers = {ready_key(sindex.index_id): sindex.mark for sindex in self._sindexes} if is_last else {}
+        changes.rows.update(markers)
+        try:
+            self._engine.write(changes, self._engine.applied_index)
+        except Overloaded:
+            self._deferred.record({key: value for key, value in changes.rows.items() if key not in markers})
+            raise
+        if is_last:
+            for sindex in self._sindexes:
+                self._builder.complete(sindex)
+        return not is_last
