@@ -17,6 +17,7 @@ from rewinddb.reql.index_functions import index_function
 from rewinddb.server.data.disk_space import disk_usage, memtable_bytes, reserved_bytes
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.storage.machine import Machine, MachineListeners
+from rewinddb.storage.replaced_rows import REPLACED_NAME
 from rewinddb.storage.rocks import RocksEngine, RocksReader
 from rewinddb.storage.rocks_options import RocksSettings
 from rewinddb.wal.files import OsFiles
@@ -27,7 +28,6 @@ log = logging.getLogger("rewinddb.server")
 
 APPLY_TIME_SLICE_S: Final = 0.002  # time slice for applying packed rows before yielding to queries
 RESERVE_MULTIPLE: Final = 2  # target free space, as a multiple of the reserve
-REPLACED_NAME: Final = "replaced.msgpack"  # see `storage.replaced`
 
 
 def rocks_settings(directory: DataDirectory, cache_bytes: int, compression: str) -> RocksSettings:

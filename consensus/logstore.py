@@ -188,6 +188,10 @@ class LogStore:
         """Deletes released files instead of keeping them for reuse, since the disk is short of space."""
         self._writer.drop_spares()
 
+    def keep_spares(self) -> None:
+        """Reverses `drop_spares`."""
+        self._writer.keep_spares()
+
     @property
     def queued_bytes(self) -> int:
         """Bytes appended and not yet synced."""
@@ -286,6 +290,7 @@ class LogStore:
                 self._older.record_terms(self._terms.runs(self._first_index - 1, first))
             self._first_index = first
             self._terms.release_before(first - 1)
+        if any(segment.first_index <= min(index, first) for segment in self._writer.segments[1:]):
             self._writer.release_before(first)
 
     def roll(self) -> None:

@@ -26,6 +26,7 @@ COUNTS_LOW: Final = b"n"
 COUNTS_HIGH: Final = b"o"
 READY_LOW: Final = b"y"
 READY_HIGH: Final = b"z"
+UNUSED_PREFIX: Final = b"~"  # no value is stored from here on
 PREFIX_BYTES: Final = 5  # of rows and of secondary index entries
 
 

@@ -16,6 +16,7 @@ import msgspec
 
 from rewinddb.os_calls import write_atomically
 
+REPLACED_NAME: Final = "replaced.msgpack"  # the saved history, in the storage directory
 MAX_BYTES: Final = 16 << 20
 OVERHEAD_BYTES: Final = 200  # memory per row, in addition to its data
 NO_ENTRY: Final = 1 << 63  # comes after all entries

@@ -27,7 +27,7 @@ import threading
 import time
 from bisect import bisect_left
 from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -37,6 +37,7 @@ from weakref import WeakSet
 
 from rocksdict import (
     AccessType,
+    BottommostLevelCompaction,
     Cache,
     Checkpoint,
     CompactOptions,
@@ -54,8 +55,15 @@ from rewinddb.storage.disk_latency import DiskLatency
 from rewinddb.storage.engine import StoredFile, WriteSet
 from rewinddb.storage.engine_caches import EngineCaches
 from rewinddb.storage.index_lookups import is_lookup
+from rewinddb.storage.layout import UNUSED_PREFIX
 from rewinddb.storage.prefetch import Prefetcher
-from rewinddb.storage.rocks_options import DEFAULT_SETTINGS, SLOWDOWN_FILES, RocksSettings, database_options
+from rewinddb.storage.rocks_options import (
+    DEFAULT_SETTINGS,
+    MAX_MANIFEST_BYTES,
+    SLOWDOWN_FILES,
+    RocksSettings,
+    database_options,
+)
 from rewinddb.storage.tombstone_ranges import TombstoneRanges
 
 log = logging.getLogger("rewinddb.storage")
@@ -488,9 +496,14 @@ class RocksEngine(RocksReader):
                     raise convert_error(error) from error
         return covered
 
-    def compact(self, ranges: Sequence[tuple[bytes, bytes]]) -> None:
-        """Compacts key ranges, which frees the space of deleted keys. Blocks, so run it in a thread."""
+    def compact(self, ranges: Sequence[tuple[bytes, bytes]], rewrites_all: bool = False) -> None:
+        """Compacts key ranges, which frees the space of deleted keys. Blocks, so run it in a thread.
+
+        Without `rewrites_all`, a file may move to the last level as it is, with the keys of its tombstones.
+        """
         options = CompactOptions()
+        if rewrites_all:
+            options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
         options.set_exclusive_manual_compaction(False)
         with self._compacting:
             try:
@@ -499,6 +512,27 @@ class RocksEngine(RocksReader):
                         self._db.compact_range(low, high, options)
             except Exception as error:
                 raise convert_error(error) from error
+
+    def renew_manifest(self) -> None:
+        """Replaces RocksDB's manifest, which has the first and last key of every file that was ever written. Blocks.
+
+        RocksDB does that only when it opens, or when the manifest exceeds its limit. One huge key makes it do so.
+        """
+        with self._lock:
+            try:
+                self._db.delete(UNUSED_PREFIX + bytes(MAX_MANIFEST_BYTES))
+            except Exception as error:
+                raise convert_error(error) from error
+        self.flush()
+        self.compact([(UNUSED_PREFIX, UNUSED_PREFIX + b"\1")], rewrites_all=True)
+
+    def file_inodes(self) -> set[int]:
+        """The inodes of the files that hold the present state."""
+        inodes = set()
+        for file in self._db.live_files():
+            with suppress(FileNotFoundError):  # just compacted
+                inodes.add((self.directory / file["name"].lstrip("/")).stat().st_ino)
+        return inodes
 
     def ingest(self, files: Sequence[Path]) -> None:
         """Ingests SST files (storage/bulk_load) by moving them. Their keys must not already exist."""

@@ -14,6 +14,7 @@ from rewinddb.open_files import RESERVED_SHARE, limit, max_engine_files
 
 ZSTD_LEVEL: Final = 1
 SLOWDOWN_FILES: Final = 30  # level 0 file count at which writes slow down and flushes wait
+MAX_MANIFEST_BYTES: Final = 4 << 20  # enough to list 20,000 files; see `RocksEngine.renew_manifest`
 RECENT_SHARE: Final = 4  # 1/N of the cache is for recently read rows
 MAX_RECENT_BYTES: Final = 512 << 20
 BUFFER_SHARE: Final = 4  # 1/N of a large cache is for `cache_buffer`, which then also holds rows
@@ -107,6 +108,7 @@ def database_options(settings: RocksSettings, cache: Cache | None = None) -> Opt
     options.set_max_open_files(max_engine_files(settings.is_main))
     options.set_bytes_per_sync(1 << 20)
     options.set_avoid_unnecessary_blocking_io(True)
+    options.set_max_manifest_file_size(MAX_MANIFEST_BYTES)
     options.set_keep_log_file_num(4)
     options.set_max_log_file_size(8 << 20)
     options.set_stats_dump_period_sec(0)

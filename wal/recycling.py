@@ -21,7 +21,7 @@ def retain_none(segment: Segment) -> bool:
 
 
 class SegmentRecycler:
-    """The pool of spare files kept for reuse. Only `stop_recycling` may be called from outside the writer thread."""
+    """The pool of spare files kept for reuse. Other threads may only stop and resume recycling."""
 
     def __init__(
         self, files: Files, directory: Path, spares: Sequence[Path], max_spares: int, take: RetainSegment
@@ -29,12 +29,15 @@ class SegmentRecycler:
         self._files = files
         self._directory = directory
         self._spares = list(spares)
-        self._max_spares = max_spares
+        self._max_spares = self._usual_spares = max_spares
         self._take = take
 
     def stop_recycling(self) -> None:
         """Stops keeping spares. The next `trim` deletes the existing ones."""
         self._max_spares = 0
+
+    def resume_recycling(self) -> None:
+        self._max_spares = self._usual_spares
 
     def trim(self) -> None:
         while len(self._spares) > self._max_spares:

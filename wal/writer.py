@@ -195,6 +195,10 @@ class LogWriter:
         self._released.stop_recycling()
         self._submit(Release(0))
 
+    def keep_spares(self) -> None:
+        """Reverses `drop_spares`."""
+        self._released.resume_recycling()
+
     def roll(self) -> None:
         """Seals the open segment after what is queued and begins a new one."""
         self._submit(Roll())

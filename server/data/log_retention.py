@@ -19,6 +19,7 @@ class LogRetention:
         self._limit = limit
         self._retain_bytes = retain_bytes
         self.needs: list[Callable[[], int | None]] = []  # each returns the first entry needed, or None
+        self.discard_before = 0  # `retain_bytes` does not cover earlier entries
 
     def newest(self, size: int) -> int | None:
         """Returns the first index of the newest segments that total at most `size` bytes, or of the open segment."""
@@ -38,7 +39,8 @@ class LogRetention:
         return None if first is None else max(first, self.newest(self._limit()) or 0)
 
     def _retained(self) -> int | None:
-        return self.newest(self._retain_bytes) if self._retain_bytes else None
+        first = self.newest(self._retain_bytes) if self._retain_bytes else None
+        return None if first is None else max(first, self.discard_before)
 
 
 class CatchUpRetention:

@@ -390,6 +390,10 @@ class Replica:
         """Logs a query's change to an object outside the catalog, as (change, what, name)."""
         self._wait_until_applied(self._propose([catalog_mark(query, done)], None, are_rows=False))
 
+    def repeat_origins(self) -> None:
+        """Defines the origins of queries again in the next entries, because the earlier log was deleted."""
+        self._marks.begin_window()
+
     def view(self) -> SnapshotRows:
         """A snapshot of the applied state, which the caller must close."""
         return self._rows.view()

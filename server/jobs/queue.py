@@ -164,6 +164,7 @@ class JobQueue(Generic[JobT]):
         self.documents = documents
         self.seconds = seconds
         self.running: Job[JobT] | None = None
+        self.holds = 0  # no job starts while this is positive
         self._work = work
         self._describe = describe
         self._is_resumable = is_resumable
@@ -209,7 +210,7 @@ class JobQueue(Generic[JobT]):
         if not self._has_recovered:
             self._has_recovered = True
             self._fail_interrupted()
-        if self.running is None:
+        if self.running is None and not self.holds:
             rows = self.documents.all(self.collection).values()
             if queued := [row for row in rows if row.state == QUEUED and row.id not in self._deleted]:
                 self._start(min(queued, key=lambda row: (row.requested.epoch_time, row.id)))

@@ -36,6 +36,7 @@ class MessageKind(IntEnum):
     INDEX_READY = 9  # another index is ready in checkpoints taken from now on
     USERS = 10  # {user: number of connections in other processes}
     STOP_ACCEPTING = 11  # number: stop accepting on the listening sockets shared up to this number
+    RENEW_CHECKPOINT = 12  # request a newer checkpoint
     # from a reader
     READY = 20  # the reader accepts connections
     STATUS = 21  # `messages.ReaderStatus`

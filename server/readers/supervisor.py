@@ -197,6 +197,10 @@ class ReaderSupervisor:
         for reader in self.running:
             reader.end()
 
+    def renew_checkpoints(self) -> None:
+        """Makes the readers switch to new checkpoints, which keeps their connections open."""
+        self.running.broadcast(MessageKind.RENEW_CHECKPOINT, None)
+
     def reopen(self) -> None:
         """Makes the readers reopen their log files and reload certificates."""
         self.running.broadcast(MessageKind.REOPEN, None)

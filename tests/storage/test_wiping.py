@@ -5,8 +5,8 @@ import random
 import pytest
 
 from rewinddb.model.errors import DiskFull
-from rewinddb.storage.engine import WriteSet
-from rewinddb.storage.wiping import WipingEngine
+from rewinddb.storage.engine import WriteSet, scan
+from rewinddb.storage.wiping import WipingEngine, wipe_deleted
 from tests.storage.storage_log import SMALL
 
 VALUES = {b"r%03d" % at: random.Random(at).randbytes(400) for at in range(100)}  # incompressible
@@ -59,7 +59,7 @@ class NoRoomToMerge:
     def __getattr__(self, name):
         return getattr(self.block_checkpoints, name)
 
-    def compact_range(self, low, high):
+    def compact_range(self, low, high, options=None):
         raise Exception("IO error: No space left on device: while appending to a file")
 
 
@@ -68,3 +68,33 @@ def test_failed_wipe_raises(engine):
     for wipe in (lambda: engine.wipe([(b"r010", b"r020")]), engine.close_erased):
         with pytest.raises(DiskFull):
             wipe()
+
+
+def files_with(directory, text):
+    return [path.name for path in directory.iterdir() if path.is_file() and text in path.read_bytes()]
+
+
+SECRET_KEY = b"s" + random.Random(0).randbytes(30)
+
+
+def test_close_erases_key_in_only_file(tmp_path):
+    engine = WipingEngine(tmp_path, SMALL)
+    engine.put({SECRET_KEY: b"value"})
+    engine.put({SECRET_KEY: None})
+    engine.close_erased()
+    assert files_with(tmp_path, SECRET_KEY) == []
+
+
+@pytest.mark.parametrize("is_flushed", [False, True])
+def test_open_engine_keeps_no_trace_of_deleted_row(engine, is_flushed):
+    engine.put({SECRET_KEY: VALUES[b"r001"], b"r001": None})
+    if is_flushed:
+        engine.flush()
+        assert any(name.startswith("MANIFEST") for name in files_with(engine.directory, SECRET_KEY))
+    engine.put({SECRET_KEY: None})
+    wipe_deleted(engine, [(b"r", b"t")])
+    kept = dict(scan(engine, b"r", b"\xff"))
+    engine.close()  # waits for the deletion of obsolete files
+    assert kept == {key: value for key, value in VALUES.items() if key != b"r001"}
+    assert files_with(engine.directory, SECRET_KEY) == files_with(engine.directory, VALUES[b"r001"][100:140]) == []
+    assert sum(path.stat().st_size for path in engine.directory.glob("*.sst")) < 100_000

@@ -7,7 +7,7 @@ snapshot was installed or the log was released, is deleted.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
@@ -44,6 +44,7 @@ log = logging.getLogger("rewinddb.backup")
 DAY_MS: Final = 86_400_000
 MEASURE_INTERVAL_S: Final = 30.0  # interval between disk usage measurements
 RETRY_S: Final = 300.0  # after a failure
+BUSY_POLL_S: Final = 0.1
 FREE_SHARE: Final = 20  # 1/FREE_SHARE of the disk is left free,
 MAX_FREE_BYTES: Final = 4 << 30  # but at most this much,
 RESERVES_FREE: Final = 2  # and at least this multiple of the free space below which writes are refused
@@ -188,9 +189,23 @@ class CheckpointManager:
         """Deletes all history, because writes would otherwise be refused. Returns whether space is being freed."""
         self._directory.retains_log = False
         if not self._is_deleting and not self._has_delete_failed and self._has_files():
+            log.warning("deleting all checkpoints, because the disk is full")
             self._start_pruning(everything=True)
             return True
         return self._is_deleting
+
+    async def restart_history(self, sleep: Callable[[float], Awaitable[None]]) -> None:
+        """Deletes all history, even if it is being read, and takes a new checkpoint. Raises OSError or RewindError."""
+        while self._is_taking or self._is_deleting:
+            await sleep(BUSY_POLL_S)
+        self._is_deleting = True
+        try:
+            await self._prune(everything=True)
+            self._taken_s = self._clocks.seconds()
+            if self._limits.disk_percent and self._spare_bytes() >= 0:
+                await self._take()
+        finally:
+            self._is_deleting = False
 
     @property
     def has_just_freed_space(self) -> bool:
@@ -300,8 +315,6 @@ class CheckpointManager:
 
         if await self._in_thread(prune):
             self._freed_s = self._clocks.seconds()
-            if everything:
-                log.warning("all checkpoints were deleted, because the disk is full")
         self._refresh()
 
     # -- state
