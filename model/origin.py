@@ -248,10 +248,15 @@ class OriginReader:
         """The state from which another reader can resume after the last entry read."""
         return self._next_index, self._clients, self._texts
 
+    def skip(self, first: int, following: int) -> None:
+        """Passes over the entries from `first` to before `following`, which define no origin that is used later."""
+        if first == self._next_index:
+            self._next_index = following
+
     def read(self, log_index: int, effects: Sequence[Effect]) -> list[QueryEffects]:
         """Groups an entry's effects by query, in order. Packed rows count as one effect.
 
-        Must be called for every entry. After a gap, origins are unknown until they are defined again.
+        Every entry must be read or skipped. After a gap, origins are unknown until they are defined again.
         """
         if log_index != self._next_index:
             self._clients.clear()

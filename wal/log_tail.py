@@ -16,10 +16,13 @@ from typing import Final, NamedTuple
 
 from rewinddb.model.errors import RewindError
 from rewinddb.wal.files import Files, OsFiles
-from rewinddb.wal.record import FIRST_ENTRY_KIND, Record, decode_prefix
+from rewinddb.wal.record import FIRST_ENTRY_KIND, HEADER_BYTES, Record, decode_prefix
 from rewinddb.wal.segment import parse_name
 
 READ_BYTES: Final = 1 << 20
+
+Position = tuple[int, int]
+"""(segment number, offset of a record)"""
 
 
 class EntriesGone(RewindError):
@@ -65,6 +68,8 @@ class LogTail:
         self._offset = 0
         self._next = 0  # the entry expected at the current file position
         self._is_seeking = False  # still skipping the entries before `_next`
+        self._listed: dict[int, tuple[int, int, Path]] = {}  # by number, for `seek` and `header_at`
+        self.last_record: Position = (0, 0)  # of the last entry that was returned
 
     def read(self, first: int, known: Known, max_bytes: int) -> list[Record]:
         """Entries from `first` to `known.last_index`, up to `max_bytes` of payload but at least one if there is any.
@@ -83,6 +88,24 @@ class LogTail:
                 break
         return found
 
+    def seek(self, first: int, position: Position) -> None:
+        """Prepares to read entry `first`, whose record is at or after `position`, without scanning its segment."""
+        if self._handle >= 0 and first == self._next:
+            return
+        if (segment := self._segment(position[0])) is not None:
+            self._open(segment)
+            self._offset, self._next, self._is_seeking = position[1], first, False
+
+    def header_at(self, position: Position) -> bytes:
+        """Returns the bytes at the place of a record's header, or b"" if its segment is gone."""
+        segment = self._segment(position[0])
+        if segment is None or (handle := self._open_file(segment[2].name)) < 0:
+            return b""
+        try:
+            return self._files.pread(handle, HEADER_BYTES, position[1])
+        finally:
+            self._files.close(handle)
+
     def close(self) -> None:
         if self._handle >= 0:
             self._files.close(self._handle)
@@ -94,6 +117,11 @@ class LogTail:
             (parse_name(name), directory / name) for directory in self._directories for name in self._names(directory)
         )
         return sorted((*numbers, path) for numbers, path in parsed if numbers)
+
+    def _segment(self, number: int) -> tuple[int, int, Path] | None:
+        if number not in self._listed:
+            self._listed = {segment[0]: segment for segment in self._segments()}
+        return self._listed.get(number)
 
     def _names(self, directory: Path) -> list[str]:
         try:
@@ -115,16 +143,20 @@ class LogTail:
     def _open(self, segment: tuple[int, int, Path]) -> None:
         self.close()
         number, _, path = segment
-        for directory in self._directories:
-            try:
-                self._handle = self._files.open(directory / path.name, writable=False)
-                break
-            except FileNotFoundError:
-                continue
-        else:
+        self._handle = self._open_file(path.name)
+        if self._handle < 0:
             raise EntriesGone(f"{path.name} was released before it could be opened.")
         self._number = number
         self._offset = 0
+
+    def _open_file(self, name: str) -> int:
+        """Opens a segment in whichever directory has it now. Returns -1 if none has."""
+        for directory in self._directories:
+            try:
+                return self._files.open(directory / name, writable=False)
+            except FileNotFoundError:
+                continue
+        return -1
 
     def _read_some(self, known: Known, found: list[Record], max_bytes: int) -> bool:
         """Appends the entries of one file read to `found`. Returns False if no more can be read for now."""
@@ -146,6 +178,7 @@ class LogTail:
             if record.log_index > self._next:
                 raise EntriesGone(f"Entry {self._next} is not in the log; entry {record.log_index} follows.")
             found.append(record)
+            self.last_record = (self._number, self._offset + offset)
             size += len(record.payload)
             self._next += 1
             self._is_seeking = False

@@ -4,6 +4,7 @@ The directory `checkpoints` contains:
 
     <log index>-<raft term>-<time>/   all rows and indexes after that entry, as hard links (`Checkpoint`)
     log/                              WAL segments since the oldest checkpoint that the server has released
+    filters/                          key filters of the log (`local_filters`)
     new/                              a checkpoint being created
     gone-.../                         a checkpoint being deleted
 
@@ -24,6 +25,7 @@ from rewinddb.model.errors import RewindError
 
 CHECKPOINTS_DIR: Final = "checkpoints"  # in the data directory
 RETAINED_LOG_DIR: Final = "log"
+FILTERS_DIR: Final = "filters"
 _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{8,16})-([0-9a-f]{12})")
 
 

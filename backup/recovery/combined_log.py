@@ -13,7 +13,7 @@ from contextlib import suppress
 from dataclasses import replace
 from itertools import groupby
 
-from rewinddb.backup.recovery.local_log import LocalLog, LocalLogInfo, LocalSegment
+from rewinddb.backup.recovery.local_log import LocalLog, LocalLogInfo, LocalSegment, LogSegmentReleased
 from rewinddb.backup.recovery.log_entries import LogEntry
 from rewinddb.backup.recovery.sources import AvailableHistory
 from rewinddb.backup.vaults.manifest import SliceName
@@ -61,6 +61,30 @@ def with_local_fallback(vault: AvailableHistory | None, info: LocalLogInfo | Non
         return vault
     contents = replace(vault.contents, clock_steps=info.clock_steps)
     return replace(vault, contents=contents, read=_CombinedReader(vault.read, LocalLog(info)).read)
+
+
+def prefer_local_log(vault: AvailableHistory, local: AvailableHistory) -> AvailableHistory:
+    """Returns a vault's history that reads the segments locally which the server has whole. Check both first."""
+    segments = local.contents.segments
+    first, last = (segments[0].first_index, segments[-1].last_index) if segments else (1, 0)
+
+    def read(plan: ReplayPlan) -> Iterator[LogEntry]:
+        for is_local, run in groupby(plan.replays, lambda step: first <= step.first_index and step.last_index <= last):
+            steps = tuple(run)
+            reached = 0
+            for history in (local, vault) if is_local else (vault,):
+                try:
+                    for entry in history.read(replace(plan, replays=tuple(_replays_after(steps, reached)))):
+                        reached = entry[0]
+                        yield entry
+                    break
+                except LogSegmentReleased:
+                    if history is vault:
+                        raise
+            if reached < steps[-1].last_index:
+                return  # reached the target
+
+    return replace(vault, read=read)
 
 
 def check_same_history(vault: AvailableHistory, local: AvailableHistory, last_index: int = sys.maxsize) -> None:
@@ -132,7 +156,7 @@ class _CombinedReader:
                         "reading the log from entry %s locally instead of from the vault: %s", before[0] + 1, error
                     )
             if steps:
-                _check_same_entry(self._local, before, is_entry)
+                _check_same_entry(self._local, before, is_entry and plan.only is None)
                 for entry in self._local.read(replace(plan, replays=tuple(steps))):
                     yield entry
                     before, is_entry = entry, True
@@ -144,11 +168,12 @@ def _replays_after(steps: Iterable[ReplayStep], index: int) -> Sequence[ReplaySt
     return [replace(step, first_index=max(step.first_index, index + 1)) for step in steps if step.last_index > index]
 
 
-def _check_same_entry(local: LocalLog, before: LogEntry, is_entry: bool) -> None:
+def _check_same_entry(local: LocalLog, before: LogEntry, has_payload: bool) -> None:
     """Raises DivergedHistory if the local log still has the entry `before` and it differs."""
-    index, raft_term, _, payload = before
+    index, raft_term, time_ms, payload = before
     known = local.entry(index)
-    if local.term(index) not in (None, raft_term) or (is_entry and known is not None and known[3] != payload):
+    differs = known is not None and (known[3] != payload if has_payload else time_ms not in (0, known[2]))
+    if differs or local.term(index) not in (None, raft_term):
         raise _diverged_error(index, f"Restore up to that entry with `--to index:{index}`.")
 
 

@@ -1,49 +1,53 @@
 """Compares two recovery targets: the rows inserted, deleted and changed in each table, with their keys.
 
 States are compared, so a row that was changed and changed back is not counted. The log between the targets supplies the
-keys, and only those are looked up at the first target. Only digests are kept, so memory does not depend on row size.
-The rows of a page are read in a second pass.
+keys, and only those are looked up at the first target. Their digests are sorted on disk and compared in batches, so
+memory is bounded whatever changed. The rows of a page are read in a second pass.
 """
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
 from hashlib import blake2b
-from typing import Any, Final
+from itertools import groupby, islice
+from operator import itemgetter
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, Final, NamedTuple
 
 from msgspec import UNSET, Struct, UnsetType
 
 from rewinddb.backup.recovery.gap_report import format_gaps, scan_ahead_for_gaps
-from rewinddb.backup.recovery.history import documents_at
+from rewinddb.backup.recovery.image_rows import RowReducer
+from rewinddb.backup.recovery.key_sorter import KeySorter, RowWrite
 from rewinddb.backup.recovery.log_entries import rejecting_malformed_effects
-from rewinddb.backup.recovery.restore_plan import TargetState, final_state
+from rewinddb.backup.recovery.restore_plan import TargetState
 from rewinddb.backup.recovery.sources import AvailableHistory, RestoreSource
-from rewinddb.backup.recovery.target_scan import TargetScan, narrow_plan, scan_to_target, select_tables
+from rewinddb.backup.recovery.spill import SpilledBytes, check_result_size
+from rewinddb.backup.recovery.target_scan import TargetScan, scan_to_target, select_tables
 from rewinddb.backup.vaults.manifest import TableImage
 from rewinddb.backup.vaults.plan import StopPoint, plan_restore
 from rewinddb.backup.vaults.recovery_target import LogWalk
 from rewinddb.backup.vaults.replication_gaps import GapReport
+from rewinddb.backup.vaults.row_filter import rows_of
 from rewinddb.model import datum as d
-from rewinddb.model.catalog import Database, Table
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind, decode_for_tables
-from rewinddb.model.errors import BadSetting, RewindError
+from rewinddb.model import order
+from rewinddb.model.catalog import Table
+from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Effect, Kind, decode_stored, packed_contents
+from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import key_from_bytes
-from rewinddb.model.scratch_databases import scratch_databases
 from rewinddb.model.selection import TableName
 
-MAX_KEYS: Final = 5_000_000  # written between the targets; each takes a key and two digests of memory
+BATCH_KEYS: Final = 20_000  # looked up in the base backup at a time
+SORT_BYTES: Final = 16 << 20
 DIGEST_BYTES: Final = 16
+OLD, NEW = range(2)  # the sides of a `_Pair`
 
 INSERTED: Final = "inserted"
 DELETED: Final = "deleted"
 CHANGED: Final = "changed"
-
-
-class TooManyChanges(RewindError):
-    """More than MAX_KEYS rows were written between the targets."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,9 +58,8 @@ class DiffPage:
     limit: int | None = None
     rows: bool = False
 
-    @property
-    def key_range(self) -> slice:
-        return slice(self.skip, None if self.limit is None else self.skip + self.limit)
+    def includes(self, position: int) -> bool:
+        return position >= self.skip and (self.limit is None or position < self.skip + self.limit)
 
 
 ALL_KEYS: Final = DiffPage()
@@ -105,8 +108,9 @@ class TableDiff:
 
     Attributes:
         before, after: its name at each target; None if it did not exist.
-        keys: (encoded key, kind of change), sorted by key.
-        rows: (old row, new row) for the keys of the page, if requested.
+        keys: (encoded key, kind of change) for the requested page, sorted by key.
+        more_keys: the number of keys after the page.
+        rows: (old row, new row) for the keys, if requested.
     """
 
     before: TableName | None
@@ -115,22 +119,33 @@ class TableDiff:
     deleted: int = 0
     changed: int = 0
     keys: list[tuple[bytes, str]] = field(default_factory=list)
+    more_keys: int = 0
     rows: dict[bytes, tuple[bytes | None, bytes | None]] = field(default_factory=dict)
 
     @property
     def has_changes(self) -> bool:
         return bool(self.before != self.after or self.inserted or self.deleted or self.changed)
 
-    def report(self, page: DiffPage = ALL_KEYS) -> TableReport:
-        listed = self.keys[page.key_range]
+    def add(self, key: bytes, change: str, page: DiffPage) -> None:
+        """Counts the next changed key."""
+        position = self.inserted + self.deleted + self.changed
+        if page.includes(position):
+            self.keys.append((key, change))
+        elif position >= page.skip:
+            self.more_keys += 1
+        self.inserted += change == INSERTED
+        self.deleted += change == DELETED
+        self.changed += change == CHANGED
+
+    def report(self) -> TableReport:
         return TableReport(
             before=None if self.before is None else str(self.before),
             after=None if self.after is None else str(self.after),
             inserted=self.inserted,
             deleted=self.deleted,
             changed=self.changed,
-            keys=[self._key_change(key, change) for key, change in listed],
-            more_keys=max(len(self.keys) - page.skip - len(listed), 0),
+            keys=[self._key_change(key, change) for key, change in self.keys],
+            more_keys=self.more_keys,
         )
 
     def _key_change(self, key: bytes, change: str) -> KeyChange:
@@ -148,7 +163,7 @@ def changed_fields(old: Any, new: Any, path: tuple[str, ...] = ()) -> Iterator[t
             yield (*path, name)
         elif d.is_object(old[name]) and d.is_object(new[name]):
             yield from changed_fields(old[name], new[name], (*path, name))
-        elif old[name] != new[name]:
+        elif old[name] != new[name] or not order.equal(old[name], new[name]):  # in Python, True == 1
             yield (*path, name)
 
 
@@ -168,11 +183,11 @@ class DiffResult:
     older_tables: int
     not_in_step: Sequence[GapReport]
 
-    def report(self, page: DiffPage = ALL_KEYS) -> DiffReport:
+    def report(self) -> DiffReport:
         return DiffReport(
             first=_position(self.first),
             second=_position(self.second),
-            tables=[table.report(page) for table in self.tables],
+            tables=[table.report() for table in self.tables],
             older_tables=self.older_tables,
             not_in_step=list(self.not_in_step) or UNSET,
         )
@@ -182,11 +197,12 @@ def _position(state: TargetState) -> TargetPosition:
     return TargetPosition(state.log_index, format_time(state.time_ms) if state.time_ms else None)
 
 
-RowDigests = dict[int, dict[bytes, bytes | None]]  # table_id -> key -> digest of the final row, or None if deleted
+class _Pair(NamedTuple):
+    """A table's ID at each target, or 0 where it did not exist. A restore in place gives it a new ID."""
 
-
-def _digest(row: bytes) -> bytes:
-    return blake2b(row, digest_size=DIGEST_BYTES).digest()
+    old: int
+    new: int
+    diff: TableDiff
 
 
 def compare(
@@ -195,178 +211,161 @@ def compare(
     second: StopPoint,
     names: Collection[TableName] = (),
     page: DiffPage = ALL_KEYS,
+    scratch: Path | None = None,
 ) -> DiffResult:
     """Compares two targets. `names` selects tables or databases by their name at either target; () selects all.
 
-    Raises BadSetting if the second target precedes the first, NotFoundAtTarget, TooManyChanges, or the errors of
-    `plan_restore`.
+    `scratch` is the directory for temporary files, or None for the system's. Raises BadSetting if the second target
+    precedes the first, NotFoundAtTarget, or the errors of `plan_restore`.
     """
     contents, read = history.contents, history.read
     early = history.plan(first)
     late = plan_restore([early.image], contents.segments, second, contents.marks)
     source = history.source(early)
-    before = scan_to_target(source)
-    after, touched, older = _read_changes(LogWalk(late, read(late)), before.state)
-    if after.log_index < before.state.log_index:
+    before, after = scan_to_target(source), scan_to_target(source := replace(source, plan=late))
+    start, end = before.state, after.state
+    if end.log_index < start.log_index:
         raise BadSetting("The second recovery target is before the first.")
     pairs = _pair_tables(before, after, names)
-    diffs = []
-    for old, new in pairs:
-        diff = TableDiff(
-            None if old is None else before.table_name(old),
-            None if new is None else TargetScan(after, {}).table_name(new),
+    written = {table_id for table_id, log_index in after.last_written.items() if log_index > start.log_index}
+    with TemporaryDirectory(prefix="diff-", dir=scratch) as folder, rejecting_malformed_effects():
+        changed = [pair for pair in pairs if pair.old != pair.new or pair.new in written]
+        comparison = _Comparison(source, start.log_index, changed, Path(folder))
+        older = comparison.count_changes(page, written)
+        if page.rows:
+            comparison.add_rows()
+    found = sorted((one.diff for one in pairs if one.diff.has_changes), key=lambda diff: str(diff.after or diff.before))
+    scan_ahead_for_gaps(end.replication_gaps, early.image, contents.segments, end.log_index, end.time_ms, read)
+    named = {pair.new or pair.old: str(pair.diff.after or pair.diff.before) for pair in pairs}
+    times = (start.time_ms if first.time_ms is None else first.time_ms, second.time_ms or end.time_ms)
+    return DiffResult(start, end, tuple(found), older, format_gaps(end.replication_gaps, named, *times))
+
+
+def _pair_tables(before: TargetScan, after: TargetScan, names: Collection[TableName]) -> list[_Pair]:
+    """Pairs the tables of the two states by UUID."""
+    old, new = ({table.uuid: table for table in select_tables(state, ())} for state in (before, after))
+    by_name: dict[TableName, set[str]] = {}
+    for state, tables in ((before, old), (after, new)):
+        for uuid, table in tables.items():
+            for name in (named := state.table_name(table), TableName(named.database)):
+                by_name.setdefault(name, set()).add(uuid)
+    select_tables(after, [name for name in names if name not in by_name])  # raises with suggestions
+    requested = {uuid for name in names for uuid in by_name.get(name, ())} if names else {*old, *new}
+
+    def pair(was: Table | None, now: Table | None) -> _Pair:
+        diff = TableDiff(was and before.table_name(was), now and after.table_name(now))
+        return _Pair(was.table_id if was else 0, now.table_id if now else 0, diff)
+
+    return [pair(old.get(uuid), new.get(uuid)) for uuid in sorted(requested)]
+
+
+def _digest(row: bytes) -> bytes:
+    return blake2b(row, digest_size=DIGEST_BYTES).digest()
+
+
+class _Comparison:
+    """Fills in the diffs of `pairs`. `source` leads to the second target, past the first at `first_index`."""
+
+    def __init__(self, source: RestoreSource, first_index: int, pairs: Sequence[_Pair], folder: Path) -> None:
+        self._source = source
+        self._first_index = first_index
+        self._pairs = pairs
+        self._folder = folder
+        self._images: dict[int, TableImage] = {image.table_id: image for image in source.plan.image.tables}
+        self._pair_of = {table_id: at for at, pair in enumerate(pairs) for table_id in pair[:2] if table_id}
+
+    def count_changes(self, page: DiffPage, written: Collection[int]) -> int:
+        """Returns the number of tables that changed, but predate the log. `written` has those whose rows did."""
+        sorter = KeySorter(self._folder, SORT_BYTES)
+        older = self._sort_writes(sorter, written)
+        for at, (old, new, diff) in enumerate(self._pairs):
+            if not new:
+                diff.deleted = self._images[old].rows if old in self._images else 0
+            elif old != new:  # the log has no deletes for the rows that a restored table lacks
+                for image in filter(None, map(self._images.get, (old, new))):
+                    for key in self._source.rows.keys(image):
+                        sorter.add((at, key, -image.table_id, None, 0, True))
+        for at, rows in groupby(sorter.rows(), itemgetter(0)):
+            pair = self._pairs[at]
+            logged = ((key, found) for _, key, writes in rows if (found := _last_writes(pair, writes)) is not None)
+            while batch := dict(islice(logged, BATCH_KEYS)):
+                self._count_batch(pair, batch, page)
+        return older
+
+    def _sort_writes(self, sorter: KeySorter, written: Collection[int]) -> int:
+        """Sorts the writes to the tables, with those after the first target marked. Returns as `count_changes`."""
+        plan, pair_of = self._source.plan, self._pair_of
+        walk = LogWalk(plan, self._source.read(replace(plan, only=rows_of(pair_of))), expand_rows=False)
+        known, altered = set(walk.catalog.tables), set(written)
+        position = 0
+        for entry in walk:
+            is_later = entry.log_index > self._first_index
+            known.update(effect[1] for effect in entry.catalog_effects if effect[0] == Kind.CREATE_TABLE)
+            for table_id, key, row in _row_writes(entry.effects, pair_of):
+                position += 1
+                sorter.add((pair_of[table_id], key, position, row and _digest(row), table_id, is_later))
+            if is_later:
+                altered.update(one[1] for one in entry.effects if one[0] in (Kind.ALTER_TABLE, Kind.DROP_TABLE))
+        return len(altered - known)
+
+    def _count_batch(self, pair: _Pair, batch: dict[bytes, dict[int, bytes | None]], page: DiffPage) -> None:
+        """Counts the changes of some keys, given the digests that the log has for each side."""
+        if not pair.new:  # a dropped table: corrects the count of its base backup
+            pair.diff.deleted += sum(logged[OLD] is not None for logged in batch.values())
+            pair.diff.deleted -= len(self._find(pair.old, batch, _digest))
+            return
+        old, new = (
+            self._find(pair[side], {key for key, logged in batch.items() if side not in logged}, _digest)
+            for side in (OLD, NEW)
         )
-        _count_changes(diff, source, before, old, new, touched)
-        diffs.append(diff)
-    if page.rows:
-        _add_rows(zip(diffs, pairs, strict=True), source, before, LogWalk(late, read(late)), page)
-    found = sorted((diff for diff in diffs if diff.has_changes), key=lambda diff: str(diff.after or diff.before))
-    scan_ahead_for_gaps(after.replication_gaps, early.image, contents.segments, after.log_index, after.time_ms, read)
-    named = {new.table_id: str(TargetScan(after, {}).table_name(new)) for _, new in pairs if new is not None}
-    named |= {old.table_id: str(before.table_name(old)) for old, new in pairs if old is not None and new is None}
-    ends = (before.state.time_ms if first.time_ms is None else first.time_ms, second.time_ms or after.time_ms)
-    return DiffResult(before.state, after, tuple(found), older, format_gaps(after.replication_gaps, named, *ends))
+        for key, logged in batch.items():
+            was, now = logged.get(OLD, old.get(key)), logged.get(NEW, new.get(key))
+            if was != now:
+                pair.diff.add(key, INSERTED if was is None else DELETED if now is None else CHANGED, page)
+
+    def _find(self, table_id: int, keys: Collection[bytes], keep: RowReducer) -> dict[bytes, bytes]:
+        image = self._images.get(table_id)
+        return self._source.rows.find(image, keys, keep) if image is not None and keys else {}
+
+    def add_rows(self) -> None:
+        """Fills in the old and the new row for the keys of the page. Raises BadSetting if they are too large."""
+        spilled = SpilledBytes(self._folder)
+        handles: dict[tuple[int, int], dict[bytes, bytes | None]] = {}  # by side and table
+        for pair in self._pairs:
+            keys = dict.fromkeys(key for key, _ in pair.diff.keys)
+            for side in (OLD, NEW) if keys else ():
+                handles.setdefault((side, pair[side]), {}).update(keys | self._find(pair[side], keys, spilled.put))
+        table_ids = {table_id for _, table_id in handles}
+        only = rows_of(table_ids, {key for rows in handles.values() for key in rows})
+        for log_index, _, _, payload in self._source.read(replace(self._source.plan, only=only)) if handles else ():
+            for table_id, key, row in _row_writes(decode_stored(payload).effects if payload else (), table_ids):
+                for side in (NEW,) if log_index > self._first_index else (OLD, NEW):
+                    if key in (rows := handles.get((side, table_id), {})):
+                        rows[key] = row and spilled.put(row)
+        check_result_size((one for rows in handles.values() for one in rows.values()), "Request a smaller page.")
+        for old, new, diff in self._pairs:
+            for key, _ in diff.keys:
+                was, now = handles[OLD, old][key], handles[NEW, new][key]
+                diff.rows[key] = (was and spilled.get(was), now and spilled.get(now))
 
 
-def _read_changes(walk: LogWalk, first: TargetState) -> tuple[TargetState, RowDigests, int]:
-    """Reads to the second target. Returns its state, the rows written after `first`, and the unknown table count.
-
-    All rows of a table that was being restored at `first` count, because they appear only when the restore ends.
-    """
-    restoring = {table_id for database in scratch_databases(first.catalog) for table_id in _table_ids(database)}
-    known = set(walk.catalog.tables)
-    touched: RowDigests = {}
-    older: set[int] = set()  # unknown tables that were renamed or dropped
-    total = 0
-    with rejecting_malformed_effects():
-        for step in walk:
-            if step.catalog_effects:
-                known.update(walk.catalog.tables)
-            is_before = step.log_index <= first.log_index
-            if is_before and not restoring:
-                continue
-            for effect in step.effects:
-                if effect[0] in (Kind.ALTER_TABLE, Kind.DROP_TABLE) and not is_before and effect[1] not in known:
-                    older.add(effect[1])
-                if effect[0] in (PUT_ROW, DELETE_ROW) and (not is_before or effect[1] in restoring):
-                    rows = touched.setdefault(effect[1], {})
-                    total += effect[2] not in rows
-                    rows[effect[2]] = _digest(effect[3]) if effect[0] == PUT_ROW else None
-            _check_size(total)
-        return final_state(walk), touched, len((older | set(touched)) - known)
+def _row_writes(effects: Iterable[Effect], table_ids: Collection[int]) -> Iterator[tuple[int, bytes, bytes | None]]:
+    """Yields (table, key, row or None for a delete) for the writes to some tables."""
+    for effect in effects:
+        if effect[0] == PUT_ROWS and effect[1] in table_ids:
+            yield from ((effect[1], key, row) for key, row in zip(*packed_contents(effect), strict=True))
+        elif effect[0] < PUT_ROWS and effect[1] in table_ids:
+            yield effect[1], effect[2], effect[3] if effect[0] == PUT_ROW else None
 
 
-def _check_size(keys: int) -> None:
-    if keys > MAX_KEYS:
-        raise TooManyChanges(
-            f"More than {MAX_KEYS} rows were written between the two targets.", "Choose a shorter time range."
-        )
-
-
-def _table_ids(database: Database) -> list[int]:
-    return [table.table_id for table in database.tables.values()]
-
-
-def _pair_tables(
-    before: TargetScan, after: TargetState, names: Collection[TableName]
-) -> list[tuple[Table | None, Table | None]]:
-    """Pairs the tables of the two states by UUID, with None where one did not exist."""
-    later = TargetScan(after, {})
-    old, new = ({table.uuid: table for table in select_tables(state, ())} for state in (before, later))
-    requested = set(old) | set(new)
-    if names:
-        requested = set()
-        for name in names:
-            both = [_tables_named(state, name) for state in (before, later)]
-            if not any(both):
-                select_tables(later, [name])  # raises with suggestions
-            requested |= {table.uuid for tables in both for table in tables}
-    return [(old.get(uuid), new.get(uuid)) for uuid in sorted(requested)]
-
-
-def _tables_named(state: TargetScan, name: TableName) -> list[Table]:
-    return [
-        table
-        for table in select_tables(state, ())
-        if name in (named := state.table_name(table), TableName(named.database))
-    ]
-
-
-def _count_changes(
-    diff: TableDiff,
-    source: RestoreSource,
-    before: TargetScan,
-    old: Table | None,
-    new: Table | None,
-    touched: RowDigests,
-) -> None:
-    if new is None:
-        assert old is not None
-        diff.deleted = _row_count(source, before, old)
-        return
-    rows = touched.pop(new.table_id, {})
-    if old is not None and old.table_id != new.table_id:  # restored table: the log has no deletes for missing rows
-        for key in _possible_keys(source, before, old):
-            rows.setdefault(key, None)
-            _check_size(len(rows))
-    was: Mapping[bytes, bytes | None] = dict.fromkeys(rows)
-    if old is not None and rows:
-        was = documents_at(source, before, old, rows, _digest)
-    for key in sorted(rows):
-        if (row := rows[key]) != was[key]:
-            change = INSERTED if was[key] is None else DELETED if row is None else CHANGED
-            diff.keys.append((key, change))
-    counts = Counter(change for _, change in diff.keys)
-    diff.inserted, diff.deleted, diff.changed = counts[INSERTED], counts[DELETED], counts[CHANGED]
-
-
-def _add_rows(
-    diffs: Iterable[tuple[TableDiff, tuple[Table | None, Table | None]]],
-    source: RestoreSource,
-    before: TargetScan,
-    walk: LogWalk,
-    page: DiffPage,
-) -> None:
-    """Fills in the old and the new row for the keys of a page."""
-    listed: dict[int, dict[bytes, tuple[bytes | None, bytes | None]]] = {}
-    for diff, (old, new) in diffs:
-        keys = {key for key, _ in diff.keys[page.key_range]}
-        if new is not None and keys:
-            was = dict.fromkeys(keys) if old is None else documents_at(source, before, old, keys)
-            diff.rows = listed[new.table_id] = {key: (was[key], None) for key in keys}
-    with rejecting_malformed_effects():
-        for step in walk if listed else ():
-            for effect in step.effects:
-                if effect[0] in (PUT_ROW, DELETE_ROW) and effect[2] in (rows := listed.get(effect[1], {})):
-                    rows[effect[2]] = (rows[effect[2]][0], effect[3] if effect[0] == PUT_ROW else None)
-
-
-def _row_count(source: RestoreSource, before: TargetScan, table: Table) -> int:
-    """Returns a table's row count at the first target, from the base backup and the log."""
-    last = _logged_keys(source, before, table)
-    count = sum(last.values())
-    for image in _images_of(source, table):
-        count += image.rows - len(source.rows.find(image, last, lambda row: b""))
-    return count
-
-
-def _possible_keys(source: RestoreSource, before: TargetScan, table: Table) -> Iterator[bytes]:
-    """Yields a superset of the keys that a table had at the first target."""
-    for image in _images_of(source, table):
-        yield from source.rows.keys(image)
-    yield from _logged_keys(source, before, table)
-
-
-def _images_of(source: RestoreSource, table: Table) -> list[TableImage]:
-    return [image for image in source.plan.image.tables if image.table_id == table.table_id]
-
-
-def _logged_keys(source: RestoreSource, before: TargetScan, table: Table) -> dict[bytes, bool]:
-    """Maps each key written between the base backup and the first target to whether it has a row then."""
-    last: dict[bytes, bool] = {}
-    with rejecting_malformed_effects():
-        for _, _, _, payload in source.read(narrow_plan(source, before, [table.table_id])):
-            for effect in decode_for_tables(payload, (table.table_id,)).effects if payload else ():
-                if effect[0] in (PUT_ROW, DELETE_ROW) and effect[1] == table.table_id:
-                    last[effect[2]] = effect[0] == PUT_ROW
-    return last
+def _last_writes(pair: _Pair, writes: Iterable[RowWrite]) -> dict[int, bytes | None] | None:
+    """Returns the digest of a row at each side for which the log has a write, or None if it cannot have changed."""
+    logged: dict[int, bytes | None] = {}
+    may_differ = pair.old != pair.new
+    for _, _, position, digest, table_id, is_later in writes:
+        may_differ = may_differ or is_later
+        if position > 0 and table_id == pair.old and not is_later:
+            logged[OLD] = digest
+        if position > 0 and table_id == pair.new:
+            logged[NEW] = digest
+    return logged if may_differ and (pair.new or logged) else None

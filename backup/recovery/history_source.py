@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import Never
 
 from msgspec import Struct
 
 from rewinddb.backup.recovery.combined_log import check_same_history, with_local_fallback
-from rewinddb.backup.recovery.history import HistorySpan, combined_spans, is_placeholder
+from rewinddb.backup.recovery.history import HistorySpan, combined_spans, is_placeholder, reaches_back
 from rewinddb.backup.recovery.local_log import LocalLogInfo, local_history
 from rewinddb.backup.recovery.restore_plan import RestorePlan, plan_from_history, plan_from_vault
 from rewinddb.backup.recovery.sources import AvailableHistory, vault_history
@@ -58,6 +59,7 @@ class HistorySource(Struct, frozen=True, kw_only=True):
         own_images: name -> manifest hash of the vault's base backups that this cluster wrote.
         is_chosen: the user named the vault, so it may hold another history than the local log.
         without: base backups and checkpoints that are known to be damaged.
+        scratch: the directory for temporary files; None for the system's.
     """
 
     vault: VaultRef | None = None
@@ -66,6 +68,12 @@ class HistorySource(Struct, frozen=True, kw_only=True):
     own_images: dict[str, str] = {}
     is_chosen: bool = False
     without: tuple[str, ...] = ()
+    scratch: Path | None = None
+
+    def make_scratch(self) -> Path | None:
+        if self.scratch is not None:
+            self.scratch.mkdir(parents=True, exist_ok=True)
+        return self.scratch
 
     def vault_history(self) -> AvailableHistory | None:
         """Lists the vault, if there is one. Raises NoBaseImage if all its base backups are damaged.
@@ -80,8 +88,11 @@ class HistorySource(Struct, frozen=True, kw_only=True):
             raise NoBaseImage("All base backups in the vault are damaged.")
         return vault_history(vault, contents)
 
-    def open(self) -> CombinedHistory:
+    def open(self, since: StopPoint | None = None) -> CombinedHistory:
+        """Leaves out the vault if the local history reaches back to `since`."""
         local = None if self.log is None else local_history(self.log)
+        if local is not None and since is not None and reaches_back(local, since):
+            return CombinedHistory(None, local)
         return CombinedHistory(with_local_fallback(self.vault_history(), self.log), local)
 
     def plan(

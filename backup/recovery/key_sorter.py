@@ -1,13 +1,13 @@
-"""An external merge sort of row writes by table and key, for undo.
+"""An external merge sort of row writes by table and key, for undo and diff.
 
-Memory is bounded: sorted runs are spilled to files and merged at the end.
+Memory is bounded: sorted runs are spilled to files, of which a limited number are merged at a time.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from heapq import merge
-from itertools import groupby
+from itertools import count, groupby
 from operator import itemgetter
 from pathlib import Path
 from typing import Final
@@ -16,7 +16,8 @@ import msgspec
 
 MEMORY_BYTES: Final = 64 << 20
 ITEM_BYTES: Final = 250  # Python's overhead per item, apart from key and row
-FRAME_ITEMS: Final = 500
+FRAME_BYTES: Final = 256 << 10  # of a run that is in memory while it is merged
+MERGED_RUNS: Final = 64
 LENGTH_BYTES: Final = 4
 
 RowWrite = tuple[int, bytes, int, bytes | None, int, bool]
@@ -35,28 +36,50 @@ class KeySorter:
         self._items: list[RowWrite] = []
         self._bytes = 0
         self._files: list[Path] = []
+        self._numbers = count()
 
     def add(self, item: RowWrite) -> None:
         self._items.append(item)
-        self._bytes += ITEM_BYTES + len(item[1]) + len(item[3] or b"")
+        self._bytes += _size(item)
         if self._bytes > self._memory_bytes:
-            self._write()
+            self._items.sort()
+            self._write(self._items)
+            self._items, self._bytes = [], 0
 
     def rows(self) -> Iterator[tuple[int, bytes, Iterator[RowWrite]]]:
         """Yields (table, key, its items by position), sorted by table and key."""
+        while len(self._files) > MERGED_RUNS:
+            merged, self._files = self._files[:MERGED_RUNS], self._files[MERGED_RUNS:]
+            self._write(merge(*map(_read, merged)))
+            for file in merged:
+                file.unlink()
         self._items.sort()
         for (table_id, key), items in groupby(merge(*map(_read, self._files), self._items), itemgetter(0, 1)):
             yield table_id, key, items
 
-    def _write(self) -> None:
-        file = self._folder / f"{len(self._files)}.sorted"
-        self._items.sort()
+    def _write(self, items: Iterable[RowWrite]) -> None:
+        file = self._folder / f"{next(self._numbers)}.sorted"
         with file.open("wb") as handle:
-            for begin in range(0, len(self._items), FRAME_ITEMS):
-                frame = _ENCODER.encode(self._items[begin : begin + FRAME_ITEMS])
+            for frame in map(_ENCODER.encode, _frames(items)):
                 handle.write(len(frame).to_bytes(LENGTH_BYTES, "big") + frame)
         self._files.append(file)
-        self._items, self._bytes = [], 0
+
+
+def _size(item: RowWrite) -> int:
+    return ITEM_BYTES + len(item[1]) + len(item[3] or b"")
+
+
+def _frames(items: Iterable[RowWrite]) -> Iterator[list[RowWrite]]:
+    frame: list[RowWrite] = []
+    size = 0
+    for item in items:
+        frame.append(item)
+        size += _size(item)
+        if size >= FRAME_BYTES:
+            yield frame
+            frame, size = [], 0
+    if frame:
+        yield frame
 
 
 def _read(file: Path) -> Iterator[RowWrite]:

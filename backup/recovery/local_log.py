@@ -10,19 +10,21 @@ corrects the databases from the log.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import closing
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
-from rewinddb.backup.recovery.checkpoints import RETAINED_LOG_DIR, Checkpoint
+from rewinddb.backup.recovery.checkpoints import FILTERS_DIR, RETAINED_LOG_DIR, Checkpoint
 from rewinddb.backup.recovery.image_rows import CheckpointRows, EmptyRows, ImageRows
+from rewinddb.backup.recovery.local_filters import LocalFilters
 from rewinddb.backup.recovery.log_entries import LogEntry
 from rewinddb.backup.recovery.sources import AvailableHistory
 from rewinddb.backup.vaults.manifest import OWN_LOG, ImageManifest, SliceName, TableImage
 from rewinddb.backup.vaults.plan import IdleMark, ReplayPlan, ReplayStep
+from rewinddb.backup.vaults.row_filter import EntryRun, skip_runs
 from rewinddb.backup.vaults.vault_contents import VaultContents
 from rewinddb.model.clock_steps import ClockStep
 from rewinddb.model.effect import Effect, Kind, time_of
@@ -30,10 +32,10 @@ from rewinddb.model.errors import RewindError
 from rewinddb.storage.catalog_documents import creation_effects
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.wal.inspection import scan
-from rewinddb.wal.log_tail import EntriesGone, Known, LogTail
+from rewinddb.wal.log_tail import EntriesGone, Known, LogTail, Position
 from rewinddb.wal.record import FIRST_ENTRY_KIND
 
-READ_BYTES: Final = 4 << 20
+READ_BYTES: Final = 256 << 10
 
 
 class LogSegmentReleased(RewindError):
@@ -79,6 +81,14 @@ class LocalLogInfo:
         terms = tuple(state.terms.runs(state.first_index - 1, state.last_index))
         return cls(folder, state.first_index, state.last_index, terms, now_ms)
 
+    @property
+    def known(self) -> Known:
+        return Known(self.first_index, self.last_index, self.terms)
+
+    def open_tail(self, read_bytes: int = READ_BYTES) -> LogTail:
+        older = None if self.checkpoints_folder is None else self.checkpoints_folder / RETAINED_LOG_DIR
+        return LogTail(self.folder, read_bytes=read_bytes, older=older)
+
 
 class LocalLog:
     """Reads entries from a server's WAL."""
@@ -86,34 +96,49 @@ class LocalLog:
     def __init__(self, info: LocalLogInfo) -> None:
         self.first_index = info.first_index
         self.last_index = info.last_index
-        self._known = Known(info.first_index, info.last_index, info.terms)
-        self._folder = info.folder
-        self._older = None if info.checkpoints_folder is None else info.checkpoints_folder / RETAINED_LOG_DIR
+        self._known = info.known
+        self._info = info
 
     def read(self, plan: ReplayPlan) -> Iterator[LogEntry]:
         """Yields the entries of a plan's replays. Raises LogSegmentReleased."""
-        with closing(LogTail(self._folder, read_bytes=READ_BYTES, older=self._older)) as tail:
-            for step in plan.replays:
-                low = step.first_index
-                known = self._known._replace(last_index=min(step.last_index, self.last_index))
-                while low <= step.last_index:
-                    try:
-                        records = tail.read(low, known, READ_BYTES)
-                    except (EntriesGone, FileNotFoundError) as error:
-                        raise LogSegmentReleased(
-                            "The server deleted the log segment that was being read.", "Try again."
-                        ) from error
-                    if not records:
-                        raise LogSegmentReleased(
-                            f"The server's log ends unexpectedly before entry {low}.", "Try again."
-                        )
-                    for kind, raft_term, log_index, data in records:
-                        payload = data if kind == FIRST_ENTRY_KIND else b""
-                        time_ms = time_of(payload) if payload else 0
-                        if plan.until_ms is not None and time_ms > plan.until_ms:
+        with closing(self._info.open_tail()) as tail:
+            for run in self._runs(tail, plan):
+                try:
+                    for entry in run if isinstance(run, list) else self._read_run(tail, run):
+                        if plan.until_ms is not None and entry[2] > plan.until_ms:
                             return
-                        yield log_index, raft_term, time_ms, payload
-                    low = records[-1].log_index + 1
+                        yield entry
+                except (EntriesGone, FileNotFoundError) as error:
+                    raise LogSegmentReleased(
+                        "The server deleted the log segment that was being read.", "Try again."
+                    ) from error
+
+    def _runs(self, tail: LogTail, plan: ReplayPlan) -> Iterable[EntryRun[Position | None] | list[LogEntry]]:
+        """Returns the ranges to read, and the outlines of those that the plan's row filter rules out."""
+        ranges: list[tuple[int, int]] = []
+        for step in plan.replays:  # joined, because filters do not end at checkpoints
+            is_next = bool(ranges) and ranges[-1][1] + 1 == step.first_index
+            if step.first_index <= step.last_index:
+                ranges.append((ranges.pop()[0] if is_next else step.first_index, step.last_index))
+        if self._info.checkpoints_folder is None:
+            return [EntryRun(first, last, None, None) for first, last in ranges]
+        filters = LocalFilters(self._info.checkpoints_folder / FILTERS_DIR, tail)
+        if plan.only is None:
+            return (EntryRun(first, last, None, next(filters.runs(first, last)).location) for first, last in ranges)
+        return skip_runs((run for one in ranges for run in filters.runs(*one)), plan.only, plan.until_ms)
+
+    def _read_run(self, tail: LogTail, run: EntryRun[Position | None]) -> Iterator[LogEntry]:
+        low, known = run.first_index, self._known._replace(last_index=min(run.last_index, self.last_index))
+        if run.location is not None:
+            tail.seek(low, run.location)
+        while low <= run.last_index:
+            records = tail.read(low, known, READ_BYTES)
+            if not records:
+                raise LogSegmentReleased(f"The server's log ends unexpectedly before entry {low}.", "Try again.")
+            for kind, raft_term, log_index, data in records:
+                payload = data if kind == FIRST_ENTRY_KIND else b""
+                yield log_index, raft_term, time_of(payload) if payload else 0, payload
+            low = records[-1].log_index + 1
 
     def term(self, index: int) -> int | None:
         """Returns the raft_term of an entry, including the one just before the log; None if unknown."""

@@ -7,23 +7,27 @@ from __future__ import annotations
 
 import struct
 from collections import deque
-from collections.abc import Generator, Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
-from typing import Final
+from collections.abc import Callable, Generator, Iterable, Iterator
+from concurrent.futures import Executor, ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from itertools import islice
+from typing import Final, TypeVar
 
-from rewinddb.backup.vaults.manifest import ArchivedSegment
+from rewinddb.backup.vaults.key_filters import LogEntry as LogEntry
+from rewinddb.backup.vaults.key_filters import decode_filter, filter_name
+from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName
 from rewinddb.backup.vaults.plan import ReplayPlan, ReplayStep
+from rewinddb.backup.vaults.row_filter import EntryRun, skip_runs
 from rewinddb.backup.vaults.segment_reader import SegmentReader
-from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
 from rewinddb.consensus.messages import EntryKind
 from rewinddb.model.effect import time_of
 from rewinddb.model.errors import UnfitArchive
 
 READ_AHEAD: Final = 4  # segments fetched and decompressed while one is being applied
 
-LogEntry = tuple[int, int, int, bytes]
-"""(log_index, raft_term, time_ms or 0, payload)"""
+T = TypeVar("T")
+R = TypeVar("R")
 
 
 @contextmanager
@@ -43,29 +47,50 @@ def read_entries(vault: Vault, plan: ReplayPlan) -> Iterator[LogEntry]:
 
 def iter_entries(vault: Vault, plan: ReplayPlan) -> Generator[LogEntry, None, None]:
     """Yields the entries of a plan's replays. Raft configuration changes have an empty payload."""
-    for replay, part in _prefetch_segments(vault, plan):
-        if part.cluster_id != plan.image.cluster_id:
-            raise UnfitArchive(f"{replay.segment.name} belongs to another cluster ({part.cluster_id}).")
-        for index, term, kind, data in part.entries:
-            if not replay.first_index <= index <= replay.last_index:
-                continue
-            payload = data if kind == EntryKind.NORMAL else b""
-            time_ms = time_of(payload) if payload else 0
-            if plan.until_ms is not None and time_ms > plan.until_ms:
-                return
-            yield index, term, time_ms, payload
+    pool, reader = ThreadPoolExecutor(READ_AHEAD, thread_name_prefix="vault"), SegmentReader(vault)
 
+    def fetch(run: EntryRun[SliceName] | list[LogEntry]) -> Iterable[LogEntry]:
+        return run if isinstance(run, list) else _entries_of(run, reader.read(run.location), plan.image.cluster_id)
 
-def _prefetch_segments(vault: Vault, plan: ReplayPlan) -> Iterator[tuple[ReplayStep, ArchivedSegment]]:
-    """Yields the segments of a plan in order, with prefetching."""
-    pool, read = ThreadPoolExecutor(READ_AHEAD, thread_name_prefix="vault"), SegmentReader(vault).read
     try:
-        in_flight = deque(pool.submit(read, replay.segment) for replay in plan.replays[:READ_AHEAD])
-        for at, replay in enumerate(plan.replays):
-            part = in_flight.popleft().result()
-            for following in plan.replays[at + READ_AHEAD : at + READ_AHEAD + 1]:
-                in_flight.append(pool.submit(read, following.segment))
-            yield replay, part
+        for entries in _prefetch(pool, fetch, _runs(pool, vault, plan)):
+            for entry in entries:
+                if plan.until_ms is not None and entry[2] > plan.until_ms:
+                    return
+                yield entry
     finally:
         # Do not wait: the garbage collector may close this generator on one of the pool's own threads.
         pool.shutdown(wait=False, cancel_futures=True)
+
+
+def _runs(pool: Executor, vault: Vault, plan: ReplayPlan) -> Iterable[EntryRun[SliceName] | list[LogEntry]]:
+    """Returns the segments to read, and the outlines of those that the plan's row filter rules out."""
+    if plan.only is None:
+        return (EntryRun(step.first_index, step.last_index, None, step.segment) for step in plan.replays)
+
+    def with_filter(step: ReplayStep) -> EntryRun[SliceName]:
+        found = None
+        with suppress(UnfitArchive, VaultUnavailable):  # the segment is read instead
+            found = decode_filter(vault.get(filter_name(step.segment)), step.segment, plan.image.cluster_id)
+        return EntryRun(step.first_index, step.last_index, found, step.segment)
+
+    return skip_runs(_prefetch(pool, with_filter, plan.replays), plan.only, plan.until_ms)
+
+
+def _entries_of(run: EntryRun[SliceName], part: ArchivedSegment, cluster_id: str) -> Iterator[LogEntry]:
+    if part.cluster_id != cluster_id:
+        raise UnfitArchive(f"{run.location.name} belongs to another cluster ({part.cluster_id}).")
+    for index, term, kind, data in part.entries:
+        if run.first_index <= index <= run.last_index:
+            payload = data if kind == EntryKind.NORMAL else b""
+            yield index, term, time_of(payload) if payload else 0, payload
+
+
+def _prefetch(pool: Executor, fetch: Callable[[T], R], items: Iterable[T]) -> Iterator[R]:
+    """Yields `fetch(item)` in order, with READ_AHEAD calls in flight."""
+    remaining = iter(items)
+    in_flight = deque(pool.submit(fetch, item) for item in islice(remaining, READ_AHEAD))
+    while in_flight:
+        result = in_flight.popleft().result()
+        in_flight.extend(pool.submit(fetch, item) for item in islice(remaining, 1))
+        yield result

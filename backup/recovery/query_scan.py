@@ -71,8 +71,12 @@ class QueryScan:
 
     def __iter__(self) -> Iterator[ScannedEntry]:
         walk, corrections, read_origins = self.walk, self._corrections, self._origins.read
+        following = walk.log_index + 1
         for entry in walk:
             log_index, effects = entry.log_index, entry.effects
+            if log_index != following:  # the plan has a row filter
+                self._origins.skip(following, log_index)
+            following = log_index + 1
             time_ms = corrected_ms(corrections, log_index, walk.time_ms) if corrections else walk.time_ms
             queries = read_origins(log_index, effects) if log_index >= self._first_index else ()
             yield ScannedEntry(

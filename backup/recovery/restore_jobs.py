@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Collection, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from msgspec import UNSET, Struct, UnsetType
+from msgspec.structs import replace as replace_fields
 
 from rewinddb.backup.recovery.chunk_transfer import ChunkReady, ChunksTaken, send_chunks
 from rewinddb.backup.recovery.combined_log import check_same_history, extend_with_local_log
@@ -20,13 +21,12 @@ from rewinddb.backup.recovery.diff import ALL_KEYS, DiffPage, DiffReport, compar
 from rewinddb.backup.recovery.gap_report import format_gap, format_gaps, resolve_target_time
 from rewinddb.backup.recovery.history import (
     OLDER_TABLES_UNKNOWN,
+    HistorySpan,
     OutsideHistory,
-    VersionRow,
-    document_versions,
     documents_at,
     is_placeholder,
 )
-from rewinddb.backup.recovery.history_source import HistoryRequest, SimpleHistoryRequest
+from rewinddb.backup.recovery.history_source import CombinedHistory, HistoryRequest, SimpleHistoryRequest
 from rewinddb.backup.recovery.local_log import local_history
 from rewinddb.backup.recovery.rebuild import check_rows
 from rewinddb.backup.recovery.restore_plan import (
@@ -36,6 +36,7 @@ from rewinddb.backup.recovery.restore_plan import (
 )
 from rewinddb.backup.recovery.row_chunks import table_chunks
 from rewinddb.backup.recovery.sources import RestoreSource
+from rewinddb.backup.recovery.spill import SpilledBytes, check_result_size
 from rewinddb.backup.recovery.target_scan import (
     NotFoundAtTarget,
     TableDefinition,
@@ -43,8 +44,9 @@ from rewinddb.backup.recovery.target_scan import (
     scan_to_target,
     select_tables,
 )
+from rewinddb.backup.recovery.versions import DocumentVersion, VersionRow, document_versions
 from rewinddb.backup.vaults.manifest import ImageManifest
-from rewinddb.backup.vaults.plan import NoBaseImage, ReadEntries, ReplayPlan
+from rewinddb.backup.vaults.plan import NoBaseImage, ReadEntries, ReplayPlan, StopPoint
 from rewinddb.backup.vaults.recovery_target import (
     MAX_TIME_MS,
     LogWalk,
@@ -56,6 +58,7 @@ from rewinddb.model.catalog import Table
 from rewinddb.model.clock_steps import corrected_ms
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.origin import WINDOW_ENTRIES
 from rewinddb.model.selection import parse_name
 from rewinddb.server.jobs.messages import Event
 from rewinddb.server.jobs.pipe import SimplePipe, WorkerPipe
@@ -131,7 +134,11 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
         pipe.send(TablesFound(plan=planned.as_plain(), lines=planned.describe(), tables=definitions))
         names = {table.table_id: str(table.name) for table in definitions}
         gaps = format_gaps(state.replication_gaps, names, resolve_target_time(planned, state, source.read))
-        documents = [] if request.keys is None else _documents(source, scan, tables, request.keys)
+        documents = (
+            []
+            if request.keys is None
+            else _documents(source, scan, tables, request.keys, request.source.make_scratch())
+        )
         if request.keys is None and request.scratch is not None:
             total, chunks = table_chunks(source, scan, tables, request.scratch / "rebuilt", pipe.step)
             pipe.send(RowsCounted(total))
@@ -163,11 +170,14 @@ def _with_heartbeats(read: ReadEntries, pipe: WorkerPipe[Heartbeat, object]) -> 
 
 
 def _documents(
-    source: RestoreSource, scan: TargetScan, tables: Sequence[Table], keys: Sequence[Any]
+    source: RestoreSource, scan: TargetScan, tables: Sequence[Table], keys: Sequence[Any], scratch: Path | None
 ) -> list[PastDocument]:
     [table] = tables
     encoded = [primary_key_bytes(key) for key in keys]
-    rows = documents_at(source, scan, table, set(encoded))
+    spilled = SpilledBytes(scratch)
+    handles = documents_at(source, scan, table, set(encoded), spilled.put)
+    check_result_size(handles.values(), "Restore fewer keys at a time, or the table under another name.")
+    rows = {key: handle and spilled.get(handle) for key, handle in handles.items()}
     for key, row in rows.items():
         if row is not None:
             check_rows(scan.table_name(table), table.primary_key, (key,), (row,))
@@ -176,45 +186,87 @@ def _documents(
 
 
 class DocumentHistory(Struct, frozen=True, kw_only=True):
-    """A row of `rethinkdb.history`. `known_since` is the start of the available history."""
+    """A row of `rethinkdb.history`.
+
+    Attributes:
+        known_since: the start of the history that was searched.
+        more: whether there are versions before the listed ones. Set only for a request with a limit.
+    """
 
     table: str
     key: Any
     known_since: str | None
     known_since_log_index: int | None
     versions: list[VersionRow]
+    more: bool | UnsetType = UNSET
     not_in_step: list[GapReport] | UnsetType = UNSET
 
 
 class FindVersions(SimpleHistoryRequest[DocumentHistory], tag="find_versions", frozen=True, kw_only=True):
-    """Lists the versions of the document `key` in `table` ("db.table")."""
+    """Lists the versions of the document `key` in `table` ("db.table"), oldest first.
+
+    With `limit`, it lists that many, newest first.
+    """
 
     table: str
     key: Any
+    limit: int | None = None
 
 
 def find_versions(request: FindVersions, pipe: SimplePipe) -> DocumentHistory:
-    name, key = parse_name(request.table), primary_key_bytes(request.key)
-    history = request.source.open()
-    spans, corrections = history.spans(), history.corrections
-    oldest = spans[0].plan.image if spans else None
+    source = request.source
+    if source.vault is not None and source.log is not None and request.limit is not None:
+        history = replace_fields(source, vault=None).open()
+        with suppress(NotFoundAtTarget):  # the vault may know the table
+            found = _search_versions(request, history, spans := history.spans())
+            if _needs_no_older_history(found, spans, request.limit):
+                return _history_row(request, found)
+    history = source.open(StopPoint(index=0))
+    with reporting_damaged_images(), reporting_damaged_manifests(history.vault, (NoBaseImage, OutsideHistory)):
+        return _history_row(request, _search_versions(request, history, history.spans()))
+
+
+class _FoundVersions(NamedTuple):
+    versions: list[DocumentVersion]  # oldest first; one more than the limit, if there is one
+    since: ImageManifest | None
+    gaps: list[GapReport]
+
+
+def _search_versions(request: FindVersions, history: CombinedHistory, spans: Sequence[HistorySpan]) -> _FoundVersions:
+    name, key, corrections = parse_name(request.table), primary_key_bytes(request.key), history.corrections
     gaps: dict[int, list[ReplicationGap]] = {}
 
     def on_span_end(walk: LogWalk, table_ids: Collection[int]) -> None:
         for table_id in table_ids:
             extend_gaps(gaps.setdefault(table_id, []), walk.replication_gaps.between(table_id, 0, MAX_TIME_MS))
 
-    with reporting_damaged_images(), reporting_damaged_manifests(history.vault, (NoBaseImage, OutsideHistory)):
-        found = document_versions(spans, name, key, on_span_end)
-    versions = [replace(one, time_ms=corrected_ms(corrections, one.log_index, one.time_ms)) for one in found]
-    reports = [{"table": str(name), **format_gap(gap)} for table_id in sorted(gaps) for gap in gaps[table_id]]
+    found = document_versions(spans, name, key, on_span_end, None if request.limit is None else request.limit + 1)
+    return _FoundVersions(
+        [replace(one, time_ms=corrected_ms(corrections, one.log_index, one.time_ms)) for one in found],
+        spans[0].plan.image if spans else None,
+        [{"table": str(name), **format_gap(gap)} for table_id in sorted(gaps) for gap in gaps[table_id]],
+    )
+
+
+def _needs_no_older_history(found: _FoundVersions, spans: Sequence[HistorySpan], limit: int) -> bool:
+    """Whether the local history has more versions than requested after a checkpoint, with their origins."""
+    complete = [span.plan.image.log_index for span in spans if not is_placeholder(span.plan.image)]
+    if len(found.versions) <= limit or not complete or found.versions[0].log_index <= complete[0]:
+        return False
+    defined = spans[0].plan.image.log_index + WINDOW_ENTRIES
+    return all(one.log_index > defined or (one.origin.user and one.origin.text) for one in found.versions[1:])
+
+
+def _history_row(request: FindVersions, found: _FoundVersions) -> DocumentHistory:
+    versions, since, limit = found.versions, found.since, request.limit
     return DocumentHistory(
-        table=str(name),
+        table=str(parse_name(request.table)),
         key=request.key,
-        known_since=format_time(oldest.time_ms) if oldest and oldest.time_ms else None,
-        known_since_log_index=None if oldest is None else oldest.log_index,
-        versions=[version.as_row() for version in versions],
-        not_in_step=reports or UNSET,
+        known_since=format_time(since.time_ms) if since and since.time_ms else None,
+        known_since_log_index=None if since is None else since.log_index,
+        versions=[version.as_row() for version in (versions if limit is None else versions[::-1][:limit])],
+        more=UNSET if limit is None else len(versions) > limit,
+        not_in_step=found.gaps or UNSET,
     )
 
 
@@ -241,5 +293,5 @@ def diff_targets(request: DiffTargets, pipe: SimplePipe) -> DiffReport:
         if local is not None:
             check_same_history(history, local, history.plan(second).last_index)
         with _explaining_placeholder(history.plan(first).image):
-            found = compare(history, first, second, [parse_name(name) for name in request.names], request.page)
-    return found.report(request.page)
+            names = [parse_name(name) for name in request.names]
+            return compare(history, first, second, names, request.page, source.make_scratch()).report()

@@ -59,8 +59,8 @@ def table_chunks(
             blocks = source.rows.blocks(image)
             if blocks is not None:
                 untouched.append((table, image, blocks))
-    passed_on = [table for table, _, _ in untouched]
-    others = [table for table in tables if table not in passed_on]
+    passed_on = {table.table_id for table, _, _ in untouched}
+    others = [table for table in tables if table.table_id not in passed_on]
     total = sum(image.rows for _, image, _ in untouched)
     if others:
         total += rebuild(source, scratch, progress, TableSubset(scan, others)).rows

@@ -30,6 +30,7 @@ from rewinddb.backup.recovery.query_scan import (
 )
 from rewinddb.backup.recovery.restore_plan import reporting_damaged_images
 from rewinddb.backup.recovery.row_chunks import RowChunk
+from rewinddb.backup.recovery.spill import SpilledBytes
 from rewinddb.backup.recovery.table_lineage import TableFamily
 from rewinddb.backup.recovery.undo_targets import (
     NotInLog,
@@ -39,6 +40,7 @@ from rewinddb.backup.recovery.undo_targets import (
     write_position,
 )
 from rewinddb.backup.vaults.plan import StopPoint
+from rewinddb.backup.vaults.row_filter import rows_of
 from rewinddb.model import datum as d
 from rewinddb.model.effect import PUT_ROW, Effect, Kind, decode_for_tables
 from rewinddb.model.formatting import format_time
@@ -85,19 +87,20 @@ def read_row_histories(request: ReadRowHistories, pipe: WorkerPipe[TargetsFound 
     history = request.source.open()
     spans = _spans_for_filter(history, request.filter)
     last_index = spans[-1].plan.last_index
-    targets = UndoTargets(request.filter, history.corrections)
+    request.scratch.mkdir(parents=True, exist_ok=True)
+    targets = UndoTargets(request.filter, history.corrections, request.scratch)
     targets.read(spans, last_index, pipe.step)
     pipe.send(targets.summary(last_index))
     if not targets.positions:
         return
-    request.scratch.mkdir(parents=True, exist_ok=True)
     spans = _spans_from_first_target(spans, targets)
     families = targets.lineage.families(targets.tables, request.successors)
     sorter = KeySorter(request.scratch)
     _sort_writes(spans, targets, families, sorter, pipe.step)
     rows = (row for row in sorter.rows() if request.done is None or row[:2] > request.done)
     with rejecting_malformed_effects(), reporting_damaged_images():
-        send_chunks(pipe, request.scratch, _chunks(_histories(rows, families, spans[0], targets.units)))
+        histories = _histories(rows, families, spans[0], targets.units, request.scratch)
+        send_chunks(pipe, request.scratch, _chunks(histories))
 
 
 def decode_history(row: bytes) -> RowHistory:
@@ -141,7 +144,7 @@ def _spans_for_filter(history: CombinedHistory, undo_filter: UndoFilter) -> list
 
 def _spans_from_first_target(spans: list[HistorySpan], targets: UndoTargets) -> list[HistorySpan]:
     """Returns the spans from the last one that starts before the first target. Raises NotInLog if there is a gap."""
-    first = targets.positions[0]
+    first = next(iter(targets.positions))
     begin = max(
         (at for at, span in enumerate(spans) if write_position(span.plan.image.log_index + 1, 0) <= first), default=None
     )
@@ -165,9 +168,10 @@ def _sort_writes(
     family_of = {table_id: number for number, family in families.items() for table_id in family.table_ids}
     places = iter(targets.positions)
     following = next(places)
+    only = rows_of(family_of, targets.touched.exact)
     for span in spans:
         with rejecting_malformed_effects():
-            for log_index, _, _, payload in span.read(span.plan):
+            for log_index, _, _, payload in span.entries(only):
                 effects = decode_for_tables(payload, family_of).effects if payload else ()
                 reverted = _decode_reverted(effects) if effects else ()
                 rows = (effect for effect in effects if effect[0] in ROW_KINDS)
@@ -192,18 +196,20 @@ def _histories(
     families: Mapping[int, TableFamily],
     span: HistorySpan,
     units: Mapping[int, str],
+    scratch: Path,
 ) -> Iterator[tuple[int, bytes, RowHistory]]:
     """Yields the history of each row that the targeted writes changed."""
+    tables = {image.table_id: image for image in span.plan.image.tables}
     for number, of_family in groupby(rows, itemgetter(0)):
         family = families[number]
-        images = [image for image in span.plan.image.tables if image.table_id in family.table_ids]
+        images = [tables[table_id] for table_id in sorted(family.table_ids) if table_id in tables]
         for batch in _batches(of_family):
             keys = {row.key for row in batch if len(family.table_ids) > 1 or _needs_image(row)}
-            existing = {image.table_id: span.source.rows.find(image, keys) for image in images if keys}
+            spilled = SpilledBytes(scratch)  # these rows may be far larger than the writes, as before a delete
+            existing = {image.table_id: span.source.rows.find(image, keys, spilled.put) for image in images if keys}
             for key, head, rest in batch:
-                history = _history(
-                    chain(head, rest), {table: found.get(key) for table, found in existing.items()}, family, units
-                )
+                base = {table: spilled.get(found[key]) if key in found else None for table, found in existing.items()}
+                history = _history(chain(head, rest), base, family, units)
                 if history is not None and any(run.before != run.after for run in history.runs):
                     yield number, key, history
 

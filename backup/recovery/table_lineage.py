@@ -64,10 +64,14 @@ class TableLineage:
         family_of = {table_id: family for family in members.values() for table_id in family}
         found: dict[int, TableFamily] = {}
         assigned: set[int] = set()
+        restores: dict[int, list[tuple[int, InPlaceRestore]]] = {}
+        for at, restore in enumerate(self._restores):
+            restores.setdefault(restore.table_id, []).append((at, restore))
         for table_id in sorted(table_ids):
             if table_id not in assigned:
                 family = frozenset(family_of.get(table_id, (table_id,)))
-                found[table_id] = TableFamily(family, tuple(one for one in self._restores if one.table_id in family))
+                of_family = sorted(one for member in family for one in restores.get(member, ()))
+                found[table_id] = TableFamily(family, tuple(restore for _, restore in of_family))
                 assigned |= family
         return found
 

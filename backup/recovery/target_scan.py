@@ -15,8 +15,10 @@ from rewinddb.backup.recovery.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.query_scan import table_name
 from rewinddb.backup.recovery.restore_plan import TargetState, final_state
 from rewinddb.backup.recovery.sources import RestoreSource
+from rewinddb.backup.vaults.key_filters import KeyFilter
 from rewinddb.backup.vaults.plan import ReplayPlan
 from rewinddb.backup.vaults.recovery_target import LogWalk
+from rewinddb.backup.vaults.row_filter import RowFilter, rows_of
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Kind
 from rewinddb.model.errors import RewindError
@@ -37,7 +39,7 @@ class TargetScan:
     """What one pass over the log shows about a recovery target, without rows.
 
     Attributes:
-        touched: table_id -> buckets of entries that change its rows.
+        touched: table_id -> buckets of entries that may change its rows; at least one does.
         dropped: tables dropped on the way, including those that the base backup does not have.
         catalog_buckets: buckets of entries that change the catalog.
         last_written: table_id -> the last entry that changed its rows, for tables written since the base backup.
@@ -86,7 +88,18 @@ def scan_to_target(source: RestoreSource) -> TargetScan:
     dropped: set[int] = set()
     catalog_buckets: set[int] = set()
     last_written: dict[int, int] = {}
-    walk = LogWalk(source.plan, source.read(source.plan), expand_rows=False)
+    first_index = source.plan.image.log_index + 1
+
+    def needs(run: KeyFilter) -> bool:
+        for table_id, log_index in run.tables.items():
+            if log_index >= first_index:
+                buckets = range(max(run.first_index, first_index) // BUCKET_ENTRIES, log_index // BUCKET_ENTRIES + 1)
+                touched.setdefault(table_id, set()).update(buckets)
+                skipped_writes[table_id] = log_index
+        return False
+
+    skipped_writes: dict[int, int] = {}
+    walk = LogWalk(source.plan, source.read(replace(source.plan, only=RowFilter(needs))), expand_rows=False)
     with rejecting_malformed_effects():
         for step in walk:
             if step.catalog_effects:
@@ -97,6 +110,8 @@ def scan_to_target(source: RestoreSource) -> TargetScan:
                     last_written[effect[1]] = step.log_index
                 elif effect[0] == Kind.DROP_TABLE:
                     dropped.add(effect[1])
+        for table_id, log_index in skipped_writes.items():
+            last_written[table_id] = max(last_written.get(table_id, 0), log_index)
         return TargetScan(final_state(walk), touched, dropped, catalog_buckets, last_written)
 
 
@@ -106,6 +121,9 @@ def select_tables(scan: TargetScan, requested: Collection[TableName]) -> list[Ta
     databases = {name for name, database in catalog.databases.items() if not is_scratch(database)}
     named = {scan.table_name(table): table for table in catalog.tables.values()}
     tables = {name: table for name, table in named.items() if name.database in databases}
+    by_database: dict[str, list[Table]] = {}
+    for name, table in tables.items():
+        by_database.setdefault(name.database, []).append(table)
     chosen = []
     for name in requested:
         if name.database not in databases:
@@ -119,7 +137,7 @@ def select_tables(scan: TargetScan, requested: Collection[TableName]) -> list[Ta
             raise NotFoundAtTarget(
                 f"There was no table {name} at the recovery target.", _suggest("tables", known, str(name))
             )
-        chosen += [table for other, table in tables.items() if name in (other, TableName(other.database))]
+        chosen += by_database.get(name.database, []) if name.table is None else [tables[name]]
     found = {table.table_id: table for table in (chosen if requested else tables.values())}
     return sorted(found.values(), key=lambda table: table.table_id)
 
@@ -140,7 +158,7 @@ def narrow_plan(
 
     `with_catalog` also keeps the segments that change the catalog.
     """
-    buckets = set().union(*(scan.touched.get(table_id, set()) for table_id in table_ids))
+    buckets: set[int] = set().union(*(scan.touched.get(table_id, set()) for table_id in table_ids))
     if with_catalog:
         buckets |= scan.catalog_buckets
     last_index = scan.state.log_index
@@ -155,4 +173,4 @@ def narrow_plan(
         )
         if is_touched and step.first_index <= last:
             kept.append(replace(step, last_index=last))
-    return replace(source.plan, replays=tuple(kept), until_ms=None)
+    return replace(source.plan, replays=tuple(kept), until_ms=None, only=rows_of(table_ids))

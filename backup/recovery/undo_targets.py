@@ -6,9 +6,9 @@ A query is known by its origin mark (model/origin). Writes without one are found
 from __future__ import annotations
 
 import mmap
-from array import array
 from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Final
 
 from msgspec import Struct
@@ -23,7 +23,10 @@ from rewinddb.backup.recovery.query_scan import (
     ScannedEntry,
     table_name,
 )
+from rewinddb.backup.recovery.spill import SpilledNumbers
 from rewinddb.backup.recovery.table_lineage import TableLineage
+from rewinddb.backup.vaults.key_filters import KeyFilter
+from rewinddb.backup.vaults.row_filter import MAX_HASHES, RowFilter
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.clock_steps import SkewedRange
 from rewinddb.model.effect import PUT_ROWS, Effect
@@ -74,13 +77,22 @@ class UndoFilter:
 
 
 class TouchedKeys:
-    """A fixed-size filter of the touched keys, with false positives but no false negatives."""
+    """A fixed-size filter of the touched keys, with false positives but no false negatives.
+
+    Attributes:
+        exact: the keys themselves, or None if there are more than MAX_HASHES.
+    """
 
     def __init__(self) -> None:
+        self.exact: set[bytes] | None = set()
         self._slots = mmap.mmap(-1, FILTER_SLOTS)  # zeroed page by page, as it is used
 
     def add(self, key: bytes) -> None:
         self._slots[hash(key) % FILTER_SLOTS] = 1
+        if self.exact is not None:
+            self.exact.add(key)
+            if len(self.exact) > MAX_HASHES:
+                self.exact = None
 
     def may_contain(self, key: bytes) -> bool:
         """Always true for a key that was added."""
@@ -151,8 +163,10 @@ class QuerySummary:
 class UndoTargets:
     """Collects the targeted writes. `positions` is in log order; see `write_position`."""
 
-    def __init__(self, undo_filter: UndoFilter, corrections: Sequence[SkewedRange]) -> None:
-        self.positions = array("Q")
+    def __init__(
+        self, undo_filter: UndoFilter, corrections: Sequence[SkewedRange], scratch: Path | None = None
+    ) -> None:
+        self.positions = SpilledNumbers(scratch)
         self.units: dict[int, str] = {}  # position -> query ID, for the writes of atomic queries
         self._is_widened = False
         self.touched = TouchedKeys()
@@ -176,8 +190,9 @@ class UndoTargets:
     def read(self, spans: Iterable[HistorySpan], last_index: int, progress: Progress) -> None:
         """Reads the log. Raises NotInLog unless every query ID refers to row writes."""
         origins, first = OriginReader(), max(self._filter.first_index - WINDOW_ENTRIES, 0)
+        only = RowFilter(self._may_have_targets, with_origins=True)
         for span in spans:
-            scan = QueryScan(span.plan, span.read(span.plan), origins, self._corrections, first_index=first)
+            scan = QueryScan(span.plan, span.entries(only), origins, self._corrections, first_index=first)
             self.lineage.add_tables(scan.catalog)
             with rejecting_malformed_effects():
                 for entry in scan:
@@ -190,6 +205,15 @@ class UndoTargets:
         for name in self._filter.names:
             if name not in self._with_rows or (name.last and name in self._packed):
                 raise self._not_found(name)
+
+    def _may_have_targets(self, run: KeyFilter) -> bool:
+        undo_filter = self._filter
+        if undo_filter.names:
+            return any(
+                name.entry <= run.last_index and run.oldest_query <= (name.last or name.entry)
+                for name in undo_filter.names
+            )
+        return bool(self._corrections) or (undo_filter.from_ms <= run.max_ms and run.min_ms <= undo_filter.to_ms)
 
     def summary(self, last_index: int) -> TargetsFound:
         summaries = list(self._summaries.values())

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -26,10 +26,10 @@ from rewinddb.backup.recovery.query_scan import (
 )
 from rewinddb.backup.recovery.write_groups import QueryShape, WriteGroup, WriteGrouper
 from rewinddb.backup.vaults.plan import NoBaseImage, StopPoint
-from rewinddb.model.catalog import Catalog
+from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.catalog_changes import DATABASE, DROPPED, INDEX, TABLE, CatalogChange
 from rewinddb.model.clock_steps import SkewedRange, corrected_ms
-from rewinddb.model.effect import PUT_ROWS, Kind, has_row_effects
+from rewinddb.model.effect import PUT_ROWS, Effect, Kind, has_row_effects
 from rewinddb.model.errors import RewindError
 from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import UNKNOWN, WINDOW_BYTES, WINDOW_ENTRIES, Origin, OriginReader, QueryEffects, QueryId
@@ -139,6 +139,7 @@ class WriteSearch:
         self._since_index = 0  # the first entry in the requested time range
         self._complete_since_ms = 0  # the time since which the log has no gap
         self._names: dict[int, TableName] = {}  # each table's last name
+        self._selected_names: Counter[TableName | None] = Counter()  # of those in `table_uuids`
         self._uuids: dict[int, str] = {}
         self._listed_tables: dict[int, bool] = {}
         self._hidden_by_name: set[int] = set()  # tables whose writes were hidden because of their name
@@ -164,7 +165,7 @@ class WriteSearch:
             with rejecting_malformed_effects():
                 for entry in scanned:
                     if entry.catalog_effects:
-                        self._record_names(scan.catalog)
+                        self._record_names(scan.catalog, _renamed_by(entry.catalog_effects, scan.catalog))
                     if entry.time_ms > self._filter.to_ms:
                         if not is_over:
                             self._read_ahead(chain((entry,), scanned), last)
@@ -229,13 +230,18 @@ class WriteSearch:
         yield from window
         yield from entries
 
-    def _record_names(self, catalog: Catalog) -> None:
-        for table_id, table in catalog.tables.items():
-            database = catalog.databases_by_uuid[table.database]
-            if not is_scratch(database):
-                self._names[table_id] = table_name(catalog, table)
+    def _record_names(self, catalog: Catalog, tables: Iterable[Table] | None = None) -> None:
+        """Records the current names of some tables, or of all."""
+        for table in catalog.tables.values() if tables is None else tables:
+            table_id = table.table_id
+            if not is_scratch(catalog.databases_by_uuid[table.database]):
+                name = table_name(catalog, table)
+                if table.uuid in self._filter.table_uuids:
+                    self._selected_names[self._names.get(table_id)] -= 1
+                    self._selected_names[name] += 1
+                self._names[table_id] = name
             self._uuids[table_id] = table.uuid
-        self._listed_tables.clear()
+            self._listed_tables.pop(table_id, None)
 
     def _process_entry(self, entry: ScannedEntry) -> None:
         is_within = entry.time_ms >= self._filter.from_ms
@@ -318,7 +324,13 @@ class WriteSearch:
         name = TableName(parts[0], parts[1] if len(parts) > 1 else None)
         if writes_filter.only_drops:
             return change.change == DROPPED and change.what in (DATABASE, TABLE) and writes_filter.has_table(name)
-        return writes_filter.has_table(name) or any(
-            known == name and self._uuids[table_id] in writes_filter.table_uuids
-            for table_id, known in self._names.items()
-        )
+        return writes_filter.has_table(name) or self._selected_names[name] > 0
+
+
+def _renamed_by(effects: Iterable[Effect], catalog: Catalog) -> Iterator[Table]:
+    """Yields the tables of `catalog` that these effects may have given a name."""
+    for effect in effects:
+        if effect[0] in (Kind.CREATE_TABLE, Kind.ALTER_TABLE) and effect[1] in catalog.tables:
+            yield catalog.tables[effect[1]]
+        elif effect[0] == Kind.RENAME_DATABASE and effect[1] in catalog.databases_by_uuid:
+            yield from catalog.databases_by_uuid[effect[1]].tables.values()

@@ -17,6 +17,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.threads import deferToThread
 
 from rewinddb.backup.service.archiver import OK, REFUSED, STARTING, UNAVAILABLE, Archiver, ArchiveStatus, ServerLog
+from rewinddb.backup.service.checkpoints.key_filters import KeyFilterUpdater, LogExtent
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.service.context import BackupContext
 from rewinddb.backup.service.documents import BACKUPS, TASKS, VAULTS, BackupJob
@@ -107,6 +108,8 @@ class BackupService:
         self._source = ServerData(server.machine, server.log_store, in_thread)
         self._backups = BackupRunner(context, self._source, self.archiver)
         self._tasks = VaultTaskRunner(context, self.inventory, server.log_time.retention_ms)
+        self._log_store = server.log_store
+        self._key_filters = KeyFilterUpdater(launcher)
         self._checks = VaultChecks(launcher, documents)
         self._image_requests: ImageRequestHandler | None = None
         self._listed: dict[str, tuple[float, str]] = {}  # vault ID -> (time of the last listing, state then)
@@ -173,6 +176,7 @@ class BackupService:
             self.inventory.clear()  # another server writes to the vaults now
             self._listed.clear()
         self.restores.tick()
+        self._update_key_filters()
         summary = None if self.documents.is_leader() else self.peers.summary_of_leader()
         self._checks.tick(() if summary is None else summary.vaults)
         for queue in self.job_queues.values():
@@ -262,6 +266,14 @@ class BackupService:
         finally:  # apply retention to the vaults that succeeded, or they would fill up while another keeps failing
             for image in job.row.images:
                 self._tasks.after_new_image(image.vault)
+
+    def _update_key_filters(self) -> None:
+        oldest, segments = self._checkpoints.oldest, self._log_store.segments
+        if segments:
+            first = self.state.first_index if oldest is None else oldest.log_index
+            extent = LogExtent(first, self.state.archivable_index, segments[-1].number, segments[-1].end)
+            if self._key_filters.is_due(extent):
+                self._key_filters.start(extent, self.history.current_log())
 
     def _list_vaults_if_due(self) -> None:
         """Lists each vault periodically, and immediately when its state changes."""

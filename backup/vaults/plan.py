@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from rewinddb.backup.vaults.manifest import ImageManifest, SliceName
+from rewinddb.backup.vaults.row_filter import RowFilter
 from rewinddb.model.errors import RewindError
 
 LATEST: Final = "latest"
@@ -56,11 +57,15 @@ class ReplayStep:
 
 @dataclass(frozen=True, slots=True)
 class ReplayPlan:
-    """Install `image`, then apply `replays`, stopping before the first entry later than `until_ms`."""
+    """Install `image`, then apply `replays`, stopping before the first entry later than `until_ms`.
+
+    With `only`, a reader may omit the row writes that it does not select.
+    """
 
     image: ImageManifest
     replays: tuple[ReplayStep, ...]
     until_ms: int | None
+    only: RowFilter | None = None
 
     @property
     def last_index(self) -> int:

@@ -107,6 +107,9 @@ class HistoryReader:
     async def describe_log(self, log_index: int) -> LocalLogInfo:
         """Describes the local log and checkpoints, once the log can be read up to an applied entry."""
         await self.wait_until_readable(log_index)
+        return self.current_log()
+
+    def current_log(self) -> LocalLogInfo:
         return self._local_log(self.now_ms(), self._state.archivable_index)
 
     def is_last_entry_at(self, log_index: int, time_ms: int) -> bool:
@@ -201,7 +204,7 @@ class HistoryReader:
         """
         now_ms = await self._wait_for_targets(targets)
         local_log = self._local_log(now_ms, self._state.archivable_index)
-        local = HistorySource(log=local_log, now_ms=now_ms, is_chosen=vault is not None)
+        local = HistorySource(log=local_log, now_ms=now_ms, is_chosen=vault is not None, scratch=self.scratch_dir)
         if isinstance(vault, VaultAccess):
             return [NamedSource(f"vault {vault.url}", replace(local, vault=VaultRef(vault)))]
         vaults = {key: one for key, one in self._documents.all(VAULTS).items() if vault in (None, one.name)}

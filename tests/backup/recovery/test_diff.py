@@ -8,14 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from rewinddb.backup.recovery import diff
+from rewinddb.backup.recovery import diff, key_sorter, spill
 from rewinddb.backup.recovery.diff import (
     CHANGED,
     DELETED,
     INSERTED,
     DiffPage,
     DiffResult,
-    TooManyChanges,
     changed_fields,
     compare,
 )
@@ -41,6 +40,7 @@ from tests.backup.scripted_history import (
     put_packed,
     put_row,
     rename_table,
+    row_of,
 )
 
 
@@ -101,7 +101,9 @@ def test_json_form_and_errors(tmp_path: Path) -> None:
     for number in range(3):
         history.write((PUT_ROW, 1, primary_key_bytes(number), b'{"id":%d}' % number))
     history.ship(vault)
-    shown = as_json(difference(vault, 3, 5).report(DiffPage(limit=1)))
+    shown = as_json(
+        compare(vault_history(vault), StopPoint(index=3), StopPoint(index=5), (), DiffPage(limit=1)).report()
+    )
     assert shown == {
         "from": {"log_index": 3, "time": "1970-01-01T00:00:03.000Z"},
         "to": {"log_index": 5, "time": "1970-01-01T00:00:05.000Z"},
@@ -143,30 +145,69 @@ def test_page_includes_rows_and_changed_fields(tmp_path: Path) -> None:
     history.ship(vault)
     page = DiffPage(skip=0, limit=2, rows=True)
     found = compare(vault_history(vault), StopPoint(index=2), StopPoint(index=3), (), page)
-    [table] = as_json(found.report(page))["tables"]
+    [table] = as_json(found.report())["tables"]
     assert (table["inserted"], table["changed"], table["deleted"], table["more_keys"]) == (1, 1, 1, 1)
     first, second = table["keys"]
     assert first["fields"] == [["a", "c"], ["d"]]
     assert (first["old_val"]["a"], first["new_val"]["a"]) == ({"b": 1, "c": 2}, {"b": 1, "c": 3})
     assert second == {"key": 2, "change": DELETED, "old_val": {"id": 2}, "new_val": None}
-    [last] = as_json(found.report(DiffPage(skip=2, limit=2)))["tables"][0]["keys"]
+    found = compare(vault_history(vault), StopPoint(index=2), StopPoint(index=3), (), DiffPage(skip=2, limit=2))
+    [last] = as_json(found.report())["tables"][0]["keys"]
     assert last == {"key": 4, "change": INSERTED}
     history.close()
 
 
-def test_too_many_keys_are_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(diff, "MAX_KEYS", 3)
-    vault = Vault(f"file://{tmp_path}/vault")
-    history = History(tmp_path, random.Random(1))
-    history.write((int(Kind.CREATE_DATABASE), "d", "shop"), (int(Kind.CREATE_TABLE), 1, "t", "d", "orders", "id", {}))
-    history.image(vault)
-    for number in (1, 2, 3, 1, 2, 4):  # rewriting a row does not change it
-        history.write((PUT_ROW, 1, primary_key_bytes(number), b'{"id":%d}' % number))
-    history.ship(vault)
-    assert difference(vault, 1, 6).tables[0].inserted == 3
-    with pytest.raises(TooManyChanges, match=r"^More than 3 rows"):
-        difference(vault, 1, 7)
-    history.close()
+@pytest.mark.slow
+def test_memory_is_independent_of_number_of_keys(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(diff, "SORT_BYTES", 100_000)
+    monkeypatch.setattr(diff, "BATCH_KEYS", 200)
+    monkeypatch.setattr(key_sorter, "FRAME_BYTES", 10_000)
+    monkeypatch.setattr(key_sorter, "MERGED_RUNS", 4)
+    peaks = []
+    for count in (2000, 20_000):
+        past = ScriptedHistory(tmp_path)
+        past.image(1)
+        for first in range(0, count, 200):
+            past.write(*(put_row(1, number) for number in range(first, first + 200)))
+            past.ship((past.last_index, past.last_index))
+        tracemalloc.start()
+        try:
+            [table] = compared(past, 1, past.last_index, most_keys=2, skip=count - 3)["tables"]
+            peaks.append(tracemalloc.get_traced_memory()[1])
+        finally:
+            tracemalloc.stop()
+        assert (table["inserted"], table["more_keys"]) == (count, 1)
+        assert [one["key"] for one in table["keys"]] == [count - 3, count - 2]
+    assert peaks[1] < 2 * peaks[0]
+
+
+def test_page_with_too_large_rows_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    past = ScriptedHistory(tmp_path)
+    past.image(past.write(put_row(1, 1), put_row(1, 2)))
+    past.write(put_row(1, 1, 1), put_row(1, 2, 1), put_row(1, 1, 2))
+    past.ship()
+    monkeypatch.setattr(spill, "MAX_RESULT_BYTES", 2 * len(row_of(1)))
+    [table] = compared(past, 2, 3, most_keys=1, rows=True)["tables"]
+    assert [(one["old_val"]["v"], one["new_val"]["v"]) for one in table["keys"]] == [(0, 2)]
+    with pytest.raises(BadSetting, match="the limit is"):
+        compared(past, 2, 3, most_keys=2, rows=True)
+
+
+def test_pages_of_several_new_tables_have_their_rows(tmp_path: Path) -> None:
+    past = ScriptedHistory(tmp_path)
+    past.image(1)
+    past.write(make_table(3, "a"), make_table(4, "b"), put_row(3, 1), put_row(4, 2))
+    past.ship()
+    tables = compared(past, 1, 2, rows=True)["tables"]
+    assert [[one["new_val"]["id"] for one in table["keys"]] for table in tables] == [[1], [2]]
+
+
+def test_rows_restored_before_the_base_backup_count_as_inserted(tmp_path: Path) -> None:
+    past = ScriptedHistory(tmp_path)
+    past.image(past.write(HIDE, make_table(8, "0_copy", HIDDEN), put_row(8, 1), put_row(8, 2)))
+    past.write(put_row(8, 3), rename_table(8, "copy"))
+    past.ship()
+    assert counts(compared(past, 2, 3)) == [(None, "shop.copy", 3, 0, 0)]
 
 
 def test_memory_is_independent_of_row_size(tmp_path: Path) -> None:
@@ -283,3 +324,7 @@ def test_only_nested_objects_are_compared_by_field() -> None:
     new = {"new": 1, "same": 1, "less": 1, "more": 2, "flat": 1, "deep": {"a": 1}, "both": {"a": {"b": 2}, "c": 1}}
     paths = [("gone",), ("less",), ("more",), ("flat",), ("deep",), ("both", "a", "b"), ("new",)]
     assert list(changed_fields(old, new)) == paths
+
+
+def test_boolean_differs_from_number() -> None:
+    assert list(changed_fields({"a": 1, "b": [0], "c": 1}, {"a": True, "b": [False], "c": 1.0})) == [("a",), ("b",)]

@@ -14,16 +14,10 @@ from hypothesis import strategies as st
 from rewinddb.backup.recovery.combined_log import DivergedHistory
 from rewinddb.backup.recovery.diff import compare
 from rewinddb.backup.recovery.history import (
-    CHANGED,
-    CREATED,
-    DELETED,
-    DROPPED,
-    EXISTED,
     OLDER_TABLES_UNKNOWN,
     HistorySpan,
     OutsideHistory,
     combined_spans,
-    document_versions,
     documents_at,
     history_spans,
     merge_local_spans,
@@ -32,6 +26,7 @@ from rewinddb.backup.recovery.image_rows import VaultRows
 from rewinddb.backup.recovery.local_log import LocalLogInfo, local_history
 from rewinddb.backup.recovery.sources import vault_history, vault_source
 from rewinddb.backup.recovery.target_scan import NotFoundAtTarget, scan_to_target, select_tables
+from rewinddb.backup.recovery.versions import CHANGED, CREATED, DELETED, DROPPED, EXISTED, document_versions
 from rewinddb.backup.vaults.manifest import ImageBlock, TableImage
 from rewinddb.backup.vaults.plan import NoBaseImage, StopPoint, plan_restore
 from rewinddb.backup.vaults.vault import Vault

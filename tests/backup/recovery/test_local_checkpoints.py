@@ -12,12 +12,13 @@ from typing import Any
 import pytest
 
 from rewinddb.backup.recovery.checkpoints import Checkpoint, CheckpointDeleted, lock_checkpoint, rename_for_deletion
-from rewinddb.backup.recovery.history import CREATED, EXISTED, combined_spans, document_versions
+from rewinddb.backup.recovery.history import combined_spans
 from rewinddb.backup.recovery.local_log import local_history
 from rewinddb.backup.recovery.rebuild import TableSubset, rebuild
 from rewinddb.backup.recovery.row_chunks import table_chunks
 from rewinddb.backup.recovery.sources import vault_history
 from rewinddb.backup.recovery.target_scan import scan_to_target, select_tables
+from rewinddb.backup.recovery.versions import CREATED, EXISTED, document_versions
 from rewinddb.backup.vaults.plan import NoBaseImage, StopPoint
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.consensus.logstore import LogStore

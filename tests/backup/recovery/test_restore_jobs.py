@@ -250,7 +250,8 @@ def test_diverged_vault_is_read_only_if_chosen_or_before_divergence(small: Scrip
     job = job_of(small, log=server.own_log())
     for task in (read_tables, diff_targets, find_versions):
         with pytest.raises(DivergedHistory, match="entry 4"):
-            task(job, RecordingPipe())
+            task({**job, "log": server.own_log(2)}, RecordingPipe())
+    assert [one["log_index"] for one in find_versions(job)["versions"]] == [2, 3], "a complete log needs no vault"
     assert read_tables({**job, "is_chosen": True}, RecordingPipe())["log_index"] == 4
     assert read_tables({**job, "to": "index:3"}, RecordingPipe())["log_index"] == 3
     assert diff_targets({**job, "to": "index:3"}, RecordingPipe())["to"]["log_index"] == 3
@@ -278,6 +279,7 @@ def test_image_selection(small: ScriptedHistory) -> None:
 
 @pytest.mark.parametrize("task", [diff_targets, find_versions])
 def test_damaged_image_is_named_for_retry(small: ScriptedHistory, task: Any) -> None:
+    small.fill(2).write(put_row(2, 1))
     small.fill(5).ship()
     images = {image.image: image for image in (small.image(2), small.image(3))}
     job, without = job_of(small, **{"from": "index:3"}), []

@@ -476,7 +476,9 @@ def test_batches_are_bounded(small, monkeypatch):
         asked: list[int] = []
         with monkeypatch.context() as patched:
             patched.setattr(row_histories, limit, value)
-            patched.setattr(VaultRows, "find", lambda rows, table, keys, asked=asked: asked.append(len(keys)) or {})
+            patched.setattr(
+                VaultRows, "find", lambda rows, table, keys, keep, asked=asked: asked.append(len(keys)) or {}
+            )
             assert read_small(small, 2, index).chunks == [7, 1]
         assert asked == [3, 3, 1, 1]
     monkeypatch.setattr(row_histories, "CHUNK_BYTES", 1)

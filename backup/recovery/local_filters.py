@@ -1,0 +1,173 @@
+"""Stores the key filters of a server's own log, each with the position of its entries in the WAL.
+
+A file is named after its first entry, and describes about one WAL segment. It is a sequence of frames, each the length
+and the CRC-32C of its content, then a `StoredFilter`. Files are only appended to, and never synced.
+
+Invariant: a file is used only if the WAL has the very record with which its last valid frame ends, and a frame is
+appended only to such a file. So a filter of another history, as in a data directory that was copied back, is ignored.
+"""
+
+from __future__ import annotations
+
+import re
+import struct
+from bisect import bisect_right
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import google_crc32c
+import msgspec
+
+from rewinddb.backup.vaults.key_filters import FORMAT, KeyFilter, describe_entries
+from rewinddb.backup.vaults.row_filter import EntryRun
+from rewinddb.model.undecodable import UNDECODABLE
+from rewinddb.wal.log_tail import EntriesGone, Known, LogTail, Position
+from rewinddb.wal.record import FIRST_ENTRY_KIND, HEADER_BYTES, Record
+
+RUN_BYTES: Final = 1 << 20  # of log per filter; at most this much at the end of the log has none
+ENTRY_COST_BYTES: Final = 1024  # counted for each entry too, because many small ones take longer to read
+READ_BYTES: Final = 64 << 10
+
+_FRAME: Final = struct.Struct("<II")
+_NAME: Final = re.compile(r"[0-9a-f]{16}\Z")
+
+
+class StoredFilter(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """A filter with the WAL positions from which its first entry and the one after its last are found.
+
+    `last_header` is the header of the last entry's record, which is at `last_record` and includes a checksum.
+    """
+
+    format: int
+    filter: KeyFilter
+    start: Position
+    following: Position
+    last_record: Position
+    last_header: bytes
+
+
+class _FilterFile(NamedTuple):
+    filters: list[StoredFilter]
+    size: int  # of their frames
+
+
+_DECODER: Final = msgspec.msgpack.Decoder(StoredFilter)
+
+
+class LocalFilters:
+    """The filters in `folder`, which may be missing, of the log that `tail` reads."""
+
+    def __init__(self, folder: Path, tail: LogTail) -> None:
+        self._folder = folder
+        self._tail = tail
+        self._firsts: list[int] = []
+        with suppress(OSError):
+            self._firsts = sorted(int(path.name, 16) for path in folder.iterdir() if _NAME.match(path.name))
+
+    def runs(self, first: int, last: int) -> Iterator[EntryRun[Position | None]]:
+        """Divides the entries `first` to `last` into runs, with their filters and positions as far as known."""
+        position: Position | None = None
+        for name in self._firsts[max(bisect_right(self._firsts, first) - 1, 0) : bisect_right(self._firsts, last)]:
+            for stored in self._load(name).filters:
+                found = stored.filter
+                if found.first_index > last:
+                    break
+                if found.first_index > first:
+                    yield EntryRun(first, found.first_index - 1, None, position)
+                    first = found.first_index
+                if found.last_index >= first:
+                    yield EntryRun(first, min(found.last_index, last), found, stored.start)
+                    first = found.last_index + 1
+                if first > last:
+                    return
+                position = stored.following
+        if first <= last:
+            yield EntryRun(first, last, None, position)
+
+    def update(self, known: Known, checked_index: int) -> int:
+        """Adds filters up to the end of the log, and returns the last entry that has one. Raises OSError, EntriesGone.
+
+        The files up to the entry `checked_index` were found complete before. From the first gap after it, all filters
+        are built again.
+        """
+        end, newest, name = self._truncate(known.first_index, checked_index)
+        if newest is not None:
+            self._tail.seek(end + 1, newest.following)
+        while (run := self._read_run(end + 1, known)) is not None:
+            start, records = run
+            entries = [(index, term, kind - FIRST_ENTRY_KIND, data) for kind, term, index, data in records]
+            found, last_record = describe_entries(entries), self._tail.last_record
+            if found is None:
+                raise EntriesGone(f"One of the log entries {end + 1} to {records[-1].log_index} is malformed.")
+            if newest is None or newest.last_record[0] != last_record[0]:
+                name = end + 1
+                self._folder.mkdir(parents=True, exist_ok=True, mode=0o700)
+            following = (last_record[0], last_record[1] + HEADER_BYTES + len(records[-1].payload))
+            newest = StoredFilter(FORMAT, found, start, following, last_record, self._tail.header_at(last_record))
+            content = msgspec.msgpack.encode(newest)
+            with self._path(name).open("ab") as file:
+                file.write(_FRAME.pack(len(content), google_crc32c.value(content)) + content)
+            end = found.last_index
+        return end
+
+    def _truncate(self, first_index: int, checked_index: int) -> tuple[int, StoredFilter | None, int]:
+        """Deletes the filters of released entries and those after the first gap.
+
+        Returns the last entry that needs no new filter, the newest filter, and the name of its file.
+        """
+        end, newest, newest_name = first_index - 1, None, 0
+        for name, following in zip(self._firsts, [*self._firsts[1:], None], strict=False):
+            if following is not None and first_index < following <= checked_index:
+                end = following - 1
+                continue
+            filters, size = self._load(name) if name <= end + 1 else ([], 0)
+            if not filters or filters[-1].filter.last_index <= end:
+                self._path(name).unlink(missing_ok=True)
+                continue
+            with self._path(name).open("r+b") as file:
+                file.truncate(size)
+            end, newest, newest_name = filters[-1].filter.last_index, filters[-1], name
+        return end, newest, newest_name
+
+    def _read_run(self, first: int, known: Known) -> tuple[Position, list[Record]] | None:
+        """Reads the entries for the next filter, and their position. Returns None if there are too few."""
+        records = self._tail.read(first, known, 1)
+        start, size = self._tail.last_record, 0
+        more = records[:]
+        while more:
+            size += sum(len(record.payload) + ENTRY_COST_BYTES for record in more)
+            if size >= RUN_BYTES:
+                return start, records
+            more = self._tail.read(records[-1].log_index + 1, known, min(READ_BYTES, RUN_BYTES // 16))
+            records += more
+        return None
+
+    def _load(self, name: int) -> _FilterFile:
+        """Returns the valid frames at the start of a file, or none if they describe another log."""
+        try:
+            data = self._path(name).read_bytes()
+        except OSError:
+            return _FilterFile([], 0)
+        filters: list[StoredFilter] = []
+        size, expected = 0, name
+        while size + _FRAME.size <= len(data):
+            length, checksum = _FRAME.unpack_from(data, size)
+            content = data[size + _FRAME.size : size + _FRAME.size + length]
+            if len(content) < length or google_crc32c.value(content) != checksum:
+                break
+            try:
+                stored = _DECODER.decode(content)
+            except UNDECODABLE:
+                break
+            if stored.format != FORMAT or stored.filter.first_index != expected:
+                break
+            filters.append(stored)
+            size, expected = size + _FRAME.size + length, stored.filter.last_index + 1
+        if not filters or self._tail.header_at(filters[-1].last_record) != filters[-1].last_header:
+            return _FilterFile([], 0)
+        return _FilterFile(filters, size)
+
+    def _path(self, name: int) -> Path:
+        return self._folder / f"{name:016x}"

@@ -1,0 +1,72 @@
+"""Collections that move to an unnamed temporary file in a scratch directory when they outgrow a fixed size."""
+
+from __future__ import annotations
+
+import struct
+from array import array
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from tempfile import SpooledTemporaryFile
+from typing import Final
+from weakref import finalize
+
+from rewinddb.model.errors import BadSetting
+from rewinddb.model.formatting import format_size
+
+MEMORY_BYTES: Final = 8 << 20
+READ_BYTES: Final = 64 << 10
+MAX_RESULT_BYTES: Final = 64 << 20  # of rows that a job returns in one message, which may not be larger either
+
+_PLACE: Final = struct.Struct("<QQ")
+
+
+class SpilledBytes:
+    """Stores byte strings, each under a short handle. `folder` is None for the system's temporary directory."""
+
+    def __init__(self, folder: Path | None) -> None:
+        self._file = SpooledTemporaryFile(MEMORY_BYTES, dir=folder and str(folder))  # noqa: SIM115
+        self.size = 0
+        finalize(self, self._file.close)
+
+    def put(self, content: bytes) -> bytes:
+        """Appends `content` and returns its handle."""
+        self._file.seek(self.size)
+        self._file.write(content)
+        self.size += len(content)
+        return _PLACE.pack(self.size - len(content), len(content))
+
+    def get(self, handle: bytes) -> bytes:
+        return self.read(*_PLACE.unpack(handle))
+
+    def read(self, offset: int, size: int) -> bytes:
+        self._file.seek(offset)
+        return self._file.read(size)
+
+
+def check_result_size(handles: Iterable[bytes | None], hint: str) -> None:
+    """Raises BadSetting if the rows with these `SpilledBytes` handles are too large to be loaded together."""
+    size = sum(_PLACE.unpack(handle)[1] for handle in handles if handle is not None)
+    if size > MAX_RESULT_BYTES:
+        raise BadSetting(
+            f"The requested documents have {format_size(size)}; the limit is {format_size(MAX_RESULT_BYTES)}.", hint
+        )
+
+
+class SpilledNumbers:
+    """A sequence of unsigned 64-bit numbers."""
+
+    def __init__(self, folder: Path | None) -> None:
+        self._stored = SpilledBytes(folder)
+        self._count = 0
+
+    def extend(self, numbers: Iterable[int]) -> None:
+        added = array("Q", numbers)
+        self._stored.put(added.tobytes())
+        self._count += len(added)
+
+    def __len__(self) -> int:
+        return self._count
+
+    def __iter__(self) -> Iterator[int]:
+        for offset in range(0, self._stored.size, READ_BYTES):
+            yield from array("Q", self._stored.read(offset, READ_BYTES))
