@@ -22,6 +22,7 @@ import sys
 import tempfile
 import threading
 import time
+import traceback
 from collections import Counter
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -160,7 +161,13 @@ class World:
     def _await_clients(self):
         before = [(client, client.completed + 1) for client in self._clients]
         is_served = lambda: self.violations or all(client.completed >= count for client, count in before)  # noqa: E731
-        self.wait(is_served, "an answer to every client")
+        try:
+            self.wait(is_served, "an answer to every client")
+        except AssertionError as error:
+            frames = sys._current_frames()
+            for client in (client for client, count in before if client.completed < count):
+                error.add_note(f"{type(client).__name__}:\n{''.join(traceback.format_stack(frames[client.ident]))}")
+            raise
 
     def _check_step(self):
         self._await_clients()

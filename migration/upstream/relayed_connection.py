@@ -38,8 +38,7 @@ class RelayedConnection(Connection):
     def __init__(self, clients: Clients, switch: UpstreamSwitch) -> None:
         super().__init__(clients)
         self._switch = switch
-        self._is_local = switch.is_local
-        self.is_local_user = switch.is_local
+        self._is_local = False
         self._upstream = UpstreamConnection(self)
         self._server: Any = None  # the upstream transport, while it is connected
         self._is_full = False  # its write buffer is full
@@ -47,7 +46,6 @@ class RelayedConnection(Connection):
         self._connecting: asyncio.Task[None] | None = None
         self._login = LoginObserver()
         self._queries = QueryStream(self._is_intercepted, self._upstream.note_forwarded)
-        self._queries.is_held = switch.is_held
         self._waits: dict[int, bytes] = {}  # NOREPLY_WAITs by token, forwarded once the local session has finished them
         self._early = b""  # received before the upstream connection or the login was ready
         self._refusal = ""  # why the connection is rejected
@@ -57,6 +55,9 @@ class RelayedConnection(Connection):
     # -- called by the client's transport
 
     def connected(self, wire: ConnectionTransport, address: tuple[str, int], own_host: Callable[[], str] = str) -> None:
+        # The switch may have changed since the constructor, and it reaches only connections that are registered.
+        self._is_local = self.is_local_user = self._switch.is_local
+        self._queries.is_held = self._switch.is_held
         if self._is_local:
             super().connected(wire, address, own_host)
             return

@@ -87,6 +87,14 @@ class World:
             owns_data=lambda: self.switch.is_local,
         )
 
+    def accept(self):
+        connection = RelayedConnection(self.clients, self.switch)
+        self.after_accept()
+        return connection
+
+    def after_accept(self):
+        """Runs between accepting a socket and connecting its transport, which are separate steps of the event loop."""
+
     @property
     def answered(self):
         """The number of queries that each side has run."""
@@ -110,7 +118,7 @@ def world(serving):
 
         there = yield serving()
         made = World(there, (yield serving(other_servers=FakeAuthServers(there.port))))
-        listener = DriverListener(lambda: RelayedConnection(made.clients, made.switch), reactor, "127.0.0.1", 0)
+        listener = DriverListener(made.accept, reactor, "127.0.0.1", 0)
         yield listener.start()
         listeners.append(listener)
         made.port = listener.port
@@ -143,6 +151,38 @@ def test_held_queries_continue_on_selected_side(world):
         client.ask(8, [1, 8])
         w.switch.release(is_local=w.switch.is_local)
         assert await client.answer() == (8, {"t": 1, "r": [8]})
+
+    yield as_deferred(run())
+
+
+@pytest.mark.parametrize(("is_local", "answered"), [(False, (1, 0)), (True, (0, 1))])
+@pytest_twisted.inlineCallbacks
+def test_client_accepted_just_before_a_release_is_served(world, is_local, answered):
+    w = yield world()
+
+    async def run():
+        await w.held()
+        w.after_accept = lambda: w.switch.release(is_local)
+        client = await Client(w.port).log_in()
+        client.ask(1, [1, 1])
+        assert await client.answer() == (1, {"t": 1, "r": [1]})
+        assert w.answered == answered
+
+    yield as_deferred(run())
+
+
+@pytest_twisted.inlineCallbacks
+def test_client_accepted_just_before_a_hold_is_held(world):
+    w = yield world()
+
+    async def run():
+        w.after_accept = w.switch.hold
+        client = await Client(w.port).log_in()
+        client.ask(1, [1, 1])
+        assert await client.is_silent()
+        w.switch.release(is_local=True)
+        assert await client.answer() == (1, {"t": 1, "r": [1]})
+        assert w.answered == (0, 1)
 
     yield as_deferred(run())
 
