@@ -30,6 +30,7 @@ from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
 from rewinddb.backup.service.checkpoints.lifecycle import create_checkpoint_manager
 from rewinddb.backup.service.startup import create_backup_service
 from rewinddb.backup.service.time_travel.cache import create_time_travel
+from rewinddb.branches.diff.service import branch_diffs_table
 from rewinddb.branches.process import BranchEntryPoint
 from rewinddb.branches.service import create_branch_service
 from rewinddb.branches.table import branches_table
@@ -441,7 +442,8 @@ class Assembly:
             launcher=self.backups.launcher,
             entry_point=BranchEntryPoint("rewinddb.app.branch_preload"),
         )
-        context.system_tables.add(branches_table(self.branches, context))
+        diffs = branch_diffs_table(self.branches, history, context.launcher)
+        context.system_tables.add(branches_table(self.branches, context), diffs)
 
         self.replication = create_replication(context)
         self.cutover = CutoverService(context, backups=self.backups, replication=self.replication)

@@ -55,6 +55,7 @@ JOBS: Final = {
     "rebuild_table": "rewinddb.backup.service.time_travel.rebuild_jobs",
     "rebuild_all": "rewinddb.backup.service.time_travel.rebuild_jobs",
     "prepare_branch": "rewinddb.branches.prepare.job",
+    "diff_branches": "rewinddb.branches.diff.job",
 }
 """Maps the tag of each request to the module that has a handler of that name."""
 
@@ -70,6 +71,7 @@ NICENESS_OF: Final = {
     "rebuild_table": INTERACTIVE_NICENESS,
     "rebuild_all": INTERACTIVE_NICENESS,
     "prepare_branch": INTERACTIVE_NICENESS,
+    "diff_branches": INTERACTIVE_NICENESS,
     "find_activity": INTERACTIVE_NICENESS,
     "find_writes": INTERACTIVE_NICENESS,
 }

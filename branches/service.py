@@ -295,6 +295,10 @@ class BranchService:
             )
         return branch.wake()
 
+    async def link_rows(self, name: str, folder: Path) -> Checkpoint:
+        """Hard-links a branch's current rows into a new directory."""
+        return await self._builder.link(self.awake(name), folder)
+
     # -- creation
 
     def _check_limits(self, request: BranchRequest) -> None:

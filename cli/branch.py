@@ -10,10 +10,11 @@ import click
 
 from rewinddb.branches.settings import OPTIONAL_FEATURES
 from rewinddb.cli.admin_client import Row, system_table, times_to_iso
-from rewinddb.cli.branch_run import create_branch, local_client, run_in_branch, warn_about_branch
+from rewinddb.cli.branch_diff import format_branch_diff, read_branch_diff
+from rewinddb.cli.branch_run import RunOptions, create_branch, local_client, run_in_branch, warn_about_branch
 from rewinddb.cli.click_classes import PathArgument, SectionedGroup
 from rewinddb.cli.options import RECOVERY_TARGETS, client_options, combine, pop_connection_params
-from rewinddb.cli.output import EXIT_CODES, Output, format_table, format_timestamp
+from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, EXIT_OK, EXIT_USAGE, Output, format_table, format_timestamp
 from rewinddb.dump.driver_client import r
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import format_duration, format_size, parse_duration_ms
@@ -82,9 +83,11 @@ def create(name: str, expires: str | None, **flags: Any) -> None:
 @branch.command("run", context_settings={"allow_interspersed_args": False})
 @click.argument("command", nargs=-1, required=True, metavar="-- COMMAND [ARGS]...")
 @click.option("--allow-unused", is_flag=True, help="Succeed even if the command never connects to the branch.")
+@click.option("--keep", is_flag=True, help="Keep the branch if the command fails.")
+@click.option("--diff", "shows_diff", is_flag=True, help="At the end, show what the command changed.")
 @branch_options
 @client_options
-def run(command: tuple[str, ...], allow_unused: bool, **flags: Any) -> None:
+def run(command: tuple[str, ...], allow_unused: bool, keep: bool, shows_diff: bool, **flags: Any) -> None:
     """Run a command, such as a test suite, against a temporary branch.
 
     The command finds the branch in its environment: RETHINKDB_HOSTNAME, RETHINKDB_DRIVER_PORT, and
@@ -95,7 +98,10 @@ def run(command: tuple[str, ...], allow_unused: bool, **flags: Any) -> None:
     environment = click.get_current_context().find_root().obj
     with output.errors():
         fields, server = pop_branch_fields(flags), pop_connection_params(flags)
-        code = run_in_branch(command, fields, server, output, environment=environment, allow_unused=allow_unused)
+        options = RunOptions(environment, allows_unused=allow_unused, keeps_failed=keep, shows_diff=shows_diff)
+        code, changes = run_in_branch(command, fields, server, output, options)
+    if changes is not None:
+        output.done(format_branch_diff(changes), changes, code)
     raise SystemExit(code)
 
 
@@ -110,10 +116,32 @@ def list_branches(**flags: Any) -> None:
         output.done(lines, {"branches": rows})
 
 
+@branch.command("diff", epilog=f"{EXIT_CODES} With --exit-code: 0 no difference, 1 differences, 2 any error.")
+@click.argument("name")
+@click.argument("other", required=False)
+@click.option("--samples", type=click.IntRange(0, 100), help="Rows to show per table and kind of change. [3]")
+@click.option("--exit-code", is_flag=True, help="Exit with 1 if there are differences.")
+@client_options
+def diff(name: str, other: str | None, samples: int | None, exit_code: bool, **flags: Any) -> None:
+    """Show what a branch has changed: tables, indexes, write hooks, rows and fields.
+
+    The branch NAME is compared with its state at creation or at the last reset. With OTHER, the differences are those
+    that lead from NAME to the branch OTHER.
+    """
+    output = Output(flags)
+    try:
+        with output.errors(), local_client(pop_connection_params(flags)) as client:
+            result = read_branch_diff(client, name, other, samples)
+    except SystemExit as failure:
+        raise SystemExit(EXIT_USAGE if exit_code else failure.code) from None
+    output.done(format_branch_diff(result), result, EXIT_FAILED if exit_code and result["has_changes"] else EXIT_OK)
+
+
 @branch.command("reset", epilog=EXIT_CODES)
 @click.argument("name")
+@click.option("--expires", metavar="DURATION", help=f"A new lifetime, such as 12h or 2d, or {NEVER}. [as last set]")
 @client_options
-def reset(name: str, **flags: Any) -> None:
+def reset(name: str, expires: str | None, **flags: Any) -> None:
     """Recreate a branch with its original options, keeping its port and passwords.
 
     A branch of a past state returns to that state. Any other branch gets the current data.
@@ -121,9 +149,10 @@ def reset(name: str, **flags: Any) -> None:
     output = Output(flags)
     with output.errors():
         server = pop_connection_params(flags)
+        changes = {"reset": True} | ({} if expires is None else {"expires": _expiry_time(expires)})
         with local_client(server) as client:
             client.row_by_name("branches", name)
-            query = system_table("branches").get(name).update({"reset": True}, return_changes="always")
+            query = system_table("branches").get(name).update(changes, return_changes="always")
             row = times_to_iso(client.write(f"reset the branch {name}", query)["changes"][0]["new_val"])
         warn_about_branch(row, output)
         output.done(_format_ready(row, server.host), row)

@@ -11,16 +11,30 @@ import shutil
 import subprocess
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from datetime import datetime
 from typing import Final
 
 from rewinddb.cli.admin_client import AdminClient, Row, system_table, times_to_iso
+from rewinddb.cli.branch_diff import read_branch_diff
 from rewinddb.cli.output import Output
 from rewinddb.dump.driver_client import ConnectionParams, r
 from rewinddb.model.errors import BadSetting, ToolFailed
+from rewinddb.model.formatting import format_duration
 
 LEASE_S: Final = 600  # how long a temporary branch outlives its last renewal
 RENEW_INTERVAL_S: Final = 120.0
 SIGNAL_EXIT_BASE: Final = 128  # as in shells, a command killed by a signal exits with this plus the signal's number
+
+
+@dataclass(frozen=True, slots=True)
+class RunOptions:
+    """The environment of the command, and the flags of `branch run`."""
+
+    environment: Mapping[str, str]
+    allows_unused: bool = False
+    keeps_failed: bool = False
+    shows_diff: bool = False
 
 
 def local_client(server: ConnectionParams) -> AdminClient:
@@ -35,35 +49,36 @@ def create_branch(client: AdminClient, fields: Row) -> Row:
 
 
 def run_in_branch(
-    command: Sequence[str],
-    fields: Row,
-    server: ConnectionParams,
-    output: Output,
-    *,
-    environment: Mapping[str, str],
-    allow_unused: bool,
-) -> int:
-    """Runs a command against a temporary branch with the given `fields`, and returns its exit code.
+    command: Sequence[str], fields: Row, server: ConnectionParams, output: Output, options: RunOptions
+) -> tuple[int, Row | None]:
+    """Runs a command against a temporary branch with the given `fields`, and returns its exit code and any diff.
 
     Raises:
         BadSetting: there is no such command.
-        ToolFailed: the branch cannot be created, or the command succeeds without connecting to it and `allow_unused`
-            is not set.
+        ToolFailed: the branch cannot be created, or the command succeeds but the options require more: it has not
+            connected to the branch, or its diff cannot be shown.
     """
-    if shutil.which(command[0], path=environment.get("PATH")) is None:
+    if shutil.which(command[0], path=options.environment.get("PATH")) is None:
         raise BadSetting(f"There is no command {command[0]!r}.")
     client = local_client(server)
-    with temporary_branch(client, fields, "run") as branch:
+    code, changes = 0, None
+    with temporary_branch(client, fields, "run", (lambda: code != 0) if options.keeps_failed else None) as branch:
         output.notice(f"{branch['name']} is ready on port {branch['port']}")
         warn_about_branch(branch, output)
         variables = {"RETHINKDB_HOSTNAME": server.host, "RETHINKDB_DRIVER_PORT": str(branch["port"])}
         if branch.get("password"):
             variables["RETHINKDB_PASSWORD"] = branch["password"]
-        process = subprocess.Popen(command, env={**environment, **variables})
+        process = subprocess.Popen(command, env={**options.environment, **variables})
         code = _wait_for_exit(process, client, branch["name"], output)
-        if not allow_unused:
-            _check_used(client, branch["name"], code, output)
-        return code
+        if options.keeps_failed and code:
+            _keep(client, branch, output)
+        if options.shows_diff:
+            with _warning_after_failure(code, output):
+                changes = read_branch_diff(client, branch["name"])
+        if not options.allows_unused:
+            with _warning_after_failure(code, output):
+                _check_used(client, branch["name"])
+        return code, changes
 
 
 def warn_about_branch(branch: Row, output: Output) -> None:
@@ -78,32 +93,65 @@ def warn_about_branch(branch: Row, output: Output) -> None:
         )
 
 
-def _check_used(client: AdminClient, name: str, code: int, output: Output) -> None:
-    """Raises ToolFailed if a successful command did not use the branch; only warns if the command failed anyway."""
+@contextmanager
+def _warning_after_failure(code: int, output: Output) -> Iterator[None]:
+    """Turns ToolFailed into a warning if the command has failed anyway, so that its exit code is kept."""
+    try:
+        yield
+    except ToolFailed as error:
+        if code == 0:
+            raise
+        output.warn(str(error))
+
+
+def _keep(client: AdminClient, branch: Row, output: Output) -> None:
+    """Replaces a temporary branch's lease with the lifetime that it was created with."""
+    name, expires, until = branch["name"], None, ""
+    if branch["expires"] is not None:
+        lifetime = datetime.fromisoformat(branch["expires"]) - datetime.fromisoformat(branch["made"])
+        expires, until = r.now().add(lifetime.total_seconds()), f" for {format_duration(lifetime.total_seconds())}"
+    if client.row("branches", name) is None:
+        output.warn(f"The branch {name} cannot be kept: it was dropped while the command ran.")
+        return
+    client.update("branches", name, {"expires": expires})
+    password = f", with the password {branch['password']}" if branch.get("password") else ""
+    output.warn(
+        f"The command failed, so the branch {name} is kept{until} on port {branch['port']}{password}. "
+        f"`rewinddb branch diff {name}` shows its changes, and `rewinddb branch drop {name}` drops it."
+    )
+
+
+def _check_used(client: AdminClient, name: str) -> None:
+    """Raises ToolFailed unless a client has logged in to the branch."""
     row = client.row("branches", name)
     if row is None:
-        problem = ToolFailed(f"The branch {name} was dropped while the command ran, so its use is unknown.")
-    elif row.get("used", True):  # a server of an earlier release does not report it
-        return
-    else:
-        problem = ToolFailed(
+        raise ToolFailed(f"The branch {name} was dropped while the command ran, so its use is unknown.")
+    if not row.get("used", True):  # a server of an earlier release does not report it
+        raise ToolFailed(
             "The command never connected to the branch. If it used a database, that may have been production.",
             "Make it read RETHINKDB_HOSTNAME and RETHINKDB_DRIVER_PORT, or pass --allow-unused.",
         )
-    if code == 0:
-        raise problem
-    output.warn(str(problem))
 
 
 @contextmanager
-def temporary_branch(client: AdminClient, fields: Row, name_prefix: str) -> Iterator[Row]:
-    """Creates a branch and yields its row. At the end, drops the branch and closes the client."""
+def temporary_branch(
+    client: AdminClient, fields: Row, name_prefix: str, is_kept: Callable[[], bool] | None = None
+) -> Iterator[Row]:
+    """Creates a branch and yields its row. At the end, drops the branch unless it `is_kept`, and closes the client.
+
+    If it may be kept, its row shows the server's default lifetime.
+    """
     name = f"{name_prefix}-{secrets.token_hex(4)}"
+    lease = {"expires": r.now().add(LEASE_S)}
     with client:
         try:
-            yield create_branch(client, {**fields, "name": name, "expires": r.now().add(LEASE_S)})
+            row = create_branch(client, {**fields, "name": name, **({} if is_kept else lease)})
+            if is_kept:
+                client.update("branches", name, lease)
+            yield row
         finally:
-            client.delete("branches", name)
+            if not (is_kept and is_kept()):
+                client.delete("branches", name)
 
 
 def renew_until(wait: Callable[[float], bool], client: AdminClient, name: str, output: Output) -> None:

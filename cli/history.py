@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -13,7 +14,7 @@ from rewinddb.backup.vaults.replication_gaps import format_gap_lines
 from rewinddb.cli.admin_client import AdminClient, Row
 from rewinddb.cli.click_classes import SectionedCommand
 from rewinddb.cli.options import DIRECTORY, RECOVERY_TARGETS, client_options, pop_connection_params
-from rewinddb.cli.output import EXIT_CODES, Output, parse_key, string_key_hint, truncate
+from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, EXIT_OK, Output, parse_key, string_key_hint, truncate
 from rewinddb.cli.vault_arguments import VaultArguments, now_ms, parse_target_in_vault, vault_options
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import plural
@@ -84,12 +85,16 @@ def _format_history(result: Row) -> list[str]:
             line += "  (the log before this is missing)"
         lines.append(line)
         if previous is not None and version["row"] is not None:
-            lines += _format_changed_fields(previous, version["row"])
+            lines += [FIELD_INDENT + line for line in format_changed_fields(previous, version["row"])]
         previous = version["row"]
     return [*lines, plural(len(result["versions"]), "version"), *format_gap_lines(result)]
 
 
-def _format_changed_fields(old: Row, new: Row) -> list[str]:
+def format_field_path(path: Sequence[str]) -> str:
+    return json.dumps(".".join(path), ensure_ascii=False)[1:-1]
+
+
+def format_changed_fields(old: Row, new: Row) -> list[str]:
     from rewinddb.backup.recovery.diff import changed_fields
 
     def value(row: Any, path: tuple[str, ...]) -> str:
@@ -100,13 +105,10 @@ def _format_changed_fields(old: Row, new: Row) -> list[str]:
         return truncate(json.dumps(row, ensure_ascii=False), MAX_VALUE_CHARACTERS)
 
     paths = list(changed_fields(old, new))
-    lines = [
-        f"{json.dumps('.'.join(path), ensure_ascii=False)[1:-1]}: {value(old, path)} -> {value(new, path)}"
-        for path in paths[:MAX_FIELDS]
-    ]
+    lines = [f"{format_field_path(path)}: {value(old, path)} -> {value(new, path)}" for path in paths[:MAX_FIELDS]]
     if len(paths) > MAX_FIELDS:
         lines.append(f"and {plural(len(paths) - MAX_FIELDS, 'more field')}")
-    return [FIELD_INDENT + line for line in lines]
+    return lines
 
 
 def _format_position(log_index: int, time: str | None) -> str:
@@ -143,7 +145,8 @@ def diff(names: tuple[str, ...], start: str, end: str, max_keys: int, **flags: A
             source = HistorySource(vault=VaultRef(vault_args.access()), now_ms=now_ms())
             request = DiffTargets(source=source, first=start, second=end, names=list(names), page=DiffPage(0, max_keys))
             result = to_datum(diff_targets(request, NullPipe()))
-        output.done([*_format_diff(result), *format_gap_lines(result)], result)
+        code = EXIT_FAILED if result["older_tables"] else EXIT_OK
+        output.done([*_format_diff(result), *format_gap_lines(result)], result, code)
 
 
 def _format_diff(result: Row) -> list[str]:

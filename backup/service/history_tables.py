@@ -88,15 +88,17 @@ def history_tables(reader: HistoryReader) -> list[SystemTable]:
         return None if work is None else env.fibers.wait(work)
 
     return [
-        _computed_table("vault_contents", vault_contents),
-        _computed_table("history", history),
-        _computed_table("differences", differences),
-        _computed_table("activity", activity),
-        _computed_table("writes", writes, is_open=True),
+        computed_table("vault_contents", vault_contents),
+        computed_table("history", history),
+        computed_table("differences", differences),
+        computed_table("activity", activity),
+        computed_table("writes", writes, is_open=True),
     ]
 
 
-def _computed_table(name: str, compute: Callable[[Env, Any], object], is_open: bool = False) -> SystemTable:
+def computed_table(name: str, compute: Callable[[Env, Any], object], is_open: bool = False) -> SystemTable:
+    """Builds a table whose rows `compute` derives from their key. Only `admin` may read it, unless it `is_open`."""
+
     def row(env: Env, key: Any, form: str) -> Row | None:
         try:
             result = compute(env, key)

@@ -186,6 +186,12 @@ def _branch_reset(name: str) -> Any:
     return _changed_row(_branches().get(name).update({"reset": True}, return_changes="always"), name, "new_val")
 
 
+def _branch_diff(name: str, other: str | None = None, samples: int | None = None) -> Any:
+    """Returns what a branch has changed since its creation, or how the branch `other` differs from it."""
+    diffs = r.db(_SYSTEM).table("branch_diffs", read_mode="outdated")
+    return diffs.get([name, other, {"samples": samples}]).without("id")
+
+
 def _branch_drop(name: str) -> Any:
     """Drops a branch, even if clients are connected, and returns its last row."""
     return _changed_row(_branches().get(name).delete(return_changes="always"), name, "old_val")
@@ -220,6 +226,7 @@ def extend() -> None:
         "branches": _branches,
         "branch_create": _branch_create,
         "branch_reset": _branch_reset,
+        "branch_diff": _branch_diff,
         "branch_drop": _branch_drop,
     }
     for name, function_of_all in whole.items():

@@ -7,7 +7,7 @@ from rethinkdb import r
 from integration import DEADLINE_S
 from integration.stateful.machine import Machine, read_tables, reql_table, step
 from integration.stateful.operations import DELETE, FLAG, KEYS, TOGGLE, to_reql
-from integration.stateful.oracle import Snapshot, require, require_equal
+from integration.stateful.oracle import Snapshot, count_changes, require, require_equal, row_pairs
 from integration.stateful.server import SYSTEM, JobFailed
 
 BRANCHES = SYSTEM.table("branches")
@@ -17,12 +17,16 @@ MASK_FORMS = ("{}", "[{}]", "{},", "[{} for _ in range(1)]", "r.expr([{}])")
 
 @dataclass
 class Branch:
-    """snapshot: its point in time, or None for the present. masked: the table whose flags are overwritten."""
+    """snapshot: its point in time, or None for the present. masked: the table whose flags are overwritten.
+
+    first_rows: its rows at creation.
+    """
 
     name: str
     snapshot: Snapshot | None
     masked: str | None
     rows: dict | None = None
+    first_rows: dict | None = None
 
 
 class BranchRules(Machine):
@@ -91,12 +95,48 @@ class BranchRules(Machine):
             branch.rows[branch.masked] = {
                 key: row | {FLAG: "masked"} for key, row in branch.rows[branch.masked].items()
             }
+        branch.first_rows = dict(branch.rows)
         self.check_branch()
 
-    def run_in_branch(self, query):
+    @step(weight=6, when=lambda self: self.branch is not None)
+    def diff_branch(self):
+        """Its diff and its history both start with the masked rows."""
+        branch = self.branch
+        self.log("diff the branch")
+        self.check_diff(None, branch.first_rows, branch.rows)
+        made = self.server.run(BRANCHES.get(branch.name)["made"].to_iso8601())
+        first_rows = read_tables(lambda query: self.run_in_branch(query, at=made), self.model.databases)
+        require_equal(first_rows, branch.first_rows, "branch-wrong-rows", "tables at the creation of the branch")
+
+    @step(weight=6, when=lambda self: self.branch is not None)
+    def diff_two_branches(self):
+        name = f"{self.branch.name}_other"
+        self.log("diff the branch and a new one")
+        result = self.server.run(BRANCHES.insert({"name": name}))
+        require(not result["errors"], "branch-failed", result.get("first_error"))
+        try:
+            self.check_diff(name, self.branch.rows, self.model.rows)
+        finally:
+            self.server.run(BRANCHES.get(name).delete())
+
+    def check_diff(self, other, first, second):
+        """Each listed table has the right counts and rows, and the others are equal."""
+        report = self.server.run(SYSTEM.table("branch_diffs").get([self.branch.name, other, {"samples": 100}]))
+        is_withheld = other is not None and self.branch.masked is not None
+        first, second = dict(first), dict(second)
+        for table in report["tables"]:
+            pairs = row_pairs(first.pop(table["before"], {}), second.pop(table["after"], {}))
+            counts = count_changes(pairs)
+            require_equal({name: table[name] for name in counts}, counts, "branch-diff", f"{table}")
+            samples = [(sample["old_val"], sample["new_val"]) for sample in table["samples"]]
+            expected = [] if is_withheld else [(old, new) for old, new in pairs if old != new]
+            require_equal(samples, expected, "branch-diff", f"samples of {table}")
+        require_equal(first, second, "branch-diff", f"the tables that are not in {report}")
+
+    def run_in_branch(self, query, **options):
         port = self.server.run(BRANCHES.get(self.branch.name)["port"])
         with r.connect("127.0.0.1", port, timeout=DEADLINE_S) as connection:
-            return query.run(connection)
+            return query.run(connection, **options)
 
     def check_branch(self):
         actual = read_tables(self.run_in_branch, self.model.databases)

@@ -1,0 +1,84 @@
+"""The worker job that compares two states of branches."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Collection, Iterable, Iterator
+from heapq import merge
+from itertools import groupby, islice
+from operator import itemgetter
+from pathlib import Path
+
+from rewinddb.backup.recovery.image_rows import CheckpointRows, ImageRows
+from rewinddb.backup.recovery.key_sorter import KeySorter
+from rewinddb.backup.recovery.local_log import LocalLogInfo, LocalSegment, local_history
+from rewinddb.backup.vaults.manifest import TableImage
+from rewinddb.backup.vaults.plan import ReplayPlan, ReplayStep
+from rewinddb.branches.diff.report import DiffBranches, Differences, LogRange, TableChanges
+from rewinddb.branches.diff.rows import RowComparer, TableRows
+from rewinddb.branches.diff.schema import database_changes, pair_tables, schema_changes
+from rewinddb.model.catalog import Table
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, decode_for_tables
+from rewinddb.server.host.event_loop import RECURSION_LIMIT
+from rewinddb.server.jobs.pipe import SimplePipe
+from rewinddb.storage.checkpoint_reader import CheckpointReader
+
+
+class _State:
+    """The catalog and rows of a storage directory, which is a checkpoint of `history` if that is given."""
+
+    def __init__(self, folder: Path, history: LocalLogInfo | None = None) -> None:
+        self._rows: ImageRows = CheckpointRows(folder)
+        if history is not None:
+            available = local_history(history)
+            [image] = (image for image in available.contents.images if image.image == folder.name)
+            self._rows = available.open_rows(image)
+        with CheckpointReader(folder) as reader:
+            self.catalog, self._counts = reader.catalog, reader.counts
+
+    def rows_of(self, table: Table | None) -> TableRows:
+        if table is None:
+            return TableRows(self._rows, None)
+        database, count = self.catalog.databases_by_uuid[table.database], self._counts.get(table.table_id, 0)
+        image = TableImage(table.table_id, table.uuid, database.name, table.name, count, 0, "", ())
+        return TableRows(self._rows, image)
+
+
+def diff_branches(request: DiffBranches, pipe: SimplePipe) -> Differences:
+    sys.setrecursionlimit(RECURSION_LIMIT)
+    old, new = _State(request.old, request.old_history), _State(request.new)
+    comparer = RowComparer(request.samples, request.shows_values)
+    tables: list[TableChanges] = []
+    logged: dict[int, tuple[TableChanges, TableRows, TableRows]] = {}  # tables that differ only by `request.writes`
+    for before, after in pair_tables(old.catalog, new.catalog):
+        changes = schema_changes(old.catalog, new.catalog, (before, after))
+        was, now = old.rows_of(before), new.rows_of(after)
+        changes.rows_before, changes.rows_after = was.count, now.count
+        tables.append(changes)
+        keys = (key for key, _ in groupby(merge(was.all_keys(), now.all_keys())))
+        if before is None or after is None:
+            comparer.compare(changes, was, now, islice(keys, comparer.samples))
+            changes.inserted, changes.deleted = now.count, was.count
+        elif request.writes is None or (before.table_id, before.uuid) != (after.table_id, after.uuid):
+            comparer.compare(changes, was, now, keys)
+        else:
+            logged[after.table_id] = changes, was, now
+    for table_id, rows in groupby(_written_keys(request.writes or (), logged, request.scratch), itemgetter(0)):
+        comparer.compare(*logged[table_id], (key for _, key, _ in rows))
+    changed = sorted((table for table in tables if table.has_changes), key=lambda one: one.after or one.before or "")
+    return Differences(databases=database_changes(old.catalog, new.catalog), tables=changed)
+
+
+def _written_keys(
+    writes: Iterable[LogRange], table_ids: Collection[int], scratch: Path
+) -> Iterator[tuple[int, bytes, object]]:
+    """Yields each written key once, sorted by table and key."""
+    sorter = KeySorter(scratch)
+    for part in writes:
+        history, first, last = local_history(part.log), part.after_index + 1, part.last_index
+        step = ReplayStep(LocalSegment(first, last, 0, 0), first, last)
+        for _, _, _, payload in history.read(ReplayPlan(history.contents.images[0], (step,), None)):
+            for effect in decode_for_tables(payload, table_ids).effects if payload else ():
+                if effect[0] in (PUT_ROW, DELETE_ROW) and effect[1] in table_ids:
+                    sorter.add((effect[1], effect[2], 0, None, effect[1], False))
+    return sorter.rows()

@@ -1,0 +1,114 @@
+"""Compares two catalogs: databases, tables, indexes, write hooks and table settings."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
+from typing import Any, TypeVar
+
+from rewinddb.backup.recovery.query_scan import table_name
+from rewinddb.branches.diff.report import HookChange, IndexChange, Renaming, SettingChange, TableChanges
+from rewinddb.model.catalog import Catalog, Database, Index, Table
+from rewinddb.model.rethinkdb.function_blob import from_func_term
+from rewinddb.model.rethinkdb.pretty_query import index_query, write_hook_query
+from rewinddb.model.scratch_databases import is_scratch
+from rewinddb.reql.ids import Term
+from rewinddb.reql.terms.indexes import TERM_NAMES
+
+T = TypeVar("T")
+
+TablePair = tuple[Table | None, Table | None]
+
+
+def database_changes(old: Catalog, new: Catalog) -> list[Renaming]:
+    pairs = _pair(_databases(old), _databases(new), lambda one: one.uuid, lambda one: one.name)
+    names = ([None if one is None else one.name for one in pair] for pair in pairs)
+    changes = [Renaming(before=before, after=after) for before, after in names if before != after]
+    return sorted(changes, key=lambda change: change.after or change.before or "")
+
+
+def pair_tables(old: Catalog, new: Catalog) -> list[TablePair]:
+    """Pairs tables by UUID, which finds renames, and the rest by name, which finds those that were created again."""
+    named = [
+        [(table, table_name(catalog, table)) for database in _databases(catalog) for table in database.tables.values()]
+        for catalog in (old, new)
+    ]
+    pairs = _pair(named[0], named[1], lambda one: one[0].uuid, lambda one: one[1])
+    return [(before and before[0], after and after[0]) for before, after in pairs]
+
+
+def schema_changes(old: Catalog, new: Catalog, pair: TablePair) -> TableChanges:
+    """Compares everything about a table except its rows. The indexes and hook of a dropped table are not listed."""
+    before, after = pair
+    changes = TableChanges(
+        before=None if before is None else str(table_name(old, before)),
+        after=None if after is None else str(table_name(new, after)),
+    )
+    if after is None:
+        return changes
+    changes.indexes = list(_index_changes({} if before is None else before.indexes, after.indexes))
+    hooks = None if before is None else before.write_hook, after.write_hook
+    if _normalized(hooks[0]) != _normalized(hooks[1]):
+        changes.write_hook = HookChange(before=_hook_query(hooks[0]), after=_hook_query(hooks[1]))
+    if before is not None:
+        was, now = ({"primary_key": table.primary_key, **table.options} for table in (before, after))
+        changes.settings = [
+            SettingChange(setting=name, before=was.get(name), after=now.get(name))
+            for name in sorted({*was, *now})
+            if was.get(name) != now.get(name)
+        ]
+    return changes
+
+
+def _databases(catalog: Catalog) -> list[Database]:
+    return [database for database in catalog.databases.values() if not is_scratch(database)]
+
+
+def _pair(old: Iterable[T], new: Iterable[T], *keys: Callable[[T], Hashable]) -> list[tuple[T | None, T | None]]:
+    """Pairs the items by the first key, those that remain by the next, and the rest with None. Keys are unique."""
+    pairs: list[tuple[T | None, T | None]] = []
+    for key in keys:
+        left, right = ({key(item): item for item in side} for side in (old, new))
+        pairs += [(left.pop(shared), right.pop(shared)) for shared in list(left) if shared in right]
+        old, new = left.values(), right.values()
+    return [*pairs, *((item, None) for item in old), *((None, item) for item in new)]
+
+
+def _index_changes(old: Mapping[str, Index], new: Mapping[str, Index]) -> Iterator[IndexChange]:
+    def identity(index: Index) -> Hashable:
+        return index.index_id, repr(index.definition)  # two branches allocate the same IDs independently
+
+    for before, after in _pair(old.values(), new.values(), lambda index: index.name, identity):
+        names = [None if index is None else index.name for index in (before, after)]
+        was, now = (_normalized(None if index is None else index.definition) for index in (before, after))
+        if names[0] == names[1] and was == now:
+            continue
+        name, definition = names[1] or names[0] or "", now or was
+        function = from_func_term(definition["function"], bool(definition.get("multi")), bool(definition.get("geo")))
+        yield IndexChange(before=names[0], after=names[1], query=index_query(name, function, TERM_NAMES))
+
+
+def _hook_query(hook: Mapping[str, Any] | None) -> str | None:
+    return None if hook is None else write_hook_query(from_func_term(_normalized(hook)["function"]), TERM_NAMES)
+
+
+def _normalized(definition: Mapping[str, Any] | None) -> Any:
+    """Numbers the variables of an index or hook from 1, since a driver numbers them differently in each run."""
+    numbers: dict[int, int] = {}
+
+    def number(variable: Any) -> int:
+        return numbers.setdefault(variable[1] if isinstance(variable, list) else variable, len(numbers) + 1)
+
+    def renumbered(term: Any) -> Any:
+        if isinstance(term, dict):
+            return {name: renumbered(value) for name, value in term.items()}
+        if not isinstance(term, list) or len(term) < 2 or not isinstance(term[1], list):
+            return term
+        kind, arguments, *options = term
+        if kind == Term.VAR:
+            return [kind, list(map(number, arguments))]
+        if kind == Term.FUNC:
+            function = from_func_term(term)
+            return [kind, [[int(Term.MAKE_ARRAY), list(map(number, function.arg_ids))], renumbered(function.body)]]
+        return [kind, list(map(renumbered, arguments)), *map(renumbered, options)]
+
+    return None if definition is None else {**definition, "function": renumbered(definition["function"])}
