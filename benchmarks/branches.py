@@ -49,10 +49,10 @@ def load(server: ServerProcess, rows: int) -> None:
         TABLE.sync().run(conn)
 
 
-def update_rows(server: ServerProcess, rows: int, changes: int) -> None:
+def update_rows(port: int, rows: int, changes: int) -> None:
     """Updates random rows, 200 at a time."""
     rng = random.Random(2)
-    with server.connect() as conn:
+    with r.connect(port=port) as conn:
         for _ in range(0, changes, 200):
             keys = [rng.randrange(rows) for _ in range(200)]
             TABLE.get_all(*keys).update({"city": f"city {rng.randrange(1000)}"}).run(conn, durability="soft")
@@ -134,6 +134,18 @@ def main(rows: int, changes: int, seconds: float, rate: int, keep: Path | None) 
             measure(server, rows, changes, seconds, rate)
 
 
+def measure_diffs(server: ServerProcess, conn: Any, rows: int, changes: int) -> None:
+    port, diffs = create_branch(conn, "changed")["port"], r.db("rethinkdb").table("branch_diffs")
+    diffs.get("changed").run(conn)  # the first worker of a kind imports its modules
+    for count in (changes // 100, changes):
+        update_rows(port, rows, count)
+        with measured(f"diff after {count:,} changes", server):
+            assert diffs.get("changed").run(conn)["has_changes"]
+    with measured("    the same with another branch", server):
+        assert diffs.get(["first", "changed"]).run(conn)["has_changes"]
+    BRANCHES.get("changed").delete().run(conn)
+
+
 def measure(server: ServerProcess, rows: int, changes: int, seconds: float, rate: int) -> None:
     with server.connect() as conn:
         BRANCHES.delete().run(conn)  # left over from an interrupted run
@@ -146,10 +158,11 @@ def measure(server: ServerProcess, rows: int, changes: int, seconds: float, rate
                 assert TABLE.get(rows - 1).run(branch_conn)
             if name != "first":
                 BRANCHES.get(name).delete().run(conn)
+        measure_diffs(server, conn, rows, changes)
         with measured(f"change {changes:,} rows", server):
-            update_rows(server, rows, changes)
+            update_rows(server.port, rows, changes)
         after = r.now().run(conn)
-        update_rows(server, rows, 200)
+        update_rows(server.port, rows, 200)
         for name, target in (("before", before), ("after", after)):
             with measured(f"branch as of {name} the changes", server):
                 create_branch(conn, name, at=target)
@@ -157,6 +170,8 @@ def measure(server: ServerProcess, rows: int, changes: int, seconds: float, rate
             masked = create_branch(conn, "masked", prepare=ReQLEncoder().encode([["", query] for query in MASK]))
         with measured("branch of the masked branch", server):
             create_branch(conn, "more", **{"from": masked["name"]})
+        with measured("diff of masked and unmasked", server):
+            r.db("rethinkdb").table("branch_diffs").get(["first", "masked"]).run(conn)
         for listed in BRANCHES.order_by("name").run(conn):
             sizes = f"{listed['own_bytes'] / 1e6:.1f} MB exclusive, {listed['shared_bytes'] / 1e6:.1f} MB shared"
             click.echo(f"{listed['name']:36} {sizes}")
