@@ -133,14 +133,14 @@ class LocalFilters:
 
     def _read_run(self, first: int, known: Known) -> tuple[Position, list[Record]] | None:
         """Reads the entries for the next filter, and their position. Returns None if there are too few."""
-        records = self._tail.read(first, known, 1)
+        records = self._tail.read(first, known._replace(last_index=min(first, known.last_index)), 1)
         start, size = self._tail.last_record, 0
         more = records[:]
         while more:
             size += sum(len(record.payload) + ENTRY_COST_BYTES for record in more)
             if size >= RUN_BYTES:
                 return start, records
-            more = self._tail.read(records[-1].log_index + 1, known, min(READ_BYTES, RUN_BYTES // 16))
+            more = self._tail.read(records[-1].log_index + 1, known, RUN_BYTES // 16)
             records += more
         return None
 
