@@ -45,6 +45,7 @@ JOBS: Final = {
     "sync": "rewinddb.backup.vault_jobs",
     "read_tables": "rewinddb.backup.recovery.restore_jobs",
     "find_versions": "rewinddb.backup.recovery.restore_jobs",
+    "update_filters": "rewinddb.backup.service.checkpoints.key_filters",
     "diff_targets": "rewinddb.backup.recovery.restore_jobs",
     "read_row_histories": "rewinddb.backup.recovery.row_histories",
     "read_catalog": "rewinddb.backup.service.time_travel.rebuild_jobs",
