@@ -67,6 +67,7 @@ from rewinddb.server.data.attempt import AtomicLimits
 from rewinddb.server.data.disk_reads import DiskReads, PrefetchingMachine
 from rewinddb.server.data.disk_space import DiskSpaceMonitor
 from rewinddb.server.data.dropped_space import DroppedSpaceCollector
+from rewinddb.server.data.expiry import RowExpiry, paused_issues
 from rewinddb.server.data.index_building import IndexBuildScheduler
 from rewinddb.server.data.log_retention import CatchUpRetention, LogRetention
 from rewinddb.server.data.replica import Replica
@@ -227,6 +228,7 @@ class Assembly:
         self.log_retention.needs += [self.cluster_service.snapshots.keep_from, lagging.first_index]
         self.node: Node = self._create_node()
         identity, limits = self.directory.identity, settings.limits
+        self._feature_gate = FeatureGate(settings.features, machine.catalog, identity.cluster_id, identity.member_id)
         self.replica: Replica = Replica(
             self.node,
             machine.store,
@@ -238,9 +240,7 @@ class Assembly:
             on_catalog_changed=self.feeds.written,
             on_soft_write=None if self.publisher is None else self.publisher.soft_written,
             followed=machine.watched,
-            require_feature=FeatureGate(
-                settings.features, machine.catalog, identity.cluster_id, identity.member_id
-            ).require,
+            require_feature=self._feature_gate.require,
             atomic_limits=AtomicLimits(limits.atomic_rows, limits.atomic_bytes, limits.atomic_time_ms),
         )
         self.index_builds = IndexBuildScheduler(machine, self.reactor, self._on_fatal, self.disk.plan_index_build)
@@ -448,7 +448,12 @@ class Assembly:
         self.replication = create_replication(context)
         self.cutover = CutoverService(context, backups=self.backups, replication=self.replication)
 
+        rows_per_second = self.settings.limits.expiry_rows_per_second
+        self._expiry = RowExpiry(self.replica, self.fibers, self.disk, self.log_time.retention_ms, rows_per_second)
+
         self.jobs_table = self._add_monitoring(context)
+        context.issues.add(paused_issues)
+        context.issues.add(self._feature_gate.issues)
         self._tick_alerts = start_alerting(context)
 
         self.log_retention.needs += [self.backups.keep_from, self.cutover.reverse_replication.keep_from]
@@ -501,6 +506,8 @@ class Assembly:
             self.feeds.poll,
             self.views.drop_idle,
             self.replica.transactions.tick,
+            self.replica.unique_builds.tick,
+            self._expiry.tick,
             *([] if self.readers is None else [self.readers.tick]),
         ).calls(self.reactor)
 

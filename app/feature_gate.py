@@ -5,10 +5,14 @@ That is an older member, which may become the leader, or the RethinkDB cluster t
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from rewinddb.conf.settings import Features
 from rewinddb.migration.replication.ownership import OWNED, ROLLING_BACK, is_in_state
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.constraints import features_in_use
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.issue import Issue
 from rewinddb.server.cluster.members import current_members, read_members
 
 
@@ -37,6 +41,16 @@ class FeatureGate:
                 "Run `rewinddb cutover --finish`, or set `features.allow_during_cutover`."
             )
         self._allowed_at[feature] = self._catalog.revision
+
+    def issues(self, catalog: Catalog, form: str) -> Iterator[Issue]:
+        """Reports members that were downgraded while a feature is in use. Unlike a join, that cannot be refused."""
+        for feature in () if self._settings.allow_with_older_members else features_in_use(self._catalog):
+            if names := self._members_without(feature):
+                text = (
+                    f"The cluster uses {feature}, which these members would ignore as the leader, because their "
+                    f"version is older: {', '.join(names)}. Upgrade or remove them."
+                )
+                yield Issue("older_members", feature, True, text, {"feature": feature, "servers": names})
 
     def _members_without(self, feature: str) -> list[str]:
         """Ignores this member, whose document is outdated for a moment after an upgrade."""

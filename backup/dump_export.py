@@ -28,6 +28,7 @@ from rewinddb.dump.dump import DumpSummary, default_top_directory, now_iso, open
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.tar_writer import TarWriter
 from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.constraints import EXPIRY, config_fields
 from rewinddb.model.selection import TableName
 from rewinddb.reql import terms as _terms  # noqa: F401  (registers the ReQL terms)
 from rewinddb.reql.terms.indexes import index_status_row, write_hook_row
@@ -60,14 +61,11 @@ class DumpExportOptions:
 
 
 class _CatalogEnv:
-    """The minimal query environment for formatting system table rows: a catalog whose indexes are all ready."""
+    """The minimal query environment for formatting system table rows: only a catalog."""
 
     def __init__(self, catalog: Catalog) -> None:
         self.data = self
         self.catalog = catalog
-
-    def index_ready(self, index_id: int) -> bool:
-        return True
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,9 +173,9 @@ def encode_table_info(catalog: Catalog, rebuilt: RebuiltTable) -> bytes:
         "primary_key": table.primary_key,
         "type": "TABLE",
     }
-    env: Any = _CatalogEnv(catalog)
-    indexes = [index_status_row(env, table.indexes[name]) for name in sorted(table.indexes)]
+    indexes = [index_status_row(table, table.indexes[name]) for name in sorted(table.indexes)]
     settings: dict[str, Any] = {key: table.options[key] for key in ("durability", "write_acks") if key in table.options}
+    settings |= {key: value for key, value in config_fields(table).items() if key == EXPIRY}
     return encode_info(info, indexes, write_hook_row(table.write_hook), settings)
 
 

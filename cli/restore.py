@@ -29,6 +29,7 @@ from rewinddb.cli.vault_arguments import (
 )
 from rewinddb.cli.writes import list_drops
 from rewinddb.dump.driver_client import ConnectionParams, ServerUnreachable
+from rewinddb.model.constraints import paused_notices, qualified_name
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_size, format_time, plural
 from rewinddb.model.selection import Renames, parse_name
@@ -205,11 +206,10 @@ def _restore_into_directory(
     state, built, base = cluster.rebuilt, cluster.indexes, planned.base
     gaps = gaps_field(gaps_at_restore(state, base.source, base.contents.segments))
     warnings = [] if cluster.missing_data is None else list(cluster.missing_data.in_words())
-    for line in warnings:
+    for line in (*warnings, *paused_notices(state.catalog)):
         output.warn(line)
     next_vault = cluster_location(vault.url, cluster.cluster_id)
-    databases = state.catalog.databases_by_uuid
-    names = sorted(f"{databases[table.database].name}.{table.name}" for table in state.catalog.tables.values())
+    names = sorted(qualified_name(state.catalog, table) for table in state.catalog.tables.values())
     lines = [
         f"{plural(state.rows, 'row')} in {plural(cluster.tables, 'table')} as of log index {state.log_index} "
         f"({format_time(state.time_ms)}), {plural(state.entries, 'log entry', 'log entries')} replayed",

@@ -27,6 +27,7 @@ MAX_LISTED_QUERIES: Final = 10
 MAX_LISTED_CONFLICTS: Final = 20
 MAX_VALUE_CHARACTERS: Final = 30
 CONFLICT_COLUMNS: Final = ("FIELD", "ROWS", "ROW", "BEFORE", "QUERY", "NOW")
+UNIQUE_FIELD: Final = "(unique index "  # the start of the field of a conflict with a unique index
 SIDES: Final = ("before", "after", "now")  # a conflicting value before the query, after it, and at present
 OUTCOMES: Final = {"changed": "reverted", "inserted": "restored", "deleted": "deleted"}  # by counter
 
@@ -113,15 +114,26 @@ def format_undo(row: Row) -> Iterator[str]:
         yield f"{_count(rows, 'row')} skipped because {table} was dropped. `rewinddb undrop` restores it."
     if kept := row.get("kept"):
         yield _format_kept(kept, row["more_kept"])
-    if row["in_conflict"]:
+    duplicates = {field: rows for field, rows in row["in_conflict"].items() if field.startswith(UNIQUE_FIELD)}
+    if changed := {field: rows for field, rows in row["in_conflict"].items() if field not in duplicates}:
         yield from ("", "Conflicts (changed by later writes, and not reverted):", "")
-        yield from format_table(CONFLICT_COLUMNS, _conflict_cells(row))
+        yield from format_table(CONFLICT_COLUMNS, _conflict_cells({**row, "in_conflict": changed}))
         yield ""
-        yield from _conflict_hints(row)
+        yield from _conflict_hints({**row, "in_conflict": changed})
+    if duplicates:
+        yield from _format_duplicates(duplicates, row["conflicts"])
     if row["into"] and not row["dry_run"]:
         yield from ("", f"{row['into']} has the reverted rows. Nothing else was changed.", *row["opened"])
     elif row["undo"] and any(row[counter] for counter in OUTCOMES):
         yield from ("", f"To reverse this: rewinddb undo {row['undo']}")
+
+
+def _format_duplicates(counts: dict[str, int], conflicts: list[Row]) -> Iterator[str]:
+    for field, rows in counts.items():
+        yield from ("", f"{_count(rows, 'row')} not reverted, because another row has the same key {field}:")
+        for one in [conflict for conflict in conflicts if conflict["field"] == field][:MAX_LISTED_QUERIES]:
+            yield f"    {one['table']} {_format_value(one['key'])} conflicts with {_format_value(one['holder'])}"
+    yield "Change or delete those rows, and run the undo again. If they belong to the same undo, use --atomic."
 
 
 def _format_kept(kept: list[str], more: int) -> str:

@@ -139,6 +139,7 @@ class Limits:
     atomic_rows: int = integer(10_000, 1, 100_000)
     atomic_bytes: int = integer(16 * MIB, 1024, 64 * MIB)
     atomic_time_ms: int = integer(10_000, 100, 600_000)
+    expiry_rows_per_second: int = integer(5000, 1, 1_000_000)
 
 
 @dataclass(frozen=True, slots=True)

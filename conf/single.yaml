@@ -145,6 +145,8 @@ limits:
   # How long an attempt of an atomic query may run, and so how long it can delay other writes. Time in which the
   # server gets no CPU or only waits counts one third.
   atomic_time_ms: 10_000
+  # The most rows per second that row expiry deletes, in all tables together (docs/row-expiry.md).
+  expiry_rows_per_second: 5000
 
 # Features that RethinkDB and earlier releases lack, such as atomic queries, are refused while the data may still pass
 # to one of those (docs/atomic-queries.md#upgrades-and-cutovers). Set these on every member.

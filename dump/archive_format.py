@@ -84,6 +84,7 @@ class IndexInfo:
 
     name: str
     function: dict[str, Any] | None = None
+    is_unique: bool = False
 
     def problem(self) -> str | None:
         """Returns why the function cannot be restored, or None if it can. Raises UnfitArchive if it is damaged."""
@@ -160,9 +161,9 @@ def _parse_index(raw: Any, table: TableName) -> IndexInfo:
     if not isinstance(raw, dict) or not isinstance(raw.get("index"), str):
         raise UnfitArchive(f"{table}.info: an index has no name.")
     function = raw.get("function")
-    return IndexInfo(
-        raw["index"], None if function is None else _require_binary(function, f"{table}.info: {raw['index']}")
-    )
+    if function is not None:
+        function = _require_binary(function, f"{table}.info: {raw['index']}")
+    return IndexInfo(raw["index"], function, raw.get("unique") is True)
 
 
 def _require_binary(value: Any, where: str) -> dict[str, Any]:

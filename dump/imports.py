@@ -26,7 +26,14 @@ from rewinddb.dump.loader import BATCH_ROWS, DuplicateKey, LoadedTable, LoadOpti
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.projection import Projection, decode_row
 from rewinddb.dump.restore_archive import RestoreSummary
-from rewinddb.dump.schema import TableLoadPlan, check_counts, prepare_tables, restore_hooks, restore_indexes
+from rewinddb.dump.schema import (
+    TableLoadPlan,
+    check_counts,
+    prepare_tables,
+    restore_expiry,
+    restore_hooks,
+    restore_indexes,
+)
 from rewinddb.dump.table_files import TableFile, describe_file, scan_export_directory
 from rewinddb.dump.text_decoder import TextDecoder
 from rewinddb.dump.wrapped_rows import reject_pandas_table, unwrap_rows
@@ -85,6 +92,7 @@ def import_files(options: ImportOptions, warn: Callable[[str], None], notify: Ca
             summary = RestoreSummary(rows=sum(table.rows_written for table in tables.values()), tables=len(tables))
             if options.with_indexes:
                 summary.indexes = restore_indexes(session, plans, version, warn, bar)
+                restore_expiry(session, plans, notify, warn)
             summary.hooks = len(restore_hooks(session, plans, version, warn))
     finally:
         session.close()

@@ -43,7 +43,14 @@ from rewinddb.dump.driver_client import DriverSession, server_version
 from rewinddb.dump.json_splitter import json_rows
 from rewinddb.dump.loader import LoadedTable, LoadOptions, RowLoader
 from rewinddb.dump.progress import ProgressBar
-from rewinddb.dump.schema import TableLoadPlan, check_counts, prepare_tables, restore_hooks, restore_indexes
+from rewinddb.dump.schema import (
+    TableLoadPlan,
+    check_counts,
+    prepare_tables,
+    restore_expiry,
+    restore_hooks,
+    restore_indexes,
+)
 from rewinddb.dump.tar_reader import TarMember, TarReader
 from rewinddb.dump.text_decoder import TextDecoder
 from rewinddb.model.errors import ToolFailed, UnfitArchive
@@ -171,6 +178,7 @@ class _ArchiveRestore:
         )
         if self._options.with_indexes:
             summary.indexes = restore_indexes(self._session, plans, self._version, self._warn, self._bar)
+            restore_expiry(self._session, plans, self._notify, self._warn)
         summary.hooks = len(restore_hooks(self._session, plans, self._version, self._warn))
         manifest = self._manifest
         if manifest is not None and self._options.with_users and self._options.selection.is_everything:

@@ -19,6 +19,7 @@ from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.server_versions import ServerVersion, create_index, has_write_hooks
 from rewinddb.dump.stored_functions import is_same_index
 from rewinddb.model.backoff import Backoff
+from rewinddb.model.constraints import EXPIRY, UNIQUE, expiring_notice, paused_notice
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName
 
@@ -144,7 +145,43 @@ def restore_indexes(
             except ToolFailed as error:
                 warn(f"The index {where} was not restored: {error}")
     _wait_for_indexes(session, created, bar)
+    for plan in plans:
+        for index in plan.info.indexes:
+            if index.is_unique and index.name in created.get(plan.target, ()):
+                names = r.row[UNIQUE].default([]).set_insert(index.name)
+                if problem := _reconfigure(session, plan.target, {UNIQUE: names}):
+                    warn(f"The index {plan.target}:{index.name} was restored, but is not unique: {problem}")
     return sum(map(len, created.values()))
+
+
+def restore_expiry(
+    session: DriverSession, plans: Sequence[TableLoadPlan], notify: Callable[[str], None], warn: Callable[[str], None]
+) -> None:
+    """Sets row expiry, paused, once the indexes exist. A table that has its own keeps it."""
+    configs = r.db(SYSTEM_DATABASE).table("table_config").has_fields(EXPIRY).pluck("db", "name", EXPIRY)
+    present = {
+        TableName(config["db"], config["name"]): config[EXPIRY] for config in session.run("list tables", configs)
+    }
+    for plan in plans:
+        expiry = plan.info.settings.get(EXPIRY)
+        if plan.target in present:
+            if not present[plan.target]["paused"]:
+                notify(f"NOTE: {expiring_notice(str(plan.target))}")
+        elif isinstance(expiry, dict):
+            paused = {"index": str(expiry.get("index")), "paused": True}
+            if problem := _reconfigure(session, plan.target, {EXPIRY: paused}):
+                warn(f"The row expiry of {plan.target} was not restored: {problem}")
+            else:
+                notify(f"NOTE: {paused_notice(str(plan.target))}")
+
+
+def _reconfigure(session: DriverSession, name: TableName, changes: dict[str, Any]) -> str:
+    """Returns the reason if the server refuses the changes, as RethinkDB does."""
+    try:
+        result = session.run(f"configure {name}", r.db(name.database).table(name.table).config().update(changes))
+    except ToolFailed as error:
+        return str(error)
+    return str(result.get("first_error", ""))
 
 
 def _wait_for_indexes(session: DriverSession, created: dict[TableName, list[str]], bar: ProgressBar | None) -> None:

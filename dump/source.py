@@ -139,7 +139,7 @@ def _read_table_metadata(source: DumpSource, selection: Selection, version: tupl
         if has_write_hooks(version):
             hook = session.run(f"table write hook data {name}", table.get_write_hook(), binary_format="raw")
         config = by_name[name]
-        settings = {key: config[key] for key in ("durability", "write_acks", "data") if key in config}
+        settings = {key: config[key] for key in ("durability", "write_acks", "data", "expiry") if key in config}
         source.tables.append(SourceTable(name, config["id"], info["primary_key"], info, indexes, hook, settings))
 
 

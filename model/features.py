@@ -9,5 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 ATOMIC_QUERIES: Final = "atomic queries"
+UNIQUE_INDEXES: Final = "unique indexes"
+ROW_EXPIRY: Final = "row expiry"
 
-GATED_FEATURES: Final = (ATOMIC_QUERIES,)
+GATED_FEATURES: Final = (ATOMIC_QUERIES, UNIQUE_INDEXES, ROW_EXPIRY)

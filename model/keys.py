@@ -35,6 +35,7 @@ from rewinddb.model.pseudo_binary import binary_bytes, make_binary
 from rewinddb.model.pseudo_time import make_time
 
 MAX_PRIMARY_KEY: Final = 128  # bytes in RethinkDB's key encoding; its message says 127, excluding the type letter
+TIME_KEY: Final = b"PT"  # the prefix of all times
 _MAX_COUNTED_BYTES: Final = 250  # RethinkDB ignores array items beyond this many bytes
 
 _pack_double: Final = struct.Struct(">d").pack
@@ -91,7 +92,7 @@ def _encode(datum: Datum) -> bytes:
     if kind is Extremum:
         return b"@" if datum is MINVAL else b"["
     if datum[PTYPE_KEY] == TIME:
-        return b"PT" + double_key(datum["epoch_time"])
+        return TIME_KEY + double_key(datum["epoch_time"])
     return b"PB" + _escape(binary_bytes(datum)) + b"\x00"
 
 

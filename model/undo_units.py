@@ -22,10 +22,12 @@ def undo_units(
     delta: Collection[str],
     incomplete: Iterable[str],
     maybe_yield: Callable[[], object],
+    find_refused: Callable[[list[UndoResult]], Collection[int]] = lambda results: (),
 ) -> tuple[list[UndoResult], set[str]]:
     """Returns the result for each history, and the IDs of the atomic queries that are kept. Modifies the histories.
 
     `incomplete` are the queries that also wrote rows which cannot be reverted, as in a dropped table.
+    `find_refused` returns the positions of results that must not be written. Those rows stay as they are.
     """
     rows_of: dict[str, list[int]] = defaultdict(list)
     for at, history in enumerate(histories):
@@ -34,12 +36,15 @@ def undo_units(
     results: dict[int, UndoResult] = {}
     states: dict[str, UnitState] = defaultdict(lambda: UnitState(0))
     kept = set(incomplete)
+    refused: set[int] = set()
     stale: Iterable[int] = range(len(histories))
     while stale:
         blocked = set()
         for at in stale:
             histories[at].keep(kept)
             result = undo_row(histories[at], overwrite, delta)
+            if at in refused:
+                result = UndoResult(histories[at].row, result.conflicts, [])
             if at in results:  # the conflicts that explain why a query is kept must still be reported
                 conflicts = {one.path: one for one in (*result.conflicts, *results[at].conflicts)}
                 result = result._replace(conflicts=list(conflicts.values()))
@@ -49,6 +54,9 @@ def undo_units(
                 if states[unit] not in (UnitState.REVERTED, UnitState.SETTLED):
                     blocked.add(unit)
             maybe_yield()
+        found = () if blocked else find_refused(list(results.values()))
+        refused.update(found)
+        blocked |= {unit for at in found for unit, state in results[at].units.items() if UnitState.REVERTED in state}
         kept |= blocked
-        stale = {at for unit in blocked for at in rows_of[unit]}
+        stale = {*found, *(at for unit in blocked for at in rows_of[unit])}
     return list(results.values()), kept

@@ -19,6 +19,7 @@ from rewinddb.reql.permissions import ADMIN, PermissionsCache
 from rewinddb.reql.profile import Trace
 from rewinddb.reql.responses import DoneCallback, Fibers
 from rewinddb.reql.traffic import TableCounters
+from rewinddb.reql.unique import UniqueChecks
 
 T = TypeVar("T")
 
@@ -71,6 +72,18 @@ class Data(RowReader, Protocol):
         """Calls `execute(data)`, repeatedly after conflicts, and proposes all that it committed as one entry.
 
         `data` reads one state and its own writes. Returns the last result, and what `promise` returned.
+        """
+
+    @property
+    def unique(self) -> UniqueChecks:
+        """Every write to a table with unique indexes must pass these checks, unless it is part of an atomic query."""
+
+    def finish_unique(
+        self, table_id: int, index_id: int, query: WritingQuery, pause: Callable[[float], None], may_read: bool
+    ) -> None:
+        """Completes the request to make an index unique, or withdraws it and raises ReqlOpFailedError.
+
+        The error names duplicates if the user `may_read` them.
         """
 
     def require_feature(self, feature: str, /) -> None:

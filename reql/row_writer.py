@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model import order
+from rewinddb.model.constraints import UNIQUE
 from rewinddb.model.datum_types import TIME
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
 from rewinddb.model.errors import (
@@ -28,6 +29,7 @@ from rewinddb.reql.env import Env
 from rewinddb.reql.no_fibers import ATOMIC
 from rewinddb.reql.prefetch import prefetch_old_rows
 from rewinddb.reql.stored_tables import StoredTable
+from rewinddb.reql.unique import UniqueGuard, duplicate_error
 from rewinddb.reql.values import Func, Table, begin_row
 
 RowUpdate = Callable[[Any], Any]
@@ -191,6 +193,7 @@ class RowWriter:
         self._bytes = 0
         self._reported_inserts = stats.counts["inserted"]  # inserted rows already reported to the log
         self._fibers: Any = None
+        self._guard: UniqueGuard | None = None  # of the open batch
         self._ahead: dict[bytes, bytes | None] = {}  # prefetched rows; cleared at every flush
 
     def require_permission(self) -> None:
@@ -223,10 +226,12 @@ class RowWriter:
                 new_text: bytes | None = stored_text(new)
             else:
                 new_text = None
+            has_changed = is_changed(old, old_text, new, new_text)
+            if self._guard is not None and has_changed:
+                self._claim(self._guard, key, old_text, new_text)
         except ReqlRuntimeError as error:
             self._fail(old, new, error)
             return
-        has_changed = is_changed(old, old_text, new, new_text)
         if has_changed:
             self._put(key, new_text)
         if old is None:
@@ -245,7 +250,17 @@ class RowWriter:
             if self._table_id in self._env.data.reserved_tables:
                 self._env.data.wait_until_writable(self._table_id)
             self.require_permission()
+            self._guard = None
+            if UNIQUE in self._source.table.options and not self._env.is_atomic:  # which is checked when it commits
+                self._env.data.unique.wait_until_ready(self._table_id)
+                self._guard = self._env.data.unique.guard(self._table_id)
             self._fibers, self._env.fibers = self._env.fibers, ATOMIC
+
+    def _claim(self, guard: UniqueGuard, key: bytes, old_text: bytes | None, new_text: bytes | None) -> None:
+        """Raises ReqlOpFailedError if the write would violate a unique index."""
+        duplicate = guard.claim(key, old_text, new_text)
+        if duplicate is not None:
+            raise duplicate_error(duplicate.index_name, self._old_text(duplicate.holder), new_text)
 
     def _prefetch_row(self, key: bytes) -> None:
         """Waits for a row that is not cached. No query may wait within a batch, so an open one is committed first."""
@@ -295,6 +310,8 @@ class RowWriter:
         stats.was_used = True
         try:
             text = stored_text(row)
+            if self._guard is not None:
+                self._claim(self._guard, key, None, text)
         except ReqlRuntimeError as error:
             self._fail(None, row, error)
             return True

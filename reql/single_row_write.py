@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from rewinddb.model import datum as d
+from rewinddb.model.constraints import UNIQUE
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.keys import primary_key_bytes
@@ -99,6 +100,8 @@ def insert_runner(node: Node) -> Run:
             if _needs_disk(env, table_id, key) or env.data.get_pending(table_id, key) is not None:
                 return None
             text = stored_text(row)
+            if UNIQUE in source.table.options and not _is_unique(env, table_id, key, None, text):
+                return None
         except ReqlError:
             return None
         _commit(env, source, (PUT_ROW, table_id, key, text), durability, 1)
@@ -153,7 +156,9 @@ def change_runner(node: Node, rule_of: Callable[[Any], Callable[[Any], Any]]) ->
                     effect = (DELETE_ROW, table_id, key)
                 elif _preserves_primary_key(source.primary_key, old, new):
                     text = stored_text(new)
-                    if is_changed(old, old_text, new, text):
+                    if is_changed(old, old_text, new, text) and (
+                        UNIQUE not in source.table.options or _is_unique(env, table_id, key, old_text, text)
+                    ):
                         effect = (PUT_ROW, table_id, key, text)
         except ReqlError:
             pass
@@ -174,6 +179,12 @@ def change_runner(node: Node, rule_of: Callable[[Any], Callable[[Any], Any]]) ->
 def _needs_disk(env: Env, table_id: int, key: bytes) -> bool:
     disk = env.world.disk
     return disk.is_slow and not disk.is_cached(table_id, key)
+
+
+def _is_unique(env: Env, table_id: int, key: bytes, old: bytes | None, new: bytes) -> bool:
+    """Whether the table's unique indexes allow the write. Raises ReqlError if it would have to wait for them."""
+    guard = None if env.is_atomic else env.data.unique.guard(table_id)
+    return guard is None or guard.claim(key, old, new) is None
 
 
 def _with_fallback(write: Run, general: Run) -> Run:

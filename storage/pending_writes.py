@@ -98,6 +98,19 @@ class PendingWrites:
             self._unpack(table_id)
         return self._rows.copy()
 
+    def staged_since(self, table_id: int, log_index: int) -> tuple[int, list[tuple[bytes, bytes | None]]]:
+        """The index of the last entry, and (key, newest row) of a table's rows in the entries after `log_index`."""
+        if table_id in self._packed:
+            self._unpack(table_id)
+        rows: list[tuple[bytes, bytes | None]] = []
+        last = log_index
+        for staged_at, names, _ in reversed(self._batches):
+            if staged_at <= log_index:
+                break
+            last = max(last, staged_at)
+            rows += [(name[1], self._rows[name][1]) for name in names if name[0] == table_id]
+        return last, rows
+
     def catalog_effects(self) -> list[Effect]:
         """The unapplied effects that do not write rows."""
         return [effect for _, effect in self._catalog_effects]

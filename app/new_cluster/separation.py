@@ -34,6 +34,7 @@ from rewinddb.consensus.messages import (
     encode_conf_change,
 )
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.constraints import pause_effects
 from rewinddb.model.effect import Effect, Kind, time_of
 from rewinddb.model.formatting import format_time
 from rewinddb.model.scratch_databases import scratch_databases
@@ -159,8 +160,11 @@ def separation_effects(
     """Returns the effects of the new cluster's first entry. They can be repeated after a crash.
 
     `predecessor` is the ID of the lost cluster that this one succeeds. Its open alerts are resolved at their targets.
+    Without one, the directory is a copy, in which row expiry is paused.
     """
     effects = delete_foreign_members(catalog, cluster_id)
+    if not predecessor:
+        effects += pause_effects(catalog.tables.values())
     for collection in CLUSTER_LOCAL_COLLECTIONS:
         if collection == ALERTS.name and predecessor:
             for key, alert in ALERTS.all(catalog).items():
@@ -187,4 +191,5 @@ def separation_effects(
 def successor_effects(catalog: Catalog, cluster_id: str, log_index: int, now_ms: int, predecessor: str) -> list[Effect]:
     """Returns the first effects of a cluster that replaces a lost one. Vaults, schedules and alerts stay active."""
     dropped = [effect for database in scratch_databases(catalog) for effect in drop_effects(database)]
-    return [*dropped, *separation_effects(catalog, cluster_id, log_index, now_ms, predecessor)]
+    paused = pause_effects(catalog.tables.values())  # as after any restore
+    return [*paused, *dropped, *separation_effects(catalog, cluster_id, log_index, now_ms, predecessor)]

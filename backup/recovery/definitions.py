@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
+from msgspec import ValidationError
+
 from rewinddb.backup.recovery.target_scan import TableDefinition
+from rewinddb.model.constraints import Constraints
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.selection import NAME
 from rewinddb.reql import terms as _terms  # noqa: F401  (registers the ReQL terms)
@@ -27,6 +30,10 @@ def check_definitions(tables: Iterable[TableDefinition]) -> None:
             _check_function(f"the index `{index}` of {name}", definition)
         if table.write_hook is not None:
             _check_function(f"the write hook of {name}", table.write_hook)
+        try:
+            Constraints.of(table.options)
+        except ValidationError as error:
+            raise UnfitArchive(f"The unique indexes or the row expiry of {name} cannot be used: {error}.") from error
 
 
 def _check_function(what: str, definition: Any) -> None:

@@ -67,6 +67,7 @@ class TableDefinition(Struct, frozen=True, kw_only=True):
     options: dict[str, Any] = {}
     write_hook: Any = None
     indexes: dict[str, Any] = {}  # name -> definition
+    index_ids: dict[str, int] = {}  # by name, for the constraints in `options`
 
     @classmethod
     def of(cls, catalog: Catalog, table: Table) -> TableDefinition:
@@ -79,6 +80,7 @@ class TableDefinition(Struct, frozen=True, kw_only=True):
             options=table.options,
             write_hook=table.write_hook,
             indexes={index.name: index.definition for index in table.indexes.values()},
+            index_ids={index.name: index.index_id for index in table.indexes.values()},
         )
 
 

@@ -26,10 +26,12 @@ from rewinddb.branches.prepare.statements import (
 )
 from rewinddb.branches.prepare.table_changes import PrepareFailed, RowChange
 from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.constraints import constraints_of, indexes_by_id
 from rewinddb.model.effect import encode
 from rewinddb.model.errors import FolderInUse, ReqlError
 from rewinddb.reql.ids import Term
 from rewinddb.reql.index_functions import index_function
+from rewinddb.server.data.unique_builds import duplicates_message, find_duplicates
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
 from rewinddb.server.jobs.pipe import SimplePipe
 from rewinddb.storage.machine import Machine
@@ -103,10 +105,23 @@ class BranchPreparer:
             tables = [_table(machine.catalog, *name, found[0].statement.place) for name, found in by_table.items()]
             for table, of_table in zip(tables, by_table.values(), strict=True):
                 self._change(machine, table, of_table)
+        for table, of_table in zip(tables, by_table.values(), strict=True):
+            if constraints_of(table).unique and (changing := [one for one in of_table if one.counts["replaced"]]):
+                self._check_unique(table, changing[-1].statement.place)
         for statement, change in zip(statements, changes, strict=True):
             counts = dict(change.counts) or {"deleted" if statement.kind == Term.DELETE else "replaced": 0}
             warning = no_change_warning(statement.kind, (statement.database, statement.table), counts)
             self._report(statement.place, counts, change.counts, [warning] if warning else [])
+
+    def _check_unique(self, table: Table, place: str) -> None:
+        """Checks a table that was rewritten without its indexes. Raises PrepareFailed."""
+        _release_iterators()
+        build_indexes(self._folder, self._progress)
+        with self.opened() as machine:
+            for index_id in constraints_of(table).unique:
+                if examples := find_duplicates(machine.store, index_id, lambda: None):
+                    index = f"`{indexes_by_id(table)[index_id].name}` on table `{table.name}`"
+                    raise PrepareFailed(f"{place}: {duplicates_message(index, examples)}")
 
     def _report(self, place: str, result: Any, totals: Mapping[str, int], warnings: Iterable[str]) -> None:
         shows_totals = isinstance(result, dict) and totals.items() <= result.items()

@@ -29,6 +29,7 @@ from rewinddb.reql.traffic import TableCounters
 from rewinddb.reql.values import Func
 from rewinddb.server import VERSION
 from rewinddb.server.data.replica import Replica
+from rewinddb.server.data.unique_builds import unfinished_builds
 from rewinddb.server.system_tables import ServerInfo, SystemTables
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.pending_writes import PendingWrites
@@ -144,6 +145,8 @@ class OfflineWorld:
     def pause(self, env: Env, seconds: float) -> None:
         while self._machine.build_step():  # a query can only be waiting for an index
             pass
+        for table_id, index_id in unfinished_builds(self._machine.catalog):  # no leader is there to resume them
+            self.data.finish_unique(table_id, index_id, env.query, lambda seconds: None, True)
 
     def data_at(self, env: Env, view: str) -> Any:
         raise ReqlOpFailedError(f"View `{view}` does not exist.")

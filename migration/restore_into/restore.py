@@ -16,7 +16,7 @@ from rewinddb.dump.cleanup import CreatedObjects
 from rewinddb.dump.driver_client import ConnectionParams, DriverSession, r, server_version
 from rewinddb.dump.loader import LoadedTable, LoadOptions, RowLoader
 from rewinddb.dump.progress import ProgressBar
-from rewinddb.dump.schema import TableLoadPlan, prepare_tables, restore_hooks, restore_indexes
+from rewinddb.dump.schema import TableLoadPlan, prepare_tables, restore_expiry, restore_hooks, restore_indexes
 from rewinddb.migration.restore_into.remote_table import RemoteTable
 from rewinddb.migration.restore_into.table_diff import RangeDiff, diff_keys, diff_ranges
 from rewinddb.migration.restore_into.target_tables import TableAtTarget
@@ -146,6 +146,9 @@ class RemoteRestore:
             hooked = restore_hooks(self._session, incomplete, version, warn)
             for plan in incomplete:
                 tables[plan.source].has_hook |= plan.target in hooked
+        new = [plan for plan in planned.values() if self._keys is None and tables[plan.source].is_new]
+        existing = [replace(plan, info=replace(plan.info, settings={})) for plan in planned.values() if plan not in new]
+        restore_expiry(self._session, [*new, *existing], warn, warn)
         return tables
 
     def _lacking(self, plan: TableLoadPlan, table: LoadedTable) -> list[TableLoadPlan]:

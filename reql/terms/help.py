@@ -73,7 +73,7 @@ HELP: Final[dict[Term, tuple[str, str]]] = {
     Term.HTTP: ("(url, {method, data, params, header})", "Fetches a URL."),
     Term.IMPLICIT_VAR: ("(field)", "The current element, within filter, map, update and others."),
     Term.INCLUDES: ("(geometry)", "Whether a polygon contains a geometry."),
-    Term.INDEX_CREATE: ("(name, function?, {multi, geo})", "Creates a secondary index."),
+    Term.INDEX_CREATE: ("(name, function?, {multi, geo, unique})", "Creates a secondary index."),
     Term.INDEX_DROP: ("(name)", "Drops a secondary index."),
     Term.INDEX_LIST: ("()", "The names of the secondary indexes."),
     Term.INDEX_RENAME: ("(old, new, {overwrite})", "Renames a secondary index."),

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model import pseudo_binary
 from rewinddb.model.catalog import Catalog, Index
-from rewinddb.model.effect import Kind
-from rewinddb.model.errors import ReqlOpFailedError, ReqlQueryLogicError, UnfitArchive
+from rewinddb.model.catalog import Table as CatalogTable
+from rewinddb.model.constraints import Unique, constraints_of, drop_index_effects, indexes_by_id
+from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError, ReqlQueryLogicError, UnfitArchive
+from rewinddb.model.features import UNIQUE_INDEXES
 from rewinddb.model.rethinkdb import function_blob, pretty_query
 from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
@@ -75,12 +79,12 @@ def _definition(env: Env, source: Any) -> dict[str, Any]:
     "sindex_create",
     "2..3",
     takes=(as_table, as_datum, None),
-    optargs={"multi": as_bool, "geo": as_bool},
+    optargs={"multi": as_bool, "geo": as_bool, "unique": as_bool},
     determinism=NEVER,
     traits=ADMINISTERS | KEEPS_RAW,
 )
 def index_create(env: Env, table: Table, name: Any, *source: Any, **optargs: Any) -> dict[str, int]:
-    """Declares a secondary index; every server builds it for itself."""
+    """Declares a secondary index; every server builds it for itself. A unique one is awaited, since it may fail."""
     name = as_string(env, name)
     if name == table.source.primary_key:
         fail(f"Index name conflict: `{name}` is the name of the primary key.")
@@ -89,16 +93,38 @@ def index_create(env: Env, table: Table, name: Any, *source: Any, **optargs: Any
     else:
         definition = {"function": function_blob.field_function(name).func_term(), "multi": False, "geo": False}
     definition.update({key: value for key, value in optargs.items() if key in ("multi", "geo")})
+    is_unique = optargs.get("unique", False)
+    if is_unique and definition["geo"]:
+        fail("A geospatial index cannot be unique.")
     table_id = require_configurable(env, table, _system_db_message(table, "create secondary indexes"))
 
-    def change(catalog: Catalog, allocate_id: Any) -> tuple[list[Any], None]:
+    def change(catalog: Catalog, allocate_id: Any) -> tuple[list[Any], tuple[CatalogTable, int]]:
         found = _require_table(catalog, table, table_id)
         if name in found.indexes:
             raise ReqlOpFailedError(f"Index `{name}` already exists on table `{display_name(table)}`.")
-        return [(int(Kind.CREATE_INDEX), table_id, allocate_id(), name, definition)], None
+        index_id = allocate_id()
+        effects: list[Effect] = [(int(Kind.CREATE_INDEX), table_id, index_id, name, definition)]
+        if is_unique:
+            env.data.require_feature(UNIQUE_INDEXES)
+            constraints, request = constraints_of(found), Unique(index_id, env.data.applied_index, drops_index=True)
+            effects += constraints.with_unique([*constraints.unique.values(), request]).effects(found)
+        return effects, (found, index_id)
 
-    env.data.change_catalog(change, env.query)
+    created = env.data.change_catalog(change, env.query)
+    if is_unique:
+        finish_unique(env, *created)
     return {"created": 1}
+
+
+def finish_unique(env: Env, table: CatalogTable, index_id: int) -> None:
+    """Waits until an index is unique as requested. Raises ReqlOpFailedError if it has duplicates."""
+    may_read = True
+    try:
+        if env.permissions is not None:
+            env.permissions.require("read", table.database, table.uuid)
+    except ReqlPermissionError:
+        may_read = False
+    env.data.finish_unique(table.table_id, index_id, env.query, partial(env.world.pause, env), may_read)
 
 
 def _require_table(catalog: Catalog, table: Table, table_id: int) -> Any:
@@ -114,10 +140,11 @@ def index_drop(env: Env, table: Table, name: Any) -> dict[str, int]:
     table_id = require_configurable(env, table, _missing_index_message(table, name))
 
     def change(catalog: Catalog, allocate_id: Any) -> tuple[list[Any], None]:
-        index = _require_table(catalog, table, table_id).indexes.get(name)
+        found = _require_table(catalog, table, table_id)
+        index = found.indexes.get(name)
         if index is None:
             raise ReqlOpFailedError(_missing_index_message(table, name))
-        return [(int(Kind.DROP_INDEX), table_id, index.index_id)], None
+        return drop_index_effects(found, index.index_id), None
 
     env.data.change_catalog(change, env.query)
     return {"dropped": 1}
@@ -139,7 +166,8 @@ def index_rename(env: Env, table: Table, old: str, new: str, overwrite: bool = F
     table_id = require_configurable(env, table, _missing_index_message(table, old))
 
     def change(catalog: Catalog, allocate_id: Any) -> tuple[list[Any], int]:
-        indexes = _require_table(catalog, table, table_id).indexes
+        found = _require_table(catalog, table, table_id)
+        indexes = found.indexes
         if old not in indexes and overwrite:
             raise ReqlOpFailedError(_missing_index_message(table, old))
         if old not in indexes or (new in indexes and new != old and not overwrite):
@@ -150,11 +178,43 @@ def index_rename(env: Env, table: Table, old: str, new: str, overwrite: bool = F
             return [], 0
         effects: list[Any] = []
         if new in indexes:
-            effects.append((int(Kind.DROP_INDEX), table_id, indexes[new].index_id))
+            effects += _overwrite_effects(found, indexes[new], indexes[old])
         effects.append((int(Kind.RENAME_INDEX), table_id, indexes[old].index_id, new))
         return effects, 1
 
     return {"renamed": env.data.change_catalog(change, env.query)}
+
+
+def _overwrite_effects(table: CatalogTable, replaced: Index, successor: Index) -> list[Effect]:
+    """Drops an index for another. Its constraints pass to a rebuilt copy of it, and are never lost silently."""
+    constraints = constraints_of(table)
+    index_ids = {one: one for one in indexes_by_id(table)}
+    own, other = (constraints.unique.get(index.index_id) for index in (replaced, successor))
+    is_copy = _encoded_function(replaced) == _encoded_function(successor)
+    if own is not None and not (other.state == "ready" if other is not None else is_copy and own.state == "ready"):
+        raise ReqlOpFailedError(
+            f"Index `{replaced.name}` is unique, but `{successor.name}` is not.  Make that one unique first, or drop "
+            f"`{replaced.name}`."
+        )
+    if not is_copy and constraints.expiry is not None and constraints.expiry.index_id == replaced.index_id:
+        raise ReqlOpFailedError(
+            f"Index `{replaced.name}` determines when rows expire.  Change `expiry` in the table's `config` first."
+        )
+    if other is not None:
+        constraints = constraints.with_unique(one for one in constraints.unique.values() if one != own)
+    moved = constraints.moved(index_ids | {replaced.index_id: successor.index_id})
+    return [*moved.effects(table), (int(Kind.DROP_INDEX), table.table_id, replaced.index_id)]
+
+
+def _function_blob(index: Index) -> Any:
+    definition = index.definition
+    return function_blob.from_func_term(
+        definition["function"], multi=bool(definition.get("multi")), geo=bool(definition.get("geo"))
+    )
+
+
+def _encoded_function(index: Index) -> bytes:
+    return function_blob.encode_index_function(_function_blob(index))
 
 
 @term(
@@ -165,33 +225,39 @@ def index_list(env: Env, table: Table) -> list[str]:
     return sorted(source.table.indexes) if isinstance(source, StoredTable) else []
 
 
-def index_status_row(env: Env, index: Index) -> dict[str, Any]:
+def _progress(env: Env, table: CatalogTable, index: Index) -> float | None:
+    """None if the index is ready. A unique one must be known to have no duplicates, except in a fixed state."""
+    unique = constraints_of(table).unique.get(index.index_id)
+    is_checked = unique is None or unique.state == "ready" or "at" in env.options or "view" in env.options
+    return None if is_checked and env.data.index_ready(index.index_id) else env.data.index_progress(index.index_id)
+
+
+def index_status_row(table: CatalogTable, index: Index, progress: float | None = None) -> dict[str, Any]:
     """One index as index_status and index_wait print it."""
-    definition = index.definition
-    blob = function_blob.from_func_term(
-        definition["function"], multi=bool(definition.get("multi")), geo=bool(definition.get("geo"))
-    )
+    blob = _function_blob(index)
     out: dict[str, Any] = {
         "index": index.name,
-        "ready": env.data.index_ready(index.index_id),
+        "ready": progress is None,
         "outdated": False,
         "multi": blob.multi,
         "geo": blob.geo,
         "function": pseudo_binary.make_binary(function_blob.encode_index_function(blob)),
         "query": pretty_query.index_query(index.name, blob, TERM_NAMES),
     }
-    if not out["ready"]:
-        out["progress"] = d.number(env.data.index_progress(index.index_id))
+    if index.index_id in constraints_of(table).unique:
+        out["unique"] = True
+    if progress is not None:
+        out["progress"] = d.number(progress)
     return out
 
 
-def _selected_indexes(table: Table, names: tuple[str, ...]) -> list[Index]:
-    source = table.source
+def _selected_indexes(table: Table, names: tuple[str, ...]) -> list[tuple[CatalogTable, Index]]:
+    source: Any = table.source
     indexes = source.table.indexes if isinstance(source, StoredTable) else {}
     for name in sorted(set(names)):
         if name not in indexes:
             raise ReqlOpFailedError(f"Index `{name}` was not found on table `{display_name(table)}`.")
-    return [indexes[name] for name in sorted(indexes) if not names or name in names]
+    return [(source.table, indexes[name]) for name in sorted(indexes) if not names or name in names]
 
 
 @term(
@@ -203,7 +269,7 @@ def _selected_indexes(table: Table, names: tuple[str, ...]) -> list[Index]:
     traits=NEEDS_MAIN_PROCESS | READS_NO_ROWS,
 )
 def index_status(env: Env, table: Table, *names: str) -> list[Any]:
-    return [index_status_row(env, index) for index in _selected_indexes(table, names)]
+    return [index_status_row(*one, _progress(env, *one)) for one in _selected_indexes(table, names)]
 
 
 @term(Term.INDEX_WAIT, "sindex_wait", "1..*", takes=(as_table, as_string), determinism=NEVER, traits=ADMINISTERS)
@@ -212,8 +278,8 @@ def index_wait(env: Env, table: Table, *names: str) -> list[Any]:
     pause_s = FIRST_POLL_S
     while True:
         chosen = _selected_indexes(table, names)
-        if all(env.data.index_ready(index.index_id) for index in chosen):
-            return [index_status_row(env, index) for index in chosen]
+        if all(_progress(env, *one) is None for one in chosen):
+            return [index_status_row(*one) for one in chosen]
         env.world.pause(env, pause_s)
         pause_s = min(pause_s * POLL_GROWTH, MAX_POLL_S)
 

@@ -17,6 +17,7 @@ from typing import Final
 import msgspec
 
 from rewinddb.model import documents
+from rewinddb.model.constraints import features_in_use
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.pseudo_time import make_time
 from rewinddb.reql.env import Env
@@ -47,7 +48,7 @@ STARTED_AS: Final = "started_as"  # also self-reported: the name that the member
 OPERATOR_FIELDS: Final = frozenset({"wanted", "is_leader"})
 
 
-def members_table(cluster: Cluster) -> SystemTable:
+def members_table(cluster: Cluster, allows_older_members: bool = False) -> SystemTable:
     """Returns `rethinkdb.members`. RethinkDB has no such table, so it is usable but not listed."""
 
     def rows(env: Env, form: str) -> Iterator[Row]:
@@ -58,7 +59,7 @@ def members_table(cluster: Cluster) -> SystemTable:
     def write(change: RowChange) -> Row | None:
         members = read_members(change.catalog, cluster.cluster_id)
         if change.old is None:
-            return None if change.new is None else _add(cluster, change, members)
+            return None if change.new is None else _add(cluster, change, members, allows_older_members)
         member = members[change.old["id"]]
         if change.new is None:
             _remove(cluster, change, member)
@@ -103,7 +104,7 @@ def _rename(change: RowChange, members: Mapping[int, Member], member: Member) ->
     return {**(change.old or {}), "name": name}
 
 
-def _add(cluster: Cluster, change: RowChange, members: Mapping[int, Member]) -> Row | None:
+def _add(cluster: Cluster, change: RowChange, members: Mapping[int, Member], may_be_older: bool) -> Row | None:
     """Adds an invited server, on behalf of the member that received its join request."""
     fields = change.new or {}
     document = STORED_INVITATIONS.get(change.catalog, str(fields.get("invitation")))
@@ -131,6 +132,11 @@ def _add(cluster: Cluster, change: RowChange, members: Mapping[int, Member]) -> 
         joined_ms=int(change.env.world.now_s() * 1000),
     )
     member = with_reported_fields(member, fields)
+    if not may_be_older and (missing := [one for one in features_in_use(change.catalog) if one not in member.features]):
+        raise ReqlOpFailedError(
+            f"The cluster uses {' and '.join(missing)}, which this server's version does not support.  Upgrade it, or "
+            "set `features.allow_with_older_members` on the members."
+        )
     used = msgspec.structs.replace(document, used_by=server_id)
     change.effects += [
         member.effect(),

@@ -12,6 +12,7 @@ from typing import Final
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry, HardState, Snapshot
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.constraints import pause_effects
 from rewinddb.model.effect import Effect, Kind, encode
 from rewinddb.model.scratch_databases import scratch_databases
 from rewinddb.server.cluster.members import delete_foreign_members
@@ -40,8 +41,11 @@ DISABLED_COLLECTIONS: Final = ("backup_schedules", "alert_targets")
 
 
 def copy_effects(catalog: Catalog, cluster_id: str, keeps_schedules: bool = True) -> list[Effect]:
-    """Returns the effects of the first entry. Schedules and alert targets are disabled if kept, or else deleted."""
-    effects = delete_foreign_members(catalog, cluster_id)
+    """Returns the effects of the first entry. Schedules and alert targets are disabled if kept, or else deleted.
+
+    Row expiry is paused, since it would at once delete the rows whose time has passed since the copied state.
+    """
+    effects = [*delete_foreign_members(catalog, cluster_id), *pause_effects(catalog.tables.values())]
     for database in scratch_databases(catalog):
         effects += drop_effects(database)
     for collection in DROPPED_COLLECTIONS if keeps_schedules else (*DROPPED_COLLECTIONS, *DISABLED_COLLECTIONS):

@@ -258,7 +258,7 @@ class ClusterService:
 
     def tables(self) -> Iterator[SystemTable]:
         """Yields the cluster's system tables."""
-        yield members_table(self.cluster)
+        yield members_table(self.cluster, self._settings.features.allow_with_older_members)
         yield invitations_table(self.cluster, self._settings.cluster.enabled)
 
     def issues(self) -> Iterator[Issue]:

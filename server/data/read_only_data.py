@@ -47,4 +47,5 @@ class ReadOnlyData(DirectReads, ABC):
         raise self.unsupported_error()
 
     read_log = replaced = commit = promise = change_catalog = reject
-    require_feature = run_atomically = wait_until_writable = reject
+    finish_unique = require_feature = run_atomically = wait_until_writable = reject
+    unique: Any = property(reject)

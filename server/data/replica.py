@@ -27,6 +27,8 @@ from rewinddb.server.data.catalog_lock import CatalogLock
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows, ReplicatedLog, RetainedEntries, SnapshotRows
 from rewinddb.server.data.read_only_data import DirectReads
 from rewinddb.server.data.transactions import Subscribe, Transactions, attempt_seconds
+from rewinddb.server.data.unique import UniqueIndexes
+from rewinddb.server.data.unique_builds import UniqueBuilds
 
 MAX_SOFT_UNAPPLIED_BYTES: Final = 32 << 20  # with more unapplied bytes, a soft write waits like a hard one
 
@@ -202,6 +204,10 @@ class Replica:
         self.is_leaving = False  # a leadership transfer is imminent, so no query may start writing
         self.require_feature = require_feature
         self.transactions = Transactions(self, rows, pending, fibers, atomic_limits, seconds)
+        self.unique = UniqueIndexes(rows, pending, fibers)
+        self.unique_builds = UniqueBuilds(self, fibers)
+        self.finish_unique = self.unique_builds.finish
+        self.transactions.commit_checks.append(self.unique.check_attempt)
         # Bind the methods to save a call per row read. Their objects are never replaced.
         self.catalog: Catalog = rows.catalog
         self.can_read = log.can_read
@@ -239,6 +245,10 @@ class Replica:
         """(log index, payload) of all writes that `get_pending` shows and that are not applied yet."""
         self._close_batch()
         return list(self._unapplied)
+
+    def is_altered(self, table_id: int) -> bool:
+        """Whether a change of the table's definition is in the log but not applied yet."""
+        return any(effect[1] == table_id for effect in self._pending.catalog_effects())
 
     def prepare_read(self, read_mode: str) -> None:
         """Waits until the applied state may be read. Raises NotLeader if this server may not serve the read."""
@@ -427,6 +437,7 @@ class Replica:
         self._unapplied_bytes = 0
         self._shared.clear()
         self._pending.drop()
+        self.unique.forget()
         self._marks.begin_window()
         batch, self._batch = self._batch, None
         if batch is not None:

@@ -11,6 +11,7 @@ from typing import Any
 
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.constraints import NO_CONSTRAINTS, Constraints, config_fields
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.reql.env import Env
@@ -20,6 +21,7 @@ from rewinddb.reql.terms.indexes import write_hook_row
 from rewinddb.server.system_tables import fields
 from rewinddb.server.system_tables.server_info import ClusterServer, Row, ServerRegistry, database_identifier
 from rewinddb.server.system_tables.table import RowChange, SystemTable
+from rewinddb.server.system_tables.table_constraints import change_constraints, parse_constraints
 
 WRONG_FORMAT = "The change you're trying to make to `rethinkdb.table_config` has the wrong format. "
 
@@ -58,6 +60,7 @@ def _config_row(shard: Row, catalog: Catalog, table: Table, options: dict[str, A
         "shards": [shard] * options.get("shards", 1),
         "write_acks": options.get("write_acks", "majority"),
         "write_hook": write_hook_row(table.write_hook),
+        **config_fields(table),
     }
 
 
@@ -71,6 +74,7 @@ class RequestedConfig:
     shards: int = 1
     write_acks: str = "majority"
     durability: str = "hard"
+    constraints: Constraints = NO_CONSTRAINTS
 
 
 class TableConfigTable:
@@ -126,6 +130,7 @@ class TableConfigTable:
         changes = {name: value for name, value in requested.items() if current[name] != value}
         if changes:
             change.effects.append((int(Kind.ALTER_TABLE), table.table_id, changes))
+        change_constraints(change, table, config.constraints)
         return change.new
 
     def _create(self, change: RowChange) -> Row:
@@ -168,6 +173,7 @@ class TableConfigTable:
         if table is not None or "durability" in row:
             config.durability = _choice(row, "durability", ("soft", "hard"))
         _check_write_hook(row, table)
+        config.constraints = parse_constraints(change, row, table)
         row.end()
         return config
 

@@ -67,8 +67,10 @@ issues:
   cluster_unavailable: "There is no leader, so writes fail. See [Failover](cluster.md#failover)"
   disk_full: "Writes are refused until [space is freed](troubleshooting.md#the-disk-is-full)"
   disk_nearly_full: A server's disk is nearly full
+  expiry_paused: "[Row expiry](row-expiry.md#pausing) is paused for some tables, as after a restore"
   log_write_error: A server cannot write its server log
   member_not_in_peers: "A member is [missing from `--peers`](disaster-recovery.md#from-five-servers-to-three)"
+  older_members: "A member was downgraded to a version that lacks [a feature in use](atomic-queries.md#upgrades-and-cutovers)"
   past_short: "The [recovery window](point-in-time-recovery.md#without-a-vault) is short, for everything or for one table"
   peer_in_other_cluster: "A [peer](cluster.md#servers-that-find-each-other) belongs to another cluster"
   source_behind: "[Reverse replication](cutover.md#reverse-replication) is blocked, so a rollback would lose changes"

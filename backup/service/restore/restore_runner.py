@@ -37,7 +37,13 @@ from rewinddb.backup.service.restore.request import (
     validate_tables,
 )
 from rewinddb.backup.service.restore.row_receiver import RestorePorts, RowReceiver
-from rewinddb.backup.service.restore.writing import TableRestore, put_documents
+from rewinddb.backup.service.restore.writing import (
+    TableRestore,
+    check_unique,
+    expiry_warnings,
+    put_documents,
+    require_features,
+)
 from rewinddb.backup.vaults.access import parse_access
 from rewinddb.backup.vaults.plan import LATEST
 from rewinddb.model.catalog import Catalog, Database
@@ -123,7 +129,7 @@ class RestoreRunner:
             moment=format_time(read.time_ms) if read.time_ms else None,
             plan=found.plan,
             restored=[str(target.name) for target in targets],
-            warnings=warnings,
+            warnings=[*warnings, *expiry_warnings(self._data.catalog, targets, row.keys is not None)],
             not_in_step=read.not_in_step or UNSET,
             phase=None,
         )
@@ -175,7 +181,10 @@ class RestoreRunner:
         self, row: RestoreJob, targets: Sequence[TableToRestore], read: TablesRead
     ) -> list[TablePreview]:
         if row.keys is not None:
+            if (table := find_table(self._data.catalog, targets[0].name)) is not None:
+                check_unique(self._data, table, _encoded(read.documents))
             return [preview_documents(self._data, targets[0], read.documents)]
+        require_features(self._data, targets)
         names, first = [str(target.source.name) for target in targets], f"index:{read.log_index}"
         request = DiffTargets(first=first, second=LATEST, names=names, page=DiffPage(limit=0))
         diff = await self._ports.history.run(request, first, LATEST)

@@ -16,9 +16,13 @@ from uuid import uuid4
 
 from rewinddb.backup.service.restore.grants import TableCopy, exposure_warnings, grant_effects
 from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore, check_names_free, find_table
-from rewinddb.model.catalog import Catalog
+from rewinddb.model import datum as d
+from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.constraints import NO_CONSTRAINTS, Constraints, constraints_of, expiring_notice, paused_notice
 from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Effect, Kind, with_rows
 from rewinddb.model.errors import BadSetting, Overloaded, ReqlError, RewindError
+from rewinddb.model.features import UNIQUE_INDEXES
+from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
 from rewinddb.reql.env import Data
@@ -123,6 +127,7 @@ class TableRestore:
     def _check(self, catalog: Catalog) -> None:
         if not self._job.row.replace:
             check_names_free(catalog, self._targets)
+        require_features(self._data, self._targets)
 
     def _may_keep_uuid(self, catalog: Catalog, target: TableToRestore) -> bool:
         """A table restored under its own name keeps its UUID, if that is free, and with it its grants."""
@@ -203,6 +208,7 @@ class TableRestore:
                 effects.append((int(Kind.DROP_TABLE), old.table_id))
                 moved[old.uuid] = catalog.tables[table_id].uuid
             place = {"database": databases[target.name.database], "name": target.name.table}
+            place |= _constraint_options(target, catalog.tables[table_id])
             effects.append((int(Kind.ALTER_TABLE), table_id, place))
             if target.source.write_hook is not None:
                 effects.append((int(Kind.SET_WRITE_HOOK), table_id, target.source.write_hook))
@@ -232,6 +238,46 @@ def table_options(given: Mapping[str, Any]) -> dict[str, Any]:
         "write_acks": "single" if given.get("write_acks") == "single" else "majority",
         "shards": shards if is_valid else 1,
     }
+
+
+def _constraint_options(target: TableToRestore, table: Table) -> dict[str, Any]:
+    """Returns the source's constraints for its restored copy `table`, with expiry paused."""
+    index_ids = {index_id: table.indexes[name].index_id for name, index_id in target.source.index_ids.items()}
+    constraints = Constraints.of(target.source.options).moved(index_ids).paused()
+    return {} if constraints == NO_CONSTRAINTS else constraints.as_options()
+
+
+def require_features(data: Data, targets: Sequence[TableToRestore]) -> None:
+    """Raises BadSetting if a table has unique indexes and this cluster may not use them."""
+    for target in targets:
+        if Constraints.of(target.source.options).unique:
+            try:
+                data.require_feature(UNIQUE_INDEXES)
+            except ReqlError as error:
+                raise BadSetting(f"{target.source.name} has a unique index. {error.message}") from error
+
+
+def expiry_warnings(catalog: Catalog, targets: Sequence[TableToRestore], are_keys: bool) -> list[str]:
+    """Restored tables have their expiry paused. Restored keys are subject to that of their table."""
+    if not are_keys:
+        return [paused_notice(str(one.name)) for one in targets if Constraints.of(one.source.options).expiry]
+    table = find_table(catalog, targets[0].name)
+    return [expiring_notice(str(targets[0].name))] if table is not None and constraints_of(table).is_expiring else []
+
+
+def check_unique(data: Data, table: Table, rows: Sequence[tuple[bytes, bytes]]) -> None:
+    """Raises BadSetting if restoring these documents would violate a unique index."""
+    try:
+        guard = data.unique.guard(table.table_id) if constraints_of(table).unique else None
+    except ReqlError as error:
+        raise BadSetting(error.message) from error
+    for key, duplicate in ({} if guard is None else guard.claim_together(dict(rows), lambda: None)).items():
+        restored, holder = (d.dumps(key_from_bytes(one)).decode() for one in (key, duplicate.holder))
+        raise BadSetting(
+            f"The document {restored} cannot be restored: {holder} has the same key in the unique index "
+            f"`{duplicate.index_name}`. Nothing was written.",
+            "Change or delete that one first, or restore both.",
+        )
 
 
 def _is_uuid(text: str) -> bool:
@@ -270,6 +316,7 @@ def put_documents(
             f"The primary key of {target.name} is `{table.primary_key}`; at the recovery target it was "
             f"`{target.source.primary_key}`."
         )
+    check_unique(data, table, rows)
     effects: list[Effect] = [(PUT_ROW, table.table_id, key, row) for key, row in rows]
     if effects:
         data.commit(effects, "hard", query)

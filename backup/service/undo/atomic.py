@@ -12,10 +12,11 @@ from typing import Final
 from rewinddb.backup.recovery.row_histories import decode_history
 from rewinddb.backup.recovery.undo_targets import too_large_for_one_entry
 from rewinddb.backup.service.restore.writing import ReceivedChunk
+from rewinddb.backup.service.undo.totals import duplicate_sample
 from rewinddb.backup.service.undo.writing import RowUndo, UndoBatch, UndoneTable
 from rewinddb.model.errors import Overloaded
 from rewinddb.model.origin import QueryId
-from rewinddb.model.undo_rules import RowHistory
+from rewinddb.model.undo_rules import RowHistory, UndoResult
 from rewinddb.model.undo_units import undo_units, units_of
 from rewinddb.reql.env import Data
 from rewinddb.server.jobs.documents import replace
@@ -31,6 +32,8 @@ class AtomicUndo(RowUndo):
         chunks = self._take_all()
         while chunks:
             try:
+                for chunk in {chunk.table_id: chunk for chunk in chunks}.values():
+                    self._wait_until_writable(chunk)
                 self._catch_up()  # most of the log, outside the time limit
                 batch, commit = self._data.run_atomically(partial(self._attempt, chunks), not self._job.row.dry_run)
             except Overloaded:
@@ -72,7 +75,8 @@ class AtomicUndo(RowUndo):
                     rows.append((table, key, now))
                     histories.append(self._history(table, key, encoded, now))
                 self._fibers.maybe_yield()
-        results, kept = undo_units(histories, job.overwrite, job.delta, incomplete, self._fibers.maybe_yield)
+        refuse = partial(self._find_duplicates, rows, batch)
+        results, kept = undo_units(histories, job.overwrite, job.delta, incomplete, self._fibers.maybe_yield, refuse)
         # The record of what was reverted is in the order of the entry, which begins with the new rows.
         for (table, key, now), result in sorted(zip(rows, results, strict=True), key=lambda one: one[0][2] is not None):
             batch.add(data, table, key, now, result)
@@ -83,3 +87,23 @@ class AtomicUndo(RowUndo):
         batch.done = (chunks[-1].table_id, chunks[-1].keys[-1].hex())
         self._commit(data, batch)
         return batch
+
+    def _find_duplicates(
+        self, rows: list[tuple[UndoneTable, bytes, bytes | None]], batch: UndoBatch, results: list[UndoResult]
+    ) -> list[int]:
+        """Returns the positions of the results that unique indexes refuse, and records them as conflicts."""
+        changed: dict[int, dict[bytes, int]] = {}  # positions by table ID and key
+        for at, (table, key, now) in enumerate(rows):
+            if results[at].row != now and self._job.row.into is None:
+                changed.setdefault(table.live.table_id, {})[key] = at
+        refused = []
+        for table_id, positions in changed.items():
+            if (guard := self._data.unique.guard(table_id)) is None:
+                continue
+            new_rows = {key: results[at].row for key, at in positions.items()}
+            for key, duplicate in guard.claim_together(new_rows, self._fibers.maybe_yield).items():
+                table, row = rows[positions[key]][0], new_rows[key]
+                assert row is not None  # a deletion gains no key
+                batch.add_conflict(table, duplicate_sample(table.name, key, row, duplicate))
+                refused.append(positions[key])
+        return refused

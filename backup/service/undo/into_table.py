@@ -16,6 +16,7 @@ from rewinddb.backup.service.restore.request import find_table
 from rewinddb.backup.service.restore.writing import table_options
 from rewinddb.backup.service.undo.request import check_table_permissions
 from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.constraints import NO_CONSTRAINTS, constraints_of
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.selection import parse_name
@@ -56,6 +57,7 @@ def create_into_table(
     copies = [TableCopy(original, str(name), database.uuid, uuid)]
     if existing is not None:
         check_table_permissions(catalog, user, existing, into)
+        _refuse_constraints(existing, into)
         if existing.primary_key != past_table.primary_key or count(existing.table_id):
             raise BadSetting(
                 f"Table {name} already exists.", "Name a new table, or an empty one with the same primary key."
@@ -75,4 +77,12 @@ def get_into_table(catalog: Catalog, name: str, primary_key: str, user: str) -> 
     if table is None or table.primary_key != primary_key:
         raise RewindError(f"Table {name} was dropped while rows were written to it.")
     check_table_permissions(catalog, user, table, name)
+    _refuse_constraints(table, name)
     return table
+
+
+def _refuse_constraints(table: Table, name: str) -> None:
+    if constraints_of(table) != NO_CONSTRAINTS:
+        raise BadSetting(
+            f"Table {name} has a unique index or row expiry, so it may not keep all rows.", "Name another."
+        )

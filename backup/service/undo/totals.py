@@ -19,6 +19,7 @@ from rewinddb.model import datum as d
 from rewinddb.model.field_changes import MISSING
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.undo_rules import FieldConflict
+from rewinddb.reql.unique import Duplicate
 from rewinddb.server.jobs.documents import replace
 
 MAX_RETURNED: Final = 100  # values that a dry run lists; all are counted
@@ -92,6 +93,11 @@ class UndoTotals:
 def conflict_sample(table: str, key: bytes, conflict: FieldConflict) -> FieldSample:
     before, after, now = (UNSET if value is MISSING else value for value in conflict[1:])
     return FieldSample(table=table, key=key_from_bytes(key), field=conflict.field, before=before, after=after, now=now)
+
+
+def duplicate_sample(table: str, key: bytes, row: bytes, duplicate: Duplicate) -> FieldSample:
+    field, holder = f"(unique index {duplicate.index_name})", key_from_bytes(duplicate.holder)
+    return FieldSample(table=table, key=key_from_bytes(key), field=field, before=d.loads(row), holder=holder)
 
 
 def _value_at(row: Any, path: Sequence[str]) -> Any:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import secrets
 import shutil
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import closing
 from pathlib import Path
 from typing import Final
@@ -21,13 +21,15 @@ from rewinddb.backup.recovery.row_histories import ReadRowHistories
 from rewinddb.backup.recovery.undo_targets import TargetsFound, UndoFilter, WrittenTable
 from rewinddb.backup.service.restore.history_reader import POLL_S, NamedSource
 from rewinddb.backup.service.restore.row_receiver import RestorePorts, RowReceiver
+from rewinddb.backup.service.restore.writing import PipelinedData
 from rewinddb.backup.service.table_successors import successors, uuids_named
 from rewinddb.backup.service.undo.atomic import AtomicUndo
 from rewinddb.backup.service.undo.concurrent_writes import ConcurrentWrites, LogReleased
 from rewinddb.backup.service.undo.conflict_files import ConflictFile, ConflictFiles
 from rewinddb.backup.service.undo.request import UndoJob, check_table_permissions, undo_text
-from rewinddb.backup.service.undo.writing import RowUndo, UndoInput, current_table
+from rewinddb.backup.service.undo.writing import RowUndo, UndoInput, current_table, current_tables
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.constraints import EXPIRY_USER, RESUME_HINT, constraints_of, expiring_notice, qualified_name
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
@@ -43,6 +45,7 @@ PHASES: Final = {"log": ("finding the queries", 0), "rows": ("reading the rows",
 """The worker's phases: their description, and the percentage at which each begins"""
 
 MAX_READS: Final = 3  # attempts without progress while the log is released faster than it is read
+SMALL_UNDO_ROWS: Final = 1000  # up to this size, an undo is atomic if it has to observe unique indexes
 WIDENED_WARNING: Final = "An ID selects only a part of an atomic query. The undo covers all rows of that query."
 
 
@@ -136,13 +139,15 @@ class UndoRunner:
             warnings = list(map(_unattributed_warning, found.unattributed))
             if found.is_widened:
                 warnings.append(WIDENED_WARNING)
+            pauses_expiry = _reverts_expiry(row, found)
+            warnings += _expiry_warnings(row, found, ports.data.catalog, pauses_expiry)
             job.row = replace(job.row, taken_back=found.queries, more_queries=found.more_queries, warnings=warnings)
             if found.changes:
                 with closing(ConcurrentWrites(ports.data, found.log_index, scratch / "later-writes")) as later:
-                    undo = (AtomicUndo if row.atomic or found.has_units else RowUndo)(
+                    undo = (AtomicUndo if _is_atomic(row, found, ports.data) else RowUndo)(
                         ports.data,
                         ports.fibers,
-                        source=UndoInput(receiver.next_chunk, found.tables, request.successors, later),
+                        source=UndoInput(receiver.next_chunk, found.tables, request.successors, later, pauses_expiry),
                         job=job,
                         query=WritingQuery(row.requested_by, row.requested_from, undo_text(row, found.queries)),
                         check=check,
@@ -153,6 +158,27 @@ class UndoRunner:
             await receiver.result()
         finally:
             await receiver.close()
+
+
+def _is_atomic(row: UndoJob, found: TargetsFound, data: PipelinedData) -> bool:
+    """In batches, a row can be refused for a unique key that a later row of the same undo gives up."""
+    if row.atomic or found.has_units:
+        return True
+    is_small = row.atomic is None and found.changes <= min(SMALL_UNDO_ROWS, data.transactions.limits.rows)
+    return is_small and any(constraints_of(one).unique for one in current_tables(data.catalog, found.tables.values()))
+
+
+def _reverts_expiry(row: UndoJob, found: TargetsFound) -> bool:
+    return row.into is None and row.requested_by == ADMIN and any(one.user == EXPIRY_USER for one in found.queries)
+
+
+def _expiry_warnings(row: UndoJob, found: TargetsFound, catalog: Catalog, pauses_expiry: bool) -> Iterator[str]:
+    for table in current_tables(catalog, found.tables.values()) if row.into is None else ():
+        constraints, name = constraints_of(table), qualified_name(catalog, table)
+        if pauses_expiry and constraints.expiry is not None:
+            yield f"The undo pauses row expiry of {name}, which would delete the rows again. {RESUME_HINT}"
+        elif constraints.is_expiring:
+            yield expiring_notice(name)
 
 
 def _stop_if_cancelled(job: Job[UndoJob]) -> None:

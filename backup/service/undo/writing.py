@@ -9,7 +9,7 @@ Write hooks do not run, since they would alter the old values; `check_table_perm
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, NamedTuple
@@ -24,26 +24,35 @@ from rewinddb.backup.service.undo.concurrent_writes import ConcurrentWrites
 from rewinddb.backup.service.undo.conflict_files import ConflictFile
 from rewinddb.backup.service.undo.into_table import create_into_table, get_into_table
 from rewinddb.backup.service.undo.request import UNDOS, FieldSample, UndoJob
-from rewinddb.backup.service.undo.totals import UndoTotals, conflict_sample
+from rewinddb.backup.service.undo.totals import UndoTotals, conflict_sample, duplicate_sample
 from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.constraints import pause_effects
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
 from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.model.origin import QueryId, WritingQuery
 from rewinddb.model.undo_rules import Reverted, RowHistory, UndoResult, undo_row
 from rewinddb.reql.env import Data
 from rewinddb.reql.responses import Fibers, WaitTimeout
+from rewinddb.reql.unique import UniqueGuard
 from rewinddb.server.jobs.documents import replace
 from rewinddb.server.jobs.queue import Job
 
 MAX_ROWS: Final = 500  # in one log entry
 TIME_CHECK_ROWS: Final = 20  # rows between two checks of the time
 TIME_SLICE_S: Final = 0.005  # the longest time slice
+MAX_PREVIEW_BYTES: Final = 64 << 20  # of the unique keys that a dry run remembers, since it writes none
+PREVIEW_WARNING: Final = "The undo changes so many keys of unique indexes that it may have other conflicts than these."
 
 
 def current_table(catalog: Catalog, past_table: WrittenTable) -> Table | None:
     """Returns the current version of a past table; None if it is gone or now has another primary key."""
     table = successor_of(catalog, past_table.uuid)
     return table if table is not None and table.primary_key == past_table.primary_key else None
+
+
+def current_tables(catalog: Catalog, past_tables: Iterable[WrittenTable]) -> list[Table]:
+    found = (current_table(catalog, past_table) for past_table in past_tables)
+    return list({table.table_id: table for table in found if table is not None}.values())
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,12 +63,14 @@ class UndoInput:
         take: waits for the next row histories; returns None at the end.
         tables: those that the queries wrote to, by ID.
         successors: the current table ID for each of their UUIDs, as of when the log was read.
+        pauses_expiry: whether it reverts an expiry, which would otherwise delete the rows again.
     """
 
     take: Callable[[], ReceivedChunk | None]
     tables: Mapping[int, WrittenTable]
     successors: Mapping[str, int]
     later: ConcurrentWrites
+    pauses_expiry: bool = False
 
 
 class UndoneTable(NamedTuple):
@@ -92,9 +103,7 @@ class UndoBatch:
     def add(self, data: Data, table: UndoneTable, key: bytes, now: bytes | None, undone: UndoResult) -> None:
         row, table_id = undone.row, table.live.table_id
         for conflict in undone.conflicts:
-            sample = conflict_sample(table.name, key, conflict)
-            self.conflicts.setdefault(table.live.uuid, []).append(sample)
-            self.totals.record_conflict(sample)
+            self.add_conflict(table, conflict_sample(table.name, key, conflict))
         if self._job.dry_run and row != now:
             self.totals.record_preview(table.name, key, now, row)
         if table.into is not None and row is not None:
@@ -107,6 +116,10 @@ class UndoBatch:
             self.reverted.append(undone.reverted)
             self.new += now is None
         self.totals.counts[_change_kind(now, row)] += 1
+
+    def add_conflict(self, table: UndoneTable, sample: FieldSample) -> None:
+        self.conflicts.setdefault(table.live.uuid, []).append(sample)
+        self.totals.record_conflict(sample)
 
     def applied_to(self, job: UndoJob) -> UndoJob:
         """Returns the undo's document once this batch is done."""
@@ -142,6 +155,7 @@ class RowUndo:
         self._check = check
         self._on_rows = on_rows
         self._conflicts = conflicts
+        self._preview_guard: tuple[int, UniqueGuard] | None = None  # with its table ID
 
     def run(self) -> None:
         """Runs the undo. On failure, the rows already written stay."""
@@ -161,7 +175,7 @@ class RowUndo:
             begin = 0
             while begin < len(chunk.keys):
                 try:
-                    self._wait_for_reservation(chunk)
+                    self._wait_until_writable(chunk)
                     self._catch_up()
                     self._check()
                     begin = self._undo_rows(chunk, begin)
@@ -175,6 +189,8 @@ class RowUndo:
         self._check()  # it may have been cancelled while it waited for the catalog
         made, opened = self._make_into(catalog, allocate_id)
         self._job.row = replace(self._job.row, opened=opened)
+        if self._source.pauses_expiry:
+            made += pause_effects(current_tables(catalog, self._source.tables.values()))
         return [UNDOS.put(catalog, self._job.id, self._job.row), *made], None
 
     def _make_into(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], list[str]]:
@@ -187,8 +203,10 @@ class RowUndo:
         }
         return create_into_table(catalog, allocate_id, row.into, tables.values(), row.requested_by, self._data.count)
 
-    def _wait_for_reservation(self, chunk: ReceivedChunk) -> None:
+    def _wait_until_writable(self, chunk: ReceivedChunk) -> None:
         table_id = self._source.successors.get(self._source.tables[chunk.table_id].uuid)
+        if table_id is not None:
+            self._data.unique.wait_until_ready(table_id)
         if table_id is not None and not self._job.row.dry_run:
             self._data.wait_until_writable(table_id)
 
@@ -214,10 +232,14 @@ class RowUndo:
         table = self._table_of(chunk, batch, len(chunk.keys) - begin)
         end = len(chunk.keys) if table is None else begin
         if table is not None:
-            keys = chunk.keys[begin : begin + MAX_ROWS]
+            keys, guard = chunk.keys[begin : begin + MAX_ROWS], self._guard(table)
             for key, now in zip(keys, data.get_pending_many(table.live.table_id, keys), strict=True):
                 history = self._history(table, key, chunk.rows[end], now)
-                batch.add(data, table, key, now, undo_row(history, job.overwrite, job.delta))
+                undone = undo_row(history, job.overwrite, job.delta)
+                if guard is not None and (duplicate := guard.claim(key, now, undone.row)) and undone.row:
+                    batch.add_conflict(table, duplicate_sample(table.name, key, undone.row, duplicate))
+                    undone = UndoResult(now, undone.conflicts, [])
+                batch.add(data, table, key, now, undone)
                 end += 1
                 if not end % TIME_CHECK_ROWS and self._fibers.run_s() > TIME_SLICE_S:
                     break
@@ -225,6 +247,18 @@ class RowUndo:
         self._commit(data, batch)
         self._finish(batch)
         return end
+
+    def _guard(self, table: UndoneTable) -> UniqueGuard | None:
+        """Returns the check of unique indexes for a batch. In a dry run, it also knows the earlier batches."""
+        job, table_id = self._job.row, table.live.table_id
+        if self._preview_guard is not None and self._preview_guard[0] == table_id:
+            if self._preview_guard[1].size < MAX_PREVIEW_BYTES:
+                return self._preview_guard[1]
+            self._job.row = replace(job, warnings=list(dict.fromkeys([*job.warnings, PREVIEW_WARNING])))
+        guard = None if job.into is not None else self._data.unique.guard(table_id)
+        if guard is not None and job.dry_run:
+            self._preview_guard = table_id, guard
+        return guard
 
     def _table_of(self, chunk: ReceivedChunk, batch: UndoBatch, rows: int) -> UndoneTable | None:
         """Returns the table that a chunk belongs to now. If there is none, counts `rows` as skipped."""

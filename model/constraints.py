@@ -1,0 +1,156 @@
+"""Unique indexes and row expiry, as they are stored in a table's options.
+
+Both refer to indexes by ID, so they follow a rename and never pass to a new index of the same name. An option that is
+not in use is absent or None.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any, Final, Literal
+
+import msgspec
+from msgspec.structs import replace
+
+from rewinddb.model.catalog import Catalog, Index, Table
+from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.features import ROW_EXPIRY, UNIQUE_INDEXES
+
+UNIQUE: Final = "unique_indexes"  # the name of the option, and of the field of `table_config`
+EXPIRY: Final = "expiry"  # likewise
+EXPIRY_USER: Final = "(expiry)"  # the origin of its deletions in the log
+RESUME_HINT: Final = 'To resume it: `config().update({"expiry": {"paused": False}})`.'
+
+
+class Unique(msgspec.Struct, frozen=True):
+    """The requirement that no two rows have the same key in an index.
+
+    Attributes:
+        requested_at: The applied index at the request, which distinguishes it from later ones for the same index.
+        drops_index: The index was created for this request, and is dropped if it has duplicates.
+        state: Writes are checked from "checking" on. "ready" means that the older rows were checked as well.
+    """
+
+    index_id: int
+    requested_at: int
+    drops_index: bool = False
+    state: Literal["building", "checking", "ready"] = "building"
+
+
+class Expiry(msgspec.Struct, frozen=True):
+    """Rows are deleted once their time in the index has passed."""
+
+    index_id: int
+    paused: bool = False
+
+
+class Constraints(msgspec.Struct, frozen=True):
+    """Those of one table. The fields are its options."""
+
+    unique_indexes: tuple[Unique, ...] | None = None
+    expiry: Expiry | None = None
+
+    @classmethod
+    def of(cls, options: Mapping[str, Any]) -> Constraints:
+        """Raises msgspec.ValidationError for options that no server wrote."""
+        return msgspec.convert(options, cls) if options.get(UNIQUE) or options.get(EXPIRY) else NO_CONSTRAINTS
+
+    @property
+    def unique(self) -> dict[int, Unique]:
+        """By index ID."""
+        return {one.index_id: one for one in self.unique_indexes or ()}
+
+    @property
+    def is_expiring(self) -> bool:
+        return self.expiry is not None and not self.expiry.paused
+
+    def with_unique(self, unique: Iterable[Unique]) -> Constraints:
+        return replace(self, unique_indexes=tuple(unique) or None)
+
+    def paused(self) -> Constraints:
+        return self if self.expiry is None else replace(self, expiry=replace(self.expiry, paused=True))
+
+    def moved(self, index_ids: Mapping[int, int]) -> Constraints:
+        """Moves the constraints to other indexes, by old ID. Those of all other indexes are removed."""
+        unique = [replace(one, index_id=index_ids[old]) for old, one in self.unique.items() if old in index_ids]
+        expiry = None
+        if self.expiry is not None and self.expiry.index_id in index_ids:
+            expiry = replace(self.expiry, index_id=index_ids[self.expiry.index_id])
+        return Constraints(tuple(unique) or None, expiry)
+
+    def as_options(self) -> dict[str, Any]:
+        return msgspec.json.decode(msgspec.json.encode(self), type=dict)
+
+    def effects(self, table: Table) -> list[Effect]:
+        """The effects that give `table` these constraints; none if it has them."""
+        if self == Constraints.of(table.options):
+            return []
+        return [(int(Kind.ALTER_TABLE), table.table_id, self.as_options())]
+
+
+NO_CONSTRAINTS: Final = Constraints()
+
+
+def constraints_of(table: Table) -> Constraints:
+    """Omits those of an index that an earlier release has dropped."""
+    stored = Constraints.of(table.options)
+    return stored if stored is NO_CONSTRAINTS else stored.moved({one: one for one in indexes_by_id(table)})
+
+
+def indexes_by_id(table: Table) -> dict[int, Index]:
+    return {index.index_id: index for index in table.indexes.values()}
+
+
+def drop_index_effects(table: Table, index_id: int) -> list[Effect]:
+    """Drops an index together with its constraints."""
+    others = {one: one for one in indexes_by_id(table) if one != index_id}
+    return [*constraints_of(table).moved(others).effects(table), (int(Kind.DROP_INDEX), table.table_id, index_id)]
+
+
+def pause_effects(tables: Iterable[Table]) -> list[Effect]:
+    """Pauses the expiry of those tables that have one."""
+    return [effect for table in tables for effect in constraints_of(table).paused().effects(table)]
+
+
+def config_fields(table: Table) -> dict[str, Any]:
+    """The fields of `table_config` for the constraints in use."""
+    constraints = constraints_of(table)
+    if constraints is NO_CONSTRAINTS:
+        return {}
+    indexes = indexes_by_id(table)
+    fields: dict[str, Any] = {}
+    if constraints.unique_indexes:
+        fields[UNIQUE] = sorted(indexes[index_id].name for index_id in constraints.unique)
+    if constraints.expiry is not None:
+        fields[EXPIRY] = {"index": indexes[constraints.expiry.index_id].name, "paused": constraints.expiry.paused}
+    return fields
+
+
+def qualified_name(catalog: Catalog, table: Table) -> str:
+    return f"{catalog.databases_by_uuid[table.database].name}.{table.name}"
+
+
+def features_in_use(catalog: Catalog) -> list[str]:
+    """The gated features that stored tables depend on."""
+    found = [constraints_of(table) for table in catalog.tables.values()]
+    uses = {UNIQUE_INDEXES: any(one.unique_indexes for one in found), ROW_EXPIRY: any(one.expiry for one in found)}
+    return [feature for feature, is_used in uses.items() if is_used]
+
+
+def paused_notice(table_name: str) -> str:
+    return f"Row expiry of {table_name} is paused. {RESUME_HINT}"
+
+
+def paused_notices(catalog: Catalog) -> list[str]:
+    """For a copy of this catalog."""
+    return [
+        paused_notice(qualified_name(catalog, one)) for one in catalog.tables.values() if constraints_of(one).expiry
+    ]
+
+
+def expiring_notice(table_name: str) -> str:
+    """For rows that are written back into a table whose expiry runs."""
+    return (
+        f"{table_name} has row expiry, which deletes these rows again if their time has passed. To keep them, first "
+        'pause it: `config().update({"expiry": {"paused": True}})`.'
+    )

@@ -1,0 +1,145 @@
+"""Deletes rows whose time has passed, on the leader, as ordinary writes of the user `EXPIRY_USER`.
+
+Invariant: a row is deleted only if its newest version in the log is due, and no fiber runs between that check and the
+proposal. The index only names candidates. Nothing is remembered, so a new leader simply continues.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.constraints import EXPIRY_USER, constraints_of, indexes_by_id, qualified_name
+from rewinddb.model.effect import DELETE_ROW, Effect
+from rewinddb.model.errors import ReqlError, RewindError
+from rewinddb.model.issue import Issue
+from rewinddb.model.keys import TIME_KEY, after_prefix, double_key
+from rewinddb.model.origin import WritingQuery
+from rewinddb.proxy.fibers import FiberPool
+from rewinddb.reql.disk import Disk
+from rewinddb.reql.index_functions import index_function
+from rewinddb.server.data.replica import Replica
+
+log = logging.getLogger("rewinddb.server")
+
+TABLES_PER_TICK: Final = 200  # bounds the cost of idle tables: one index lookup each
+BATCH_ROWS: Final = 200
+BATCH_BYTES: Final = 4 << 20  # of the deleted rows, which applying the entry reads again
+BATCH_S: Final = 0.005  # a batch cannot yield until it is proposed
+MAX_LISTED: Final = 10  # tables in the description of an issue
+
+
+class RowExpiry:
+    """Visits the tables in turns, one batch at a time.
+
+    Args:
+        now_ms: The time up to which rows are due.
+    """
+
+    def __init__(
+        self, data: Replica, fibers: FiberPool, disk: Disk, now_ms: Callable[[], int], rows_per_second: int
+    ) -> None:
+        self._data = data
+        self._fibers = fibers
+        self._disk = disk
+        self._now_ms = now_ms
+        self._rows_per_second = rows_per_second
+        self._batch_rows = min(BATCH_ROWS, rows_per_second)
+        self._revision = -1
+        self._tables: deque[int] = deque()  # those that expire rows as of `_revision`, the next to visit first
+        self._queue: dict[int, WritingQuery | None] = {}  # by table ID, with the query that has not caught up yet
+        self._is_running = False
+        self._last_error = ""
+
+    def tick(self) -> None:
+        """Call every second."""
+        if not self._data.can_write():
+            return
+        self._update_tables(self._data.catalog)
+        for _ in range(min(TABLES_PER_TICK, len(self._tables))):
+            self._queue.setdefault(self._tables[0])
+            self._tables.rotate(-1)
+        if self._queue and not self._is_running:
+            self._is_running = True
+            self._fibers.run_task(self._run).addErrback(
+                lambda failure: log.error("row expiry failed", exc_info=failure.value)
+            )
+
+    def _update_tables(self, catalog: Catalog) -> None:
+        if self._revision != catalog.revision:
+            self._revision = catalog.revision
+            expiring = {one for one, table in catalog.tables.items() if constraints_of(table).is_expiring}
+            kept = [one for one in self._tables if one in expiring]
+            self._tables = deque([*kept, *expiring.difference(kept)])
+
+    def _run(self) -> None:
+        try:
+            while self._queue and self._data.can_write() and not self._data.is_leaving:
+                table_id = next(iter(self._queue))
+                try:
+                    self._visit(table_id, self._queue.pop(table_id))
+                except (ReqlError, RewindError) as error:
+                    if self._last_error != error.message:  # it may repeat every second
+                        log.warning("row expiry is delayed: %s", error.message)
+                    self._last_error = error.message
+                self._fibers.maybe_yield()
+        finally:
+            self._is_running = False
+            self._queue.clear()
+
+    def _visit(self, table_id: int, query: WritingQuery | None) -> None:
+        """Deletes one batch, and queues the table again if more rows may be due."""
+        data, table = self._data, self._data.catalog.tables.get(table_id)
+        expiry = None if table is None else constraints_of(table).expiry
+        if table is None or expiry is None or expiry.paused or not data.index_ready(expiry.index_id):
+            return
+        low, high = TIME_KEY, after_prefix(TIME_KEY + double_key(self._now_ms() / 1000))
+        found = data.scan_index_chunk(expiry.index_id, low, high, self._batch_rows)[1]
+        if not found:
+            return
+        options, keys = table.options, list(dict.fromkeys(found))
+        if self._disk.is_slow and (load := self._disk.plan_rows(table_id, keys, False, True)) is not None:
+            self._fibers.wait_for(load)
+        data.wait_until_writable(table_id)
+        if data.catalog.tables.get(table_id) is not table or table.options is not options or data.is_altered(table_id):
+            return
+        effects, is_complete = self._deletions(table, expiry.index_id, keys, low, high)
+        if effects:
+            query = query or WritingQuery(EXPIRY_USER, "", f"expiry of {qualified_name(data.catalog, table)}")
+            data.commit(effects, "hard", query)
+            self._last_error = ""
+        else:
+            data.confirm()  # until the writes that saved these rows are applied, the index names them again
+        if len(found) == self._batch_rows or not is_complete:
+            self._queue[table_id] = query
+        self._fibers.sleep(len(effects) / self._rows_per_second)
+
+    def _deletions(
+        self, table: Table, index_id: int, keys: list[bytes], low: bytes, high: bytes
+    ) -> tuple[list[Effect], bool]:
+        """Returns the deletions of the rows that still have a time in [low, high), and whether all were examined."""
+        function = index_function(table, indexes_by_id(table)[index_id])
+        decode = function.decoder(function.fields)
+        effects: list[Effect] = []
+        size = 0
+        for key in keys:
+            if effects and (size >= BATCH_BYTES or self._fibers.run_s() >= BATCH_S):
+                return effects, False
+            row = self._data.get_pending(table.table_id, key)
+            if row is not None and any(low <= time < high for time in function.keys_of(decode([row]))[0]):
+                effects.append((DELETE_ROW, table.table_id, key))
+                size += len(row)
+        return effects, True
+
+
+def paused_issues(catalog: Catalog, form: str) -> Iterator[Issue]:
+    """Reports paused expiry, which an unattended restore would otherwise leave unnoticed."""
+    expiries = ((table, constraints_of(table).expiry) for table in catalog.tables.values())
+    names = sorted(qualified_name(catalog, table) for table, expiry in expiries if expiry and expiry.paused)
+    if names:
+        listed = ", ".join(names[:MAX_LISTED]) + (", ..." if len(names) > MAX_LISTED else "")
+        text = f"Row expiry is paused for {listed}. To resume it, set `expiry.paused` to false in `table_config`."
+        yield Issue("expiry_paused", "", False, text, {"tables": names})

@@ -1,0 +1,253 @@
+"""Checks writes against unique indexes, on the leader, in the state at the end of the log.
+
+Invariant: no write that is proposed while an index is enforced gives a row a key that another row has. Only keys that a
+row gains are checked. Followers apply what the leader decided, and check nothing.
+
+The applied index lacks the pending writes. It and `_PendingKeys` therefore only name candidates, and a candidate's
+newest version decides.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+from rewinddb.model.catalog import Table
+from rewinddb.model.constraints import UNIQUE, constraints_of, indexes_by_id
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
+from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.keys import after_prefix
+from rewinddb.reql.index_functions import index_function
+from rewinddb.reql.responses import WaitTimeout
+from rewinddb.reql.unique import Duplicate, duplicate_error
+from rewinddb.server.data.attempt import Attempt, Conflict
+from rewinddb.server.data.overlay import Span
+from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows
+
+BUILD_WAIT_S: Final = 60  # how long a write waits for a new leader to build a unique index
+POLL_S: Final = 0.05
+ITEM_BYTES: Final = 250  # the memory of a key in a guard, excluding its bytes
+SPARE_HINTS: Final = 256  # outdated hints that `_PendingKeys` may have beyond the number of current ones
+
+IndexKey = tuple[int, bytes]
+"""(index ID, encoded key)"""
+
+
+class _EnforcedIndexes:
+    """The unique indexes of one table that writes are checked against, as of its `options`."""
+
+    def __init__(self, table: Table) -> None:
+        self.table = table
+        self.options = table.options
+        indexes = indexes_by_id(table)
+        self.indexes = {
+            index_id: indexes[index_id]
+            for index_id, unique in constraints_of(table).unique.items()
+            if unique.state != "building"
+        }
+        functions = {index_id: index_function(table, index) for index_id, index in self.indexes.items()}
+        self._functions = [(index_id, one.decoder(one.fields), one.keys_of) for index_id, one in functions.items()]
+
+    def keys_of(self, row: bytes | None) -> set[IndexKey]:
+        if row is None:
+            return set()
+        return {(index_id, key) for index_id, decode, keys_of in self._functions for key in keys_of(decode([row]))[0]}
+
+
+class _PendingKeys:
+    """Finds the rows of a table that a pending write may have given an index key.
+
+    It reads the pending writes on demand, so the write path does not know of it. Hints are only added, and are derived
+    again once most of them are outdated. They hold hashes, since keys can be long.
+    """
+
+    def __init__(self, enforced: _EnforcedIndexes, pending: PendingRows) -> None:
+        self.enforced = enforced
+        self._pending = pending
+        self._clear()
+
+    def _clear(self) -> None:
+        self._holders: dict[int, set[bytes]] = {}
+        self._batched: dict[bytes, bytes | None] = {}  # the rows of the open batch that were added
+        self._log_index = 0  # the entries up to this one were added
+        self._room = SPARE_HINTS
+
+    def holders(self, index_key: IndexKey) -> Iterable[bytes]:
+        if self._room < 0:
+            self._clear()
+            self._catch_up()
+            self._room = 2 * SPARE_HINTS - self._room
+        else:
+            self._catch_up()
+        return self._holders.get(hash(index_key), ())
+
+    def _catch_up(self) -> None:
+        pending, table_id = self._pending, self.enforced.table.table_id
+        log_index, rows = pending.staged_since(table_id, self._log_index)
+        if log_index != self._log_index:
+            self._log_index, self._batched = log_index, {}
+        for key, row in rows:
+            self._add(key, row)
+        for (written, key), row in pending.batched.items():
+            if written == table_id and self._batched.get(key) is not row:
+                self._batched[key] = row
+                self._add(key, row)
+
+    def _add(self, key: bytes, row: bytes | None) -> None:
+        for index_key in self.enforced.keys_of(row):
+            self._holders.setdefault(hash(index_key), set()).add(key)
+            self._room -= 1
+
+
+class Guard:
+    """Implements `reql.unique.UniqueGuard`."""
+
+    def __init__(self, pending_keys: _PendingKeys, rows: LiveRows, pending: PendingRows) -> None:
+        self._pending_keys = pending_keys
+        self._enforced = pending_keys.enforced
+        self._scan = rows.scan_index_chunk
+        self._get = partial(pending.get, self._enforced.table.table_id)
+        self._keys: dict[bytes, set[IndexKey]] = {}  # of the rows whose keys the accepted writes change
+        self._holders: dict[IndexKey, bytes] = {}
+        self.size = 0
+
+    def claim(self, key: bytes, old: bytes | None, new: bytes | None) -> Duplicate | None:
+        before, after = self._enforced.keys_of(old), self._enforced.keys_of(new)
+        if before == after:
+            return None
+        duplicate = self._first_duplicate(after - before, key)
+        if duplicate is None:
+            self._set(key, after)
+        return duplicate
+
+    def claim_together(
+        self, rows: Mapping[bytes, bytes | None], maybe_yield: Callable[[], object]
+    ) -> dict[bytes, Duplicate]:
+        changes: dict[bytes, tuple[set[IndexKey], set[IndexKey]]] = {}
+        for key, new in rows.items():
+            before, after = self._enforced.keys_of(self._get(key)), self._enforced.keys_of(new)
+            if before != after:
+                changes[key] = before, after
+                self._set(key, before & after)
+            maybe_yield()
+        refused: dict[bytes, Duplicate] = {}
+        for key, (before, after) in changes.items():
+            duplicate = self._first_duplicate(after - before, key)
+            if duplicate is None:
+                self._set(key, after)
+            stack = [] if duplicate is None else [(key, duplicate)]
+            while stack:  # a refused row keeps its old keys, so the rows that took them are refused as well
+                kept, refused[kept] = stack.pop()
+                for index_key in changes[kept][0] - changes[kept][1]:
+                    taker = self._holders.get(index_key, kept)
+                    if taker != kept and taker not in refused and index_key not in changes[taker][0]:
+                        stack.append((taker, Duplicate(self._enforced.indexes[index_key[0]].name, kept)))
+                self._set(kept, changes[kept][0])
+                maybe_yield()
+            maybe_yield()
+        return refused
+
+    def _set(self, key: bytes, index_keys: set[IndexKey]) -> None:
+        for index_key in self._keys.get(key, ()):
+            if self._holders.get(index_key) == key:
+                del self._holders[index_key]
+        self._keys[key] = index_keys
+        self._holders.update(dict.fromkeys(index_keys, key))
+        self.size += ITEM_BYTES + len(key) + sum(ITEM_BYTES + len(encoded) for _, encoded in index_keys)
+
+    def _first_duplicate(self, index_keys: set[IndexKey], key: bytes) -> Duplicate | None:
+        return next(filter(None, (self._duplicate(index_key, key) for index_key in sorted(index_keys))), None)
+
+    def _duplicate(self, index_key: IndexKey, key: bytes) -> Duplicate | None:
+        holder = self._holders.get(index_key)
+        if holder is None:
+            index_id, encoded = index_key
+            applied = _holders(lambda low, high: self._scan(index_id, low, high, 1)[1], encoded)
+            for candidate in (*self._pending_keys.holders(index_key), *applied):
+                is_decided = candidate == key or candidate in self._keys
+                if not is_decided and index_key in self._enforced.keys_of(self._get(candidate)):
+                    holder = candidate
+                    break
+        return None if holder is None else Duplicate(self._enforced.indexes[index_key[0]].name, holder)
+
+
+def _holders(first_in: Callable[[bytes, bytes], Sequence[bytes]], encoded: bytes) -> Iterator[bytes]:
+    """Yields each row with this index key once, although a multi index may have many entries for it."""
+    low, high = encoded, after_prefix(encoded)
+    while found := first_in(low, high):
+        yield found[0]
+        low = after_prefix(encoded + found[0])
+
+
+class UniqueIndexes:
+    """Implements `reql.unique.UniqueChecks`."""
+
+    def __init__(self, rows: LiveRows, pending: PendingRows, fibers: FiberWaiter) -> None:
+        self._rows = rows
+        self._pending = pending
+        self._fibers = fibers
+        self._tables: dict[int, _PendingKeys] = {}
+
+    def forget(self) -> None:
+        """Must be called when the pending writes are discarded."""
+        self._tables.clear()
+
+    def _of(self, table_id: int) -> _PendingKeys | None:
+        tables = self._rows.catalog.tables
+        table, known = tables.get(table_id), self._tables.get(table_id)
+        if table is None or not table.options.get(UNIQUE):
+            return None
+        if known is None or known.enforced.options is not table.options:
+            self._tables = {one: kept for one, kept in self._tables.items() if one in tables}
+            known = self._tables[table_id] = _PendingKeys(_EnforcedIndexes(table), self._pending)
+        return known if known.enforced.indexes else None
+
+    def _is_ready(self, table_id: int) -> bool:
+        known = self._of(table_id)
+        return known is None or all(map(self._rows.index_ready, known.enforced.indexes))
+
+    def wait_until_ready(self, table_id: int) -> None:
+        for _ in range(round(BUILD_WAIT_S / POLL_S)):
+            if self._is_ready(table_id):
+                return
+            with suppress(WaitTimeout):
+                self._fibers.wait_for(lambda done: None, POLL_S)
+
+    def guard(self, table_id: int) -> Guard | None:
+        known = self._of(table_id)
+        if known is None:
+            return None
+        if not all(map(self._rows.index_ready, known.enforced.indexes)):
+            raise ReqlOpFailedError(
+                f"Table `{known.enforced.table.name}` cannot be written until this server has built its unique "
+                "indexes.  `index_wait` waits for that."
+            )
+        return Guard(known, self._rows, self._pending)
+
+    def check_attempt(self, attempt: Attempt, effects: list[Effect]) -> None:
+        """A `CommitCheck`. It sees only the final rows of an atomic query, which may therefore swap their keys."""
+        for table_id in {effect[1] for effect in effects if effect[0] in (PUT_ROW, DELETE_ROW)}:
+            if (known := self._of(table_id)) is None:
+                continue
+            if not all(map(attempt.index_ready, known.enforced.indexes)):
+                self.wait_until_ready(table_id)
+                self.guard(table_id)  # raises if the wait was in vain
+                raise Conflict  # the attempt's snapshot lacks the index
+            for effect in effects:
+                if effect[0] == PUT_ROW and effect[1] == table_id:
+                    _check_row(attempt, known.enforced, effect[2], effect[3])
+                    attempt.maybe_yield()
+
+
+def _check_row(attempt: Attempt, enforced: _EnforcedIndexes, key: bytes, row: bytes) -> None:
+    table_id = enforced.table.table_id
+
+    def first_in(index_id: int, low: bytes, high: bytes) -> list[bytes]:
+        return [holder for _, holder in attempt.scan(table_id, Span(index_id, low, high, 1, False))]
+
+    for index_id, encoded in sorted(enforced.keys_of(row) - enforced.keys_of(attempt.snapshot.get(table_id, key))):
+        for holder in _holders(partial(first_in, index_id), encoded):
+            if holder != key:
+                raise duplicate_error(enforced.indexes[index_id].name, attempt.peek(table_id, holder), row)

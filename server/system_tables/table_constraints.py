@@ -1,0 +1,83 @@
+"""The fields `unique_indexes` and `expiry` of `table_config`, which RethinkDB lacks.
+
+A row has them only while they are in use. A field that is missing or null removes its constraint.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from rewinddb.model import datum as d
+from rewinddb.model.catalog import Index, Table
+from rewinddb.model.constraints import EXPIRY, UNIQUE, Constraints, Expiry, Unique, constraints_of
+from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.features import ROW_EXPIRY, UNIQUE_INDEXES
+from rewinddb.reql.terms.indexes import finish_unique
+from rewinddb.server.system_tables import fields
+from rewinddb.server.system_tables.server_info import Row
+from rewinddb.server.system_tables.table import RowChange
+
+
+def parse_constraints(change: RowChange, row: fields.FieldReader, table: Table | None) -> Constraints:
+    """`table` is None if the row creates it."""
+    current = {} if table is None else constraints_of(table).unique
+    unique = []
+    if UNIQUE in row and (given := row.require(UNIQUE)) is not None:
+        with fields.error_prefix(f"In `{UNIQUE}`: "):
+            index_ids = {_index(name, table).index_id for name in sorted(fields.set_of(given, fields.string))}
+        unique = [one for one in current.values() if one.index_id in index_ids]
+        unique += [Unique(one, change.env.data.applied_index) for one in sorted(index_ids - current.keys())]
+    expiry = None
+    if EXPIRY in row and (given := row.require(EXPIRY)) is not None:
+        with fields.error_prefix(f"In `{EXPIRY}`: "):
+            expiry = _expiry(fields.FieldReader(given), table)
+    return Constraints(expiry=expiry).with_unique(unique)
+
+
+def _expiry(row: fields.FieldReader, table: Table | None) -> Expiry:
+    index = _index(fields.string(row.require("index")), table)
+    paused: Any = row.require("paused") if "paused" in row else False
+    if paused.__class__ is not bool:
+        raise ReqlOpFailedError(f"In `paused`: Expected a boolean; got {d.print_datum(paused)}")
+    row.end()
+    return Expiry(index.index_id, paused)
+
+
+def _index(name: str, table: Table | None) -> Index:
+    index = None if table is None else table.indexes.get(name)
+    if index is None:
+        raise ReqlOpFailedError(f"The table has no secondary index `{name}`.  Create it with `index_create` first.")
+    if index.definition.get("geo"):
+        raise ReqlOpFailedError(f"Index `{name}` is geospatial, so it cannot be used here.")
+    return index
+
+
+def change_constraints(change: RowChange, table: Table, requested: Constraints) -> None:
+    """Adds the effects to `change`, which then completes once the requested indexes are known to be unique.
+
+    A write that changes something else does not wait for the builds of other queries.
+    """
+    env, current = change.env, constraints_of(table)
+    is_adding = not requested.unique.keys() <= current.unique.keys()
+    if is_adding:
+        env.data.require_feature(UNIQUE_INDEXES)
+    if requested.is_expiring and requested.expiry != current.expiry:
+        if env.permissions is not None:
+            env.permissions.require("write", table.database, table.uuid)
+        env.data.require_feature(ROW_EXPIRY)
+    change.effects += requested.effects(table)
+    unfinished = [one.index_id for one in requested.unique.values() if one.state != "ready"]
+
+    def finish() -> Row | None:
+        errors = []
+        for index_id in unfinished:
+            try:
+                finish_unique(env, table, index_id)
+            except ReqlOpFailedError as error:
+                errors.append(error.message)
+        if errors:
+            raise ReqlOpFailedError("\n".join(errors))
+        return change.new
+
+    if unfinished and (is_adding or not change.effects):
+        change.after = finish
