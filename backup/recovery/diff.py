@@ -18,6 +18,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec import UNSET, Struct, UnsetType
 
+from rewinddb.backup.recovery.erased_rows import count_visible
 from rewinddb.backup.recovery.gap_report import format_gaps, scan_ahead_for_gaps
 from rewinddb.backup.recovery.image_rows import RowReducer
 from rewinddb.backup.recovery.key_sorter import KeySorter, RowWrite
@@ -280,7 +281,7 @@ class _Comparison:
         older = self._sort_writes(sorter, written)
         for at, (old, new, diff) in enumerate(self._pairs):
             if not new:
-                diff.deleted = self._images[old].rows if old in self._images else 0
+                diff.deleted = count_visible(self._source.rows, self._images[old]) if old in self._images else 0
             elif old != new:  # the log has no deletes for the rows that a restored table lacks
                 for image in filter(None, map(self._images.get, (old, new))):
                     for key in self._source.rows.keys(image):

@@ -86,7 +86,9 @@ class HistorySource(Struct, frozen=True, kw_only=True):
         contents = common_prefix(list_contents(vault)).without(self.without)
         if self.without and not contents.images:
             raise NoBaseImage("All base backups in the vault are damaged.")
-        return vault_history(vault, contents)
+        if self.log is None:
+            return vault_history(vault, contents)
+        return vault_history(vault, contents, self.log.erasures, self.log.cluster_id)
 
     def open(self, since: StopPoint | None = None) -> CombinedHistory:
         """Leaves out the vault if the local history reaches back to `since`."""

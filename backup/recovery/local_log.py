@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from rewinddb.backup.recovery.checkpoints import FILTERS_DIR, RETAINED_LOG_DIR, Checkpoint
+from rewinddb.backup.recovery.erased_rows import hide_in_entries, hide_in_rows, logged_erasures
 from rewinddb.backup.recovery.image_rows import CheckpointRows, EmptyRows, ImageRows
 from rewinddb.backup.recovery.local_filters import LocalFilters
 from rewinddb.backup.recovery.log_entries import LogEntry
@@ -28,6 +29,7 @@ from rewinddb.backup.vaults.row_filter import EntryRun, skip_runs
 from rewinddb.backup.vaults.vault_contents import VaultContents
 from rewinddb.model.clock_steps import ClockStep
 from rewinddb.model.effect import Effect, Kind, time_of
+from rewinddb.model.erasure import Erasure, ErasureList
 from rewinddb.model.errors import RewindError
 from rewinddb.storage.catalog_documents import creation_effects
 from rewinddb.storage.checkpoint_reader import CheckpointReader
@@ -73,13 +75,15 @@ class LocalLogInfo:
     clock_steps: tuple[ClockStep, ...] = ()
     checkpoints_folder: Path | None = None
     checkpoints: tuple[Checkpoint, ...] = ()
+    erasures: tuple[Erasure, ...] = ()
 
     @classmethod
     def scan(cls, folder: Path, now_ms: int) -> LocalLogInfo:
         """Describes a WAL from its files alone, without help from its server."""
         state = scan(folder).log_state
         terms = tuple(state.terms.runs(state.first_index - 1, state.last_index))
-        return cls(folder, state.first_index, state.last_index, terms, now_ms)
+        info = cls(folder, state.first_index, state.last_index, terms, now_ms)
+        return replace(info, erasures=tuple(logged_erasures(LocalLog(info).entries())))
 
     @property
     def known(self) -> Known:
@@ -96,11 +100,15 @@ class LocalLog:
     def __init__(self, info: LocalLogInfo) -> None:
         self.first_index = info.first_index
         self.last_index = info.last_index
+        self.erased = ErasureList(info.erasures)
         self._known = info.known
         self._info = info
 
     def read(self, plan: ReplayPlan) -> Iterator[LogEntry]:
-        """Yields the entries of a plan's replays. Raises LogSegmentReleased."""
+        """Yields the entries of a plan's replays, without erased rows. Raises LogSegmentReleased."""
+        return hide_in_entries(self.erased, self._read(plan))
+
+    def _read(self, plan: ReplayPlan) -> Iterator[LogEntry]:
         with closing(self._info.open_tail()) as tail:
             for run in self._runs(tail, plan):
                 try:
@@ -157,13 +165,17 @@ class LocalLog:
             )
         )
 
-    def first_time_ms(self) -> int:
-        """Returns the first timestamp in the log, or 0 if there is none."""
+    def entries(self) -> Iterator[LogEntry]:
+        """Yields the whole log."""
         segment = LocalSegment(self.first_index, self.last_index, 0, 0)
         plan = ReplayPlan(
             _manifest(OWN_LOG, Checkpoint(0, 0, 0)), (ReplayStep(segment, self.first_index, self.last_index),), None
         )
-        return next((entry[2] for entry in self.read(plan) if entry[2]), 0)
+        return self.read(plan)
+
+    def first_time_ms(self) -> int:
+        """Returns the first timestamp in the log, or 0 if there is none."""
+        return next((entry[2] for entry in self.entries() if entry[2]), 0)
 
     def segment(self, first: int, last: int) -> LocalSegment:
         """Describes a range of entries as a segment, with its first and last timestamps."""
@@ -201,7 +213,11 @@ def local_history(info: LocalLogInfo, without: Collection[str] = ()) -> Availabl
         has_all_clock_steps=True,
         describe=checkpoints.describe,
     )
-    return AvailableHistory(contents, log.read, checkpoints.open_rows, is_own=True)
+
+    def open_rows(image: ImageManifest) -> ImageRows:
+        return hide_in_rows(log.erased, image, checkpoints.open_rows(image))
+
+    return AvailableHistory(contents, log.read, open_rows, is_own=True)
 
 
 def _manifest(name: str, checkpoint: Checkpoint, cluster_id: str = "") -> ImageManifest:

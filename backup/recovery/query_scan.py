@@ -12,6 +12,7 @@ from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.catalog_changes import CatalogChange, describe_change
 from rewinddb.model.clock_steps import SkewedRange, corrected_ms
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind, packed_contents
+from rewinddb.model.erasure import HIDDEN_KEY
 from rewinddb.model.origin import OriginReader, QueryEffects
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName
@@ -116,7 +117,7 @@ def count_rows(query: QueryEffects, includes: Callable[[int], bool], key: bytes 
         kind = effect[0]
         if kind >= Kind.CREATE_DATABASE:
             continue
-        if not includes(effect[1]):
+        if not includes(effect[1]) or effect[2] == HIDDEN_KEY:
             new -= kind == PUT_ROW and new > 0
             continue
         if kind == PUT_ROWS:

@@ -125,10 +125,10 @@ def plan_from_vault(
         contents = replace(contents, images=(find_image(contents, base),))
     elif without:
         contents = contents.without(without)
-    known = vault_history(vault, contents)
-    if own_log is not None:
-        known = extend_with_local_log(known, own_log, target)
-    return plan_from_history(known, target, names)
+    if own_log is None:
+        return plan_from_history(vault_history(vault, contents), target, names)
+    known = vault_history(vault, contents, own_log.erasures, own_log.cluster_id)
+    return plan_from_history(extend_with_local_log(known, own_log, target), target, names)
 
 
 def plan_from_history(history: AvailableHistory, target: RecoveryTarget, names: Collection[str] = ()) -> RestorePlan:

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 
+from rewinddb.backup.recovery.erased_rows import hide_in_entries, hide_in_rows
 from rewinddb.backup.recovery.image_rows import ImageRows, VaultRows
-from rewinddb.backup.recovery.log_entries import read_entries
+from rewinddb.backup.recovery.log_entries import LogEntry, read_entries
+from rewinddb.backup.vaults.erasure_list import read_erasures
 from rewinddb.backup.vaults.manifest import ImageManifest
 from rewinddb.backup.vaults.plan import ReadEntries, ReplayPlan, StopPoint, plan_restore
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import VaultContents, list_contents
+from rewinddb.model.erasure import Erasure, ErasureList
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,11 +58,25 @@ class AvailableHistory:
         return RestoreSource(plan, self.read, self.open_rows(plan.image), is_own or self.is_own, self.is_own)
 
 
-def vault_history(vault: Vault, contents: VaultContents | None = None) -> AvailableHistory:
-    """Returns a vault's history. Pass `contents` to reuse a listing."""
-    return AvailableHistory(contents or list_contents(vault), partial(read_entries, vault), partial(VaultRows, vault))
+def vault_history(
+    vault: Vault, contents: VaultContents | None = None, erasures: Collection[Erasure] = (), cluster_id: str = ""
+) -> AvailableHistory:
+    """Returns a vault's history without erased rows. Pass `contents` to reuse a listing.
+
+    `erasures` are those that the cluster `cluster_id` knows, which the vault may still lack. They mean nothing in the
+    log of an unrelated cluster.
+    """
+    contents = contents or list_contents(vault)
+    owners = {image.cluster_id for image in contents.images}
+    related = [erasure for erasure in erasures if owners & {cluster_id, erasure.cluster_id}]
+    erased = ErasureList([*read_erasures(vault), *related])
+
+    def read(plan: ReplayPlan) -> Iterator[LogEntry]:
+        return hide_in_entries(erased, read_entries(vault, plan))
+
+    return AvailableHistory(contents, read, lambda image: hide_in_rows(erased, image, VaultRows(vault, image)))
 
 
 def vault_source(vault: Vault, plan: ReplayPlan, is_own: bool = False) -> RestoreSource:
-    """Attaches a vault's readers to a plan."""
+    """Attaches a vault's readers to a plan. They return erased rows, so use them only for checks and new backups."""
     return RestoreSource(plan, partial(read_entries, vault), VaultRows(vault, plan.image), is_own)

@@ -11,6 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from rewinddb.backup.vaults.access import check_still_mounted
+from rewinddb.backup.vaults.erasure_list import add_erasures, read_erasures
 from rewinddb.backup.vaults.manifest import SliceName
 from rewinddb.backup.vaults.sealing import key_for
 from rewinddb.backup.vaults.segment_ranges import covered_segments
@@ -50,6 +51,7 @@ def copy_vault(source: Vault, target: Vault, progress: Progress, images: Collect
         raise UnfitArchive(f"{source.url} holds no {LABEL}: it is not a vault.")
     target.claim(label["cluster_id"], label.get("created_ms", 0))
     with check_still_mounted(target):
+        add_erasures(target, read_erasures(source))  # first, so that no row is ever there without its erasure
         return _copy(source, target, progress, images)
 
 

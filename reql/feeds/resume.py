@@ -11,11 +11,15 @@ in hex. The ordinal counts the table's changes within the entry.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import lru_cache
 from typing import Final, NamedTuple
 
+from rewinddb.model import datum as d
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, decode_for_tables
+from rewinddb.model.erasure import ERASURE_LIST, ErasureList
 from rewinddb.model.errors import ReqlOpFailedError, ReqlQueryLogicError
+from rewinddb.model.keys import key_from_bytes
 from rewinddb.reql.env import Env
 from rewinddb.reql.feeds.channel import SharedChange
 
@@ -86,7 +90,10 @@ def past_changes(env: Env, table_id: int, after: FeedPosition, until: int) -> It
     A row's old value comes from its previous change. For its first change, the storage engine has the overwritten value
     if the entry is recent. Otherwise the log is searched backwards from the position, and the old value is None if the
     retained log does not contain it.
+
+    Of a row that was erased since, only deletions are reported, with nothing but the primary key as the old value.
     """
+    erased = _erasure_list(env)
     known_from, replaced = env.data.replaced(table_id, after.log_index)
     rows, unknown = _rows_before(env, table_id, after, min(until, known_from - 1))
     for index, effects in _entries(env, table_id, after.log_index, until):
@@ -101,11 +108,25 @@ def past_changes(env: Env, table_id: int, after: FeedPosition, until: int) -> It
             if old == new and key not in unknown:
                 continue  # feeds never saw this no-op, so it has no ordinal
             unknown.discard(key)
+            if erased().hides(table_id, key, index - 1):
+                old, new = _key_only(env, table_id, key) if new is None else None, None
             if (index, ordinal) > after and (old is not None or new is not None):
                 changes.append(SharedChange(index, PastChange(table_id, key, old, new), ordinal))
             ordinal += 1
         if changes:
             yield changes
+
+
+def _erasure_list(env: Env) -> Callable[[], ErasureList]:
+    """Returns a function that returns the current list, which may grow while a slow client reads."""
+    catalog = env.data.catalog
+    of_length = lru_cache(maxsize=1)(lambda length: ErasureList(ERASURE_LIST.all(catalog).values()))
+    return lambda: of_length(len(catalog.documents(ERASURE_LIST.name)))
+
+
+def _key_only(env: Env, table_id: int, key: bytes) -> bytes | None:
+    table = env.data.catalog.tables.get(table_id)
+    return None if table is None else d.dumps({table.primary_key: key_from_bytes(key)})
 
 
 def _first_replaced(replaced: list[bytes] | None, versions: list[bytes | None]) -> bytes | None:

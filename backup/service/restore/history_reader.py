@@ -24,6 +24,7 @@ from rewinddb.backup.vaults.inventory import VaultListing
 from rewinddb.backup.vaults.plan import LogEndsEarly, NoBaseImage
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.model.clock_steps import CLOCK_STEPS, ClockStep, parse_steps
+from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_time
 from rewinddb.server.jobs.documents import SystemDocuments, replace
@@ -260,6 +261,7 @@ class HistoryReader:
             clock_steps=tuple(self._clock_steps()),
             checkpoints_folder=retained.directory,
             checkpoints=retained.checkpoints,
+            erasures=tuple(self._documents.all(ERASURE_LIST).values()),
         )
 
     def _clock_steps(self) -> list[ClockStep]:

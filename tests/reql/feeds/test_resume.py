@@ -12,7 +12,8 @@ from hypothesis import strategies as st
 from rethinkdb import r
 
 from rewinddb.consensus.messages import Entry
-from rewinddb.model.effect import Kind
+from rewinddb.model.effect import DELETE_ROW, Kind
+from rewinddb.model.erasure import ERASURE_LIST, Erasure, KeyDigests
 from rewinddb.model.errors import ReqlOpFailedError, ReqlQueryLogicError
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.reql.feeds.hub import FeedHub
@@ -189,3 +190,27 @@ def test_malformed_or_foreign_position_is_rejected(world: FeedWorld, text: str) 
 def test_limit_feed_rejects_positions(world: FeedWorld) -> None:
     with pytest.raises(ReqlQueryLogicError, match="include_positions"):
         world.open(r.table("t").order_by(index="id").limit(2).changes(include_positions=True))
+
+
+def test_erased_row_is_replayed_only_as_deletion_of_its_key(world: FeedWorld) -> None:
+    cursor, _ = world.open(r.table("t").changes(include_positions=True))
+    write(world, ("put", 0, 0))
+    [first] = world.read_changes(cursor)
+    world.run(r.table("t").insert([{"id": 1, "v": 1}, {"id": 2, "v": 1}]))
+    write(world, ("put", 1, 2))
+    [table_id], key = world.machine.catalog.tables, primary_key_bytes(1)
+    erasure = Erasure(
+        id="e",
+        name="test.t",
+        cluster_id="",
+        log_index=world.machine.applied_index + 1,
+        tables=((table_id, ""),),
+        keys=KeyDigests.of("secret", [key]),
+    )
+    world.apply((DELETE_ROW, table_id, key), ERASURE_LIST.put(world.machine.catalog, "e", erasure))
+    write(world, ("put", 1, 3))
+    live = world.read_changes(cursor)
+
+    _, missed = world.open(r.table("t").changes(resume_after=first["position"]))
+    assert missed == [live[1], {**live[3], "old_val": {"id": 1}}, live[4]]
+    assert [change["new_val"] for change in missed] == [{"id": 2, "v": 1}, None, {"id": 1, "v": 3}]

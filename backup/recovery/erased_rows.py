@@ -1,0 +1,147 @@
+"""Hides erased rows in the two inputs of all recovery: log entries, and the rows of a base state.
+
+A hidden write stays in its entry as a delete of `HIDDEN_KEY`, because query IDs and undo records count effects.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from rewinddb.backup.images.blocks import BlockContent
+from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.image_rows import SCRATCH_SETTINGS, CheckpointRows, ImageRows, RowReducer
+from rewinddb.backup.recovery.log_entries import LogEntry
+from rewinddb.backup.vaults.manifest import ImageManifest, TableImage
+from rewinddb.model.catalog import Table
+from rewinddb.model.effect import (
+    DELETE_ROW,
+    PUT_ROW,
+    PUT_ROWS,
+    Effect,
+    Kind,
+    decode_stored,
+    encode,
+    has_row_effects,
+    packed_contents,
+)
+from rewinddb.model.erasure import ERASURE_LIST, HIDDEN_KEY, Erasure, ErasureList
+from rewinddb.model.errors import Corrupt, UnfitArchive
+from rewinddb.model.packed_rows import pack_rows
+from rewinddb.storage.engine import WriteSet, scan
+from rewinddb.storage.layout import PREFIX_BYTES, prefix_end, table_prefix
+from rewinddb.storage.machine import Machine
+from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.wiping import wipe_deleted
+
+PROGRESS_ROWS: Final = 100_000
+
+
+def hide_in_entries(erased: ErasureList, entries: Iterable[LogEntry]) -> Iterator[LogEntry]:
+    """Yields the entries without the erased rows. Raises UnfitArchive for one that cannot be decoded."""
+    for entry in entries:
+        log_index, raft_term, time_ms, payload = entry
+        if not payload or log_index >= erased.last_index:
+            yield entry
+            continue
+        try:
+            batch = decode_stored(payload)
+            effects = [_hide_in_effect(erased, log_index, effect) for effect in batch.effects]
+        except Corrupt as error:
+            raise UnfitArchive(f"Log entry {log_index} holds an invalid effect: {error!r}.") from error
+        yield entry if effects == batch.effects else (log_index, raft_term, time_ms, encode(effects, batch.time_ms))
+
+
+def _hide_in_effect(erased: ErasureList, log_index: int, effect: Effect) -> Effect:
+    kind, table_id = effect[0], effect[1]
+    if kind in (PUT_ROW, DELETE_ROW) and erased.hides(table_id, effect[2], log_index):
+        return (DELETE_ROW, table_id, HIDDEN_KEY, *effect[4 if kind == PUT_ROW else 3 :])
+    if kind == PUT_ROWS and erased.affects(table_id, log_index):
+        keys, rows = packed_contents(effect)
+        kept = [at for at, key in enumerate(keys) if not erased.hides(table_id, key, log_index)]
+        if len(kept) < len(keys):
+            return (PUT_ROWS, table_id, pack_rows([keys[at] for at in kept], [rows[at] for at in kept]))
+    return effect
+
+
+def logged_erasures(entries: Iterable[LogEntry]) -> Iterator[Erasure]:
+    """Yields the erasures that the entries add to the list."""
+    for _, _, _, payload in entries:
+        for effect in decode_stored(payload).effects if payload and not has_row_effects(payload) else ():
+            if effect[0] == Kind.PUT_SYSTEM and effect[1] == ERASURE_LIST.name:
+                yield ERASURE_LIST.decode(effect[3])
+
+
+def hide_in_rows(erased: ErasureList, image: ImageManifest, rows: ImageRows) -> ImageRows:
+    """Returns the rows of a base state without the erased ones."""
+    return ErasedRows(rows, erased, image.log_index) if image.log_index < erased.last_index else rows
+
+
+def count_visible(rows: ImageRows, table: TableImage) -> int:
+    """Returns the number of a table's rows in a base state. Its manifest counts the erased ones too."""
+    is_affected = isinstance(rows, ErasedRows) and rows.is_affected(table.table_id)
+    return sum(1 for _ in rows.keys(table)) if is_affected else table.rows
+
+
+class ErasedRows:
+    """The rows of a base state at `log_index`, without those that were erased later."""
+
+    def __init__(self, rows: ImageRows, erased: ErasureList, log_index: int) -> None:
+        self._rows = rows
+        self._erased = erased
+        self._log_index = log_index
+
+    def load_into(self, folder: Path, tables: Sequence[Table] | None, workers: int, progress: Progress) -> None:
+        """Hashes every key of the affected tables, since the list has no keys to look up."""
+        self._rows.load_into(folder, tables, workers, progress)
+        with closing(RocksEngine(folder, replace(SCRATCH_SETTINGS, compacts=False))) as engine:
+            machine = Machine(engine)
+            found = list(self._erased_keys(machine, progress))
+            if not found:
+                return
+            _delete_rows(engine, found, any(machine.catalog.tables[table_id].indexes for table_id, _ in found))
+            if tables is None and not isinstance(self._rows, CheckpointRows):  # a new data directory
+                keys = sorted(table_prefix(table_id) + key for table_id, key in found)
+                wipe_deleted(engine, [(key, key + b"\0") for key in keys])
+
+    def _erased_keys(self, machine: Machine, progress: Progress) -> Iterator[tuple[int, bytes]]:
+        for table_id in filter(self.is_affected, machine.catalog.tables):
+            prefix = table_prefix(table_id)
+            for done, (key, _) in enumerate(scan(machine.engine, prefix, prefix_end(prefix)), 1):
+                if self._is_hidden(table_id, key[PREFIX_BYTES:]):
+                    yield table_id, key[PREFIX_BYTES:]
+                if not done % PROGRESS_ROWS:
+                    progress("checked", done, machine.store.count(table_id))
+
+    def blocks(self, table: TableImage) -> Iterator[BlockContent] | None:
+        return None if self.is_affected(table.table_id) else self._rows.blocks(table)
+
+    def find(self, table: TableImage, keys: Collection[bytes], keep: RowReducer = bytes) -> dict[bytes, bytes]:
+        found = self._rows.find(table, keys, keep)
+        return {key: row for key, row in found.items() if not self._is_hidden(table.table_id, key)}
+
+    def keys(self, table: TableImage) -> Iterator[bytes]:
+        return (key for key in self._rows.keys(table) if not self._is_hidden(table.table_id, key))
+
+    def is_affected(self, table_id: int) -> bool:
+        return self._erased.affects(table_id, self._log_index)
+
+    def _is_hidden(self, table_id: int, key: bytes) -> bool:
+        return self._erased.hides(table_id, key, self._log_index)
+
+
+def _delete_rows(engine: RocksEngine, rows: Iterable[tuple[int, bytes]], has_indexes: bool) -> None:
+    """Deletes (table ID, key) rows with their index entries, as if the last applied entry had done so."""
+    log_index = engine.applied_index
+    engine.write(WriteSet(), log_index - 1)
+    machine = Machine(engine)
+    if has_indexes:  # the import takes 0.3 s
+        from rewinddb.reql import terms as _terms  # noqa: F401  (registers the ReQL terms)
+        from rewinddb.reql.index_functions import index_function
+
+        machine.index_function = index_function
+    machine.apply([(log_index, encode([(DELETE_ROW, *row) for row in rows], 0))])
+    machine.flush()

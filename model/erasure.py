@@ -1,0 +1,83 @@
+"""The erasure list: which row versions must never be returned again.
+
+Invariant: an erasure hides the versions that its rows had before its own log entry, and no others. That entry deletes
+the rows, so hiding changes no state from there on.
+
+The list holds keyed hashes of primary keys. Their secret is stored with them, since a vault must be enough to apply it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from hashlib import blake2b
+from typing import Final
+
+from rewinddb.model.documents import Collection, Document
+
+DIGEST_BYTES: Final = 16
+SECRET_BYTES: Final = 16
+HIDDEN_KEY: Final = b""  # no row has it; a hidden write is read as a delete of this key
+
+
+class KeyDigests(Document, frozen=True, kw_only=True):
+    """A set of primary keys, as keyed hashes. Both fields are in hex, because manifests hold the catalog as JSON."""
+
+    secret: str
+    digests: frozenset[str]
+
+    @classmethod
+    def of(cls, secret: str, keys: Iterable[bytes]) -> KeyDigests:
+        return cls(secret=secret, digests=frozenset(keyed_digest(secret, key) for key in keys))
+
+    def __contains__(self, key: bytes) -> bool:
+        return keyed_digest(self.secret, key) in self.digests
+
+
+class Erasure(Document, frozen=True, kw_only=True):
+    """One item of the list.
+
+    Attributes:
+        name: the table as the user named it, for the audit log.
+        cluster_id, log_index: the log entry that deleted the rows.
+        tables: (ID, UUID) of each table that it applies to, including dropped ones.
+    """
+
+    id: str
+    name: str
+    cluster_id: str
+    log_index: int
+    tables: tuple[tuple[int, str], ...]
+    keys: KeyDigests
+
+
+ERASURE_LIST: Final = Collection("erasure_list", Erasure)  # its documents are never changed or deleted
+
+
+def keyed_digest(secret: str, key: bytes) -> str:
+    return blake2b(key, digest_size=DIGEST_BYTES, key=secret.encode()).hexdigest()
+
+
+class ErasureList:
+    """Looks up rows in a number of erasures, with one hash per row and secret."""
+
+    def __init__(self, erasures: Iterable[Erasure]) -> None:
+        self._indexes: dict[int, dict[str, dict[str, int]]] = {}  # table ID -> secret -> digest -> log index
+        self._last_indexes: dict[int, int] = {}  # by table ID
+        for erasure in sorted(erasures, key=lambda erasure: erasure.log_index):
+            for table_id, _ in erasure.tables:
+                by_digest = self._indexes.setdefault(table_id, {}).setdefault(erasure.keys.secret, {})
+                by_digest.update(dict.fromkeys(erasure.keys.digests, erasure.log_index))
+                self._last_indexes[table_id] = erasure.log_index
+        self.last_index = max(self._last_indexes.values(), default=0)
+
+    def affects(self, table_id: int, log_index: int) -> bool:
+        """Whether any row that a table had at `log_index` may be hidden."""
+        return log_index < self._last_indexes.get(table_id, 0)
+
+    def hides(self, table_id: int, key: bytes, log_index: int) -> bool:
+        """Whether the version that a row had at `log_index` is hidden."""
+        if self.affects(table_id, log_index):
+            for secret, by_digest in self._indexes[table_id].items():
+                if log_index < by_digest.get(keyed_digest(secret, key), 0):
+                    return True
+        return False
