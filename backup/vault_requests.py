@@ -42,7 +42,7 @@ class SegmentArchived(Event, tag="archived", frozen=True):
 
 
 class SegmentRewritten(Event, tag="rewritten", frozen=True):
-    """Entries were merged into one segment, or archived again after a loss. Shows that the worker is alive."""
+    """Entries were merged into one segment, or archived again after a loss."""
 
     first: int
     last: int
@@ -50,6 +50,12 @@ class SegmentRewritten(Event, tag="rewritten", frozen=True):
 
 class ArchiveError(Event, tag="error", frozen=True):
     """An error after which the worker retries."""
+
+    message: str
+
+
+class MaintenanceFailed(Event, tag="maintenance_failed", frozen=True):
+    """Compaction or a repair failed, and is retried. Archiving continues."""
 
     message: str
 
@@ -87,6 +93,7 @@ ArchiveEvent = (
     | SegmentArchived
     | SegmentRewritten
     | ArchiveError
+    | MaintenanceFailed
     | EntriesMissed
     | LateSegmentDeleted
     | LeaseRenewed

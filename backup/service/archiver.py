@@ -25,6 +25,7 @@ from rewinddb.backup.vault_requests import (
     LeaseDenied,
     LeaseRenewed,
     LogEnd,
+    MaintenanceFailed,
     SegmentArchived,
 )
 from rewinddb.backup.vaults.vault import Label
@@ -324,6 +325,8 @@ class Archiver:
                 if status.state != UNAVAILABLE:
                     log.warning("vault %s: %s", status.name, message)
                 status.state, status.error = UNAVAILABLE, message
+            case MaintenanceFailed(message):
+                log.warning("vault %s: could not compact or repair the archived log: %s", status.name, message)
             case LeaseDenied(message, is_seen):
                 if is_seen and status.state != REFUSED:
                     log.error("cannot archive to vault %s: %s", status.name, message)

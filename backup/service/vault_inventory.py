@@ -13,6 +13,18 @@ from rewinddb.backup.vaults.inventory import VaultListing
 from rewinddb.server.jobs.documents import Row, SystemDocuments, time_at, to_datum
 
 MAX_AHEAD_S: Final = 86_400.0  # a later date comes from a wrong clock
+LIST_INTERVAL_S: Final = 900.0
+LIST_INTERVAL_PER_OBJECT_S: Final = 0.5
+LIST_INTERVAL_PER_IMAGE_S: Final = 60.0  # each manifest is fetched
+BLOCK_BYTES: Final = 1 << 20  # a typical block of a base backup, as stored
+
+
+def listing_interval_s(listing: VaultListing | None) -> float:
+    """Returns the time until a vault is listed again. It grows with the vault, so that the cost per hour does not."""
+    if listing is None:
+        return LIST_INTERVAL_S
+    objects = listing.log.slices + (listing.stored_bytes - listing.log.bytes) / BLOCK_BYTES
+    return max(LIST_INTERVAL_S, objects * LIST_INTERVAL_PER_OBJECT_S + len(listing.images) * LIST_INTERVAL_PER_IMAGE_S)
 
 
 class _Entry(NamedTuple):

@@ -7,7 +7,11 @@ another cluster's vault, ends it. `vault_requests` describes its messages.
 from __future__ import annotations
 
 import time
-from contextlib import suppress
+from collections.abc import Callable
+from concurrent.futures import Executor, ThreadPoolExecutor
+from dataclasses import dataclass
+from math import inf
+from pathlib import Path
 from typing import Final
 
 from rewinddb.backup.vault_requests import (
@@ -16,51 +20,78 @@ from rewinddb.backup.vault_requests import (
     ArchiveLog,
     ArchiveReady,
     EntriesMissed,
-    LateSegmentDeleted,
     LeaseDenied,
     LeaseRenewed,
     LogEnd,
     SegmentArchived,
-    SegmentRewritten,
 )
-from rewinddb.backup.vaults.access import VaultMissing, file_fingerprints, open_vault, prepare_for_writing
+from rewinddb.backup.vaults.access import VaultAccess, VaultMissing, file_fingerprints, open_vault, prepare_for_writing
+from rewinddb.backup.vaults.compaction import HistoryMismatch
+from rewinddb.backup.vaults.key_filters import FILTERS
 from rewinddb.backup.vaults.lease import POLL_INTERVAL_S, LeaseHeld, WriterLease
-from rewinddb.backup.vaults.shipping import HistoryMismatch, LastSegmentMissing, Shipper
-from rewinddb.backup.vaults.vault import VaultUnavailable
+from rewinddb.backup.vaults.maintenance import Maintenance
+from rewinddb.backup.vaults.shipping import LastSegmentMissing, Shipper
+from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import LOG, MARKS
 from rewinddb.model.backoff import Backoff
+from rewinddb.model.clocks import MonotonicClock, WallClock
 from rewinddb.model.errors import UnfitArchive
-from rewinddb.os_calls import monotonic_seconds
+from rewinddb.os_calls import boot_seconds, wall_seconds
 from rewinddb.server.jobs.pipe import WorkerPipe
 from rewinddb.wal.log_tail import EntriesGone, Known, LogTail
 
 MIN_RETRY_DELAY_S: Final = 0.5
 MAX_RETRY_DELAY_S: Final = 30.0
-MARK_INTERVAL_S: Final = 10.0
-MERGE_INTERVAL_S: Final = 60.0
+MARK_INTERVAL_S: Final = 10.0  # other servers rely on a change of the vault this often (`lease`)
+BUSY_MARK_INTERVAL_S: Final = 60.0  # on a remote store, while segments are such changes
+
+
+@dataclass(frozen=True, slots=True)
+class ArchiveHost:
+    """What the worker uses of its machine. `executor` runs the maintenance, in one thread."""
+
+    executor: Executor
+    seconds: MonotonicClock = boot_seconds
+    wall_seconds: WallClock = wall_seconds
+    sleep: Callable[[float], object] = time.sleep
+    open_vault: Callable[[VaultAccess], Vault] = open_vault
+    open_tail: Callable[[Path], LogTail] = LogTail
 
 
 def ship(request: ArchiveLog, pipe: WorkerPipe[ArchiveEvent, LogEnd]) -> None:
-    _ArchiveLoop(request, pipe).run()
+    executor = ThreadPoolExecutor(1, thread_name_prefix="maintenance")
+    try:
+        ArchiveLoop(request, pipe, ArchiveHost(executor)).run()
+    finally:
+        executor.shutdown(wait=False, cancel_futures=True)
 
 
 class LocationInUse(UnfitArchive):
     """Another vault of this cluster already uses the location."""
 
 
-class _ArchiveLoop:
-    def __init__(self, request: ArchiveLog, pipe: WorkerPipe[ArchiveEvent, LogEnd]) -> None:
+@dataclass(frozen=True, slots=True)
+class _OpenVault:
+    vault: Vault
+    lease: WriterLease
+    shipper: Shipper
+    maintenance: Maintenance
+
+
+class ArchiveLoop:
+    def __init__(self, request: ArchiveLog, pipe: WorkerPipe[ArchiveEvent, LogEnd], host: ArchiveHost) -> None:
         self._request = request
         self._pipe = pipe
+        self._host = host
         self._access = request.vault.access
-        self._tail = LogTail(request.log_dir)
+        self._tail, self._repair_tail = host.open_tail(request.log_dir), host.open_tail(request.log_dir)
         self._is_known = request.vault.is_known
         self._fingerprints = file_fingerprints(self._access)
-        self._shipper: Shipper | None = None
+        self._opened: _OpenVault | None = None
         self._lease: WriterLease | None = None
         self._has_lease = False
-        self._marked_s = 0.0
-        self._merged_s = time.monotonic()
+        self._has_failed = False  # the last report was an error
+        self._marked_s = self._changed_s = -inf
 
     def run(self) -> None:
         backoff = Backoff(MIN_RETRY_DELAY_S, MAX_RETRY_DELAY_S)
@@ -72,26 +103,32 @@ class _ArchiveLoop:
                 self._step(end.known, end.idle_ms)
                 backoff.reset()
             except LeaseHeld as error:
-                self._shipper, self._has_lease = None, False
+                self._close()
+                self._has_lease = False
                 self._pipe.send(LeaseDenied(str(error), error.is_seen))
-                time.sleep(POLL_INTERVAL_S)
+                self._host.sleep(POLL_INTERVAL_S)
             except (VaultUnavailable, OSError, EntriesGone) as error:  # entries may be released while the vault opens
+                if isinstance(error, VaultMissing | LastSegmentMissing):
+                    self._close()
                 if isinstance(error, VaultMissing):
-                    self._shipper = self._lease = None
-                elif isinstance(error, LastSegmentMissing):
-                    self._shipper = None
+                    self._lease = None
+                self._has_failed = True
                 self._pipe.send(ArchiveError(str(error)))
-                time.sleep(backoff.next_delay_s())
+                self._host.sleep(backoff.next_delay_s())
 
     def _step(self, known: Known, idle_ms: int | None) -> None:
-        if self._shipper is None or self._has_new_files():
-            self._open(known)
-        shipper, lease = self._shipper, self._lease
-        assert shipper is not None and lease is not None
-        lease.check()
+        if self._opened is None or self._has_new_files():
+            self._close()
+            self._opened = self._open(known)
+        opened = self._opened
+        shipper = opened.shipper
+        if opened.vault.traits.is_local or self._has_failed:
+            opened.lease.check()
         try:
             while shipped := shipper.ship(known):
+                self._changed_s, self._has_failed = self._host.seconds(), False
                 self._pipe.send(SegmentArchived(shipped.last_index, shipped.stored_bytes))
+                opened.maintenance.note_segment(shipped.stored_bytes, shipped.last_index >= known.last_index)
                 if self._has_new_files():
                     return
         except EntriesGone as error:
@@ -101,73 +138,88 @@ class _ArchiveLoop:
             self._pipe.send(EntriesMissed(shipper.shipped_index + 1, known.first_index - 1))
             shipper.skip_to(known.first_index)
             return
-        now_s = time.monotonic()
-        if idle_ms is not None and now_s - self._marked_s >= MARK_INTERVAL_S and shipper.shipped_index:
-            shipper.mark(known.last_index, idle_ms)
-            self._marked_s = now_s
-        if now_s - self._merged_s >= MERGE_INTERVAL_S:
-            self._merged_s = now_s
-            self._remove_late(shipper, known)
-            self._repair(shipper, known)
-            if (merged := shipper.merge()) is not None:
-                self._pipe.send(SegmentRewritten(merged.first_index, merged.last_index))
+        self._show_liveness(opened, known.last_index, idle_ms)
+        if self._has_failed:  # the outage is over, and there is no segment to report
+            self._report_ready(opened)
+        opened.maintenance.poll(known)
 
-    def _remove_late(self, shipper: Shipper, known: Known) -> None:
-        with suppress(EntriesGone):  # the entries to compare were just released
-            for late in shipper.remove_late(known):
-                self._pipe.send(LateSegmentDeleted(late.first_index, late.last_index))
-
-    def _repair(self, shipper: Shipper, known: Known) -> None:
-        with suppress(EntriesGone):  # just released; the rest of the gap is handled next time
-            while repaired := shipper.mend(known):
-                self._pipe.send(SegmentRewritten(repaired.first_index, repaired.last_index))
+    def _show_liveness(self, opened: _OpenVault, last_index: int, idle_ms: int | None) -> None:
+        """Changes the vault at least every MARK_INTERVAL_S: with a mark if possible, and else by renewing the lease."""
+        now_s = self._host.seconds()
+        is_quiet = now_s - self._changed_s >= MARK_INTERVAL_S
+        interval_s = MARK_INTERVAL_S if is_quiet or opened.vault.traits.is_local else BUSY_MARK_INTERVAL_S
+        if idle_ms is not None and now_s - self._marked_s >= interval_s and opened.shipper.mark(last_index, idle_ms):
+            self._marked_s = self._changed_s = now_s
+        elif is_quiet:
+            opened.lease.check(max_age_s=0)
+            self._changed_s = now_s
 
     def _has_new_files(self) -> bool:
         """Whether a key or credentials file has changed since the vault was opened, which requires reopening it."""
         return file_fingerprints(self._access) != self._fingerprints
 
-    def _open(self, known: Known) -> None:
+    def _close(self) -> None:
+        if self._opened is not None:
+            self._opened.maintenance.stop()
+        self._opened = None
+
+    def _open(self, known: Known) -> _OpenVault:
         """Opens the vault and acquires the lease, before which no log is written to it."""
-        request = self._request
-        self._shipper, fingerprints = None, file_fingerprints(self._access)
-        if fingerprints != self._fingerprints:
+        request, host = self._request, self._host
+        if (fingerprints := file_fingerprints(self._access)) != self._fingerprints:
             self._fingerprints, self._lease = fingerprints, None  # the old lease would keep sealing with the old key
-        vault = open_vault(self._access)
+        vault = host.open_vault(self._access)
         for name, label in request.older_labels.items():
             if vault.label() == label:
                 raise LocationInUse(
                     f"{vault.url} is the location of the vault `{name}`, or a copy of it. Every vault needs its own.",
                     "To use a copy as a separate vault, delete its vault.json before adding it.",
                 )
-        prepare_for_writing(vault, request.cluster_id, self._is_known, _now_ms())
+        prepare_for_writing(vault, request.cluster_id, self._is_known, self._now_ms())
         if self._lease is None:
-            self._lease, self._has_lease = WriterLease(vault, request.log_dir.parent, self._report_token), False
+            data_dir, self._has_lease = request.log_dir.parent, False
+            self._lease = WriterLease(vault, data_dir, self._report_token, host.seconds, host.sleep)
         lease = self._lease
         shipper = Shipper(
-            vault, self._tail, request.cluster_id, _now_ms, monotonic_seconds, guard=lease.check, renew=lease.renew
+            vault,
+            self._tail,
+            request.cluster_id,
+            self._now_ms,
+            host.seconds,
+            lease=lease,
+            repair_tail=self._repair_tail,
         )
+        opened = _OpenVault(vault, lease, shipper, Maintenance(shipper, host.executor, host.seconds, self._pipe.send))
+        self._begin(opened, known)
+        for directory in (LOG, MARKS, FILTERS):
+            vault.sweep(directory)
+        self._is_known, self._changed_s = True, host.seconds()
+        self._report_ready(opened)
+        return opened
+
+    def _begin(self, opened: _OpenVault, known: Known) -> None:
+        lease, shipper, start_after = opened.lease, opened.shipper, self._request.start_after
         if not self._has_lease and lease.is_last_writer():
             lease.acquire()
             self._has_lease = True
-            self._remove_late(shipper, known)
+            self._host.executor.submit(opened.maintenance.remove_late, known).result()
         try:
-            shipper.begin(True, request.start_after, known)
+            shipper.begin(True, start_after, known)
         except HistoryMismatch as error:
             if other_writer := lease.other_writer():
                 error.message = f"{error.message} {other_writer} was the last one to write there."
             raise
         if not self._has_lease and lease.acquire():
-            shipper.begin(True, request.start_after, known)  # the other server may have written meanwhile
+            shipper.begin(True, start_after, known)  # the other server may have written meanwhile
         self._has_lease = True
-        self._repair(shipper, known)
-        for directory in (LOG, MARKS):
-            vault.sweep(directory)
-        self._shipper, self._is_known = shipper, True
-        self._pipe.send(ArchiveReady(shipper.shipped_index, vault.label(), vault.permissions_warning()))
+
+    def _report_ready(self, opened: _OpenVault) -> None:
+        vault = opened.vault
+        self._pipe.send(ArchiveReady(opened.shipper.shipped_index, vault.label(), vault.permissions_warning()))
+        self._has_failed = False
 
     def _report_token(self, key: str, token: str) -> None:
         self._pipe.send(LeaseRenewed(key, token))
 
-
-def _now_ms() -> int:
-    return time.time_ns() // 1_000_000
+    def _now_ms(self) -> int:
+        return int(1000 * self._host.wall_seconds())

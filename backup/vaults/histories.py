@@ -94,11 +94,13 @@ def conflicting_groups(segments: Iterable[SliceName]) -> Iterator[list[SliceName
 def _overlapping(segments: Iterable[SliceName]) -> Iterable[list[SliceName]]:
     """Yields the segments in order, in groups that overlap."""
     group: list[SliceName] = []
+    end = 0
     for segment in sorted(segments, key=lambda segment: (segment.first_index, segment.last_index, segment.first_ms)):
-        if group and segment.first_index > max(one.last_index for one in group):
+        if group and segment.first_index > end:
             yield group
             group = []
         group.append(segment)
+        end = max(end, segment.last_index)
     if group:
         yield group
 

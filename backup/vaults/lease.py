@@ -11,6 +11,9 @@ Clocks of different machines are never compared, and a failed read restarts the 
 atomic creation: two servers that acquire the lease simultaneously see both tokens and agree on the winner. The clocks
 of a paused virtual machine stop with it, so the token is read before every write. It contains a random number because
 clones of a running machine write tokens with the same name.
+
+A waiting server counts every change of the tokens, the marks and the log as a sign of life. The holder makes one every
+RENEW_INTERVAL_S, so while it writes marks, it may renew its token less often.
 """
 
 from __future__ import annotations
@@ -21,19 +24,24 @@ import secrets
 import socket
 import time
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from hashlib import blake2b
+from math import inf
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
 from rewinddb.backup.vaults.access import VaultMissing
+from rewinddb.backup.vaults.sealing import seal
 from rewinddb.backup.vaults.vault import NotInVault, Vault, VaultUnavailable
+from rewinddb.backup.vaults.vault_contents import MARKS, list_segments
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.os_calls import boot_seconds, write_atomically
 
 WRITERS: Final = "writers"
 RENEW_INTERVAL_S: Final = 10.0
+IDLE_RENEW_INTERVAL_S: Final = 30.0  # while only marks are written
 LEASE_TIMEOUT_S: Final = 45.0
 """Longer than a disconnected writer needs to retry and write its next token."""
 CONTESTED_LEASE_TIMEOUT_S: Final = 300.0  # applies once the other server has been seen writing
@@ -157,8 +165,8 @@ class WriterLease:
     """This server's writer lease on one vault. All methods block and may raise VaultUnavailable.
 
     Args:
-        on_token: called with `LastToken.key` and the token's name before each token is written, to notify the other
-            members.
+        on_token: called with `LastToken.key` and the token's name before each token is written, and again every
+            RENEW_INTERVAL_S, to notify the other members.
         number: returns the random number for a token.
     """
 
@@ -181,7 +189,9 @@ class WriterLease:
         self._identity = {"host": socket.gethostname(), "data_dir": str(data_dir)}
         self._own_token: LeaseToken | None = None
         self._own_text = b""
-        self._renewed_s = 0.0
+        self._confirmed: tuple[LeaseToken, bytes] | None = None  # the last token known to be stored and the newest
+        self._renewed_s = self._reported_s = 0.0
+        self._log_from = 0  # while waiting: the first entry of the newest segment
         self._seen: list[str] = []  # the vault's listing at the last poll while waiting
         self._checked_s: float | None = None
         self._idle_s = 0.0
@@ -203,11 +213,9 @@ class WriterLease:
         waits = last is None or not self._last_token.matches(last)
         if waits:
             waits = self._wait_until_idle(last)
-        self._put_token(LeaseToken(1 if last is None else last.epoch + 1, secrets.token_hex(8), 0))
-        if waits:
-            self._sleep(VISIBILITY_DELAY_S)
-        self._check_not_superseded()
-        self._remove_older()
+        self._confirmed = None
+        token = LeaseToken(1 if last is None else last.epoch + 1, secrets.token_hex(8), 0)
+        self._replace_token(token, VISIBILITY_DELAY_S if waits else 0)
         return waits
 
     def is_last_writer(self) -> bool:
@@ -220,32 +228,42 @@ class WriterLease:
         tokens = list_tokens(self._vault)
         return _describe_holder(self._vault, tokens[-1]) if tokens and not self._last_token.matches(tokens[-1]) else ""
 
-    def check(self) -> None:
-        """Verifies the lease and renews it if due. Must be called before every write.
+    def check(self, max_age_s: float = RENEW_INTERVAL_S) -> bool:
+        """Verifies the lease, and renews a token of that age. Must be called before every write.
+
+        Returns False if the token was missing, as from an older copy of the vault.
 
         Raises:
             LeaseHeld: another server has taken over.
             VaultMissing: the vault was emptied or unmounted. A token written there would lock others out.
         """
-        self._check_own_token()
-        self.renew()
-
-    def renew(self) -> None:
-        """Renews the lease if due. Must be called every few seconds while idle. Raises the same as `check`."""
-        if self._own_token is None:
-            raise LeaseHeld(f"This server does not hold the lease on the vault {self._vault.url}.", False)
-        if self._seconds() - self._renewed_s >= RENEW_INTERVAL_S:
-            if self._vault.label() != self._label:
+        token = self._own_token
+        if token is None:
+            raise self._not_held()
+        has_token = self._check_own_token(token)
+        if self._seconds() - self._renewed_s >= max_age_s:
+            if not has_token and self._vault.label() != self._label:
                 raise VaultMissing(self._vault)
-            self._check_not_superseded()
-            self._put_token(replace(self._own_token, renewal=self._own_token.renewal + 1))
-            self._remove_older()
+            self._replace_token(replace(token, renewal=token.renewal + 1))
+        elif self._seconds() - self._reported_s >= RENEW_INTERVAL_S:
+            self._report(token)  # a member may have started since
+        return has_token
+
+    def verify(self) -> None:
+        """Raises LeaseHeld unless this server's token is in the vault. Another thread may call `check` meanwhile."""
+        tried = None
+        while (confirmed := self._confirmed) is not None and confirmed != tried:  # it may just have been renewed
+            tried = confirmed
+            with suppress(NotInVault):
+                if self._vault.get(confirmed[0].name) == confirmed[1]:
+                    return
+        raise self._not_held()
 
     # -- internals
 
     def _wait_until_idle(self, last: LeaseToken | None) -> bool:
         """Raises LeaseHeld until the vault has been unchanged for long enough. Returns False if it is empty."""
-        seen = [name for folder in (WRITERS, "marks", "log") for name, _ in self._vault.names(folder)]
+        seen = self._signs_of_life()
         if not seen:
             return False
         now_s = self._seconds()
@@ -272,53 +290,75 @@ class WriterLease:
             f"{text} This server waits {needed_s:.0f} seconds to see whether that one is still writing.", False
         )
 
+    def _signs_of_life(self) -> list[str]:
+        """Lists the tokens, the marks and the end of the log, as it was when the wait began."""
+        segments = list_segments(self._vault, self._log_from if self._checked_s is not None else 0)
+        if self._checked_s is None:
+            self._log_from = segments[-1].first_index if segments else 0
+        names = [name for directory in (WRITERS, MARKS) for name, _ in self._vault.names(directory)]
+        return names + [segment.name for segment in segments if segment.first_index >= self._log_from]
+
+    def _replace_token(self, token: LeaseToken, delay_s: float = 0) -> None:
+        """Writes a token, and then checks that it is the newest.
+
+        In this order, a server that takes over either is seen here or sees this token and deletes it.
+        """
+        written_s = self._seconds()
+        self._put_token(token)
+        if delay_s:
+            self._sleep(delay_s)
+        older = [one for one in self._check_not_superseded() if one < token]
+        self._confirmed = (token, self._own_text)
+        self._vault.delete_many(one.name for one in older)
+        self._renewed_s = written_s
+
+    def _report(self, token: LeaseToken) -> None:
+        self._on_token(self._last_token.key, token.name)
+        self._reported_s = self._seconds()
+
     def _put_token(self, token: LeaseToken) -> None:
         self._last_token.save(token)
-        self._on_token(self._last_token.key, token.name)
-        written_s = self._seconds()
+        self._report(token)
+        self._renewed_s = -inf  # until this token is confirmed
         self._own_token = token  # set first: the token may be stored even if the write fails
         self._own_text = json.dumps({**self._identity, "number": self._number()}).encode()
         try:
-            self._vault.put(token.name, self._own_text)
+            self._vault.put_stored(token.name, seal(token.name, self._own_text, self._vault.keyring).stored, True, True)
         except UnfitArchive:
             self._yield_to_clone()
-        self._renewed_s = written_s
 
-    def _check_own_token(self) -> None:
-        """Raises LeaseHeld unless this server's token is unchanged, or is missing with no newer one present."""
-        if self._own_token is None:
-            return
+    def _check_own_token(self, token: LeaseToken) -> bool:
+        """Raises LeaseHeld unless the token is unchanged, or is missing (False) with no newer one present."""
         try:
-            stored = self._vault.get(self._own_token.name)
+            stored = self._vault.get(token.name)
         except NotInVault:
             self._check_not_superseded()
-            return
+            return False
         if stored != self._own_text:
             self._yield_to_clone()
+        return True
+
+    def _not_held(self) -> LeaseHeld:
+        return LeaseHeld(f"This server does not hold the lease on the vault {self._vault.url}.", False)
 
     def _yield_to_clone(self) -> NoReturn:
         """Gives up the lease to a clone of this server, which has written the same token."""
-        self._own_token = None
+        self._own_token = self._confirmed = None
         self._last_token.delete()
         raise LeaseHeld(
             f"A clone of this server, with the same data directory, writes into the vault {self._vault.url}.", True
         )
 
-    def _check_not_superseded(self) -> None:
-        """Raises LeaseHeld if the vault holds a newer token than this server's."""
+    def _check_not_superseded(self) -> list[LeaseToken]:
+        """Lists the tokens. Raises LeaseHeld if one is newer than this server's."""
         mine, tokens = self._own_token, list_tokens(self._vault)
         assert mine is not None
         if tokens and tokens[-1] > mine and tokens[-1].writer == mine.writer:
             self._yield_to_clone()
         if tokens and tokens[-1] > mine:
-            self._own_token = None
-            if mine in tokens:
-                self._vault.delete(mine.name)
+            self._own_token = self._confirmed = None
+            self._vault.delete_many(token.name for token in tokens if token.writer == mine.writer)
             raise LeaseHeld(
                 f"{_describe_holder(self._vault, tokens[-1])} has taken over the vault {self._vault.url}.", True
             )
-
-    def _remove_older(self) -> None:
-        for token in list_tokens(self._vault):
-            if self._own_token is not None and token < self._own_token:
-                self._vault.delete(token.name)
+        return tokens

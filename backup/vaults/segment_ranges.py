@@ -17,13 +17,17 @@ def gaps_between(segments: Iterable[SliceName]) -> Iterator[tuple[SliceName, int
             before = segment
 
 
+def group_by_cover(segments: Iterable[SliceName]) -> list[tuple[SliceName, list[SliceName]]]:
+    """Returns, in log order, each segment that no other one contains, with the segments that it contains."""
+    groups: list[tuple[SliceName, list[SliceName]]] = []
+    for segment in sorted(segments, key=lambda segment: (segment.first_index, -segment.last_index)):
+        if groups and segment.last_index <= groups[-1][0].last_index:
+            groups[-1][1].append(segment)
+        else:
+            groups.append((segment, []))
+    return groups
+
+
 def covered_segments(segments: Iterable[SliceName]) -> dict[str, SliceName]:
     """Maps the name of each segment that is contained in another to the containing segment."""
-    covered: dict[str, SliceName] = {}
-    cover: SliceName | None = None
-    for segment in sorted(segments, key=lambda segment: (segment.first_index, -segment.last_index)):
-        if cover is not None and segment.last_index <= cover.last_index:
-            covered[segment.name] = cover
-        else:
-            cover = segment
-    return covered
+    return {part.name: cover for cover, parts in group_by_cover(segments) for part in parts}

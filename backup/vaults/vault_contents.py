@@ -202,9 +202,10 @@ def mark_name(mark: IdleMark) -> str:
     return f"{MARKS}/{mark.index:016x}-{mark.time_ms:012x}"
 
 
-def list_segments(vault: Vault) -> tuple[SliceName, ...]:
-    """Lists the archived segments in log order."""
-    found = (parse_segment_name(name, size) for name, size in vault.names(LOG))
+def list_segments(vault: Vault, first_index: int = 0) -> tuple[SliceName, ...]:
+    """Lists the archived segments in log order, or those that begin at or after an entry."""
+    names = vault.names_after(f"{LOG}/{first_index:016x}") if first_index else vault.names(LOG)
+    found = (parse_segment_name(name, size) for name, size in names)
     return tuple(sorted((segment for segment in found if segment is not None), key=lambda segment: segment.first_index))
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from dataclasses import replace
 from typing import Any
 
@@ -83,6 +83,18 @@ def corrupt_object(vault: Vault, name: str) -> None:
 def objects(vault: Vault) -> dict[str, bytes]:
     """Returns all stored objects except the label."""
     return {name: vault.get_stored(name) for folder in FOLDERS for name, _ in vault.names(folder)}
+
+
+class InlineExecutor(Executor):
+    """Runs each call at once, in the caller's thread."""
+
+    def submit(self, call: Any, /, *arguments: Any) -> Future[Any]:
+        future: Future[Any] = Future()
+        try:
+            future.set_result(call(*arguments))
+        except Exception as error:
+            future.set_exception(error)
+        return future
 
 
 class ThreadPool(ThreadPoolExecutor):

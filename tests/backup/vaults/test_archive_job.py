@@ -3,9 +3,7 @@
 import base64
 import shutil
 import threading
-import time
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
@@ -21,13 +19,13 @@ from rewinddb.backup.vault_requests import (
     SegmentArchived,
     SegmentRewritten,
 )
-from rewinddb.backup.vaults import archive_job
+from rewinddb.backup.vaults import archive_job, maintenance
 from rewinddb.backup.vaults.access import VaultAccess, VaultRef
-from rewinddb.backup.vaults.archive_job import LocationInUse, ship
+from rewinddb.backup.vaults.archive_job import ArchiveHost, ArchiveLoop, LocationInUse
+from rewinddb.backup.vaults.compaction import HistoryMismatch
 from rewinddb.backup.vaults.lease import MAX_MISSED_RENEWALS, LeaseHeld, LeaseToken, WriterLease, list_tokens
 from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_segment
 from rewinddb.backup.vaults.sealing import Keyring, UnknownKey, key_id, new_key
-from rewinddb.backup.vaults.shipping import HistoryMismatch
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import list_contents, list_marks, list_segments
 from rewinddb.consensus.logstore import LogStore
@@ -35,7 +33,7 @@ from rewinddb.consensus.messages import ConfState, Entry
 from rewinddb.model.effect import encode
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.wal.log_tail import EntriesGone, Known, LogTail
-from tests.backup.vault_kit import new_vault, put_segment
+from tests.backup.vault_kit import InlineExecutor, new_vault, put_segment
 
 
 class Over(Exception):
@@ -58,6 +56,9 @@ class Server:
         self.job = {"start_after": 0}
         self.is_known = False
         self.idle_ms = None
+        self.s = 100.0  # the worker's clock, which only the test advances
+        self.slept = []
+        self.executor = InlineExecutor()
 
     def write(self, count=5, raft_term=1):
         first = self.store.last_index() + 1
@@ -88,12 +89,23 @@ class Server:
         self.sent.clear()
         self.steps = list(steps)
         vault = VaultRef(VaultAccess("main", self.url, **self.fields), self.is_known)
+        request = ArchiveLog(vault=vault, cluster_id="c1", log_dir=self.folder / "log", **self.job)
+        host = ArchiveHost(self.executor, lambda: self.s, lambda: 7.0009, self.slept.append)
         try:
-            ship(ArchiveLog(vault=vault, cluster_id="c1", log_dir=self.folder / "log", **self.job), self)
+            ArchiveLoop(request, self, host).run()
         except Over:
             return None
         except UnfitArchive as error:
             return error
+
+    def after_a_minute(self, act):
+        """Returns a step that calls `act` and makes a round of maintenance due."""
+
+        def step():
+            act()
+            self.s += maintenance.ROUND_INTERVAL_S
+
+        return step
 
     def events(self, event_type):
         return [event for event in self.sent if isinstance(event, event_type)]
@@ -106,9 +118,6 @@ def silence():
 @pytest.fixture
 def server(tmp_path, monkeypatch):
     monkeypatch.setattr("rewinddb.backup.vaults.access.RETRY_DELAYS_S", ())
-    monkeypatch.setattr(archive_job, "MIN_RETRY_DELAY_S", 0.0)
-    monkeypatch.setattr(archive_job, "MAX_RETRY_DELAY_S", 0.0)
-    monkeypatch.setattr(archive_job, "POLL_INTERVAL_S", 0.0)
     server = Server(tmp_path / "data", f"file://{tmp_path}/vault")
     server.write()
     yield server
@@ -185,8 +194,7 @@ def test_entries_released_during_a_read_are_retried(server, monkeypatch, is_ente
     assert server.events(SegmentArchived)[-1].index == 306
 
 
-def test_late_segment_of_a_former_lease_holder_is_deleted(server, tmp_path, monkeypatch):
-    monkeypatch.setattr(archive_job, "MERGE_INTERVAL_S", 0.0)
+def test_late_segment_of_a_former_lease_holder_is_deleted(server):
     server.run(None)
     vault = Vault(server.url)
 
@@ -194,7 +202,7 @@ def test_late_segment_of_a_former_lease_holder_is_deleted(server, tmp_path, monk
         entries = [(at, 2, 0, encode([], at * 1000 + 1)) for at in (6, 7)]
         vault.put(SliceName(6, 7, 6001, 7001).name, encode_segment(ArchivedSegment("c1", entries)))
 
-    assert server.run(server.write, arrive) is None
+    assert server.run(server.write, server.after_a_minute(arrive)) is None
     assert server.events(LateSegmentDeleted) == [LateSegmentDeleted(6, 7)]
     assert [(segment.first_index, segment.last_index) for segment in list_segments(vault)] == [(1, 5), (6, 10)]
 
@@ -245,7 +253,7 @@ def test_vault_replaced_by_an_older_copy_is_refilled(server, tmp_path):
     assert [event.index for event in server.events(ArchiveReady)] == [0, 5]
 
 
-def test_lost_segments_are_repaired_at_startup_and_periodically(server, monkeypatch):
+def test_lost_segments_are_repaired_at_startup_and_periodically(server):
     server.run(None, server.write, server.write, server.write)
     vault = Vault(server.url)
 
@@ -255,15 +263,13 @@ def test_lost_segments_are_repaired_at_startup_and_periodically(server, monkeypa
     lose(1)
     server.run(None)
     assert server.events(SegmentRewritten) == [SegmentRewritten(6, 10)] and shipped(server) == 20
-    monkeypatch.setattr(archive_job, "MERGE_INTERVAL_S", 0.0)
-    server.run(None, lambda: lose(2))
+    server.run(None, server.after_a_minute(lambda: lose(2)))
     assert server.events(SegmentRewritten) == [SegmentRewritten(11, 15)] and shipped(server) == 20
 
 
 def test_small_segments_are_merged(server, monkeypatch):
-    monkeypatch.setattr(archive_job, "MERGE_INTERVAL_S", 0.0)
-    monkeypatch.setattr("rewinddb.backup.vaults.shipping.MIN_MERGE_SEGMENTS", 4)
-    server.run(None, server.write, server.write, server.write)
+    monkeypatch.setattr("rewinddb.backup.vaults.compaction_plan.MIN_MERGE_SEGMENTS", 4)
+    server.run(None, server.write, server.write, server.after_a_minute(server.write))
     assert server.events(SegmentRewritten)[-1] == SegmentRewritten(1, 20)
 
 
@@ -282,7 +288,6 @@ def test_remounted_vault_is_reopened(server, tmp_path):
 def test_retry_delay_doubles_up_to_a_limit(server, tmp_path, monkeypatch):
     monkeypatch.setattr(archive_job, "MIN_RETRY_DELAY_S", 0.001)
     monkeypatch.setattr(archive_job, "MAX_RETRY_DELAY_S", 0.003)
-    monkeypatch.setattr(archive_job, "time", SimpleNamespace(**{**vars(time), "sleep": (slept := []).append}))
     (tmp_path / "vault").touch()  # a file
 
     def repair():
@@ -293,7 +298,7 @@ def test_retry_delay_doubles_up_to_a_limit(server, tmp_path, monkeypatch):
         server.write()
 
     server.run(None, None, None, None, repair, spoil, None)
-    assert slept == [0.001, 0.002, 0.003, 0.003, 0.001, 0.002]
+    assert server.slept == [0.001, 0.002, 0.003, 0.003, 0.001, 0.002]
 
 
 def test_other_lease_holder_is_reported_until_it_stops(server, tmp_path, monkeypatch):
@@ -358,16 +363,12 @@ def test_location_of_another_vault_is_refused(server):
 
 @pytest.fixture
 def clock(server, monkeypatch):
-    """The worker's clock, which only the test advances. The vault is in memory."""
-    clock = SimpleNamespace(s=100.0, slept=[])
-    time = SimpleNamespace(monotonic=lambda: clock.s, sleep=clock.slept.append, time_ns=lambda: 7_000_999_999)
-    monkeypatch.setattr(archive_job, "time", time)
-    monkeypatch.setattr(archive_job, "monotonic_seconds", time.monotonic)
+    """The worker's clock. The vault is in memory."""
     monkeypatch.setattr("rewinddb.backup.vaults.lease.VISIBILITY_DELAY_S", 0.0)
     vault = new_vault()
     vault.delete("vault.json")
     server.url = vault.url
-    return clock
+    return server
 
 
 def upon(server, event_type, act):
@@ -384,9 +385,8 @@ def upon(server, event_type, act):
 
 def test_idle_log_is_marked_and_merged_periodically(server, clock, monkeypatch):
     """The lease is renewed even without writes, or another server would take over."""
-    monkeypatch.setattr("rewinddb.backup.vaults.lease.RENEW_INTERVAL_S", 0.0)
     vault, seen, merged_s = Vault(server.url), [], []
-    monkeypatch.setattr(archive_job.Shipper, "merge", lambda shipper: merged_s.append(clock.s))
+    monkeypatch.setattr(archive_job.Shipper, "merge", lambda shipper, should_yield: merged_s.append(clock.s))
 
     def at(now_s, is_quiet=True):
         def act():
@@ -397,8 +397,7 @@ def test_idle_log_is_marked_and_merged_periodically(server, clock, monkeypatch):
 
     server.run(None, at(101), at(110), at(112), at(159, False), at(161), at(220), at(222), at(222))
     assert [marks for marks, _ in seen] == [[], [101], [101], [112], [112], [161], [220], [220]]
-    renewals = [renewal for _, renewal in seen]
-    assert renewals == sorted(set(renewals)) and merged_s == [161, 222]
+    assert [renewal for _, renewal in seen] == [0, 0, 1, 1, 3, 3, 4, 4] and merged_s == [100, 161, 222]
     assert vault.label()["created_ms"] == 7000 and clock.slept == [] and server.events(SegmentRewritten) == []
 
 

@@ -30,7 +30,7 @@ from rewinddb.backup.vaults.lease import (
 )
 from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
 from tests.backup.faults import make_faulty
-from tests.backup.vault_kit import new_vault
+from tests.backup.vault_kit import new_vault, segment_name
 
 
 class World:
@@ -323,7 +323,7 @@ def test_clones_that_write_the_same_token_leave_one_holder(world, monkeypatch, i
         original.check()
     assert refused.value.is_seen
     clone.check()
-    for call in (original.check, original.renew):
+    for call in (original.check, original.verify):
         with pytest.raises(LeaseHeld, match="does not hold the lease"):
             call()
     with pytest.raises(LeaseHeld):
@@ -409,7 +409,7 @@ def test_unreadable_saved_token_matches_nothing(small, text):
 
 def test_renewal_replaces_the_last_token(small):
     vault, lease = Vault(small.url), small.server(small.folder("a"))
-    for call in (lease.check, lease.renew):
+    for call in (lease.check, lease.verify):
         with pytest.raises(LeaseHeld, match="does not hold the lease") as refused:
             call()
         assert not refused.value.is_seen
@@ -425,7 +425,7 @@ def test_renewal_replaces_the_last_token(small):
         (9 * RENEW_INTERVAL_S, 3),
     ):
         small.s += seconds
-        lease.renew()
+        lease.check()
         assert list_tokens(vault) == [replace(first, renewal=renewal)]
     assert [name for _, name in small.reported] == [replace(first, renewal=renewal).name for renewal in range(4)]
     small.server(small.directories / "a").acquire()
@@ -452,7 +452,7 @@ def test_superseded_holder_deletes_its_token_and_stops(small):
     vault.put(TOKEN.name, b'{"host": "far", "data_dir": "/data"}')
     small.s += RENEW_INTERVAL_S
     with pytest.raises(LeaseHeld, match=r"on far .* has taken over") as refused:
-        lease.renew()
+        lease.check()
     assert refused.value.is_seen and list_tokens(vault) == [TOKEN]
     vault.delete(TOKEN.name)
     with pytest.raises(LeaseHeld, match="does not hold the lease"):
@@ -460,13 +460,14 @@ def test_superseded_holder_deletes_its_token_and_stops(small):
     assert list_tokens(vault) == []
 
 
-@pytest.mark.parametrize("folder", ["writers", "marks", "log"])
-def test_any_change_restarts_and_lengthens_the_wait(small, folder):
+@pytest.mark.parametrize("name", ["writers/new", "marks/new", segment_name(8, 9).name])
+def test_any_change_restarts_and_lengthens_the_wait(small, name):
     vault, lease = Vault(small.url), small.server(small.folder("a"))
-    vault.put(TOKEN.name, b"")
+    for old in (TOKEN, segment_name(1, 4), segment_name(5, 7)):
+        vault.put(old.name, b"")
     assert small.wait(lease, LEASE_TIMEOUT_S - POLL_INTERVAL_S) is None
     assert not small.error.is_seen and "was the last one to write" in str(small.error)
-    vault.put(f"{folder}/new", b"")
+    vault.put(name, b"")
     assert (
         small.wait(lease, 2 * CONTESTED_LEASE_TIMEOUT_S)
         == POLL_INTERVAL_S + CONTESTED_LEASE_TIMEOUT_S + VISIBILITY_DELAY_S
@@ -478,7 +479,7 @@ def test_any_change_restarts_and_lengthens_the_wait(small, folder):
 
 
 def test_vault_without_tokens_is_waited_for(small):
-    Vault(small.url).put("log/old", b"")
+    Vault(small.url).put(segment_name(1, 7).name, b"")
     lease = small.server(small.folder("a"))
     assert small.wait(lease, LEGACY_WRITER_TIMEOUT_S) is None and "without writer leases" in str(small.error)
     small.s += POLL_INTERVAL_S

@@ -2,32 +2,22 @@
 
 import random
 import shutil
-from dataclasses import replace
 from itertools import count, pairwise
 
 import pytest
 from fsspec.implementations.memory import MemoryFileSystem
 
-from rewinddb.backup.vaults import shipping
+from rewinddb.backup.vaults import compaction_plan
 from rewinddb.backup.vaults.access import VaultMissing
+from rewinddb.backup.vaults.compaction import REMOVAL_DELAY_S, HistoryMismatch
+from rewinddb.backup.vaults.compaction_plan import MIN_MERGE_SEGMENTS
 from rewinddb.backup.vaults.lease import LeaseHeld
-from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_segment
+from rewinddb.backup.vaults.manifest import ArchivedSegment, encode_segment
 from rewinddb.backup.vaults.plan import IdleMark
 from rewinddb.backup.vaults.sealing import ZSTD, Keyring, UnknownKey, new_key
+from rewinddb.backup.vaults.segment_listing import MAX_LATE_WRITE_MS, REFRESH_INTERVAL_S
 from rewinddb.backup.vaults.segment_ranges import covered_segments, gaps_between
-from rewinddb.backup.vaults.shipping import (
-    MAX_LATE_WRITE_MS,
-    MAX_MERGE_SEGMENTS,
-    MERGED_BYTES,
-    MIN_MERGE_SEGMENTS,
-    REMOVAL_DELAY_S,
-    HistoryMismatch,
-    LastSegmentMissing,
-    ShippedSegment,
-    Shipper,
-    merged_name,
-    segments_to_merge,
-)
+from rewinddb.backup.vaults.shipping import LastSegmentMissing, ShippedSegment, Shipper
 from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import list_contents, list_marks, list_segments, mark_name, read_segment
 from rewinddb.model.effect import PUT_ROW, PUT_ROWS, encode
@@ -390,11 +380,12 @@ def test_lost_segments_in_the_middle_are_repaired(tmp_path, befell):
 
 
 def test_only_entries_in_the_wal_are_repaired(tmp_path, log):
-    vault = Vault(f"file://{tmp_path}/vault")
-    shipper = begun(vault, log, slice_bytes=10)
+    vault, time = Vault(f"file://{tmp_path}/vault"), Time()
+    shipper = begun(vault, log, time=time, slice_bytes=10)
     ship_all(shipper, log)
     for piece in list_segments(vault)[4:12]:  # entries 5 to 12
         vault.delete(piece.name)
+    time.s += REFRESH_INTERVAL_S
     released = log.known._replace(first_index=9)
     while shipper.mend(released):
         pass
@@ -403,6 +394,7 @@ def test_only_entries_in_the_wal_are_repaired(tmp_path, log):
     assert times == sorted(times)
     emptied = list_segments(vault)[1]
     (tmp_path / "vault" / emptied.name).write_bytes(b"")
+    time.s += REFRESH_INTERVAL_S
     assert shipper.mend(released) is None and emptied.name in [piece.name for piece in list_segments(vault)]
 
 
@@ -418,6 +410,7 @@ def test_undecryptable_segment_is_neither_replaced_nor_merged(tmp_path):
     text = vault.get(piece.name)
     vault.delete(piece.name)
     foreign.put(piece.name, text)
+    shipper = begun(vault, log, slice_bytes=10)
     stored = vault.get_stored(piece.name)
     for _ in range(3):
         assert shipper.merge() is None
@@ -558,7 +551,7 @@ def test_parts_are_kept_beside_an_undecryptable_merged_segment(url):
 
 @pytest.mark.parametrize("content", ["other entries", "damaged"])
 def test_segment_that_differs_from_the_merged_one_is_kept(url, content):
-    _, time, vault, shipper, _ = merged_log(url)
+    log, time, vault, _, _ = merged_log(url)
     small = list_segments(vault)[3]
     part = read_segment(vault, small)
     vault.delete(small.name)
@@ -567,6 +560,7 @@ def test_segment_that_differs_from_the_merged_one_is_kept(url, content):
     else:
         [(index, raft_term, kind, _)] = part.entries
         vault.put(small.name, encode_segment(ArchivedSegment("c1", [(index, raft_term, kind, encode([], 7))])))
+    shipper = begun(vault, log, time=time)
     for _ in range(4):
         shipper.merge()
         time.s += REMOVAL_DELAY_S
@@ -585,23 +579,6 @@ def test_segments_of_two_servers_are_not_merged(url):
     shipper = begun(vault, log, slice_bytes=10)
     ship_all(shipper, log)
     assert shipper.merge() is None and len(list_segments(vault)) == MIN_MERGE_SEGMENTS
-
-
-def test_only_small_consecutive_segments_are_merged():
-    rng = random.Random(5)
-    for _ in range(50):
-        pieces, first = [], 1
-        for _ in range(rng.randrange(200)):
-            last = first + rng.randrange(9)
-            pieces.append(SliceName(first, last, first, last, rng.choice((100, 5000, 7 << 20, 30 << 20))))
-            first = last + 1 + (rng.random() < 0.02)
-        chosen = segments_to_merge(pieces)
-        for before, after in pairwise(chosen):
-            assert after.first_index == before.last_index + 1
-        if chosen:
-            assert len(chosen) > 1
-            assert sum(piece.stored_bytes for piece in chosen) <= 16 << 20
-            assert merged_name(chosen).last_index == chosen[-1].last_index
 
 
 def go_on(log, raft_term, entries):
@@ -644,7 +621,7 @@ def test_segments_of_another_cluster_are_not_merged(url):
     vault.delete(strange.name)
     vault.put(strange.name, encode_segment(ArchivedSegment("another", part.entries)))
     with pytest.raises(HistoryMismatch, match="another cluster's log"):
-        shipper.merge()
+        begun(vault, log).merge()
     assert len(list_segments(vault)) == MIN_MERGE_SEGMENTS + 5
 
 
@@ -655,7 +632,11 @@ class Turn:
         self.vault = vault
         self.is_mine = True
 
-    def __call__(self):
+    def check(self, max_age_s):
+        self.verify()
+        return True
+
+    def verify(self):
         if not self.is_mine:
             raise LeaseHeld("It is another server's turn.", False)
 
@@ -684,6 +665,7 @@ def test_nothing_is_written_or_deleted_without_the_lease(url):
     for time_ms in (1_000_000, 2_000_000):
         assert turn.is_asked_for(lambda time_ms=time_ms: shipper.mark(shipper.shipped_index, time_ms))
     vault.delete(list_segments(vault)[2].name)
+    time.s += REFRESH_INTERVAL_S
     assert turn.is_asked_for(lambda: shipper.mend(log.known))
     assert turn.is_asked_for(shipper.merge)
     shipper.merge()
@@ -693,15 +675,16 @@ def test_nothing_is_written_or_deleted_without_the_lease(url):
 
 
 def test_only_the_lease_holder_deletes_late_segments(url, log):
-    vault, mine = Vault(url), go_on(log, 3, 5)
+    vault, mine, time = Vault(url), go_on(log, 3, 5), Time()
     turn = Turn(vault)
     former = begun(vault, log, slice_bytes=1000)
     ship_all(former, log)
-    heir = Shipper(vault, mine, "c1", Time().ms, Time(), 40, turn)
+    heir = Shipper(vault, mine, "c1", time.ms, time, 40, turn)
     heir.begin(True, 0, mine.known)
     ship_all(heir, mine)
     log.records = go_on(log, 2, 1).records
     ship_all(former, log)
+    time.s += REFRESH_INTERVAL_S
     assert turn.is_asked_for(lambda: heir.remove_late(mine.known))
 
 
@@ -718,7 +701,7 @@ def test_late_segment_is_kept_while_its_counterpart_is_damaged(url, log):
     vault.delete(own.name)
     vault.put_stored(own.name, b"damaged")
     before = sorted(vault.names("log"))
-    assert heir.remove_late(mine.known) == []
+    assert shipper_to(vault, mine).remove_late(mine.known) == []
     assert sorted(vault.names("log")) == before
 
 
@@ -728,7 +711,7 @@ def test_old_history_is_kept(url, log):
     ship_all(begun(vault, log), log)
     for part in (mine, go_on(log, 2, 5), go_on(mine, 4, MAX_LATE_WRITE_MS // 1000 + 1)):
         shipper = shipper_to(vault, part, slice_bytes=1 << 20)
-        shipper.shipped_index, shipper._label = 25 if len(part.records) > 25 else 20, vault.label()
+        shipper.shipped_index = 25 if len(part.records) > 25 else 20
         ship_all(shipper, part)
     assert shipper_to(vault, part).remove_late(part.known) == []
     assert len(list_contents(vault).histories) == 2
@@ -753,37 +736,6 @@ def test_gaps_and_covered_segments_match_their_entries():
         inside = [one for one in segments if any(entries[one] < other for other in entries.values())]
         assert covered.keys() == {one.name for one in inside}
         assert all(entries[one] < entries[covered[one.name]] and covered[one.name] not in inside for one in inside)
-
-
-LARGE, THIRD = MERGED_BYTES // 2, MERGED_BYTES // 3
-
-
-@pytest.mark.parametrize(
-    ("sizes", "merged"),
-    [
-        ([], None),
-        ([9] * (MIN_MERGE_SEGMENTS - 1), None),
-        ([9] * MIN_MERGE_SEGMENTS, (1, MIN_MERGE_SEGMENTS)),
-        ([9] * (MAX_MERGE_SEGMENTS + 5), (1, MAX_MERGE_SEGMENTS)),
-        ([9] * MIN_MERGE_SEGMENTS + [None, 9], (1, MIN_MERGE_SEGMENTS)),
-        ([9, None] + [9] * MIN_MERGE_SEGMENTS, (3, MIN_MERGE_SEGMENTS + 2)),
-        ([THIRD, LARGE] + [THIRD // 20] * MIN_MERGE_SEGMENTS, (3, MIN_MERGE_SEGMENTS + 2)),
-        ([LARGE + 9] + [9] * MIN_MERGE_SEGMENTS, (2, MIN_MERGE_SEGMENTS + 1)),
-        ([9, 9, LARGE + 9], None),
-        ([THIRD] * 3, None),  # the next one may fit in as well
-        ([THIRD] * 4, (1, 3)),
-        ([THIRD, THIRD, LARGE + 9], (1, 2)),
-        ([THIRD, THIRD, None, THIRD], None),  # the hole may be repaired
-        ([9, None, THIRD, THIRD, THIRD, THIRD], (3, 5)),
-        ([LARGE + 9] * 3, None),
-    ],
-)
-def test_run_is_merged_when_it_is_long_or_cannot_grow(sizes, merged):
-    """`sizes` are those of segments with one entry each; None is a gap."""
-    segments = [replace(segment_name(at, at), stored_bytes=size) for at, size in enumerate(sizes, 1) if size]
-    assert spans(segments_to_merge(segments)) == [
-        (at, at) for at in (range(merged[0], merged[1] + 1) if merged else ())
-    ]
 
 
 def test_segment_has_the_timestamps_of_its_entries():
@@ -863,8 +815,8 @@ def test_larger_of_two_segments_with_the_same_end_is_checked(log):
 
 def test_segment_that_does_not_read_back_is_removed(log):
     class Spoiling(Vault):
-        def put_stored(self, name, stored, sync_directory=True):
-            super().put_stored(name, stored[:-1], sync_directory)
+        def put_stored(self, name, stored, *more):
+            super().put_stored(name, stored[:-1], *more)
 
     vault = Spoiling(new_vault().url)
     shipper = begun(vault, log)
@@ -931,10 +883,12 @@ def test_truncated_segment_is_replaced_only_if_the_wal_has_all_of_it(log, first,
     for span in ((1, 3), (4, 6), (7, 9)):
         put_segment(vault, *span)
     turn = Turn(vault)
-    shipper = Shipper(vault, log, "c1", Time().ms, Time(), 20, turn)
+    time = Time()
+    shipper = Shipper(vault, log, "c1", time.ms, time, 20, turn)
     shipper.begin(True, 0, log.known)
     for span in ((4, 6), (10, 12)):
         replace_stored(vault, segment_name(*span).name, b"")
+    time.s += REFRESH_INTERVAL_S
     known = log.known._replace(first_index=first)
     if first == 4:
         assert turn.is_asked_for(lambda: shipper.mend(known))
@@ -947,7 +901,7 @@ def test_truncated_segment_is_replaced_only_if_the_wal_has_all_of_it(log, first,
 @pytest.fixture
 def few(monkeypatch, log):
     """Four small segments, which are enough for a merge."""
-    monkeypatch.setattr(shipping, "MIN_MERGE_SEGMENTS", 4)
+    monkeypatch.setattr(compaction_plan, "MIN_MERGE_SEGMENTS", 4)
     vault = new_vault()
     for first in (1, 3, 5, 7):
         put_segment(vault, first, first + 1)
@@ -955,22 +909,12 @@ def few(monkeypatch, log):
 
 
 def test_parts_stay_available_to_running_restores(few, log):
-    """The lease is renewed while they are read."""
-    time, renewed = Time(), []
-    shipper = Shipper(few, log, "c1", time.ms, time, renew=lambda: renewed.append(1))
-    assert shipper.merge() == segment_name(1, 8) and len(renewed) == 4
-    for seconds, left in ((5, 5), (REMOVAL_DELAY_S - 1, 5), (2, 1)):
+    time = Time()
+    shipper = shipper_to(few, log, time)
+    assert shipper.merge().name == segment_name(1, 8).name
+    for seconds, left in ((5, 5), (REMOVAL_DELAY_S - 6, 5), (2, 1)):
         time.s += seconds
         assert shipper.merge() is None and len(list_segments(few)) == left
-
-
-def test_merged_segment_that_does_not_read_back_is_an_error(few, log):
-    class Forgetful(Vault):
-        def get(self, name, expected=None):
-            return super().get(name, expected)[: -1 if expected else None]
-
-    with pytest.raises(UnfitArchive, match="does not read back"):
-        shipper_to(Forgetful(few.url), log).merge()
 
 
 @pytest.mark.parametrize(
@@ -994,7 +938,7 @@ def test_unreadable_segment_does_not_block_later_merges(few, log, befell):
     else:
         corrupt_object(few, name) if befell == "damaged" else replace_stored(few, name, b"")
     shipper = shipper_to(few, log)
-    assert (shipper.merge() or shipper.merge()) == segment_name(3, 9)
+    assert (shipper.merge() or shipper.merge()).name == segment_name(3, 9).name
 
 
 @pytest.mark.parametrize(
@@ -1031,26 +975,26 @@ def test_entries_archived_only_by_others_are_kept_and_read_once(log):
     shipper = shipper_to(vault, log)
     assert shipper.remove_late(log.known) == []
     reads.clear()
-    assert shipper.remove_late(log.known) == [] and reads == ["files"]
+    assert shipper.remove_late(log.known) == [] and reads == []
 
 
-@pytest.mark.parametrize(("damaged", "left"), [((1, 4), [(1, 2), (1, 4), (3, 4)]), ((1, 2), [(1, 2), (1, 4)])])
+@pytest.mark.parametrize(("damaged", "left"), [((1, 4), [(1, 4)]), ((1, 2), [(1, 2), (1, 4)])])
 def test_unreadable_segment_does_not_block_removals(few, log, damaged, left):
     time = Time()
     for first in (1, 5):
         put_segment(few, first, first + 3)
     corrupt_object(few, segment_name(*damaged).name)
     shipper = shipper_to(few, log, time)
-    for _ in range(2):
+    for _ in range(3):
         shipper.merge()
         time.s += REMOVAL_DELAY_S
-    assert spans(list_segments(few)) == [*left, (5, 8)]
+    assert spans(list_segments(few)) == [*left, (5, 8)] and shipped_entries(few) == 8
 
 
-def test_pending_removals_do_not_block_later_merges(few, log):
-    put_segment(few, 1, 4)
-    put_segment(few, 9, 9)
-    assert shipper_to(few, log).merge() == segment_name(1, 9)
+def test_segment_that_still_has_parts_is_left_out_of_merges(few, log):
+    for span in ((1, 4), (9, 10), (11, 12)):
+        put_segment(few, *span)
+    assert shipper_to(few, log).merge().name == segment_name(5, 12).name
 
 
 def test_only_segments_that_hold_an_entry_are_compared(log):

@@ -1,0 +1,86 @@
+"""Requests and bytes of log archiving on S3: python -m benchmarks.archiving simulate|real.
+
+Prints the figures of "What a vault costs" in docs/vaults.md. Exits with 1 if one exceeds its limit.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Mapping
+from pathlib import Path
+
+import click
+
+from benchmarks.archiving import real_s3
+from benchmarks.archiving.simulation import DAY_S, Costs, Simulation
+from rewinddb.backup.vault_requests import ArchiveReady, SegmentRewritten
+
+MAX_IDLE_REQUESTS_PER_S = 0.5
+MAX_REQUESTS_PER_SEGMENT = 5
+MAX_AMPLIFICATION = 4
+METHODS = ("PUT", "LIST", "GET", "HEAD", "DELETE")
+COLUMNS = ("period", "requests/s", "per segment", "sent", "fetched", "names listed/min", "lag", "objects", "CPU/min")
+
+
+def report(periods: Mapping[str, Costs]) -> None:
+    click.echo(f"| {' | '.join((*COLUMNS, *(f'{method}/s' for method in METHODS)))} |")
+    exceeded = []
+    for name, costs in periods.items():
+        counts, minutes = costs.counts, costs.seconds / 60
+        segments, log = (counts["segments"], counts["log"]) if counts["segments"] > minutes else (0, 0)  # else idle
+        cells = [name, f"{costs.requests / costs.seconds:.2f}", f"{costs.requests / segments:.2f}" if segments else ""]
+        cells += [f"{counts[what] / log:.2f}x" if log else "" for what in ("sent", "fetched")]
+        cells += [f"{counts['listed'] / minutes:.0f}", f"{costs.max_lag_s:.2f} s", str(costs.objects)]
+        cells += [f"{1000 * costs.cpu_s / minutes:.0f} ms" if costs.cpu_s else ""]
+        click.echo(f"| {' | '.join((*cells, *(f'{counts[method] / costs.seconds:.3f}' for method in METHODS)))} |")
+        quiet_s = max(costs.seconds - segments, 0)
+        if costs.requests > MAX_REQUESTS_PER_SEGMENT * segments + MAX_IDLE_REQUESTS_PER_S * quiet_s or (
+            log and max(counts["sent"], counts["fetched"]) > MAX_AMPLIFICATION * log
+        ):
+            exceeded.append(name)
+    if exceeded:
+        raise click.ClickException(f"Over the limits: {', '.join(exceeded)}.")
+
+
+@click.group()
+def main() -> None:
+    pass
+
+
+@main.command()
+@click.option("--days", default=30.0, show_default=True, help="Simulated time.")
+@click.option("--rate", default=1000, show_default=True, help="Bytes of log a second, after compression; 0 for none.")
+@click.option("--hours", default=1.0, show_default=True, help="Hours with writes each day.")
+@click.option("--age", default=0.0, help="Begin with the names of the segments of so many earlier days.")
+@click.option("--latency", default=0.03, show_default=True, help="Seconds per request.")
+@click.option("--periods", default=6, show_default=True, help="Lines of the report.")
+def simulate(days: float, rate: int, hours: float, age: float, latency: float, periods: int) -> None:
+    """Runs the archiver against a simulated store and clock."""
+    with tempfile.TemporaryDirectory() as directory:
+        # Even an idle server has a first entry.
+        simulation = Simulation(
+            Path(directory), lambda second: rate * (second % DAY_S < hours * 3600) or int(second == 1), latency
+        )
+        if age:
+            simulation.age(age, rate)
+        period_s = int(days * DAY_S / periods)
+        simulation.run(periods * period_s + 1, period_s)
+    if errors := [event for event in simulation.events if not isinstance(event, ArchiveReady | SegmentRewritten)]:
+        raise click.ClickException(f"The archiver reported {errors[0]}.")
+    report({f"until hour {at * period_s / 3600:.1f}": costs for at, costs in enumerate(simulation.costs, 1)})
+
+
+@main.command()
+@click.argument("endpoint")
+@click.argument("bucket")
+@click.option("--minutes", default=15.0, show_default=True, help="Parts of merges are deleted from the twelfth on.")
+def real(endpoint: str, bucket: str, minutes: float) -> None:
+    """Runs real servers against an S3 server at an http:// ENDPOINT, and leaves two vaults in BUCKET.
+
+    The credentials are taken from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+    """
+    report(real_s3.measure(endpoint, bucket, 60 * minutes))
+
+
+if __name__ == "__main__":
+    main()
