@@ -31,10 +31,13 @@ FIELD_INDENT: Final = " " * 12
 @click.command("history", cls=SectionedCommand, epilog=EXIT_CODES)
 @click.argument("table", metavar="DB.TABLE")
 @click.argument("key")
+@click.option(
+    "--limit", "-n", type=click.IntRange(1, 100_000), metavar="N", help="List only the newest N, newest first."
+)
 @vault_options
 @click.option("--data-dir", type=DIRECTORY, help="Also read the log in this data directory.")
 @client_options
-def history(table: str, key: str, data_dir: Path | None, **flags: Any) -> None:
+def history(table: str, key: str, limit: int | None, data_dir: Path | None, **flags: Any) -> None:
     """List the versions of a document, with time, log index and changed fields.
 
     KEY is parsed as JSON, or else taken as a string: 42 is a number, '"42"' and abc are strings.
@@ -46,14 +49,17 @@ def history(table: str, key: str, data_dir: Path | None, **flags: Any) -> None:
             raise BadSetting(f"{table} is not of the form DB.TABLE.")
         server = pop_connection_params(flags)
         if vault_args.vault is None and data_dir is None:
+            options = [] if limit is None else [{"limit": limit}]
             with AdminClient(server) as client:
-                result = client.lookup("history", [name.database, name.table, parse_key(key)])
+                result = client.lookup("history", [name.database, name.table, parse_key(key), *options])
         else:
-            result = _read_history_locally(vault_args, data_dir, table, parse_key(key))
+            result = _read_history_locally(vault_args, data_dir, table, parse_key(key), limit)
         output.done(_format_history(result) + ([] if result["versions"] else string_key_hint(key)), result)
 
 
-def _read_history_locally(vault_args: VaultArguments, data_dir: Path | None, table: str, key: Any) -> Row:
+def _read_history_locally(
+    vault_args: VaultArguments, data_dir: Path | None, table: str, key: Any, limit: int | None
+) -> Row:
     from rewinddb.backup.recovery.history_source import HistorySource
     from rewinddb.backup.recovery.local_log import LocalLogInfo
     from rewinddb.backup.recovery.restore_jobs import FindVersions, find_versions
@@ -63,7 +69,7 @@ def _read_history_locally(vault_args: VaultArguments, data_dir: Path | None, tab
         vault_args.open()
         vault = VaultRef(vault_args.access())
     log = None if data_dir is None else LocalLogInfo.scan(data_dir / "log", now_ms())
-    request = FindVersions(source=HistorySource(vault=vault, log=log), table=table, key=key)
+    request = FindVersions(source=HistorySource(vault=vault, log=log), table=table, key=key, limit=limit)
     result: Row = to_datum(find_versions(request, NullPipe()))
     return result
 
@@ -72,8 +78,9 @@ def _format_history(result: Row) -> list[str]:
     if result["known_since_log_index"] is None:
         return ["No history is available."]
     lines = [f"known since {_format_position(result['known_since_log_index'], result['known_since'])}"]
-    previous = None
-    for version in result["versions"]:
+    versions = result["versions"]
+    rows = [None, *(version["row"] for version in versions), None]
+    for version, previous in zip(versions, rows[2:] if "more" in result else rows, strict=False):
         row = "" if version["row"] is None else json.dumps(version["row"], ensure_ascii=False)
         line = f"{version['log_index']:>10}  {version['time']}  {version['change']:<13} "
         line += truncate(row, MAX_ROW_CHARACTERS)
@@ -86,8 +93,8 @@ def _format_history(result: Row) -> list[str]:
         lines.append(line)
         if previous is not None and version["row"] is not None:
             lines += [FIELD_INDENT + line for line in format_changed_fields(previous, version["row"])]
-        previous = version["row"]
-    return [*lines, plural(len(result["versions"]), "version"), *format_gap_lines(result)]
+    more = "; a higher --limit lists older ones" if result.get("more") else ""
+    return [*lines, plural(len(versions), "version") + more, *format_gap_lines(result)]
 
 
 def format_field_path(path: Sequence[str]) -> str:

@@ -27,7 +27,7 @@ from rewinddb.storage.rocks import RocksReader
 from rewinddb.storage.rocks_options import DEFAULT_SETTINGS, RocksSettings
 
 SCRATCH_SETTINGS: Final = RocksSettings(cache_bytes=32 << 20, memtable_bytes=32 << 20, memtables=2)
-KEYS_PER_READ: Final = 256
+KEYS_PER_READ: Final = 32  # their rows are in memory together
 NOT_LINKED: Final = ("LOCK", "LOG")  # per-directory RocksDB files
 
 RowReducer = Callable[[bytes], bytes]
@@ -102,14 +102,7 @@ class CheckpointRows:
         finalize(self, os.close, lock_checkpoint(folder))
 
     def load_into(self, folder: Path, tables: Sequence[Table] | None, workers: int, progress: Progress) -> None:
-        folder.mkdir(parents=True, mode=0o700)
-        for path in self._folder.iterdir():
-            if path.name.startswith(NOT_LINKED):
-                continue
-            if path.suffix == ".sst":
-                link_or_copy(path, folder / path.name)
-            else:  # the engine appends to the other files
-                shutil.copyfile(path, folder / path.name)
+        link_storage(self._folder, folder)
 
     def blocks(self, table: TableImage) -> Iterator[BlockContent] | None:
         return None
@@ -128,6 +121,18 @@ class CheckpointRows:
         reader = self._reader = self._reader or RocksReader(self._folder, SCRATCH_SETTINGS)
         prefix = table_prefix(table.table_id)
         return (key[len(prefix) :] for key, _ in scan(reader, prefix, prefix_end(prefix)))
+
+
+def link_storage(source: Path, folder: Path) -> None:
+    """Creates `folder` as a writable copy of a storage directory that is not being written, sharing its data files."""
+    folder.mkdir(parents=True, mode=0o700)
+    for path in source.iterdir():
+        if path.name.startswith(NOT_LINKED):
+            continue
+        if path.suffix == ".sst":
+            link_or_copy(path, folder / path.name)
+        else:  # the engine appends to the other files
+            shutil.copyfile(path, folder / path.name)
 
 
 def link_or_copy(path: Path, to: Path) -> None:

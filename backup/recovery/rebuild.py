@@ -135,21 +135,50 @@ def _replay(
     )
 
 
+def replay_more_tables(
+    source: RestoreSource,
+    folder: Path,
+    progress: Progress,
+    chosen: TableSubset,
+    index_functions: IndexFunctions | None = None,
+) -> None:
+    """Brings further tables to the target in a directory that `rebuild` made from the same checkpoint for others.
+
+    Its catalog is at the target already, and these tables still have the rows of the checkpoint. Their writes are
+    applied as new entries.
+    """
+    table_ids = {table.table_id for table in chosen.tables}
+    plan = narrow_plan(source, chosen.survey, table_ids)
+    with closing(RocksEngine(folder, LINKED_SETTINGS)) as engine, rejecting_malformed_effects():
+        machine = Machine(engine, index_functions)
+        machine.replaced.disable()
+        first = machine.applied_index + 1
+        replay = LogReplay(machine, table_ids, first + plan.last_index - plan.image.log_index, progress, only_rows=True)
+        replay.apply((log_index, *entry[1:]) for log_index, entry in enumerate(source.read(plan), first))
+        machine.flush()
+
+
 class LogReplay:
     """Applies log entries to a storage directory that has no readers yet.
 
     Only the last write to a row matters, so the row changes of many entries are merged and applied in key order, which
     takes a third of the time. Any other entry is applied alone, after those before it. Rows of tables outside
-    `table_ids` are skipped.
+    `table_ids` are skipped, and with `only_rows` so is everything but rows.
     """
 
     def __init__(
-        self, machine: Machine, table_ids: Collection[int] | None, last_index: int, progress: Progress
+        self,
+        machine: Machine,
+        table_ids: Collection[int] | None,
+        last_index: int,
+        progress: Progress,
+        only_rows: bool = False,
     ) -> None:
         self.log_index = self._first_index = machine.applied_index
         self.raft_term = self.time_ms = self.entries = 0
         self._machine = machine
         self._table_ids = table_ids
+        self._only_rows = only_rows
         self._total = last_index - self._first_index
         self._progress = progress
         self._rows: dict[tuple[int, bytes], Effect] = {}
@@ -175,7 +204,7 @@ class LogReplay:
 
     def _is_selected(self, effect: Effect) -> bool:
         assert self._table_ids is not None
-        return effect[0] not in (PUT_ROW, DELETE_ROW, PUT_ROWS) or effect[1] in self._table_ids
+        return effect[1] in self._table_ids if effect[0] in (PUT_ROW, DELETE_ROW, PUT_ROWS) else not self._only_rows
 
     def _apply_merged(self) -> None:
         rows, self._rows, self._bytes = self._rows, {}, 0

@@ -1,6 +1,7 @@
 """System tables that query history.
 
     history          get([db, table, key])                           the versions of a document
+                     get([db, table, key, {limit}])                  the newest of them, newest first
     differences      get([from, to]), get([from, to, [names]])       what changed between two recovery targets
                      get([from, to, [names], {rows, skip, limit}])   the same with the rows, page by page
     activity         get([from, to]), get([from, to, seconds])       writes and drops over time
@@ -48,6 +49,8 @@ from rewinddb.server.system_tables.server_info import Row
 
 MAX_KEYS: Final = 1000  # keys listed per table; the counts include all
 MAX_ROWS: Final = 200  # the same limit when rows are included
+DEFAULT_VERSIONS: Final = 100
+MAX_VERSIONS: Final = 100_000  # the default array limit
 MAX_FINE_RANGE_MS: Final = 15 * 60_000  # the longest range for which `activity` allows steps below a minute
 
 
@@ -113,11 +116,20 @@ def computed_table(name: str, compute: Callable[[Env, Any], object], is_open: bo
 
 
 def parse_history_key(key: Any) -> FindVersions:
-    if not isinstance(key, list) or len(key) != 3 or not all(isinstance(name, str) for name in key[:2]):
-        raise ReqlOpFailedError("A row of `history` is read with get([database, table, primary key]).")
+    is_valid = isinstance(key, list) and len(key) in (3, 4) and all(isinstance(name, str) for name in key[:2])
+    if not is_valid or not all(isinstance(options, dict) for options in key[3:]):
+        raise ReqlOpFailedError(
+            "A row of `history` is read with get([database, table, primary key]) or, for the newest versions, "
+            "get([database, table, primary key, {limit: 20}])."
+        )
     primary_key_bytes(key[2])
     parse_name(table := f"{key[0]}.{key[1]}")
-    return FindVersions(table=table, key=key[2])
+    if len(key) == 3:
+        return FindVersions(table=table, key=key[2])
+    fields = RowParser("history", key[3])
+    limit = fields.number("limit", DEFAULT_VERSIONS, 1, MAX_VERSIONS)
+    fields.end()
+    return FindVersions(table=table, key=key[2], limit=limit)
 
 
 def parse_diff_key(key: Any) -> DiffTargets:

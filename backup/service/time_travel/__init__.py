@@ -3,7 +3,7 @@
     r.table("orders").run(conn, at="-10m")
 
     cache                   the open points in time
-    rows                    the rows at one of them, with each table rebuilt on first read
+    rows                    the rows at one of them, in one engine, with each table rebuilt on first read
     rebuild_jobs, indexes   the worker jobs that read the catalog, and rebuild tables and their indexes
 
 An open point in time costs only its catalog until a query reads one of its tables. It is closed when idle.

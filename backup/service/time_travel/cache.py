@@ -1,7 +1,8 @@
 """The cache of points in time that the run option `at` reads.
 
-A point is cached under a key that always means the same log position, never under text such as `latest`. Points at
-which a table had the same contents share its files, so a table is rebuilt only if it has changed.
+A point is cached under a key that always means the same log position, never under text such as `latest`. It has one
+storage directory and one engine. It starts with the files of another point if the first table that is read is the same
+there.
 
 Each point uses disk space, so their number is limited. A new one evicts the least recently read; it is refused if
 queries are reading from all of them.
@@ -13,7 +14,9 @@ import itertools
 import os
 import shutil
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 from weakref import WeakSet
@@ -23,8 +26,8 @@ from twisted.internet.threads import deferToThread
 
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.restore.request import target_text
-from rewinddb.backup.service.time_travel.rebuild_jobs import PastCatalog, ReadCatalog, RebuildTable
-from rewinddb.backup.service.time_travel.rows import PointInTimeRows, SharedResult
+from rewinddb.backup.service.time_travel.rebuild_jobs import PastCatalog, PastStorage, ReadCatalog, RebuildTable
+from rewinddb.backup.service.time_travel.rows import PointInTimeRows, SharedResult, open_storage
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
@@ -69,7 +72,14 @@ class _PointInTime:
         self.jobs = 0  # worker processes working on it
         self.entry_ms: int | None = None  # the time of its last entry, if it can stand for later times too
         self.versions: dict[int, _TableVersion] = {}  # by table ID
-        self.builds: dict[int, SharedResult] = {}  # tables that are in its folder or being built, by table ID
+        self.numbers = itertools.count(1)  # of the directories in `folder`
+        self.jobs_by_table: dict[int, SharedResult] = {}  # the last one that added each table
+        self.storage: PastStorage | None = None  # what `rows` reads
+
+    def shares_table(self, other: _PointInTime, table_id: int) -> bool:
+        """Whether a table is known to have the same rows and indexes at both points."""
+        own, others = self.versions.get(table_id), other.versions.get(table_id)
+        return own is not None and others is not None and own.has_same_contents(others)
 
     def is_in_use(self, quiet_s: float) -> bool:
         """Whether a job is running, or a query that has read since `quiet_s` is still open or waiting."""
@@ -205,44 +215,55 @@ class TimeTravelCache:
         def on_read() -> None:
             point.used_s = self._now_s()
 
-        def build(table_id: int, folder: Path) -> Deferred[Any]:
-            folder.parent.mkdir(parents=True, exist_ok=True)
-            job = point.track(Deferred.fromCoroutine(self._build_table(point, table_id, folder)))
-            point.builds[table_id] = shared = SharedResult(job.addBoth(on_built))
+        def add_table(table_id: int) -> Deferred[Any]:
+            job = point.track(Deferred.fromCoroutine(self._add_table(point, rows, table_id)))
+            point.jobs_by_table[table_id] = shared = SharedResult(job)
             return shared.result()
 
-        def on_built(outcome: Any) -> Any:
-            if rows.is_closed:
-                self._remove(point.folder)
-            return outcome
-
-        rows = PointInTimeRows(catalog, log_index, point.folder, self._fibers, build, on_read)
+        rows = PointInTimeRows(catalog, log_index, self._fibers, add_table, on_read)
         return rows
 
-    async def _build_table(self, point: _PointInTime, table_id: int, folder: Path) -> None:
-        """Fills `folder` with hard links to another point's copy of the table, or else rebuilds the table."""
-        version = point.versions[table_id]
-        donors = [
-            (other.builds[table_id], other.folder / folder.name, other)
-            for other in self._open.values()
-            if other is not point and table_id in other.builds and version.has_same_contents(other.versions[table_id])
-        ]
-        for build, source, donor in donors:
-            try:
-                await build.result()
-                if donor in self._open.values():  # the files of a closed point are being deleted
-                    shutil.copytree(source, folder, copy_function=os.link)
-                    return
-            except (RewindError, OSError):  # the job below reports the cause if it affects this point too
-                shutil.rmtree(folder, ignore_errors=True)
-        to = f"index:{version.last_index}"
-        await self._history.run(RebuildTable(to=to, table_id=table_id, folder=folder), to)
+    async def _add_table(self, point: _PointInTime, rows: PointInTimeRows, table_id: int) -> None:
+        """Replaces a point's storage directory and engine by ones that also have this table."""
+        previous, folder, to = point.storage, point.folder / str(next(point.numbers)), f"index:{rows.applied_index}"
+        try:
+            storage = None if previous is not None else await self._link_other_point(point, table_id, folder)
+            if storage is None:
+                request = RebuildTable(to=to, table_id=table_id, folder=folder, previous=previous)
+                storage = await self._history.run(request, to)
+            if not rows.is_closed:
+                rows.switch(await self._in_thread(open_storage, folder, rows.catalog), storage.table_ids)
+                point.storage = storage
+        finally:
+            if rows.is_closed:
+                rows.close()
+                self._remove(point.folder)
+        if previous is not None and not rows.is_closed:
+            self._remove(previous.folder)
+
+    async def _link_other_point(self, point: _PointInTime, table_id: int, folder: Path) -> PastStorage | None:
+        """Fills `folder` with hard links to the files of another point at which the table is the same, if any."""
+        others = [other for other in self._open.values() if other is not point and point.shares_table(other, table_id)]
+        for other, job in [(other, other.jobs_by_table.get(table_id)) for other in others]:  # no later job: it may wait
+            if job is not None:
+                with suppress(RewindError):
+                    await job.result()
+            storage = other.storage
+            if storage is None or table_id not in storage.table_ids:
+                continue
+            with suppress(OSError):  # the rebuild reports the cause if it affects this point too
+                await self._in_thread(partial(shutil.copytree, copy_function=os.link), storage.folder, folder)
+                if other.storage is storage:  # or else its files were being deleted
+                    return PastStorage(folder, frozenset(filter(partial(point.shares_table, other), storage.table_ids)))
+            await self._in_thread(shutil.rmtree, folder, True)
+        return None
 
     def _close(self, key: str, point: _PointInTime) -> None:
         if self._open.get(key) is point:
             del self._open[key]
             self._slots.release(point.user)
         if point.rows is not None:
+            point.storage = None
             point.rows.close()
             self._remove(point.folder)
 

@@ -5,12 +5,14 @@ Import this only when there are indexes to build, because it loads all ReQL term
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from pathlib import Path
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.index_build import build_indexes
-from rewinddb.backup.recovery.rebuild import RebuildResult, TableSubset, rebuild
+from rewinddb.backup.recovery.rebuild import RebuildResult, TableSubset, rebuild, replay_more_tables
 from rewinddb.backup.recovery.sources import RestoreSource
+from rewinddb.model.catalog import Table
 from rewinddb.reql.index_functions import index_function
 
 
@@ -19,6 +21,15 @@ def rebuild_with_indexes(
 ) -> RebuildResult:
     """Like `rebuild`, and also builds the indexes of all tables or of the chosen ones."""
     rebuilt = rebuild(source, folder, progress, chosen, index_functions=index_function)
-    tables = rebuilt.catalog.tables.values() if chosen is None else chosen.tables
-    build_indexes(folder, progress, [index for table in tables for index in table.indexes.values()])
+    _build(folder, progress, rebuilt.catalog.tables.values() if chosen is None else chosen.tables)
     return rebuilt
+
+
+def replay_more_with_indexes(source: RestoreSource, folder: Path, progress: Progress, chosen: TableSubset) -> None:
+    """Like `replay_more_tables`, and also builds their indexes."""
+    replay_more_tables(source, folder, progress, chosen, index_function)
+    _build(folder, progress, chosen.tables)
+
+
+def _build(folder: Path, progress: Progress, tables: Iterable[Table]) -> None:
+    build_indexes(folder, progress, [index for table in tables for index in table.indexes.values()])

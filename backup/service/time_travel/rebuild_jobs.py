@@ -6,15 +6,20 @@ A rebuilt directory gets its final name only after its indexes are built.
 from __future__ import annotations
 
 import shutil
+from collections.abc import Iterable
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any, Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.checkpoints import Checkpoint
 from rewinddb.backup.recovery.gap_report import format_gap, resolve_target_time
 from rewinddb.backup.recovery.history_source import SimpleHistoryRequest
-from rewinddb.backup.recovery.rebuild import TableSubset, rebuild
+from rewinddb.backup.recovery.image_rows import link_storage
+from rewinddb.backup.recovery.rebuild import TableSubset, rebuild, replay_more_tables
 from rewinddb.backup.recovery.restore_plan import suggesting_workarounds
 from rewinddb.backup.recovery.sources import RestoreSource
 from rewinddb.backup.recovery.target_scan import (
@@ -33,11 +38,14 @@ from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName
 from rewinddb.server.jobs.pipe import SimplePipe
 from rewinddb.storage.catalog_documents import creation_effects
+from rewinddb.storage.checkpoint_reader import CheckpointReader
+from rewinddb.storage.table_copy import copy_table
 
 _TABLE_KINDS: Final = (Kind.CREATE_TABLE, Kind.SET_WRITE_HOOK, Kind.CREATE_INDEX)
 
 
 COMPRESSION_RATIO: Final = 4  # assumed compression ratio of the archived log
+MAX_SINGLE_ADDITIONS: Final = 3  # then all other tables are replayed together, so that reading all takes few jobs
 
 
 class PastCatalog(Struct, frozen=True, kw_only=True):
@@ -62,12 +70,31 @@ class ReadCatalog(SimpleHistoryRequest[PastCatalog], tag="read_catalog", frozen=
     to: str
 
 
-class RebuildTable(SimpleHistoryRequest[None], tag="rebuild_table", frozen=True, kw_only=True):
-    """Creates the storage directory `folder` with one table and its indexes."""
+class PastStorage(Struct, frozen=True):
+    """The storage directory of a point in time.
+
+    Attributes:
+        table_ids: the tables whose rows and indexes are those of that point.
+        base: the checkpoint whose rows the other tables still have, or "".
+        additions: how often tables were added to it.
+    """
+
+    folder: Path
+    table_ids: frozenset[int]
+    base: str = ""
+    additions: int = 0
+
+
+class RebuildTable(SimpleHistoryRequest[PastStorage], tag="rebuild_table", frozen=True, kw_only=True):
+    """Creates the storage directory `folder` with at least one table and its indexes.
+
+    It takes over the tables of `previous`, which stays as it is, unless another checkpoint has to be used.
+    """
 
     to: str
     table_id: int
     folder: Path
+    previous: PastStorage | None = None
 
 
 class RebuildAll(SimpleHistoryRequest[Checkpoint], tag="rebuild_all", frozen=True, kw_only=True):
@@ -112,24 +139,76 @@ def _visible_effects(scan: TargetScan) -> list[Effect]:
     ]
 
 
-def rebuild_table(request: RebuildTable, pipe: SimplePipe) -> None:
+def rebuild_table(request: RebuildTable, pipe: SimplePipe) -> PastStorage:
     planned, folder = request.source.plan(request.to), request.folder
-    source = planned.source
+    source, building = planned.source, folder.with_name(f"{folder.name}.building")
+    folder.parent.mkdir(parents=True, exist_ok=True)
+    shutil.rmtree(building, ignore_errors=True)  # left by an attempt with another source
     with suggesting_workarounds(planned):
         scan = scan_to_target(source)
         table = scan.state.catalog.tables.get(request.table_id)
         if table is None:
             raise NotFoundAtTarget("The table did not exist at the recovery target.")
         check_free_space(folder.parent, scan.table_name(table), estimate_table_bytes(source, scan, table))
-        building = folder.with_name(f"{folder.name}.building")
-        chosen = TableSubset(scan, [table])
-        if table.indexes:
-            from rewinddb.backup.service.time_travel.indexes import rebuild_with_indexes  # the import takes 0.3 s
-
-            rebuild_with_indexes(source, building, pipe.step, chosen)
-        else:
-            rebuild(source, building, pipe.step, chosen)
+        add_table = _add_from_checkpoint if source.is_trusted else _add_from_vault
+        storage = add_table(source, TableSubset(scan, [table]), building, request.previous, pipe.step)
     building.rename(folder)
+    return replace(storage, folder=folder)
+
+
+def _add_from_checkpoint(
+    source: RestoreSource, chosen: TableSubset, folder: Path, previous: PastStorage | None, progress: Progress
+) -> PastStorage:
+    """A checkpoint is linked whole, so the tables that the log does not change need no work."""
+    scan, base = chosen.survey, f"{source.plan.image.image}@{source.plan.image.log_index}"
+    tables = scan.state.catalog.tables
+    if previous is None or previous.base != base:
+        _rebuild(source, folder, progress, chosen)
+        unchanged = _with_ready_indexes(folder, [tables[table_id] for table_id in tables.keys() - scan.touched.keys()])
+        return PastStorage(folder, _ids([*chosen.tables, *unchanged]), base)
+    if previous.additions >= MAX_SINGLE_ADDITIONS:
+        missing = [tables[table_id] for table_id in tables.keys() - previous.table_ids - _ids(chosen.tables)]
+        chosen = TableSubset(scan, [*chosen.tables, *_with_ready_indexes(previous.folder, missing)])
+    link_storage(previous.folder, folder)
+    if any(table.indexes for table in chosen.tables):
+        from rewinddb.backup.service.time_travel.indexes import replay_more_with_indexes
+
+        replay_more_with_indexes(source, folder, progress, chosen)
+    else:
+        replay_more_tables(source, folder, progress, chosen)
+    return PastStorage(folder, previous.table_ids | _ids(chosen.tables), base, previous.additions + 1)
+
+
+def _add_from_vault(
+    source: RestoreSource, chosen: TableSubset, folder: Path, previous: PastStorage | None, progress: Progress
+) -> PastStorage:
+    if previous is None:
+        _rebuild(source, folder, progress, chosen)
+        return PastStorage(folder, _ids(chosen.tables))
+    with TemporaryDirectory(dir=folder.parent) as scratch:
+        _rebuild(source, alone := Path(scratch) / "rows", progress, chosen)
+        link_storage(previous.folder, folder)
+        for table in chosen.tables:
+            copy_table(alone, folder, table)
+    return replace(previous, table_ids=previous.table_ids | _ids(chosen.tables))
+
+
+def _rebuild(source: RestoreSource, folder: Path, progress: Progress, chosen: TableSubset) -> None:
+    if any(table.indexes for table in chosen.tables):
+        from rewinddb.backup.service.time_travel.indexes import rebuild_with_indexes  # the import takes 0.3 s
+
+        rebuild_with_indexes(source, folder, progress, chosen)
+    else:
+        rebuild(source, folder, progress, chosen)
+
+
+def _with_ready_indexes(folder: Path, tables: Iterable[Table]) -> list[Table]:
+    with CheckpointReader(folder) as rows:
+        return [one for one in tables if all(rows.index_ready(index.index_id) for index in one.indexes.values())]
+
+
+def _ids(tables: Iterable[Table]) -> frozenset[int]:
+    return frozenset(table.table_id for table in tables)
 
 
 def rebuild_all(request: RebuildAll, pipe: SimplePipe) -> Checkpoint:

@@ -1,6 +1,7 @@
 """The rows at one recovery target (the `SnapshotRows` port). Each table is rebuilt when it is first read.
 
-Concurrent queries share one rebuild. After a failure, the next query tries again.
+All tables are in one storage engine, which is replaced to add one. Concurrent queries share one rebuild. After a
+failure, the next query tries again.
 """
 
 from __future__ import annotations
@@ -22,10 +23,10 @@ from rewinddb.storage.rocks_options import RocksSettings
 from rewinddb.storage.rows import StoreView
 from rewinddb.storage.sindex import LONG_KEYS, Sindex
 
-READ_SETTINGS: Final = RocksSettings(cache_bytes=16 << 20)
+READ_SETTINGS: Final = RocksSettings(cache_bytes=32 << 20)
 
-BuildTable = Callable[[int, Path], Deferred[Any]]
-"""(table_id, folder) -> fires when the folder holds the table."""
+AddTable = Callable[[int], Deferred[Any]]
+"""Takes a table ID, and fires after a `PointInTimeRows.switch` to an engine that has the table."""
 
 
 class SharedResult:
@@ -67,64 +68,60 @@ class SharedResult:
             raise ReqlOpFailedError(str(error)) from error
 
 
-def open_rebuilt_table(folder: Path, catalog: Catalog, table_id: int) -> StoreView:
-    """Opens a table that a worker process has rebuilt."""
+def open_storage(folder: Path, catalog: Catalog) -> StoreView:
+    """Opens a directory that a worker process has rebuilt. Blocks."""
     reader = RocksReader(folder, READ_SETTINGS)
     counts = {id_in_key(key): int.from_bytes(value, "big") for key, value in scan(reader, COUNTS_LOW, COUNTS_HIGH)}
-    indexes = catalog.tables[table_id].indexes.values()
-    return StoreView(
-        reader, catalog, counts, {index.index_id: Sindex(table_id, index.index_id, LONG_KEYS) for index in indexes}
-    )
+    sindexes = {
+        index.index_id: Sindex(table.table_id, index.index_id, LONG_KEYS)
+        for table in catalog.tables.values()
+        for index in table.indexes.values()
+    }
+    return StoreView(reader, catalog, counts, sindexes)
 
 
 class PointInTimeRows:
     """The rows at one target. `on_read` is called on every read, for idle detection."""
 
     def __init__(
-        self,
-        catalog: Catalog,
-        log_index: int,
-        folder: Path,
-        fibers: Fibers,
-        build: BuildTable,
-        on_read: Callable[[], None],
+        self, catalog: Catalog, log_index: int, fibers: Fibers, add_table: AddTable, on_read: Callable[[], None]
     ) -> None:
         self.catalog = catalog
         self.applied_index = log_index
-        self.folder = folder
         self._fibers = fibers
-        self._build = build
+        self._add_table = add_table
         self._on_read = on_read
-        self._views: dict[int, StoreView] = {}
-        self._builds: dict[int, SharedResult] = {}
+        self._view: StoreView | None = None
+        self._table_ids: frozenset[int] = frozenset()  # those that `_view` has
+        self._adding: tuple[int, SharedResult] | None = None
         self.is_closed = False
         self._tables_of_indexes = {
             index.index_id: table.table_id for table in catalog.tables.values() for index in table.indexes.values()
         }
 
+    def switch(self, view: StoreView | None, table_ids: frozenset[int]) -> None:
+        """Reads from another engine from now on, and closes the previous one."""
+        previous, self._view, self._table_ids = self._view, view, table_ids
+        if previous is not None:
+            previous.close()
+
     def _table(self, table_id: int) -> StoreView:
-        """Returns a table's rows, waiting for the rebuild if necessary."""
+        """Returns a view that has a table, waiting for its rebuild if necessary. It is valid until the fiber yields."""
         self._on_read()
-        view = self._views.get(table_id)
-        if view is not None:
-            return view
-        if not self.is_closed:
-            folder = self.folder / str(table_id)
-            pending = self._builds.get(table_id)
-            if pending is None:
-                pending = self._builds[table_id] = SharedResult(self._build(table_id, folder))
+        while table_id not in self._table_ids:
+            if self.is_closed:
+                raise ReqlOpFailedError("This point in time was closed. Run the query again.")
+            if self._adding is None or self._adding[1].is_done:
+                self._adding = table_id, SharedResult(self._add_table(table_id))
+            added_id, result = self._adding
             try:
-                pending.wait(self._fibers)
-            finally:
-                if pending.is_done:
-                    self._builds.pop(table_id, None)
-        if self.is_closed:
-            raise ReqlOpFailedError("This point in time was closed. Run the query again.")
-        view = self._views.get(table_id)
-        if view is None:
-            view = self._views[table_id] = open_rebuilt_table(self.folder / str(table_id), self.catalog, table_id)
-        self._on_read()
-        return view
+                result.wait(self._fibers)
+            except ReqlOpFailedError:
+                if added_id == table_id or not result.is_done:
+                    raise
+            self._on_read()
+        assert self._view is not None
+        return self._view
 
     def get(self, table_id: int, key: bytes) -> bytes | None:
         return self._table(table_id).get(table_id, key)
@@ -159,8 +156,6 @@ class PointInTimeRows:
         return float(self.index_ready(index_id))
 
     def close(self) -> None:
-        """Closes all tables. Queries that still read from them fail."""
+        """Closes the engine. Queries that still read from it fail."""
         self.is_closed = True
-        views, self._views = self._views, {}
-        for view in views.values():
-            view.close()
+        self.switch(None, frozenset())

@@ -134,6 +134,8 @@ PARSERS = {
 @pytest.mark.parametrize(
     ("table", "key", "expected"),
     [
+        ("history", ["a", "b", 1, {"limit": 5}], FindVersions(table="a.b", key=1, limit=5)),
+        ("history", ["a", "b", 1, {}], FindVersions(table="a.b", key=1, limit=100)),
         ("history", ["a", "b", [1, "x"]], FindVersions(table="a.b", key=[1, "x"])),
         ("differences", ["x", "y"], DiffTargets(first="x", second="y", page=DiffPage(0, 1000))),
         (
@@ -161,6 +163,8 @@ def test_key_parsing_and_defaults(table, key, expected):
         ("history", ["a", "b", {}], "Primary keys must be"),
         ("history", ["a", "b.c", 1], "Invalid db or db"),
         ("history", ["a", "b", 1, 2], "get"),
+        ("history", ["a", "b", 1, {"limit": 0}], "limit"),
+        ("history", ["a", "b", 1, {"limits": 1}], "limits"),
         ("differences", ["x", 5], "get"),
         ("differences", [5, "y"], "get"),
         ("differences", ["x", "y", [], {"limit": 1.5}], "0 to 1000"),

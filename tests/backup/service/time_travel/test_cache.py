@@ -1,10 +1,13 @@
 """The cache of open points in time: sharing, limits and eviction."""
 
+import shutil
+
 import pytest
-from twisted.internet.defer import Deferred, succeed
+from msgspec.structs import replace
+from twisted.internet.defer import Deferred, maybeDeferred, succeed
 
 from rewinddb.backup.service.time_travel.cache import BUSY_S, IDLE_S, MAX_OPEN_POINTS, TimeTravelCache
-from rewinddb.backup.service.time_travel.rebuild_jobs import PastCatalog, ReadCatalog, RebuildTable
+from rewinddb.backup.service.time_travel.rebuild_jobs import PastCatalog, PastStorage, ReadCatalog, RebuildTable
 from rewinddb.backup.service.time_travel.rows import SharedResult
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import PUT_ROW, Kind, encode
@@ -74,7 +77,7 @@ class Past:
         machine = Machine(RocksEngine(request.folder, RocksSettings(cache_bytes=1 << 20)))
         machine.apply([(1, encode([*TABLE, (PUT_ROW, 7, b"a", b"1")], 0))])
         machine.close()
-        return succeed(None)
+        return succeed(PastStorage(request.folder, frozenset([7])))
 
     def _failed(self):
         deferred = Deferred()
@@ -88,9 +91,10 @@ class Bench:
         self.past = Past()
         self.removed = []
 
-        def in_thread(remove, place, ignore):
-            self.removed.append(place.name)
-            remove(place, ignore)
+        def in_thread(call, place, *arguments):
+            if call is shutil.rmtree:
+                self.removed.append(place.name)
+            return maybeDeferred(call, place, *arguments)
 
         self.cache = TimeTravelCache(
             self.past,
@@ -232,7 +236,7 @@ def test_point_with_running_job_stays_open(bench):
     bench.cache.tick()
     assert bench.removed == [f"past-{number}" for number in range(2, OF_ONE_USER + 1)]
     [table] = bench.past.held
-    table.callback({})
+    table.errback(RewindError("It is damaged."))
     bench.cache.tick()
     assert bench.removed[-1] == "past-1"
 
@@ -336,3 +340,21 @@ def test_idle_time_starts_after_rebuild(bench, monkeypatch):
     data.get(7, b"a")
     bench.cache.tick()
     assert data.get(7, b"a") == b"1"
+
+
+def test_point_waits_for_the_rebuild_of_another_with_the_same_table(bench, monkeypatch):
+    run_job, held = bench.past.run, Deferred()
+
+    def run(request, *targets):
+        if isinstance(request, ReadCatalog):
+            return run_job(request).addCallback(lambda found: replace(found, unchanged_since={7: 1}))
+        return held.addCallback(lambda _: run_job(request))
+
+    monkeypatch.setattr(bench.past, "run", run)
+    points = [bench.data("index:5"), bench.data("index:6")]
+    for data in points:
+        with pytest.raises(TimeoutError):
+            data.get(7, b"a")
+    held.callback(None)
+    assert [data.get(7, b"a") for data in points] == [b"1", b"1"]
+    assert [type(request) for request in bench.past.requests] == [ReadCatalog, ReadCatalog, RebuildTable]

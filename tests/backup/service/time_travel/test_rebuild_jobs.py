@@ -1,29 +1,122 @@
 """The worker jobs that rebuild tables for time-travel queries and branches."""
 
+import json
 import shutil
 from types import SimpleNamespace
 
 import pytest
 from twisted.internet.defer import succeed
 
+from rewinddb.backup.recovery.index_build import build_indexes
 from rewinddb.backup.recovery.target_scan import NotFoundAtTarget
 from rewinddb.backup.service.time_travel import rebuild_jobs
-from rewinddb.backup.service.time_travel.rows import PointInTimeRows, open_rebuilt_table
+from rewinddb.backup.service.time_travel.rows import PointInTimeRows, open_storage
 from rewinddb.backup.vaults.access import access_for_url
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect import Kind
 from rewinddb.model.errors import NoSpace
 from rewinddb.reql.index_functions import index_function
+from rewinddb.server.jobs.pipe import NullPipe
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
-from tests.backup.history_requests import read_catalog, rebuild_all, rebuild_table
+from tests.backup.history_requests import read_catalog, rebuild_all, rebuild_table, source_of
 from tests.backup.random_history import SETTINGS, random_history
+from tests.backup.scripted_history import (
+    ScriptedHistory,
+    delete_row,
+    drop_table,
+    ignore_progress,
+    make_table,
+    open_in,
+    put_packed,
+    put_row,
+)
 from tests.storage.scans import index_entries
+
+FIELD_V = {"function": [69, [[2, [1]], [170, [[10, [1]], "v"]]]], "multi": False, "geo": False}
 
 
 class Fibers:
     def wait(self, deferred, timeout_s=None):
         return deferred.result
+
+
+def point_in_time(job, folder, sources=()):
+    """Returns the rows at the job's target, and the list of their directories. `sources` vary the next jobs."""
+    catalog, made, sources = Catalog(), [], iter(sources)
+    reported = read_catalog(job)
+    for effect in reported["effects"]:
+        catalog.apply(tuple(effect))
+
+    def add_table(table_id):
+        request = rebuild_jobs.RebuildTable(
+            source=source_of({**job, **next(sources, {})}),
+            to=job["to"],
+            table_id=table_id,
+            folder=folder / str(len(made)),
+            previous=made[-1] if made else None,
+        )
+        made.append(rebuild_jobs.rebuild_table(request, NullPipe()))
+        rows.switch(open_storage(request.folder, catalog), made[-1].table_ids)
+        if request.previous:
+            shutil.rmtree(request.previous.folder)
+        return succeed(None)
+
+    rows = PointInTimeRows(catalog, reported["log_index"], Fibers(), add_table, lambda: None)
+    return rows, made
+
+
+def eight_tables(folder):
+    """Tables 11 to 18, with an index on the odd ones, and a checkpoint. Later entries change all but 17 and 18."""
+    past = ScriptedHistory(folder)
+    for table_id in range(11, 19):
+        past.write(make_table(table_id, f"t{table_id}"), *(put_row(table_id, key, key) for key in range(5)))
+        if table_id % 2:
+            past.write((int(Kind.CREATE_INDEX), table_id, 100 + table_id, "v", FIELD_V))
+    checkpoint = past.last_index
+    build_indexes(past.folder / "checkpoints" / past.checkpoint(checkpoint).name, ignore_progress)
+    past.write(*(effect for table_id in range(11, 17) for effect in (put_row(table_id, 1, 9), delete_row(table_id, 2))))
+    past.write((int(Kind.CREATE_INDEX), 12, 112, "v", FIELD_V), make_table(19, "new"), drop_table(2))
+    past.write(put_packed(19, 1, 2))
+    past.write((int(Kind.DROP_INDEX), 13, 113), put_row(13, 7, 7), put_row(15, 0, 8))
+    return past, checkpoint
+
+
+def assert_table(rows, past, table_id):
+    catalog, expected = past.state(rows.applied_index)
+    values = list(expected[table_id].values())
+    assert (rows.scan_rows(table_id, None, None, 99)[0], rows.count(table_id)) == (values, len(values))
+    for index in catalog.tables[table_id].indexes.values():
+        by_value = sorted(values, key=lambda row: json.loads(row)["v"])
+        assert rows.scan_index_rows(index.index_id, table_id, b"", b"\xff", 99)[0] == by_value
+
+
+@pytest.mark.slow
+def test_tables_of_a_checkpoint_need_few_jobs(tmp_path):
+    past, checkpoint = eight_tables(tmp_path)
+    job = {"to": f"index:{past.last_index}", "log": past.own_log(checkpoints=[checkpoint])}
+    rows, made = point_in_time(job, tmp_path / "past")
+    for table_id, jobs in ((11, 1), (17, 1), (18, 1), (1, 1), (19, 2), (12, 3), (13, 4), (14, 5), (15, 5), (16, 5)):
+        assert_table(rows, past, table_id)
+        assert len(made) == jobs
+    for table_id in range(11, 20):
+        assert_table(rows, past, table_id)
+    assert {file.parent for file in open_in(tmp_path / "past")} == {made[-1].folder}
+    rows.close()
+
+
+@pytest.mark.slow
+def test_tables_may_come_from_different_sources(tmp_path):
+    past, checkpoint = eight_tables(tmp_path)
+    past.image(1)
+    past.ship()
+    vault, older = {"vault": past.access, "log": None}, {"log": past.own_log()}
+    job = {"to": f"index:{past.last_index}", "log": past.own_log(checkpoints=[checkpoint])}
+    rows, _ = point_in_time(job, tmp_path / "past", [{}, vault, {}, vault, older])
+    for table_id in (*range(11, 20), *range(11, 20)):
+        assert_table(rows, past, table_id)
+    rows.close()
 
 
 @pytest.mark.slow
@@ -43,7 +136,7 @@ def test_tables_match_model(tmp_path, seed):
         for table_id, table in then.tables.items():
             folder = tmp_path / f"{index}-{table_id}"
             rebuild_table({**job, "table_id": table_id, "folder": str(folder)})
-            view = open_rebuilt_table(folder, catalog, table_id)
+            view = open_storage(folder, catalog)
             assert dict(view.scan(table_id)) == table.rows
             for index_id in table.indexes.values():
                 assert sorted(key for _, key in index_entries(view, index_id)) == sorted(table.rows)
@@ -57,15 +150,8 @@ def test_rows_are_readable_by_key_and_index(tmp_path):
     history = random_history(tmp_path, Vault(f"file://{tmp_path}/vault"), 6, entries=200)
     vault = access_for_url(f"file://{tmp_path}/vault").as_plain()
     index = next(at for at in range(199, 0, -1) if any(one.indexes for one in history.states[at].tables.values()))
-    job, catalog = {"to": f"index:{index}", "now_ms": 0, "vault": vault}, Catalog()
-    for effect in read_catalog(job)["effects"]:
-        catalog.apply(tuple(effect))
-
-    def bring(table_id, folder):
-        return succeed(rebuild_table({**job, "table_id": table_id, "folder": str(folder)}))
-
-    (tmp_path / "past").mkdir()
-    past = PointInTimeRows(catalog, index, tmp_path / "past", Fibers(), bring, lambda: None)
+    job = {"to": f"index:{index}", "now_ms": 0, "vault": vault}
+    past, _ = point_in_time(job, tmp_path / "past")
     found = 0
     for table_id, table in history.states[index].tables.items():
         keys = sorted(table.rows)
