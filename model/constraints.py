@@ -14,7 +14,9 @@ from msgspec.structs import replace
 
 from rewinddb.model.catalog import Catalog, Index, Table
 from rewinddb.model.effect import Effect, Kind
-from rewinddb.model.features import ROW_EXPIRY, UNIQUE_INDEXES
+from rewinddb.model.erasure import ERASURE_LIST
+from rewinddb.model.features import ERASURE, HISTORY_PERMISSION, ROW_EXPIRY, UNIQUE_INDEXES
+from rewinddb.model.users import HISTORY, USERS
 
 UNIQUE: Final = "unique_indexes"  # the name of the option, and of the field of `table_config`
 EXPIRY: Final = "expiry"  # likewise
@@ -131,9 +133,11 @@ def qualified_name(catalog: Catalog, table: Table) -> str:
 
 
 def features_in_use(catalog: Catalog) -> list[str]:
-    """The gated features that stored tables depend on."""
+    """The gated features that stored tables, erasures and users depend on."""
     found = [constraints_of(table) for table in catalog.tables.values()]
     uses = {UNIQUE_INDEXES: any(one.unique_indexes for one in found), ROW_EXPIRY: any(one.expiry for one in found)}
+    uses[ERASURE] = bool(catalog.documents(ERASURE_LIST.name))
+    uses[HISTORY_PERMISSION] = any(user.permissions.denies_anywhere(HISTORY) for user in USERS.all(catalog).values())
     return [feature for feature, is_used in uses.items() if is_used]
 
 

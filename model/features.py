@@ -11,5 +11,7 @@ from typing import Final
 ATOMIC_QUERIES: Final = "atomic queries"
 UNIQUE_INDEXES: Final = "unique indexes"
 ROW_EXPIRY: Final = "row expiry"
+ERASURE: Final = "erasure"
+HISTORY_PERMISSION: Final = "the history permission"
 
-GATED_FEATURES: Final = (ATOMIC_QUERIES, UNIQUE_INDEXES, ROW_EXPIRY)
+GATED_FEATURES: Final = (ATOMIC_QUERIES, UNIQUE_INDEXES, ROW_EXPIRY, ERASURE, HISTORY_PERMISSION)

@@ -1,8 +1,8 @@
 """Users as the catalog stores them: password verifiers, limits and grants.
 
 A permission is granted, denied or unset at three scopes: table, database and global. The narrowest scope that sets it
-wins, and the default is to deny. The system database does not inherit from the global scope. Grants do not apply to the
-tables that a restore is still building (`scratch_databases`).
+wins, and the default is to deny, except for HISTORY. The system database does not inherit from the global scope. Grants
+do not apply to the tables that a restore is still building (`scratch_databases`).
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from rewinddb.model.documents import Collection, Document, replace
 from rewinddb.model.scratch_databases import SCRATCH_UUID
 
 SYSTEM_DB_UUID: Final = "b99b9572-8e53-5fef-9a2b-5e6aba3edf1c"
+HISTORY: Final = "history"  # the permission that reading the past requires in addition to `read`
 
 Scope = dict[str, bool]
 """Whether each permission is granted or denied. An unset one is absent."""
@@ -35,11 +36,17 @@ class UserGrants(Document, frozen=True, kw_only=True, omit_defaults=True):
         setting = self._setting(permission, database, table)
         if setting is None and database != SYSTEM_DB_UUID:
             setting = self.global_scope.get(permission)
-        return setting is True and not (database is not None and database.startswith(SCRATCH_UUID))
+        if setting is None:
+            setting = permission == HISTORY
+        return setting and not (database is not None and database.startswith(SCRATCH_UUID))
 
     def denies(self, permission: str, database: str, table: str) -> bool:
         """Whether the permission is explicitly denied on the table or its database."""
         return self._setting(permission, database, table) is False
+
+    def denies_anywhere(self, permission: str) -> bool:
+        scopes = (self.global_scope, *self.databases.values(), *self.tables.values())
+        return any(scope.get(permission) is False for scope in scopes)
 
     def scope_at(self, target: Target) -> Scope:
         if not target:

@@ -418,7 +418,7 @@ class ReqlEvaluator:
         if "at" in options:
             env.data = self._world.past_data(env, options["at"])
         if env.permissions is not None and env.data is not self._world.data and not env.is_atomic:
-            env.permissions = HistoricalPermissions(self._world, env.user, env.data.catalog)
+            env.permissions = HistoricalPermissions(self._world, env.user, env.data.catalog, "at" not in options)
 
     def answer(self, env: Env, value: Any, returns_empty_batches: bool = False) -> Response:
         """The response for a term's value (query_cache_t::ref_t::run and serve)."""

@@ -21,7 +21,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Collection, Document, replace
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.scratch_databases import SCRATCH_UUID
-from rewinddb.model.users import SYSTEM_DB_UUID, USERS, Scope, UserGrants
+from rewinddb.model.users import HISTORY, SYSTEM_DB_UUID, USERS, Scope, UserGrants
 from rewinddb.model.users import current_grants as current_grants
 from rewinddb.reql.permissions import ADMIN, Permissions
 
@@ -63,21 +63,26 @@ class HistoricalTable:
 
 
 class HistoricalPermissions(Permissions):
-    """A user's permissions on historical data, whose names are in the catalog `then`."""
+    """A user's permissions on historical data, whose names are in the catalog `then`.
 
-    __slots__ = ("_then",)
+    Unless that data is a view of the recent present, reading it also requires HISTORY.
+    """
 
-    def __init__(self, world: Any, user: str, then: Catalog) -> None:
+    __slots__ = ("_is_view", "_then")
+
+    def __init__(self, world: Any, user: str, then: Catalog, is_view: bool = False) -> None:
         super().__init__(world, user)
         self._then = then
+        self._is_view = is_view
 
     def require(self, permission: str, database: str | None = None, table: str | None = None) -> None:
         if database is None or database == SYSTEM_DB_UUID:
             super().require(permission, database, table)
-        elif not has_historical_permission(
-            self._world.data.catalog, self.user, permission, self._historical_table(database, table)
-        ):
-            raise self.refusal(permission)
+            return
+        source = self._historical_table(database, table)
+        for needed in (permission,) if self._is_view else (permission, HISTORY):
+            if not has_historical_permission(self._world.data.catalog, self.user, needed, source):
+                raise self.refusal(needed)
 
     def _historical_table(self, database: str, table: str | None) -> HistoricalTable:
         named = self._then.tables_by_uuid.get(table or "")
@@ -113,7 +118,7 @@ def has_historical_permission(
             return setting
     present = [found for found in (database, named_database) if found is not None]
     if not present:
-        return grants.global_scope.get(permission) is True
+        return grants.has(permission)
     return all(grants.has(permission, found.uuid) for found in present)
 
 

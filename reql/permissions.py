@@ -7,14 +7,15 @@ cached per catalog revision, which every permission change increments.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError
+from rewinddb.model.features import HISTORY_PERMISSION
+from rewinddb.model.users import HISTORY, USERS, Scope, current_grants
 from rewinddb.model.users import SYSTEM_DB_UUID as SYSTEM_DB_UUID
-from rewinddb.model.users import USERS, Scope, current_grants
 
 ADMIN: Final = "admin"
 SYSTEM_DB: Final = "rethinkdb"
@@ -105,12 +106,14 @@ def require_table(env: Any, permission: str, table: Any) -> None:
         env.permissions.require(permission, table.db.uuid, table.source.uuid)
 
 
-def apply_grant(scope: Scope, change: Any, is_global: bool) -> Scope:
+def apply_grant(
+    scope: Scope, change: Any, is_global: bool, require_feature: Callable[[str], None] = lambda feature: None
+) -> Scope:
     """Applies a `grant` to a scope: true and false set a permission, null unsets it. Raises RethinkDB's errors."""
     if d.type_name(change) != "OBJECT":
         raise ReqlOpFailedError(f"Expected an object, got {d.print_datum(change)}.")
     out = dict(scope)
-    for name in ("read", "write", "config", "connect"):
+    for name in ("read", "write", "config", "connect", HISTORY):
         if name not in change:
             continue
         if name == "connect" and not is_global:
@@ -122,7 +125,9 @@ def apply_grant(scope: Scope, change: Any, is_global: bool) -> Scope:
             out[name] = setting
         else:
             raise ReqlOpFailedError(f"Expected a boolean or null for `{name}`, got {d.print_datum(setting)}.")
-    reject_unexpected_keys(set(change) - set(GLOBAL))
+    reject_unexpected_keys(set(change) - {*GLOBAL, HISTORY})
+    if out.get(HISTORY) not in (None, scope.get(HISTORY)):
+        require_feature(HISTORY_PERMISSION)
     return out
 
 

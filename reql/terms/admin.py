@@ -197,7 +197,7 @@ def grant(env: Env, *arguments: Any) -> dict[str, Any]:
         if document is None:
             raise ReqlOpFailedError(f"User `{user}` not found.")
         old = document.permissions.scope_at(target)
-        new = apply_grant(old, requested, not target)
+        new = apply_grant(old, requested, not target, env.data.require_feature)
         if new == old:
             return [], (old, new)
         document = replace(document, permissions=document.permissions.with_scope(target, new))

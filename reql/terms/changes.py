@@ -12,6 +12,7 @@ from rewinddb.model import order
 from rewinddb.model.errors import Path, ReqlOpFailedError, ReqlQueryLogicError, ReqlResourceLimitError
 from rewinddb.model.key_splits import Range
 from rewinddb.model.keys import bound_key, key_range, prefix_range, primary_key_bytes
+from rewinddb.model.users import HISTORY
 from rewinddb.reql.env import Env
 from rewinddb.reql.equalities import Equalities
 from rewinddb.reql.feeds.channel import Subscription
@@ -151,7 +152,7 @@ def _row_feed(env: Env, selection: SingleSelection, options: FeedOptions) -> Fee
     key = primary_key_bytes(selection.key)
     if env.world.disk.is_slow:  # nothing may yield between subscribing and reading
         prefetch_rows(env, source.table, [key])
-    check_resumption(env, options)
+    check_resumption(env, source, options)
     feed = _subscribe(env, source, options, key)
     return PointFeed(env, feed, options, key, env.data.get(source.table.table_id, key))
 
@@ -225,7 +226,7 @@ def _range_feed(env: Env, stream: Any, options: FeedOptions) -> FeedStream:
         fail(f"Cannot include offsets for {'empty' if _is_empty(stream) else 'range'} subs.")
     source: StoredTable = stream.source
     _prepare(env, source)
-    check_resumption(env, options)
+    check_resumption(env, source, options)
     feed = _subscribe(env, source, options, route_of(stream, operations))
     # No yield between subscribing and taking the view, so the view holds exactly what the feed will not report.
     view = env.data.view() if options.include_initial else None
@@ -296,9 +297,11 @@ def _copies(stream: Any) -> Callable[[bytes, bytes | None], int] | None:
     return copies
 
 
-def check_resumption(env: Env, options: FeedOptions) -> None:
-    """Raises ReqlOpFailedError if the resume position is outside the retained log."""
+def check_resumption(env: Env, source: StoredTable, options: FeedOptions) -> None:
+    """Raises ReqlError if the user may not read the past, or the resume position is outside the retained log."""
     if options.resume_after is not None:
+        if env.permissions is not None:
+            env.permissions.require(HISTORY, source.table.database, source.table.uuid)
         check_retained(env, options.resume_after)
 
 

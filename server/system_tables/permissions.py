@@ -116,7 +116,8 @@ def _write(change: RowChange, names: _IdentifierFormatter) -> Row | None:
         _check_names(change.new, names, user, target)
         if "permissions" not in change.new:
             raise ReqlOpFailedError("Expected a field `permissions`.")
-        scope = apply_grant(granted.scope_at(target), change.new["permissions"], not target)
+        requested = change.new["permissions"]
+        scope = apply_grant(granted.scope_at(target), requested, not target, change.env.data.require_feature)
         known = ("id", "user", "permissions", "database", "table")[: 3 + len(target)]
         reject_unexpected_keys(set(change.new) - set(known))
     if scope != granted.scope_at(target):

@@ -7,8 +7,10 @@ from typing import Any
 import pytest
 from rethinkdb import r
 
+from rewinddb.model.constraints import features_in_use
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError
+from rewinddb.model.features import HISTORY_PERMISSION
 from rewinddb.model.users import current_grants
 from rewinddb.reql.historical_permissions import (
     DROPPED_GRANTS,
@@ -30,6 +32,7 @@ DB = r.db("test")
 T = DB.table("t")
 USERS = r.db("rethinkdb").table("users")
 READ, DENY = {"read": True}, {"read": False}
+NO_HISTORY = {"history": False}
 
 
 class UserWorld(SmallWorld):
@@ -357,3 +360,33 @@ def test_grant_is_restored_unless_a_newer_denial_cancels_it(
             world.run(step)
     world.run(DROP)
     assert restored_scope(world.machine.catalog, "ann", uuid, lambda permission: isinstance(steps[-1], str)) == returned
+
+
+@pytest.mark.parametrize(
+    ("steps", "is_allowed"),
+    [
+        ([r.grant("ann", NO_HISTORY)], False),
+        ([DB.grant("ann", NO_HISTORY)], False),
+        ([on_table(NO_HISTORY)], False),
+        ([on_table(NO_HISTORY), on_table({"history": None})], True),
+        ([r.grant("ann", NO_HISTORY), on_table({"history": True})], True),
+        ([on_table(NO_HISTORY), RENAME], False),
+        ([on_table(NO_HISTORY), DROP, CREATE], False),
+        ([DB.grant("ann", NO_HISTORY), r.db_drop("test")], False),
+        ([r.db_drop("test")], True),
+    ],
+)
+def test_past_is_readable_unless_history_is_denied(world: UserWorld, steps: list[Any], is_allowed: bool) -> None:
+    world.run(r.grant("ann", READ))
+    world.snapshot = ViewData(world.machine.store.view())
+    for step in steps:
+        world.run(step)
+    assert world.ann_reads(at="then") == is_allowed
+
+
+def test_history_denial_spares_the_present_and_views(world: UserWorld, monkeypatch: pytest.MonkeyPatch) -> None:
+    world.run(r.grant("ann", READ | NO_HISTORY))
+    monkeypatch.setattr(world, "data_at", lambda env, view: ViewData(world.machine.store.view()))
+    assert world.ann_reads()
+    assert world.ann_reads(view="v")
+    assert features_in_use(world.machine.catalog) == [HISTORY_PERMISSION]

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
-from rewinddb.model.users import USERS, User, UserGrants
+from rewinddb.model.users import HISTORY, USERS, User, UserGrants
 from rewinddb.reql.historical_permissions import (
     DROPPED_GRANTS,
     HistoricalTable,
@@ -79,7 +79,7 @@ def _updated_grants(catalog: Catalog, user: str, grants: UserGrants, copy: Table
     now = grants.with_scope(target, scope)
     denied = {
         permission: False
-        for permission in LOCAL
+        for permission in (*LOCAL, HISTORY)
         if now.has(permission, copy.database, copy.table) and is_denied(catalog, user, permission, copy.original)
     }
     return grants.with_scope(target, {**scope, **denied})

@@ -18,6 +18,7 @@ from msgspec import to_builtins
 from rewinddb.backup.service.undo.request import UNDOS, FieldSample
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.users import HISTORY
 from rewinddb.reql.env import Env
 from rewinddb.server.system_tables import Row, SystemTable
 
@@ -76,6 +77,10 @@ class ConflictFiles:
         if undo_id in self._complete:
             self.discard(self._complete[undo_id])
 
+    def forget_all(self) -> None:
+        for file in list(self._complete.values()):
+            self.discard(file)
+
     def discard(self, file: ConflictFile) -> None:
         self._complete = {undo_id: other for undo_id, other in self._complete.items() if other is not file}
         file.path.unlink(missing_ok=True)
@@ -109,4 +114,5 @@ def _require_read(env: Env, table_uuids: Iterable[str]) -> None:
         table = env.data.catalog.tables_by_uuid.get(uuid)
         if table is None:
             raise ReqlOpFailedError("A table with conflicts was dropped since; only `admin` may read them.")
-        env.permissions.require("read", table.database, table.uuid)
+        for permission in ("read", HISTORY):
+            env.permissions.require(permission, table.database, table.uuid)

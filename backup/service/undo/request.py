@@ -23,6 +23,7 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import QueryId
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName, parse_name
 from rewinddb.model.undo_rules import EVERYTHING
+from rewinddb.model.users import HISTORY
 from rewinddb.reql.env import Env
 from rewinddb.reql.historical_permissions import current_grants
 from rewinddb.reql.permissions import ADMIN
@@ -69,6 +70,7 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
 
     Attributes:
         into: the table that receives the rows instead of the original.
+        into_from: the UUID of that original, once it is known.
         overwrite, delta: see `undo_row`.
         atomic: whether it is one log entry, in which atomic queries are units. None: if it selects such a query.
         kept, more_kept: the first atomic queries that are not reverted, and the number of others.
@@ -89,6 +91,7 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
     until: Timestamp | None = None
     dry_run: bool = False
     into: str | None = None
+    into_from: str | UnsetType = UNSET
     overwrite: list[str] = []
     delta: list[str] = []
     tables: list[str] = []
@@ -150,7 +153,7 @@ def _redact(job: UndoJob, env: Env) -> UndoJob:
 
     def may_read(sample: FieldSample) -> bool:
         table = find_table(env.data.catalog, TableName(*sample.table.split(".", 1)))
-        return table is not None and grants.has("read", table.database, table.uuid)
+        return table is not None and all(grants.has(name, table.database, table.uuid) for name in ("read", HISTORY))
 
     return replace(job, conflicts=list(filter(may_read, job.conflicts)), returned=list(filter(may_read, job.returned)))
 
@@ -273,11 +276,11 @@ def undo_text(job: UndoJob, queries: Sequence[UndoneQuery]) -> str:
 
 
 def check_table_permissions(catalog: Catalog, user: str, table: Table, name: str, is_written: bool = True) -> None:
-    """Raises BadSetting unless a user may read and write the table, and, if it is written, bypass its write hook."""
+    """Raises BadSetting unless a user may read and write the table, read its past, and bypass a hook if it writes."""
     if user == ADMIN:
         return
     permissions = current_grants(catalog, user)
-    for permission in ("read", "write"):
+    for permission in ("read", "write", HISTORY):
         if not permissions.has(permission, table.database, table.uuid):
             raise BadSetting(f"User `{user}` does not have the required `{permission}` permission on {name}.")
     if is_written and table.write_hook is not None and not permissions.has("config", table.database, table.uuid):

@@ -189,6 +189,8 @@ class RowUndo:
         self._check()  # it may have been cancelled while it waited for the catalog
         made, opened = self._make_into(catalog, allocate_id)
         self._job.row = replace(self._job.row, opened=opened)
+        if self._job.row.into is not None:  # an erasure follows such copies
+            self._job.row = replace(self._job.row, into_from=next(iter(self._source.tables.values())).uuid)
         if self._source.pauses_expiry:
             made += pause_effects(current_tables(catalog, self._source.tables.values()))
         return [UNDOS.put(catalog, self._job.id, self._job.row), *made], None

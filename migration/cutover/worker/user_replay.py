@@ -17,7 +17,7 @@ from rewinddb.migration.cutover.worker.schema_replay import SchemaReplay
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.scratch_databases import SCRATCH_UUID
 from rewinddb.model.selection import SYSTEM_DATABASE
-from rewinddb.model.users import USERS, User, UserGrants
+from rewinddb.model.users import HISTORY, USERS, User, UserGrants
 
 _USERS: Final = r.db(SYSTEM_DATABASE).table("users")
 _PERMISSIONS: Final = r.db(SYSTEM_DATABASE).table("permissions")
@@ -83,7 +83,8 @@ def _put_grants(replay: SchemaReplay, name: str, desired: Grants) -> None:
         name, {}
     )
     for scope in sorted({*present, *desired}, key=len, reverse=True):  # a denial comes before the grant that it limits
-        old, new = present.get(scope, {}), desired.get(scope, {})
+        old = present.get(scope, {})
+        new = {one: setting for one, setting in desired.get(scope, {}).items() if one != HISTORY}  # unknown there
         if old != new:
             database, _, table = scope.partition(".")
             on = r.db(database).table(table) if table else r.db(database) if database else r
