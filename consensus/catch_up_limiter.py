@@ -1,7 +1,7 @@
-"""Rate-limits log catch-up of a lagging member, sending in bursts with pauses between them.
+"""Paces the log or snapshot that a lagging member receives, sending in bursts with pauses between them.
 
-Pacing may delay catch-up but never prevents it: if the log grows so fast that the lag does not shrink, the bursts grow
-until it does.
+The bursts double while the leader's latency holds, until no pause is left, and halve when it rises. Pacing may delay
+catch-up but never prevents it: they have a minimum size, which grows until the lag shrinks.
 
 Catch-up costs event loop time on the sender, and CPU time on the receiver, which matters if both share a machine.
 Bursts disturb fewer queries than a steady stream (docs/decisions/043).
@@ -9,24 +9,40 @@ Bursts disturb fewer queries than a steady stream (docs/decisions/043).
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, NamedTuple
 
 BURST_BYTES: Final = 8 << 20
 PERIOD_S: Final = 0.64
-"""Gives 12.5 MiB/s with BURST_BYTES; see docs/decisions/043-catch-up-rate-limit.md."""
+"""Gives a minimum of 12.5 MiB/s with BURST_BYTES; see docs/decisions/043-catch-up-rate-limit.md."""
 ADJUST_INTERVAL_S: Final = 1.0
 MAX_MULTIPLIER: Final = 128
 """The largest burst, as a multiple of BURST_BYTES: more than any link carries in a period."""
+LATENCY_FACTOR: Final = 1.5
+LATENCY_MARGIN_S: Final = 0.0005
+"""Latency holds while its mean is at most LATENCY_FACTOR times that at the minimum rate, plus this margin."""
+HOLD_PERIODS: Final = 3
+"""After latency has risen, the bursts do not grow for this many periods."""
+
+
+class LatencyTotals(NamedTuple):
+    """The number and sum of all latency samples of a server."""
+
+    samples: int
+    sum_s: float
 
 
 class CatchUpLimiter:
     """The rate limiter for one member. Times are in seconds of any advancing clock."""
 
-    __slots__ = ("_adjusted_s", "_first", "_first_commit", "_left", "_next_s", "multiplier")
-
     def __init__(self) -> None:
         self.multiplier = 1
-        """The current burst size, as a multiple of BURST_BYTES."""
+        """The burst size that the log's growth requires, as a multiple of BURST_BYTES."""
+        self.headroom = 1
+        """The burst size that the leader's latency allows, in the same unit. The larger of the two applies."""
+        self._latency = LatencyTotals(0, 0.0)
+        self._baseline_s = 0.0
+        self._held_periods = 0
+        self._was_unpaced = False
         self._left = 0
         self._next_s = 0.0
         self._adjusted_s = float("-inf")
@@ -39,9 +55,33 @@ class CatchUpLimiter:
     def sent(self, size: int, now_s: float) -> None:
         """Counts `size` bytes as sent. The last message of a burst may exceed the budget."""
         if now_s >= self._next_s:
-            self._left = BURST_BYTES * self.multiplier
+            self._left = BURST_BYTES * max(self.multiplier, self.headroom)
             self._next_s = now_s + PERIOD_S
+            self._was_unpaced = False
+        elif self._left <= 0:
+            self._was_unpaced = True
         self._left -= size
+
+    def is_period_over(self, now_s: float) -> bool:
+        """Whether the next `sent` begins a burst, so that `adapt` is due."""
+        return now_s >= self._next_s
+
+    def adapt(self, latency: LatencyTotals, now_s: float) -> None:
+        """Adjusts the burst size to the leader's latency during the period that has ended."""
+        before, self._latency = self._latency, latency
+        samples = latency.samples - before.samples
+        if not samples or self._was_unpaced or now_s > self._next_s + PERIOD_S:  # the effect of pacing is unknown
+            self.headroom = 1
+            return
+        mean_s = (latency.sum_s - before.sum_s) / samples
+        self._baseline_s = mean_s if self.headroom == 1 else min(self._baseline_s, mean_s)
+        if mean_s > LATENCY_FACTOR * self._baseline_s + LATENCY_MARGIN_S:
+            self.headroom //= 2
+            self._held_periods = HOLD_PERIODS
+        elif self._held_periods:
+            self._held_periods -= 1
+        elif self._left <= 0:  # otherwise the disk or the network was the limit
+            self.headroom = min(2 * self.headroom, MAX_MULTIPLIER)
 
     def adjust(self, index: int, commit: int, now_s: float) -> None:
         """Adjusts the burst size, given that entries up to `index` are being sent and the commit index is `commit`.

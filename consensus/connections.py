@@ -17,6 +17,7 @@ from twisted.internet.protocol import Protocol as TwistedProtocol
 from twisted.internet.protocol import connectionDone
 from twisted.python.failure import Failure
 
+from rewinddb.consensus.catch_up_limiter import LatencyTotals
 from rewinddb.consensus.link_protocol import (
     NONCE_BYTES,
     Admit,
@@ -82,6 +83,9 @@ class MessageReceiver(Protocol):
     def report_snapshot(self, member: int, delivered: bool) -> None: ...
     def can_wait_for(self, member: int) -> bool:
         """Whether catch-up of a lagging member may be throttled in favour of other work."""
+
+    def latency_totals(self) -> LatencyTotals:
+        """This server's latency samples so far. Called once per burst of a catch-up."""
 
 
 @dataclass(slots=True)
@@ -183,6 +187,11 @@ class PeerConnection(TwistedProtocol):
     def peer(self) -> Peer | None:
         """The remote server, once authenticated."""
         return self._handshake.peer
+
+    def has_feature(self, feature: str) -> bool:
+        """Whether the remote server has announced a feature."""
+        hello = self._handshake.hello
+        return hello is not None and feature in hello.features
 
     def connectionMade(self) -> None:
         """Starts the handshake and its timeout."""

@@ -133,7 +133,7 @@ class LinkIdentity:
     """The identity of this server.
 
     `server_id` is unique to a data directory, so a member that lost its disk is recognized as a different server.
-    `secret` may be empty only with mutual TLS.
+    `secret` may be empty only with mutual TLS. `features` are announced to peers, which ignore unknown ones.
     """
 
     cluster_id: str
@@ -141,6 +141,7 @@ class LinkIdentity:
     server_id: str
     secret: bytes
     process: str = ""
+    features: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -332,7 +333,7 @@ class LinkHandshake:
             dialed_member,
             identity.server_id,
             nonce,
-            [f"{PROCESS_FEATURE}{identity.process}"],
+            [f"{PROCESS_FEATURE}{identity.process}", *identity.features],
         )
         self._own_bytes = _encoder.encode(self._own)
 

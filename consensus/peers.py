@@ -152,7 +152,7 @@ class PeerLink:
         """Sends as many held messages as the rate limit allows, and schedules the rest."""
         if self._release_call is not None:
             return
-        held, pace, seconds = self._held, self._limiter, self.links.reactor.seconds
+        held = self._held
         while held:
             wait_s = self._wait_s()
             if wait_s > 0:
@@ -160,9 +160,8 @@ class PeerLink:
                 return
             message = held.popleft()
             if message.entries:
-                now_s = seconds()
-                pace.adjust(message.entries[-1].index, message.commit, now_s)
-                pace.sent(entries_bytes(message.entries), now_s)
+                self._limiter.adjust(message.entries[-1].index, message.commit, self.links.reactor.seconds())
+                self._sent(entries_bytes(message.entries))
             self._send(message)
 
     def _release_again(self) -> None:
@@ -180,7 +179,10 @@ class PeerLink:
         return wait_s if wait_s > 0 and self.links.member.can_wait_for(self.member_id) else 0.0
 
     def _sent(self, size: int) -> None:
-        self._limiter.sent(size, self.links.reactor.seconds())
+        now_s = self.links.reactor.seconds()
+        if self._limiter.is_period_over(now_s):
+            self._limiter.adapt(self.links.member.latency_totals(), now_s)
+        self._limiter.sent(size, now_s)
 
     def tick(self) -> None:
         """Checks the snapshot transfer timeout. Called periodically."""

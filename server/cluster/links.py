@@ -9,6 +9,7 @@ from typing import Any, Final
 from twisted.internet.ssl import CertificateOptions
 
 from rewinddb.conf.settings import Tls
+from rewinddb.consensus.catch_up_limiter import LatencyTotals
 from rewinddb.consensus.messages import Kind, Message
 from rewinddb.consensus.node import Node
 from rewinddb.consensus.peers import PeerLinks, _IncomingFactory, is_catching_up
@@ -43,6 +44,10 @@ class ClusterLinks(PeerLinks):
         link = self._links.get(member)
         return link is not None and link.connection is not None
 
+    def all_have_feature(self, feature: str) -> bool:
+        """Whether all connected members have announced a feature in their `LinkIdentity`."""
+        return all(link.connection.has_feature(feature) for link in self._links.values() if link.connection is not None)
+
     def snapshot_progress(self, member: int) -> tuple[int, int] | None:
         """Returns (bytes received, total bytes) of a snapshot that is being sent to a member."""
         link = self._links.get(member)
@@ -56,7 +61,13 @@ class LinkedNode:
     """
 
     def __init__(
-        self, node: Node, machine: Machine, links: ClusterLinks, forwarder: Forwarder, queries: Callable[[], int]
+        self,
+        node: Node,
+        machine: Machine,
+        links: ClusterLinks,
+        forwarder: Forwarder,
+        queries: Callable[[], int],
+        latency_totals: Callable[[], LatencyTotals],
     ) -> None:
         self._node = node
         self._machine = machine
@@ -68,6 +79,7 @@ class LinkedNode:
         self._links = links
         self._forwarder = forwarder
         self.report_snapshot = node.report_snapshot
+        self.latency_totals = latency_totals
 
     def on_message(self, message: Message) -> None:
         """Handles a Raft message. While catching up, yields the CPU to other servers on this machine."""

@@ -47,6 +47,7 @@ from rewinddb.server.cluster.follower_evaluator import FollowerEvaluator
 from rewinddb.server.cluster.initial_log import founding_member_effects, write_initial_entries
 from rewinddb.server.cluster.invitations import invitations_table
 from rewinddb.server.cluster.join import advertised_address, server_name
+from rewinddb.server.cluster.latency_probe import LatencyProbe
 from rewinddb.server.cluster.links import ClusterLinks, LinkedNode, cluster_certificate
 from rewinddb.server.cluster.listener import DiscoveryEndpoint, JoinHandler
 from rewinddb.server.cluster.member_queries import update_member
@@ -54,7 +55,7 @@ from rewinddb.server.cluster.members import LocalMember
 from rewinddb.server.cluster.members_tables import STARTED_AS, members_table
 from rewinddb.server.cluster.peer_monitors import ForeignPeerMonitor, ScaleDownMonitor
 from rewinddb.server.cluster.slow_leader import SlowLeaderDetector
-from rewinddb.server.cluster.snapshot_files import installed_snapshot
+from rewinddb.server.cluster.snapshot_files import FORMAT, installed_snapshot
 from rewinddb.server.cluster.snapshots import SnapshotManager
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.host.data_directory import FIRST_MEMBER, DataDirectory
@@ -168,13 +169,14 @@ class ClusterService:
             conf=lambda: self.cluster.conf,
             open_engine=lambda path: RocksEngine(path, rocks),
             switch=self._switch,
+            needs_hashes=lambda: not self.links.all_have_feature(FORMAT),
             reactor=reactor,
         )
         identity = directory.identity
         secret = bytes.fromhex(identity.cluster_secret)
         self._data_loss_guard = DataLossGuard(settings.cluster, directory, on_fatal)
         self.links: ClusterLinks = ClusterLinks(
-            LinkIdentity(identity.cluster_id, identity.member_id, identity.server_id, secret),
+            LinkIdentity(identity.cluster_id, identity.member_id, identity.server_id, secret, features=(FORMAT,)),
             lambda: self._linked_node,
             reactor=reactor,
             contents=self.snapshots,
@@ -220,8 +222,9 @@ class ClusterService:
             silent_ms=lambda: node.silent_ms,
             pool=fibers,
         )
+        probe = LatencyProbe(node, self._timers)
         self._linked_node = LinkedNode(
-            node, self._machine, self.links, forwarder, lambda: query_count() + self._received_count
+            node, self._machine, self.links, forwarder, lambda: query_count() + self._received_count, probe.totals
         )
         me = LocalMember(
             identity.cluster_id,

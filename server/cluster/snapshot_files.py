@@ -1,8 +1,11 @@
-"""The byte stream of a Raft snapshot: a list of a checkpoint's files, followed by their contents.
+"""The byte stream of a Raft snapshot: a list of a checkpoint's files, their contents, and their checksums.
+
+The sender computes the checksums (CRC-32C) while it sends, so it starts at once. They travel as one last file. Earlier
+versions accept only HASHED_FORMAT, in which the list has a hash of each file instead.
 
 The receiver trusts nothing. It checks the list against the hash in the Raft message, validates names and sizes before
-it creates a file, and verifies every file's hash on disk before the snapshot is used. A partial transfer is kept, and
-the next attempt resumes it.
+it creates a file, and verifies every file before the snapshot is used. A partial transfer is kept, and the next attempt
+resumes it.
 
 The files are the storage engine's own, including secondary indexes, so neither side encodes or builds anything. An
 outgoing snapshot takes only the disk space of the data that changes during the transfer.
@@ -20,6 +23,7 @@ from itertools import accumulate
 from pathlib import Path
 from typing import Final
 
+import google_crc32c
 import msgspec
 
 from rewinddb.consensus.messages import Natural, Snapshot
@@ -27,7 +31,10 @@ from rewinddb.model.errors import Corrupt
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.os_calls import sync_path
 
-FORMAT: Final = "rocksdb checkpoint 1"
+FORMAT: Final = "rocksdb checkpoint 2"  # also the link feature of a member that accepts it
+HASHED_FORMAT: Final = "rocksdb checkpoint 1"
+CHECKSUMS_NAME: Final = "files.checksums"
+CHECKSUM_BYTES: Final = 4
 LIST_NAME: Final = "files.list"
 MARKER_NAME: Final = "installed.snapshot"
 MAX_LIST_BYTES: Final = 64 << 20
@@ -38,7 +45,7 @@ _FILE_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
 
 
 class SnapshotFile(msgspec.Struct, frozen=True, array_like=True):
-    """One file of a checkpoint."""
+    """One file of a checkpoint. `hash` is empty unless the format is HASHED_FORMAT."""
 
     name: str
     size: Natural
@@ -68,10 +75,20 @@ def hash_file(path: Path) -> bytes:
     return digest.digest()
 
 
-def list_files(directory: Path) -> list[SnapshotFile]:
-    """Lists and hashes the files of a checkpoint, largest first."""
+def checksum_file(path: Path) -> int:
+    checksum = 0
+    with path.open("rb") as file:
+        while data := file.read(READ_BYTES):
+            checksum = google_crc32c.extend(checksum, data)
+    return checksum
+
+
+def list_files(directory: Path, with_hashes: bool = False) -> list[SnapshotFile]:
+    """Lists the files of a checkpoint, largest first. Only `with_hashes` reads them."""
     found = [
-        SnapshotFile(path.name, path.stat().st_size, hash_file(path)) for path in directory.iterdir() if path.is_file()
+        SnapshotFile(path.name, path.stat().st_size, hash_file(path) if with_hashes else b"")
+        for path in directory.iterdir()
+        if path.is_file()
     ]
     return sorted(found, key=lambda file: (-file.size, file.name))
 
@@ -82,9 +99,9 @@ def decode_snapshot_header(snapshot: Snapshot) -> SnapshotHeader:
         contents = _header_decoder.decode(snapshot.data)
     except UNDECODABLE as error:
         raise Corrupt(f"The snapshot header cannot be read: {error}.") from error
-    if contents.format != FORMAT:
+    if contents.format not in (FORMAT, HASHED_FORMAT):
         raise Corrupt(
-            f"The snapshot has the format {contents.format[:100]!r}, but this version supports only {FORMAT!r}.",
+            f"The snapshot has the format {contents.format[:100]!r}, but this version supports up to {FORMAT!r}.",
             "Run the same version on all servers.",
         )
     if contents.list_bytes > MAX_LIST_BYTES:
@@ -97,12 +114,27 @@ class OutgoingSnapshot:
 
     def __init__(self, directory: Path, files: list[SnapshotFile]) -> None:
         self.directory = directory
+        self.has_hashes = any(file.hash for file in files)
+        self._checksums = [0] * len(files)
+        self._summed_bytes = [0] * len(files)  # of each file
+        if not self.has_hashes:
+            # The random bytes make the transfer ID unique. A receiver therefore resumes only a transfer from this
+            # object, which has summed everything that it sent.
+            files = [*files, SnapshotFile(CHECKSUMS_NAME, CHECKSUM_BYTES * len(files), os.urandom(HASH_BYTES))]
         self._files = files
         self._list = _encoder.encode(files)
         self._starts = list(accumulate((file.size for file in files), initial=len(self._list)))
         self.size = self._starts[-1]
         list_hash = blake2b(self._list, digest_size=HASH_BYTES).digest()
-        self.data = _encoder.encode(SnapshotHeader(FORMAT, len(self._list), list_hash))
+        header = SnapshotHeader(HASHED_FORMAT if self.has_hashes else FORMAT, len(self._list), list_hash)
+        self.data = _encoder.encode(header)
+
+    def _add_to_checksum(self, number: int, at: int, data: bytes) -> None:
+        """Sums the part of `data` that is read for the first time."""
+        known = self._summed_bytes[number] - at
+        if 0 <= known < len(data):
+            self._checksums[number] = google_crc32c.extend(self._checksums[number], data[known:])
+            self._summed_bytes[number] = at + len(data)
 
     def open(self) -> SnapshotReader:
         """Opens the stream for reading (the `SnapshotSource` port of consensus/snapshot_transfer)."""
@@ -129,11 +161,16 @@ class SnapshotReader:
         if number >= len(outgoing._files):
             return b""
         at = offset - outgoing._starts[number]
+        if number == len(outgoing._checksums):
+            checksums = b"".join(checksum.to_bytes(CHECKSUM_BYTES, "big") for checksum in outgoing._checksums)
+            return checksums[at : at + size]
         if number != self._number:
             self._open(number)
         if hasattr(os, "posix_fadvise"):  # not available on macOS
             os.posix_fadvise(self._handle, at + size, READAHEAD_BYTES, os.POSIX_FADV_WILLNEED)
-        return os.pread(self._handle, min(size, outgoing._files[number].size - at), at)
+        data = os.pread(self._handle, min(size, outgoing._files[number].size - at), at)
+        outgoing._add_to_checksum(number, at, data)
+        return data
 
     def _open(self, number: int) -> None:
         self._close_file()
@@ -164,6 +201,7 @@ class IncomingSnapshot:
         self._number = -1  # index of the current file; -1 for the list
         self._left = self._contents.list_bytes  # bytes remaining in the current file
         self._handle = -1
+        self._checksums: dict[int, int] = {}  # by index, of the files that this attempt has received from their start
         self.offset = 0
         directory.mkdir(parents=True, exist_ok=True, mode=0o700)
         self._resume()
@@ -213,6 +251,9 @@ class IncomingSnapshot:
         for name in names:
             if not _FILE_NAME.fullmatch(name):
                 raise Corrupt(f"{name[:100]!r} is not a valid file name.")
+        last = [(file.name, file.size) for file in self._files[-1:]]
+        if self._contents.format == FORMAT and last != [(CHECKSUMS_NAME, CHECKSUM_BYTES * (len(self._files) - 1))]:
+            raise Corrupt("it does not end with the checksums of its files.")
         if self._contents.list_bytes + sum(file.size for file in self._files) != self._size:
             raise Corrupt("its file sizes do not add up to the announced size.")
 
@@ -226,7 +267,13 @@ class IncomingSnapshot:
                 name = self._files[self._number].name if self._number >= 0 else LIST_NAME
                 flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
                 self._handle = os.open(self.directory / name, flags, 0o600)
+                if self._number >= 0 and self._left == self._files[self._number].size:
+                    self._checksums[self._number] = 0
             written = os.write(self._handle, view[: self._left])
+            if self._number in self._checksums:
+                self._checksums[self._number] = google_crc32c.extend(
+                    self._checksums[self._number], bytes(view[:written])
+                )
             self._left -= written
             self.offset += written
             view = view[written:]
@@ -236,18 +283,30 @@ class IncomingSnapshot:
         if self._left or self._next_file():
             raise Corrupt("The snapshot is incomplete.")
         self._close_file()
-        for file in self._files:
-            path = self.directory / file.name
-            if not path.exists() or path.stat().st_size != file.size or hash_file(path) != file.hash:
+        checksums = None if self._contents.format == HASHED_FORMAT else (self.directory / CHECKSUMS_NAME).read_bytes()
+        for number, file in enumerate(self._files if checksums is None else self._files[:-1]):
+            if not self._is_intact(number, checksums):
                 self.discard()
                 raise Corrupt(f"The snapshot's file {file.name} was corrupted in transit.")
-            self._sync_file(path)
-        (self.directory / LIST_NAME).unlink(missing_ok=True)
+            self._sync_file(self.directory / file.name)
+        for name in (LIST_NAME, CHECKSUMS_NAME):
+            (self.directory / name).unlink(missing_ok=True)
         (self.directory / MARKER_NAME).write_bytes(_encoder.encode(self.snapshot))
         sync_path(self.directory / MARKER_NAME)
         sync_path(self.directory)
         self.directory.rename(verified)
         sync_path(verified.parent)
+
+    def _is_intact(self, number: int, checksums: bytes | None) -> bool:
+        """Checks a file. Those of earlier attempts are read again, since a crash may have lost their contents."""
+        file = self._files[number]
+        path = self.directory / file.name
+        if not path.exists() or path.stat().st_size != file.size:
+            return False
+        if checksums is None:
+            return hash_file(path) == file.hash
+        found = self._checksums.get(number, 0) if number in self._checksums or not file.size else checksum_file(path)
+        return found == int.from_bytes(checksums[CHECKSUM_BYTES * number : CHECKSUM_BYTES * (number + 1)], "big")
 
     def _sync_file(self, path: Path) -> None:
         """Syncs a file and discards the snapshot on failure, because a retried fsync would skip the lost pages."""

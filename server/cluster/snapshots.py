@@ -3,7 +3,7 @@
 Invariant: the applied state is replaced atomically by a complete, synced directory. The file `rows.current` names the
 active directory and is replaced by a rename, so a crash leaves either the old or the new state.
 
-    snapshots/made-<index>/      a checkpoint (hard links) that is being sent
+    snapshots/made-<number>/     a checkpoint (hard links) that is being sent
     snapshots/in-<shipment>/     a partly received snapshot; survives restarts
     rows-<index>-<shipment>/     a received snapshot, which becomes the storage directory
 """
@@ -18,6 +18,7 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from itertools import count
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -80,6 +81,7 @@ class SnapshotManager:
         conf: returns the applied Raft configuration. Call `conf_changed` when it changes.
         open_engine: opens a storage directory.
         switch: activates an engine and returns the previous one.
+        needs_hashes: returns whether a member runs an earlier version, for which all files must be hashed in advance.
     """
 
     def __init__(
@@ -92,6 +94,7 @@ class SnapshotManager:
         open_engine: Callable[[Path], Engine],
         switch: Callable[[Engine], Engine],
         reactor: Reactor,
+        needs_hashes: Callable[[], bool] = lambda: False,
         in_thread: InThread[Any] | None = None,
     ) -> None:
         self._machine = machine
@@ -101,6 +104,8 @@ class SnapshotManager:
         self._open_engine = open_engine
         self._switch = switch
         self._reactor = reactor
+        self._needs_hashes = needs_hashes
+        self._numbers = count()
         self._in_thread = in_thread or in_low_priority_thread(reactor)
         self._directory = data_directory.path / "snapshots"
         self._directory.mkdir(exist_ok=True, mode=0o700)
@@ -120,10 +125,18 @@ class SnapshotManager:
         """
         cached = self._cached
         if cached is not None and cached.snapshot.index >= self._store.first_index() - 1:
-            return cached.snapshot
+            if self._suits_all_members(cached):
+                return cached.snapshot
+            if cached.readers:  # a new one would release the log that their receivers need
+                raise SnapshotUnavailable("An older snapshot is still being sent.")
         if self._creating_at is None:
             self._create()
         raise SnapshotUnavailable("A snapshot is being created.")
+
+    def _suits_all_members(self, cached: _CachedSnapshot) -> bool:
+        """A member rejects a snapshot from before it joined, and one in a format that it does not know."""
+        then, now = ({*conf.voters, *conf.learners} for conf in (cached.snapshot.conf, self._conf()))
+        return now <= then and (cached.outgoing.has_hashes or not self._needs_hashes())
 
     def keep_from(self) -> int | None:
         """Returns the first log index that a receiver of the current snapshot needs, or None without a snapshot."""
@@ -138,13 +151,13 @@ class SnapshotManager:
     def _create(self) -> None:
         self._release()
         self._creating_at = self._machine.applied_index
-        conf, changes = self._conf(), self._conf_changes
-        directory = self._directory / f"made-{self._creating_at}"
+        conf, changes, with_hashes = self._conf(), self._conf_changes, self._needs_hashes()
+        directory = self._directory / f"made-{next(self._numbers)}"
 
         def checkpoint() -> tuple[int, OutgoingSnapshot]:
             shutil.rmtree(directory, ignore_errors=True)
             index = self._machine.checkpoint(directory)
-            return index, OutgoingSnapshot(directory, list_files(directory))
+            return index, OutgoingSnapshot(directory, list_files(directory, with_hashes))
 
         def cached(result: tuple[int, OutgoingSnapshot]) -> None:
             self._creating_at = None

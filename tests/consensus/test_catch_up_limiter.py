@@ -2,11 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rewinddb.consensus.catch_up_limiter import ADJUST_INTERVAL_S, BURST_BYTES, MAX_MULTIPLIER, PERIOD_S, CatchUpLimiter
+from rewinddb.consensus.catch_up_limiter import (
+    ADJUST_INTERVAL_S,
+    BURST_BYTES,
+    MAX_MULTIPLIER,
+    PERIOD_S,
+    CatchUpLimiter,
+    LatencyTotals,
+)
 
 MESSAGE = 1 << 20
 
@@ -123,3 +132,60 @@ def test_target_rate_is_two_to_four_times_log_growth(after_s: float, came: int, 
     pace.adjust(100, 5000, 10.0)
     pace.adjust(100 + came, 5000 + grew, 10.0 + after_s)
     assert pace.multiplier == times
+
+
+def bursts(periods: int, latency_ms: Callable[[int, int], float | None], link_bursts: int = 1000) -> list[int]:
+    """The size of each burst, in BURST_BYTES. `latency_ms` gets a period's number and size; None gives no sample."""
+    pace, totals, sizes = CatchUpLimiter(), LatencyTotals(0, 0.0), []
+    for period in range(periods):
+        now = 100.0 + period * PERIOD_S * 1.01
+        assert pace.is_period_over(now)
+        pace.adapt(totals, now)
+        size = 0
+        while size < link_bursts and not pace.wait_s(now):
+            pace.sent(BURST_BYTES, now)
+            size += 1
+        sizes.append(size)
+        if (mean_ms := latency_ms(period, size)) is not None:
+            totals = LatencyTotals(totals.samples + 10, totals.sum_s + 10 * mean_ms / 1000)
+    return sizes
+
+
+@pytest.mark.parametrize("latency_ms", [0.1, 50])
+def test_bursts_double_while_latency_holds_however_high_it_is(latency_ms: float) -> None:
+    assert bursts(9, lambda period, size: latency_ms) == [1, 2, 4, 8, 16, 32, 64, MAX_MULTIPLIER, MAX_MULTIPLIER]
+
+
+def test_bursts_stay_mostly_below_the_size_that_raises_latency() -> None:
+    assert bursts(15, lambda period, size: 1 if size <= 4 else 5) == [1, 2, 4, 8, 4, 4, 4, 4, 8, 4, 4, 4, 4, 8, 4]
+
+
+def test_gradual_rise_of_latency_does_not_move_the_baseline() -> None:
+    assert max(bursts(50, lambda period, size: 1 + size / 10)) == 16
+
+
+def test_lasting_rise_of_client_load_becomes_the_new_baseline() -> None:
+    sizes = bursts(14, lambda period, size: 1 if period < 3 else 20)
+    assert sizes == [1, 2, 4, 8, 4, 2, 1, 1, 1, 1, 2, 4, 8, 16]
+
+
+def test_bursts_do_not_outgrow_the_link() -> None:
+    sizes = bursts(12, lambda period, size: 1 if period < 10 else 20, link_bursts=3)
+    assert sizes[-2:] == [3, 2]
+
+
+def test_stalled_leader_sends_the_minimum() -> None:
+    assert bursts(6, lambda period, size: 1 if period < 3 else None) == [1, 2, 4, 8, 1, 1]
+
+
+@pytest.mark.parametrize("cause", ["unpaced", "idle"])
+def test_latency_is_learned_again_after_a_period_without_pacing(cause: str) -> None:
+    pace = CatchUpLimiter()
+    sends(pace, 10.0)
+    pace.adapt(LatencyTotals(1, 0.001), 10.0 + PERIOD_S)
+    assert sends(pace, 10.0 + PERIOD_S, BURST_BYTES) == 2
+    if cause == "unpaced":
+        pace.sent(1, 10.0 + PERIOD_S)
+    now = 10.0 + (2.1 if cause == "unpaced" else 3.1) * PERIOD_S
+    pace.adapt(LatencyTotals(2, 0.002), now)
+    assert sends(pace, now, BURST_BYTES) == 1

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from rewinddb.consensus import catch_up_limiter
-from rewinddb.consensus.catch_up_limiter import BURST_BYTES, PERIOD_S
+from rewinddb.consensus.catch_up_limiter import BURST_BYTES, PERIOD_S, LatencyTotals
 from rewinddb.consensus.connections import (
     CLOSED_BEFORE_HANDSHAKE,
     CLOSED_BY_PEER,
@@ -40,9 +40,16 @@ class Ear:
         self.unreachable: list[int] = []
         self.snapshots: list[tuple[int, bool]] = []
         self.can_wait = False
+        self.latency_s: float | None = None
+        self._totals = LatencyTotals(0, 0.0)
 
     def can_wait_for(self, member: int) -> bool:
         return self.can_wait
+
+    def latency_totals(self) -> LatencyTotals:
+        if self.latency_s is not None:
+            self._totals = LatencyTotals(self._totals.samples + 1, self._totals.sum_s + self.latency_s)
+        return self._totals
 
     def on_message(self, message: Message) -> None:
         self.messages.append(message)
@@ -750,6 +757,15 @@ def test_bursts_grow_while_lag_does_not_shrink(paced: Servers) -> None:
     paced.links[1].send([behind(index, 100, commit=1000 + 5 * index) for index in range(1, 61)])
     paced.wires.let_pass(15 * PERIOD_S)
     assert len(paced.ears[2].messages) == 60
+
+
+@pytest.mark.parametrize(("latency_s", "received"), [(None, 6), (0.001, 1 + 2 + 4 + 8 + 16 + 32)])
+def test_bursts_grow_while_latency_holds(paced: Servers, latency_s: float | None, received: int) -> None:
+    paced.wires.let_pass(10 * PERIOD_S)
+    paced.ears[1].latency_s = latency_s
+    paced.links[1].send([behind(index, 100) for index in range(1, 200)])
+    paced.wires.let_pass(5.7 * PERIOD_S, step=0.01)
+    assert received / 2 < len(paced.ears[2].messages) <= received
 
 
 def test_no_burst_is_due_after_a_stop(paced: Servers) -> None:

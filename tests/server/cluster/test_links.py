@@ -21,7 +21,7 @@ class Leader:
         self.machine = SimpleNamespace(between_steps=None)
         self.queries = 0
         links = SimpleNamespace(reactor=self.clock)
-        self.linked = LinkedNode(node, self.machine, links, None, lambda: self.queries)
+        self.linked = LinkedNode(node, self.machine, links, None, lambda: self.queries, None)
         self.serve(BUSY_QUERIES_PER_S)
 
     def serve(self, queries_per_s):

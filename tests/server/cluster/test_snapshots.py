@@ -18,9 +18,11 @@ from rewinddb.model.effect import PUT_ROW, encode
 from rewinddb.model.effect import Kind as Effects
 from rewinddb.model.errors import Corrupt, Overloaded
 from rewinddb.server.cluster.snapshot_files import (
+    CHECKSUMS_NAME,
     IncomingSnapshot,
     OutgoingSnapshot,
     SnapshotHeader,
+    decode_snapshot_header,
     installed_snapshot,
     list_files,
 )
@@ -56,6 +58,7 @@ class Server:
         self.log = Log()
         self.conf = ConfState(voters=(1,))
         self.clock = Clock()
+        self.needs_hashes = False
         self.snapshots = SnapshotManager(
             self.machine,
             self.log,
@@ -64,6 +67,7 @@ class Server:
             open_engine=lambda path: RocksEngine(path, SMALL),
             switch=self.machine.switch,
             reactor=self.clock,
+            needs_hashes=lambda: self.needs_hashes,
             in_thread=maybeDeferred,
         )
 
@@ -213,8 +217,10 @@ def test_full_disk_fails_the_transfer_at_once(pair, monkeypatch, step):
     assert reports == [False, True]
 
 
-def test_corrupted_snapshot_is_discarded(pair):
+@pytest.mark.parametrize("needs_hashes", [False, True])
+def test_corrupted_snapshot_is_discarded(pair, needs_hashes):
     leader, follower = pair
+    leader.needs_hashes = needs_hashes
     leader.fill(1000)
     snapshot = leader.newest()
     source = leader.snapshots.open(snapshot)
@@ -233,7 +239,9 @@ def test_corrupted_snapshot_is_discarded(pair):
     assert message is not None
 
 
-@pytest.mark.parametrize("name", ["../../evil", "a/b", "", ".hidden", "x" * 200, "installed.snapshot", "files.list"])
+@pytest.mark.parametrize(
+    "name", ["../../evil", "a/b", "", ".hidden", "x" * 200, "installed.snapshot", "files.list", CHECKSUMS_NAME]
+)
 def test_unsafe_file_names_are_rejected(tmp_path, name):
     directory = tmp_path / "source"
     directory.mkdir()
@@ -244,6 +252,65 @@ def test_unsafe_file_names_are_rejected(tmp_path, name):
     with pytest.raises(Corrupt):
         incoming.write(outgoing.open().read(0, 1 << 20) + b"1234")
     assert not (tmp_path / "in" / "here").exists()
+
+
+def test_nothing_is_read_before_sending_or_after_receiving(pair, monkeypatch):
+    leader, follower = pair
+    leader.fill(1000)
+    for name in ("hash_file", "checksum_file"):
+        monkeypatch.setattr(f"rewinddb.server.cluster.snapshot_files.{name}", None)
+    assert ship(leader, follower, leader.newest())[0] is not None
+
+
+def test_damage_to_an_interrupted_transfer_is_detected(pair):
+    leader, follower = pair
+    leader.fill(2000)
+    snapshot, reports = leader.newest(), []
+    ship(leader, follower, snapshot, limit=20)
+    largest = max(follower.directory.path.glob("snapshots/in-*/*.sst"), key=lambda path: path.stat().st_size)
+    largest.write_bytes(bytes(largest.stat().st_size))  # as after a power failure
+    assert ship(leader, follower, snapshot, reports=reports)[0] is None and reports == [False]
+    assert ship(leader, follower, snapshot)[0] is not None
+
+
+def test_members_receive_one_snapshot_at_different_paces(pair, tmp_path):
+    leader, follower = pair
+    pair.append(other := Server(tmp_path / "other"))
+    leader.fill(2000)
+    snapshot = leader.newest()
+    ship(leader, follower, snapshot, limit=10, chunk_bytes=5000)
+    for member in (other, follower):
+        ship(leader, member, snapshot, chunk_bytes=7777)
+        install(member, snapshot)
+        assert state_hash(member.machine.store) == state_hash(leader.machine.store)
+
+
+def test_member_of_an_earlier_version_gets_the_earlier_format(pair):
+    leader, follower = pair
+    leader.fill(100)
+    assert decode_snapshot_header(leader.newest()).format == "rocksdb checkpoint 2"
+    leader.needs_hashes = True
+    snapshot = leader.newest()
+    assert decode_snapshot_header(snapshot).format == "rocksdb checkpoint 1"
+    ship(leader, follower, snapshot)
+    install(follower, snapshot)
+    assert state_hash(follower.machine.store) == state_hash(leader.machine.store)
+
+
+def test_member_that_joins_later_gets_a_snapshot_that_includes_it(pair):
+    leader, _ = pair
+    leader.fill(100)
+    leader.conf = ConfState(voters=(1,), learners=(2,))
+    first = leader.newest()
+    leader.conf = ConfState(voters=(1, 2))
+    assert leader.snapshots.newest() == first
+    source = leader.snapshots.open(first)
+    leader.conf = ConfState(voters=(1, 2), learners=(3,))
+    for _ in range(2):
+        with pytest.raises(SnapshotUnavailable):
+            leader.snapshots.newest()
+    source.close()
+    assert leader.newest().conf == leader.conf
 
 
 def test_empty_files_are_transferred(tmp_path):
@@ -323,8 +390,9 @@ def test_failed_fsync_discards_the_snapshot(tmp_path, monkeypatch):
     (tmp_path / "out" / "rows").write_bytes(b"rows" * 1000)
     outgoing = OutgoingSnapshot(tmp_path / "out", list_files(tmp_path / "out"))
     snapshot = Snapshot(5, 1, data=outgoing.data)
-    data = outgoing.open().read(0, 1 << 20)
-    data += outgoing.open().read(len(data), 1 << 20)
+    data = b""
+    while len(data) < outgoing.size:
+        data += outgoing.open().read(len(data), 1 << 20)
     incoming = IncomingSnapshot(tmp_path / "in", snapshot, outgoing.size)
     incoming.write(data)
 
