@@ -8,6 +8,7 @@ first rows show that starting more processes will pay.
 
 from __future__ import annotations
 
+import shutil
 import sys
 import time
 from collections.abc import Collection
@@ -18,6 +19,7 @@ from typing import Final, NamedTuple
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.images.key_ranges import KeyRange, KeyRangeQueue
 from rewinddb.model.errors import NoSpace
+from rewinddb.model.formatting import format_size
 from rewinddb.reql import terms as _terms  # noqa: F401  (registers the ReQL terms)
 from rewinddb.reql.index_functions import index_function
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
@@ -29,6 +31,7 @@ from rewinddb.storage.sorted_runs import RUN_BYTES, Run, partitions, write_parti
 
 PHASE: Final = "indexes"
 BLOCK_BYTES: Final = 64 << 10  # of rows that are decoded together
+MIN_FREE_BYTES: Final = 1 << 30  # what a large build leaves to a server on the same disk
 SCAN_SHARE: Final = 0.75  # of the progress; the rest is merging
 
 
@@ -103,7 +106,9 @@ class _Scanner:
 class _Build:
     """The state of one build in the calling process."""
 
-    def __init__(self, reader: CheckpointReader, index_ids: Collection[int], workers: int, progress: Progress) -> None:
+    def __init__(
+        self, reader: CheckpointReader, index_ids: Collection[int], scratch: Path, workers: int, progress: Progress
+    ) -> None:
         tables = [
             table.table_id
             for table in reader.catalog.tables.values()
@@ -112,6 +117,7 @@ class _Build:
         tables.sort(key=reader.count, reverse=True)
         ranges = [(table_id, *span) for table_id in tables if (span := reader.span(table_id))]
         self._ranges = KeyRangeQueue(ranges, max(workers, 1))
+        self._scratch = scratch
         self._workers = workers
         self._progress = progress
         self._total = sum(map(reader.count, tables))
@@ -142,15 +148,16 @@ class _Build:
             for future in wait(running, return_when=FIRST_COMPLETED).done:
                 self._collect(running.pop(future), future.result())
 
-    def merge(self, scratch: Path, pool: ProcessPool | None) -> list[Path]:
+    def merge(self, pool: ProcessPool | None) -> list[Path]:
         """Merges the runs into SST files, and deletes them."""
-        files = {scratch / f"{number}.sst": partition for number, partition in enumerate(partitions(self._runs))}
+        files = {self._scratch / f"{number}.sst": part for number, part in enumerate(partitions(self._runs))}
         if pool is None:
             steps = (write_partition(partition, path) for path, partition in files.items())
         else:
             futures = [pool.submit(write_partition, partition, path) for path, partition in files.items()]
             steps = (future.result() for future in as_completed(futures))
         for merged, _ in enumerate(steps, 1):
+            self._check_space()
             self._report(merged / len(files))
         for run in self._runs:
             run.path.unlink()
@@ -163,7 +170,14 @@ class _Build:
         self.with_long_keys.update(scan.with_long_keys)
         if scan.run is not None:
             self._runs.append(scan.run)
+            self._check_space()
         self._report(0)
+
+    def _check_space(self) -> None:
+        """Stops before the disk is full: once less is free than both MIN_FREE_BYTES and the size of the runs."""
+        free = shutil.disk_usage(self._scratch).free
+        if free < MIN_FREE_BYTES and free < sum(run.path.stat().st_size for run in self._runs):
+            raise OSError(f"only {format_size(free)} of disk space are left")
 
     def _report(self, merged_share: float) -> None:
         done = SCAN_SHARE * self._scanned + (1 - SCAN_SHARE) * self._total * merged_share
@@ -187,20 +201,20 @@ def write_index_files(
     try:
         scratch.mkdir(mode=0o700)
         with CheckpointReader(rows) as reader:
-            build = _Build(reader, index_ids, workers, progress)
+            build = _Build(reader, index_ids, scratch, workers, progress)
             is_large = build.scan_here(_Scanner(reader, index_ids, scratch, limits.run_bytes), limits)
         if is_large:
             with ProcessPool(
                 workers, "built indexes", _init_worker, rows, index_ids, scratch, limits.run_bytes
             ) as pool:
                 build.scan_in(pool, limits)
-                paths = build.merge(scratch, pool)
+                paths = build.merge(pool)
         else:
-            paths = build.merge(scratch, None)
+            paths = build.merge(None)
     except OSError as error:
         raise NoSpace(
             f"Index entries could not be sorted in {scratch}: {error}.",
-            "That needs three times the size of the indexes.",
+            "Sorting needs about 100 bytes of disk space per entry, and more for long keys.",
         ) from error
     return IndexFiles(paths, sorted(build.with_long_keys))
 

@@ -30,6 +30,7 @@ from rewinddb.backup.service.issues import BackupIssues
 from rewinddb.backup.service.peers import BackupPeers
 from rewinddb.backup.service.recovery_window import RecoveryWindow, compute_recovery_window, recovery_window_issues
 from rewinddb.backup.service.restore.history_reader import HistoryReader
+from rewinddb.backup.service.restore.index_builds import RestoredIndexBuilds
 from rewinddb.backup.service.restore.request import RESTORES
 from rewinddb.backup.service.restore.restore_runner import RestoreRunner, describe_restore
 from rewinddb.backup.service.restore.row_receiver import RestorePorts
@@ -136,6 +137,7 @@ class BackupService:
             in_thread=in_thread,
         )
         self.restores = RestoreRunner(ports, documents)
+        self.restored_indexes = RestoredIndexBuilds(context, server.machine)
         self.undos = UndoRunner(ports)
         self._create_queues()
 

@@ -13,12 +13,15 @@ from typing import Final
 
 import click
 
-from benchmarks.recovery import backups, past, tools
+from benchmarks.recovery import backups, new_member, past, restore, tools
 from benchmarks.recovery.loaded_server import LoadedServer, loaded_server
 
 PARTS: Final[dict[str, Callable[[LoadedServer], None]]] = {
     "backups": backups.measure,
     "past": past.measure,
+    "restore": restore.measure_offline,
+    "member": new_member.measure,
+    "online": restore.measure_online,
     "tools": tools.measure,
 }
 DEFAULT_PARTS: Final = [name for name in PARTS if name != "tools"]  # RethinkDB's tools take 100 s per GB

@@ -5,6 +5,7 @@
     history_reader   chooses the source: local checkpoints or a vault
     row_receiver     receives rows from the worker process
     writing          writes them through the log into a scratch database
+    index_builds     builds the indexes of large tables on all cores, on every member
     grants           permissions on restored tables
 
 No live table changes before the last step.

@@ -65,6 +65,7 @@ log = logging.getLogger("rewinddb.backup")
 
 COMPACTION_PAUSE_BYTES: Final = 1 << 30  # of rows: 16 level-0 files; writes slow down at 30
 READ_PERCENT: Final = 40  # percentage of the progress that reading stands for
+INDEX_PERCENT: Final = 50  # and the indexes, if there are any
 CLEANUP_QUERY: Final = "cleanup of an unfinished restore"  # the query text in the log
 
 
@@ -161,6 +162,8 @@ class RestoreRunner:
             targets = validate_tables(row, found.tables, ports.data.catalog)
             if writes_tables:
                 ports.compactions.pause()
+                if any(target.source.indexes for target in targets):
+                    progress.end_percent -= INDEX_PERCENT
                 self._tables = tables = TableRestore(
                     ports.data,
                     ports.fibers,
@@ -235,6 +238,7 @@ class _RestoreProgress:
         self._compactions = compactions
         self._rows = 0
         self._read_percent: float = 0
+        self.end_percent = 100  # once all rows are written
 
     def read(self, progress: Progress) -> None:
         self._job.progress(READ_PERCENT * (progress.percent or 0) / 100, 0, 0)
@@ -248,7 +252,7 @@ class _RestoreProgress:
         if size > COMPACTION_PAUSE_BYTES:
             self._compactions.resume()
         share = rows / max(self._rows, rows, 1)
-        self._job.progress(self._read_percent + (100 - self._read_percent) * share, rows, size)
+        self._job.progress(self._read_percent + (self.end_percent - self._read_percent) * share, rows, size)
 
 
 def _encoded(documents: Sequence[PastDocument]) -> list[tuple[bytes, bytes]]:

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from statistics import fmean
 from typing import Any, Final, NamedTuple, Protocol
 from uuid import uuid4
 
@@ -175,10 +176,12 @@ class TableRestore:
 
     def _build_indexes(self) -> None:
         self._data.change_catalog(self._declare_indexes, self._query)
-        for index_id in self._sindexes:
-            while not self._data.index_ready(index_id):
-                self._job.check_cancelled()
-                self._pause()
+        before = self._job.row
+        while not all(map(self._data.index_ready, self._sindexes)):
+            self._job.check_cancelled()
+            share = fmean(map(self._data.index_progress, self._sindexes))
+            self._job.progress(before.percent + (100 - before.percent) * share, before.rows, before.bytes)
+            self._pause()
 
     def _declare_indexes(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
         effects: list[Effect] = []

@@ -4,6 +4,7 @@ import shutil
 import tempfile
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 
 import orjson
 import pytest
@@ -255,6 +256,16 @@ def test_unusable_scratch_directory_is_reported_and_nothing_is_ready(tmp_path):
     with pytest.raises(NoSpace, match="could not be sorted"):
         build_indexes(tmp_path / "rows", lambda *_: shutil.rmtree(tmp_path / "rows.indexing", ignore_errors=True))
     assert reopened(tmp_path / "rows")[0] == ([], [])
+
+
+def test_build_stops_before_the_disk_is_full(tmp_path, monkeypatch):
+    open_log(tmp_path / "rows", *numbered_rows(100)).machine.close()
+    monkeypatch.setattr(shutil, "disk_usage", lambda path: SimpleNamespace(free=5000))
+    with pytest.raises(NoSpace, match="of disk space are left"):
+        build_indexes(tmp_path / "rows", ignore)
+    assert [path.name for path in tmp_path.iterdir()] == ["rows"]
+    monkeypatch.setattr(shutil, "disk_usage", lambda path: SimpleNamespace(free=500_000))
+    assert build_indexes(tmp_path / "rows", ignore) == len(INDEXES)
 
 
 def test_failed_flush_raises_and_closes_engine(tmp_path, monkeypatch):

@@ -58,6 +58,7 @@ class DirectData:
         self.kinds: set[int] = set()  # of effects
         self.fail_at: int | None = None
         self.index_ready = self.machine.store.index_ready
+        self.index_progress = self.machine.store.index_progress
 
     @property
     def catalog(self):
@@ -125,6 +126,9 @@ class Job:
     @row.setter
     def row(self, row: RestoreJob) -> None:
         self.phases.append(row.phase)
+
+    def progress(self, percent: float, rows: int, size: int) -> None:
+        pass
 
     def check_cancelled(self) -> None:
         if self.cancelled:
