@@ -53,7 +53,7 @@ lint: .venv/.tools  ## format, lint, types and import layers
 
 check: lint test test-slow
 
-test-all: check console-check integration-core conformance integration-extended conformance-readers  ## every test
+test-all: check console-check site integration-core conformance integration-extended conformance-readers  ## every test
 	$(MAKE) sim START=13 SEEDS=48 JOBS=2
 
 format: .venv/.tools

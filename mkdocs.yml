@@ -9,6 +9,8 @@ theme:
   name: readthedocs
   highlightjs: false # it would be loaded from a CDN
 extra_css: [docs/site.css]
+hooks: [docs/site_search.py]
+exclude_docs: docs/site_search.py
 validation:
   omitted_files: warn
   absolute_links: warn
@@ -45,11 +47,13 @@ nav:
       - Deployment: docs/deployment.md
       - Upgrading: docs/upgrading.md
       - Running a server: docs/operations.md
+      - Reader processes: docs/readers.md
       - Replication and failover: docs/cluster.md
       - Users and authentication: docs/users.md
       - Security: SECURITY.md
       - Monitoring: docs/monitoring.md
       - Alerts: docs/alerts.md
+      - Server log and slow queries: docs/server-log.md
       - Sizing: docs/sizing.md
       - Scaling out: docs/scaling-out.md
       - Web console: docs/console.md
@@ -61,6 +65,7 @@ nav:
       - Live replication: docs/live-replication.md
       - Proxy mode: docs/proxy-mode.md
       - Cutover and rollback: docs/cutover.md
+      - RethinkDB's command line: docs/rethinkdb-options.md
   - Reference:
       - Commands: docs/commands.md
       - JSON output: docs/json-output.md

@@ -307,8 +307,8 @@ def is_conf(path: Path) -> bool:
 
 
 def format_options_table() -> Iterator[str]:
-    """Yields the lines of the table in docs/live-replication.md."""
-    yield "| option of `rethinkdb` | here |"
+    """Yields the lines of the table in docs/rethinkdb-options.md."""
+    yield "| Option of `rethinkdb` | Equivalent in RewindDB |"
     yield "| --- | --- |"
     for option in _TABLE:
         names = f"{option.short}, {option.name}" if option.short else option.name
@@ -323,7 +323,7 @@ SERVE_OPTIONS: Final = frozenset({"--bind", "--driver-port", "--cluster-port", "
 
 
 def rethinkdb_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Adds the options to a command. They are hidden from its help; docs/live-replication.md lists them."""
+    """Adds the options to a command. They are hidden from its help; docs/rethinkdb-options.md lists them."""
     for option in reversed(_TABLE):
         if option.name not in SERVE_OPTIONS:
             names = [name for name in (option.short, option.name) if name]

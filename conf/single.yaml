@@ -16,7 +16,7 @@ server:
   expect_data: false
   # How long running queries may continue after SIGTERM before they are cancelled.
   shutdown_timeout_ms: 10_000
-  # The number of reader processes, which serve reads on the driver port (docs/operations.md#more-cores). `auto`: one
+  # The number of reader processes, which serve reads on the driver port (docs/readers.md). `auto`: one
   # per additional core, as far as memory allows, started once reads have kept the server busy for a few seconds.
   readers: auto
 
@@ -205,7 +205,7 @@ bootstrap:
   passphrase_file: ""
   options_file: ""
 
-# When alert targets are notified (docs/operations.md#alerts).
+# When alert targets are notified (docs/alerts.md).
 alerts:
   # How long an issue must last before it is sent. A new leader needs a few seconds to learn the state of the cluster.
   begin_after_ms: 30_000

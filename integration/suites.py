@@ -28,6 +28,7 @@ EXTENDED = (
     "test_rethinkdb_files.py*",
     "test_reverse_proxy.py*",
     "test_sharded_source.py*",
+    "test_site.py*",
     "test_soak.py*",
     "test_user_limits.py*",
 )
@@ -56,7 +57,8 @@ REQUIREMENTS = (
     ),
     ("a C compiler, to slow down a server's disk", _has("cc"), ("test_slow_disk.py*",)),
     ("jq", _has("jq"), ("test_guides.py::*dump-and-restore*",)),
-    ("chromedriver", _has("chromedriver"), ("test_console*",)),
+    ("chromedriver", _has("chromedriver"), ("test_console*", "test_site.py*")),
+    ("the site: run `make site`", (ROOT / "build/site").exists, ("test_site.py*",)),
     (
         "axe-core: run `make console`",
         (ROOT / "console/node_modules/axe-core").exists,

@@ -164,7 +164,7 @@ def test_unsupported_commands_explain_the_alternative(subcommand):
 
 
 def test_docs_list_all_options():
-    assert "\n".join(format_options_table()) in (ROOT / "docs/live-replication.md").read_text()
+    assert "\n".join(format_options_table()) in (ROOT / "docs/rethinkdb-options.md").read_text()
 
 
 @pytest.fixture

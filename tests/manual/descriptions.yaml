@@ -22,7 +22,7 @@ system_tables:
   logs: Recent lines of the server log
   members: "[Cluster members](cluster.md#manage-members)"
   permissions: Grants
-  processes: "Each server's main process and [readers](operations.md#more-cores)"
+  processes: "Each server's main process and [readers](readers.md)"
   recovery_targets: "[Resolves a recovery target](time-travel-queries.md#pin-a-point-in-time) to a log index. Read with `get`"
   restorable: "The [earliest restorable time](point-in-time-recovery.md#without-a-vault)"
   restores: "[Restore jobs](point-in-time-recovery.md#from-a-driver)"
