@@ -28,6 +28,8 @@ nav:
       - Architecture: docs/architecture.md
       - Guarantees: docs/guarantees.md
       - Atomic queries: docs/atomic-queries.md
+      - Unique indexes: docs/unique-indexes.md
+      - Row expiry: docs/row-expiry.md
       - Clocks: docs/clocks.md
       - Glossary: docs/glossary.md
   - Backup and recovery:
