@@ -1,4 +1,4 @@
-"""Cost of writes in two checkouts: python -m benchmarks.compare_checkouts OTHER/src [--pairs N].
+"""Cost of queries in two checkouts: python -m benchmarks.compare_checkouts OTHER/src [--pairs N].
 
 Detects differences of a few percent, which separate runs hide in noise. Both servers run throughout. Each pair of
 measurements runs them back to back, in alternating order. Prints the median of the pairs' ratios, and their mean with
@@ -58,6 +58,7 @@ WORKLOADS: Final[dict[str, tuple[Callable[[int], Any], int, int]]] = {
         BATCH,
     ),
     "updates, 64 clients": (lambda n: TABLE.get(n % ROWS).update({"price": n}), 64, 1),
+    "gets, 64 clients": (lambda n: TABLE.get(n % ROWS), 64, 1),
 }
 
 
@@ -68,6 +69,11 @@ WORKLOADS: Final[dict[str, tuple[Callable[[int], Any], int, int]]] = {
 @click.option("--only", multiple=True, type=click.Choice(list(WORKLOADS)))
 def main(other: Path, pairs: int, seconds: float, only: Sequence[str]) -> None:
     """Prints the CPU time per row of both checkouts, and the overhead of this one."""
+    compare(other, pairs, seconds, only)
+
+
+def compare(other: Path, pairs: int, seconds: float, only: Sequence[str] = (), setup: Any = None) -> None:
+    """`setup` is a query that only this checkout's server runs first."""
     other_env = {**os.environ, "PYTHONPATH": str(other.resolve())}
     with (
         tempfile.TemporaryDirectory() as directory,
@@ -82,6 +88,9 @@ def main(other: Path, pairs: int, seconds: float, only: Sequence[str]) -> None:
                 r.table_create("docs").run(conn)
                 TABLE.insert([make_row(-number) for number in range(ROWS)]).run(conn)
                 TABLE.insert([make_row(number) for number in range(ROWS)], conflict="replace").run(conn)
+        if setup is not None:
+            with this_server.connect() as conn:
+                r.expr(setup).run(conn)
         first = 10 * ROWS
         for name in only or WORKLOADS:
             make, clients, rows = WORKLOADS[name]

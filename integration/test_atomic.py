@@ -6,11 +6,13 @@ import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from functools import partial
 
 import pytest
 from rethinkdb import errors, r
 
 from integration.cluster_kit import Cluster, wait_until
+from rewinddb.conf.settings import Limits
 
 CLIENTS, ACCOUNTS, OPENING_BALANCE = 6, 200, 50
 TABLES = ("checking", "savings")
@@ -153,3 +155,27 @@ def test_no_room_is_booked_twice_across_failovers(cluster):
 
     rooms = wait_until(lambda: run(cluster, seats["room"].coerce_to("array")), "the final read")
     assert sorted(rooms) == list(range(len(rooms)))
+
+
+@pytest.mark.extended
+def test_query_at_the_size_limit_causes_no_election(cluster):
+    """It is not in CI, because a server on an overloaded machine can miss the election timeout for other reasons."""
+    large, limits = r.table("large"), Limits()
+    run(cluster, r.expr([r.table_create("large"), large.index_create("u", unique=True), large.index_create("text")]))
+    cluster.wait_for_voters(3)
+    leader, text = cluster.leader(), "x" * (limits.atomic_bytes // limits.atomic_rows - 60)
+
+    def leader_changes():
+        return [member.process.output.count("is the leader") for member in cluster.members]
+
+    before = leader_changes()
+    rows = r.range(limits.atomic_rows).map(lambda key: {"id": key, "u": key, "text": key.coerce_to("string") + text})
+    with leader.connect() as conn:
+        assert large.insert(rows).run(conn, atomic=True)["inserted"] == limits.atomic_rows
+        assert large.update({"u": r.row["u"] + 1}).run(conn, atomic=True)["replaced"] == limits.atomic_rows
+    for member in cluster.members:
+        with member.connect() as conn:
+            last = large.get(limits.atomic_rows - 1)["u"].default(0).eq(limits.atomic_rows)
+            wait_until(partial(last.run, conn, read_mode="outdated"), f"{member.name} to apply it")
+    assert min(before) > 0
+    assert (cluster.leader(), leader_changes()) == (leader, before)

@@ -97,6 +97,21 @@ def test_forward_jump_expires_nothing(clock, tmp_path, conn):
     assert images < {image.name for image in (tmp_path / "vault/images").iterdir()}
 
 
+def test_clock_step_expires_no_row_early(clock, conn):
+    rows = r.table("t")
+    r.expr([rows.index_create("at"), rows.config().update({"expiry": {"index": "at"}})]).run(conn)
+    due = rows.insert({"id": "later", "at": r.now() + DAY_S}, return_changes=True)["changes"][0]["new_val"]["at"].run(
+        conn
+    )
+    clock.set(2 * DAY_S)
+    until(lambda: "clock_leap" in alarms(conn))
+    clock.set(2 * DAY_S + 601, uptime_s=601)  # long enough for the log clock to follow
+    until(lambda: r.now().run(conn) > due)
+    rows.insert({"id": "past", "at": r.epoch_time(1)}).run(conn)
+    until(lambda: rows.get("past").eq(None).run(conn))
+    assert rows.count().run(conn) == 1
+
+
 def test_restart_during_jump(clock, tmp_path, server, conn):
     say(conn, "before")
     clock.set(DAY_S)

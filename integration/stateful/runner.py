@@ -12,6 +12,7 @@ from hypothesis.stateful import initialize, precondition, rule, run_state_machin
 from integration.stateful.rules.atomic import AtomicRules
 from integration.stateful.rules.branches import BranchRules
 from integration.stateful.rules.clients import ClientRules
+from integration.stateful.rules.constraints import ConstraintRules
 from integration.stateful.rules.restart import RestartRules
 from integration.stateful.rules.restore import RestoreRules
 from integration.stateful.rules.time_travel import TimeTravelRules
@@ -28,6 +29,7 @@ GROUPS = {
     "time_travel": TimeTravelRules,
     "branches": BranchRules,
     "vaults": VaultRules,
+    "constraints": ConstraintRules,
     "restart": RestartRules,
 }
 BATCH = 9  # histories per seed and server. Every job reads the whole log, so more would be slower
@@ -111,6 +113,10 @@ def _machine_class(report, rules):
             self.data = data
             assume(self.choose(range(1000)))  # skips the example of all zeros, with which every batch would begin
             self.enabled = {group for group in groups if self.choose(range(100)) >= 100 * (1 - group.share)}
+            if ConstraintRules in groups and self.enabled <= {RestartRules}:
+                self.enabled.add(ConstraintRules)
+            if ConstraintRules in self.enabled:
+                self.enabled &= {ConstraintRules, RestartRules}
             self.run_step(type(self).set_up)
 
         def run_step(self, method):

@@ -31,3 +31,9 @@ def test_server_agrees_with_model_across_restarts(monkeypatch):
     report = Report()
     run_batch(COMMAND, report, FIRST_SEED)
     assert report.steps["restart"] or IS_EXPLORING
+
+
+def test_constraints_agree_with_model():
+    report = Report()
+    run_batch(COMMAND, report, FIRST_SEED, ("constraints", "restart"))
+    assert report.passed

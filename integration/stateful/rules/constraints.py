@@ -1,0 +1,166 @@
+"""A table with a unique index and row expiry, under writes, undos, restores and restarts."""
+
+from itertools import combinations
+
+from rethinkdb import r
+from rethinkdb.errors import ReqlOpFailedError
+
+from integration.stateful.machine import Machine, by_key, reql_table, step, time_text
+from integration.stateful.oracle import Table, require, require_equal
+from integration.stateful.server import SYSTEM, JobFailed
+
+KEYS = VALUES = range(4)
+PAST, FUTURE = 1, 1 << 33
+
+
+def clashes(rows):
+    return any(one["u"] == other["u"] for one, other in combinations(rows.values(), 2))
+
+
+class ConstraintRules(Machine):
+    """The other groups' models know no constraints, so a history with these rules has only restarts besides."""
+
+    share = 0.1
+    table = None
+    is_unique = True
+    is_paused = False
+
+    def begin_constraints(self):
+        if self.table is None:
+            self.log("create a.c, with a unique index on u and expiry by at")
+            self.table, self.pasts = Table(self.model.databases[0], "c"), []
+            self.model.all_tables.append(self.table)
+            self.rows = reql_table(self.table.full_name)
+            self.server.run(r.db(self.table.database).table_create("c"))
+            self.server.run(self.rows.index_create("u", unique=True))
+            self.server.run(self.rows.index_create("at", r.epoch_time(r.row["at"])))
+            self.server.run(self.rows.config().update({"expiry": {"index": "at"}}))
+            self.write_rows([{"id": key, "u": key, "at": FUTURE} for key in KEYS[:2]])
+        return self.table.rows
+
+    def settle(self, rows):
+        """Sets the model's rows, once expiry has deleted those that are due."""
+        if not self.is_paused:
+            due = [key for key, row in rows.items() if row["at"] == PAST]
+            self.server.wait_for(self.rows.get_all(r.args(due)).is_empty())
+            rows = {key: row for key, row in rows.items() if key not in due}
+        self.table.rows = rows
+        self.commit()
+        self.pasts.append((f"index:{self.model.snapshots[-1].log_index}", rows, self.is_unique))
+
+    def allows(self, rows):
+        return not (self.is_unique and clashes(rows))
+
+    def since_now(self):
+        return time_text(self.model.snapshots[-1].time_ms + 1)
+
+    def write_rows(self, new):
+        rows, errors = self.table.rows, 0
+        for row in new:
+            if self.allows(rows | {row["id"]: row}):
+                rows = rows | {row["id"]: row}
+            else:
+                errors += 1
+        result = self.server.run(self.rows.insert(new, conflict="replace"))
+        require_equal(result["errors"], errors, "unique", "rows refused")
+        self.settle(rows)
+
+    def choose_rows(self, times):
+        count = self.choose([1, 2, 3])
+        return [{"id": self.choose(KEYS), "u": self.choose(VALUES), "at": self.choose(times)} for _ in range(count)]
+
+    @step(weight=3)
+    def write_constrained(self):
+        """With a row that is due, the outcome of later rows would depend on where the batch ends."""
+        self.begin_constraints()
+        new = self.choose_rows([FUTURE])
+        new[-1]["at"] = self.choose([FUTURE, FUTURE, PAST])
+        self.log(f"write {new} to a.c")
+        self.write_rows(new)
+
+    @step(weight=2)
+    def write_constrained_atomically(self):
+        before, new = self.begin_constraints(), self.choose_rows([FUTURE])
+        self.log(f"atomically write {new} to a.c")
+        try:
+            self.server.run(self.rows.insert(new, conflict="replace"), atomic=True)
+        except ReqlOpFailedError as error:
+            require(not self.allows(before | by_key(new)), "unique", error.message)
+        else:
+            require(self.allows(before | by_key(new)), "unique", "an atomic query wrote a duplicate")
+            self.settle(before | by_key(new))
+
+    @step()
+    def toggle_unique(self):
+        rows = self.begin_constraints()
+        self.log(f"set the uniqueness of a.c to {not self.is_unique}")
+        result = self.server.run(self.rows.config().update({"unique_indexes": [] if self.is_unique else ["u"]}))
+        require_equal(bool(result["errors"]), clashes(rows), "unique", f"the outcome {result}")
+        self.is_unique ^= not result["errors"]
+        self.settle(rows)
+
+    @step(weight=2)
+    def toggle_expiry(self):
+        rows = self.begin_constraints()
+        self.is_paused = not self.is_paused
+        self.log(f"{'pause' if self.is_paused else 'resume'} the expiry of a.c")
+        self.server.run(self.rows.config().update({"expiry": {"paused": self.is_paused}}))
+        self.settle(rows)
+
+    @step(weight=2, when=lambda self: self.table is not None and self.table.rows)
+    def undo_deletion_after_reuse(self):
+        old, since = self.choose(self.table.rows.values()), self.since_now()
+        self.log(f"delete {old} from a.c, write another row, and undo the deletion")
+        self.server.run(self.rows.get(old["id"]).delete())
+        self.settle({key: row for key, row in self.table.rows.items() if row is not old})
+        until = time_text(self.model.snapshots[-1].time_ms)
+        other = self.choose([key for key in KEYS if key != old["id"]])
+        self.write_rows([{"id": other, "u": self.choose([old["u"], *VALUES]), "at": FUTURE}])
+        rows = self.table.rows | {old["id"]: old}
+        request = {"user": "admin", "since": since, "until": until, "atomic": self.choose([None, False, True])}
+        for dry_run in (True, False):
+            done = self.server.job("undos", request | {"dry_run": dry_run})
+            require_equal(done["inserted"], int(self.allows(rows)), "unique", "rows that the undo restores")
+        self.settle(rows if self.allows(rows) else self.table.rows)
+
+    @step(when=lambda self: self.table is not None and not self.is_paused and len(KEYS) not in self.table.rows)
+    def undo_expiry(self):
+        row, since = {"id": len(KEYS), "u": len(VALUES), "at": PAST}, self.since_now()
+        self.log(f"let {row} expire in a.c, and undo that")
+        self.write_rows([row])
+        done = self.server.job("undos", {"user": "(expiry)", "since": since})
+        require("pauses row expiry" in str(done["warnings"]), "expiry", "the undo does not say that it pauses expiry")
+        self.is_paused = True
+        self.settle(self.table.rows | {row["id"]: row})
+
+    @step(when=lambda self: self.table is not None)
+    def restore_constrained_table(self):
+        target, rows, self.is_unique = self.choose(self.pasts)
+        self.log(f"restore a.c in place to {target}")
+        self.server.job("restores", {"table": self.table.full_name, "to": target, "replace": True})
+        self.is_paused = True
+        self.settle(rows)
+
+    @step(when=lambda self: self.table is not None)
+    def restore_constrained_rows(self):
+        target, past, _ = self.choose(self.pasts)
+        keys = sorted({self.choose(KEYS), self.choose(KEYS)})
+        self.log(f"restore the keys {keys} of a.c to {target}")
+        rows = self.table.rows | {key: past[key] for key in keys if key in past}
+        try:
+            self.server.job("restores", {"table": self.table.full_name, "to": target, "keys": keys})
+        except JobFailed as error:
+            require(not self.allows(rows), "restore-failed", str(error))
+        else:
+            require(self.allows(rows), "unique", "a restore wrote a duplicate")
+            self.settle(rows)
+
+    def check_state(self):
+        super().check_state()
+        if self.table is not None:
+            expected = {"expiry": {"index": "at", "paused": self.is_paused}}
+            expected |= {"unique_indexes": ["u"]} if self.is_unique else {}
+            actual = self.server.run(self.rows.config().pluck("unique_indexes", "expiry"))
+            require_equal(actual, expected, "constraints-changed", "the configuration of a.c")
+            issues = self.server.run(SYSTEM.table("current_issues").filter({"type": "expiry_paused"}).count())
+            require_equal(issues, int(self.is_paused), "expiry", "issues about paused expiry")
