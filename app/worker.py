@@ -42,6 +42,7 @@ JOBS: Final = {
     "verify": "rewinddb.backup.vault_jobs",
     "drill": "rewinddb.backup.vault_jobs",
     "synthesise": "rewinddb.backup.vault_jobs",
+    "consolidate": "rewinddb.backup.vault_jobs",
     "sync": "rewinddb.backup.vault_jobs",
     "read_tables": "rewinddb.backup.recovery.restore_jobs",
     "find_versions": "rewinddb.backup.recovery.restore_jobs",

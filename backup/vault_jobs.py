@@ -11,15 +11,19 @@ from contextlib import suppress
 from typing import Any, Final
 
 from rewinddb.backup.images.capture import capture as capture_image
+from rewinddb.backup.images.consolidation import consolidate as consolidate_chains
 from rewinddb.backup.images.expire import delete_image, delete_images
 from rewinddb.backup.images.expire import expire as apply_retention
 from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.incremental import capture_incremental
 from rewinddb.backup.recovery.synthesis import synthesise as synthesise_image
 from rewinddb.backup.recovery.verify import verify as verify_vault
 from rewinddb.backup.vault_requests import (
     CapturedImage,
     CaptureImage,
     CheckAccess,
+    ConsolidateImages,
+    ConsolidationReport,
     DeleteImages,
     DeletionReport,
     DrillReport,
@@ -71,7 +75,12 @@ def capture(request: CaptureImage, pipe: WorkerPipe[VaultOpened, WriteImage]) ->
         while (command := pipe.latest_command(timeout_s=60)) is None:
             pass  # this process exits if the server does
         with CheckpointReader(command.checkpoint) as checkpoint:
-            captured = capture_image(checkpoint, vault, command.image, pipe.progress)
+            if command.incremental is None:
+                captured, reason = capture_image(checkpoint, vault, command.image, pipe.progress), ""
+            else:
+                captured, reason = capture_incremental(
+                    checkpoint, vault, command.image, command.incremental, pipe.progress
+                )
         if command.hold:
             try:
                 holds.hold(vault, command.image.image)
@@ -79,7 +88,7 @@ def capture(request: CaptureImage, pipe: WorkerPipe[VaultOpened, WriteImage]) ->
                 with suppress(RewindError):  # a backup that is reported as failed must not be listed
                     delete_image(vault, command.image.image)
                 raise
-        return CapturedImage(summarize_image(captured.manifest), captured.sha256)
+        return CapturedImage(summarize_image(captured.manifest), captured.sha256, reason)
 
 
 def check_access(request: CheckAccess, pipe: SimplePipe) -> None:
@@ -141,6 +150,12 @@ def synthesise(request: SynthesiseImage, pipe: SimplePipe) -> ImageSummary:
     with check_still_mounted(vault):
         manifest = synthesise_image(vault, request.scratch, image_name, request.server_version, progress_reporter(pipe))
         return summarize_image(manifest)
+
+
+def consolidate(request: ConsolidateImages, pipe: SimplePipe) -> ConsolidationReport:
+    vault = _open_for_writing(request.vault, request)
+    with check_still_mounted(vault):
+        return ConsolidationReport(list(map(summarize_image, consolidate_chains(vault, progress_reporter(pipe)))))
 
 
 def sync(request: SyncVault, pipe: SimplePipe) -> SyncReport:

@@ -125,15 +125,38 @@ class VaultOpened(Event, tag="opened", frozen=True):
     label: Label | None
 
 
+class IncrementalOptions(Struct, frozen=True, kw_only=True):
+    """What a backup needs in order to be incremental.
+
+    Attributes:
+        max_incrementals: the most incremental backups in a chain.
+        log: the extent of the server's log, up to the checkpoint's entry.
+        checkpoints_dir: where older files of that log are retained.
+        scratch: a directory that the server deletes afterwards.
+    """
+
+    max_incrementals: int
+    log: Known
+    log_dir: Path
+    checkpoints_dir: Path | None = None
+    scratch: Path
+
+
 class WriteImage(Command, tag="write_image", frozen=True):
+    """Without `incremental`, the backup is full."""
+
     checkpoint: Path
     image: CaptureRequest
     hold: bool
+    incremental: IncrementalOptions | None = None
 
 
 class CapturedImage(Struct, frozen=True):
+    """`full_because` says why the backup is full although it was allowed to be incremental, or is ""."""
+
     summary: ImageSummary
     manifest_sha256: str
+    full_because: str = ""
 
 
 class CaptureImage(WorkerRequest[CapturedImage, VaultOpened, WriteImage], tag="capture", frozen=True, kw_only=True):
@@ -213,6 +236,12 @@ class HoldReport(Struct, frozen=True):
     held: bool
 
 
+class ConsolidationReport(Struct, frozen=True):
+    """The new full backups. Each names the incremental one that it equals as its `parent`."""
+
+    images: list[ImageSummary]
+
+
 class SyncReport(Struct, frozen=True):
     """What was copied, not counting existing objects. `problems` describes what could not be copied."""
 
@@ -262,6 +291,10 @@ class RunDrill(VaultRequest[DrillReport], tag="drill", frozen=True, kw_only=True
 class SynthesiseImage(WriteRequest[ImageSummary], tag="synthesise", frozen=True, kw_only=True):
     scratch: Path
     server_version: str
+
+
+class ConsolidateImages(WriteRequest[ConsolidationReport], tag="consolidate", frozen=True, kw_only=True):
+    pass
 
 
 class SyncVault(WriteRequest[SyncReport], tag="sync", frozen=True, kw_only=True):

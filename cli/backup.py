@@ -1,4 +1,4 @@
-"""The backup commands: `backup`, `backups`, `verify`, `drill`, `expire` and `hold`.
+"""The backup commands: `backup`, `backups`, `verify`, `drill`, `consolidate`, `expire` and `hold`.
 
 By default the server does the work, as a job. With --vault URL the command works on the vault directly.
 """
@@ -38,7 +38,7 @@ from rewinddb.cli.vault_arguments import (
     split_names,
     vault_options,
 )
-from rewinddb.cli.vault_listing import format_vault, summarize_unreachable_vault, summarize_vault
+from rewinddb.cli.vault_listing import format_kind, format_vault, summarize_unreachable_vault, summarize_vault
 from rewinddb.model.digits import parse_digits
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import format_size, plural
@@ -52,33 +52,42 @@ DEPTHS: Final = ("manifest", "files", "rows")
 @export_option
 @click.option("--name", help="Its name in the system tables `backups` and `backup_log`.")
 @click.option("--max-rate", type=click.IntRange(1), metavar="BYTES", help="Limit in bytes per second.")
+@click.option("--full", is_flag=True, help="Store all rows, not only those that changed since the last backup.")
 @click.option("--hold", is_flag=True, help="Exempt it from retention.")
 @click.option("--vault", "vaults", multiple=True, metavar="NAME", help="Only into this vault; may be repeated. [all]")
 @client_options
 def backup(
     selected: tuple[str, ...], name: str | None, max_rate: int | None, hold: bool, vaults: tuple[str, ...], **flags: Any
 ) -> None:
-    """Take a base backup of the server, or of some databases or tables, and wait until it is verified."""
+    """Take a base backup of the server, or of some databases or tables, and wait until it is verified.
+
+    The backup is incremental if the vault has an earlier one to build on.
+    """
     output = Output(flags)
     with output.errors(), AdminClient(pop_connection_params(flags)) as client:
         if any("/" in vault for vault in vaults):
             raise BadSetting("--vault takes names of the server's vaults here; `rewinddb vault add` adds one.")
         request = {**split_names(selected), "vaults": list(vaults), "hold": hold}
-        request |= without_none({"name": name or None, "max_bytes_per_s": max_rate})
+        request |= without_none({"name": name or None, "max_bytes_per_s": max_rate, "full": flags["full"] or None})
         row = client.run_job("backups", request, "backup", quiet=output.quiet)
         lines = [
             f"{plural(row['rows'], 'row')}, {format_size(row['bytes'])}, as of log index {row['log_index']}",
             *([f"taken by {row['server']}"] if row.get("server") else []),
-            *(
-                f"image {image['image']} in vault {image['vault']} ({image['url']}), {format_size(image['bytes'])}"
-                for image in row["images"]
-            ),
+            *(line for image in row["images"] for line in _format_stored_image(image)),
             f"{row['seconds']:.2f} seconds, {format_rate(row['rows'], row['seconds'])}",
             "backup successful",
         ]
         for warning in row["warnings"]:
             output.warn(warning)
         output.done(lines, row)
+
+
+def _format_stored_image(image: Row) -> list[str]:
+    reason = f", because {image['full_because']}" if image.get("full_because") else ""
+    return [
+        f"image {image['image']} in vault {image['vault']} ({image['url']}), {format_size(image['bytes'])}",
+        f"    {format_kind(image)}{reason}",
+    ]
 
 
 @click.group("backups", cls=SectionedGroup, invoke_without_command=True, epilog=EXIT_CODES)
@@ -293,6 +302,35 @@ def _format_drill(name: str, result: Row) -> list[str]:
         *([ready + plural(indexes, "index", "indexes")] if indexes else []),
         *format_gap_lines(result),
     ]
+
+
+@click.command("consolidate", cls=SectionedCommand, epilog=EXIT_CODES)
+@vault_options
+@client_options
+def consolidate(**flags: Any) -> None:
+    """Merge the newest chain of incremental backups into a full backup, without reading the server's data.
+
+    The chain stays until the retention policy deletes it.
+    """
+
+    def run_locally(vault: Vault, progress: RestoreProgressBar) -> object:
+        from rewinddb.backup import vault_jobs
+        from rewinddb.backup.vault_requests import ConsolidateImages
+        from rewinddb.backup.vaults.access import VaultRef
+
+        request = ConsolidateImages(vault=VaultRef(task.vault_args.access()))
+        return vault_jobs.consolidate(request, _ProgressPipe(progress))
+
+    task = VaultTask("consolidate", flags)
+    with task.output.errors():
+        task.run({"task": "consolidate"}, run_locally, _format_consolidation)
+
+
+def _format_consolidation(name: str, result: Row) -> list[str]:
+    return [
+        f"{name}: full image {image['image']} from {image['parent']}, {format_size(image['stored_bytes'])}"
+        for image in result["images"]
+    ] or [f"{name}: nothing to consolidate: there is no incremental backup after the last full one"]
 
 
 @click.command("expire", cls=SectionedCommand, epilog=EXIT_CODES)

@@ -49,6 +49,7 @@ SECTIONS: dict[str, dict[str, Subcommand]] = {
         "schedule": Subcommand("vault", "schedule", "Schedule backups and checks."),
         "verify": Subcommand("backup", "verify", "Check the integrity of backups."),
         "drill": Subcommand("backup", "drill", "Test a restore in a temporary directory."),
+        "consolidate": Subcommand("backup", "consolidate", "Merge incremental backups into a full one."),
         "hold": Subcommand("backup", "hold", "Exempt a backup from retention."),
         "expire": Subcommand("backup", "expire", "Delete backups according to the retention policy."),
     },

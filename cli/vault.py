@@ -33,7 +33,7 @@ STARTING: Final = "starting"
 CHECKING: Final = "checking"
 OK: Final = "ok"
 UNUSABLE: Final = {"refused": "was refused", "unavailable": "cannot be written to"}  # by state
-ACTIONS: Final = ("backup", "verify", "drill", "expire", "synthesise", "sync", "look")
+ACTIONS: Final = ("backup", "verify", "drill", "expire", "consolidate", "synthesise", "sync", "look")
 SCHEDULES: Final = "backup_schedules"
 
 Check = tuple[str, str]
@@ -141,7 +141,7 @@ def list_vaults(**flags: Any) -> None:
 @vault_options
 @client_options
 def check(name: str | None, **flags: Any) -> None:
-    """Check that each vault is reachable, belongs to this cluster, and has a full backup and the latest log."""
+    """Check that each vault is reachable, belongs to this cluster, and has a base backup and the latest log."""
     output, vault_args = Output(flags), VaultArguments.pop_from(flags)
     with output.errors():
         if vault_args.is_url:
@@ -176,11 +176,11 @@ def _check_server_vault(client: AdminClient, row: Row) -> list[Check]:
 
 def _check_contents(name: str, contents: Row) -> list[Check]:
     damaged = contents["damaged"]
-    has_full_backup = any(not image["selection"] for image in contents["images"])
+    has_backup = any(not image["selection"] and not image.get("damage") for image in contents["images"])
     return [
         (f"{name}: can be read", ""),
         (f"{name}: manifests open", damaged[0]["why"] if damaged else ""),
-        (f"{name}: has an image of the whole server", "" if has_full_backup else "take one with `rewinddb backup`"),
+        (f"{name}: has an image of the whole server", "" if has_backup else "take one with `rewinddb backup`"),
     ]
 
 
@@ -245,6 +245,7 @@ def schedule() -> None:
 )
 @export_option
 @click.option("--vault", "vaults", multiple=True, metavar="NAME", help="Only this vault; may be repeated. [all]")
+@click.option("--full", is_flag=True, default=None, help="For backup: always take a full backup.")
 @click.option("--depth", type=click.Choice(DEPTHS), help="For verify: as in `rewinddb verify`. [files]")
 @click.option("--parts", type=click.IntRange(1), help="For verify: each run checks one of N parts.")
 @click.option("--to", metavar="NAME", help="For sync: the vault to copy to.")
@@ -253,7 +254,7 @@ def add_schedule(name: str, selected: tuple[str, ...], vaults: tuple[str, ...], 
     """Run a task at the times of a cron expression, such as "0 3 * * *"."""
     output = Output(flags)
     with output.errors(), AdminClient(pop_connection_params(flags)) as client:
-        fields = {field: flags[field] for field in ("cron", "timezone", "action", "depth", "parts", "to")}
+        fields = {field: flags[field] for field in ("cron", "timezone", "action", "full", "depth", "parts", "to")}
         fields |= {"id": str(uuid4()), "name": name, "vaults": list(vaults), **split_names(selected)}
         client.insert(SCHEDULES, without_none(fields))
         row = client.row_by_name(SCHEDULES, name)
@@ -261,7 +262,7 @@ def add_schedule(name: str, selected: tuple[str, ...], vaults: tuple[str, ...], 
 
 
 def _format_schedule(row: Row) -> str:
-    task = " ".join([str(row["action"]), *row["databases"], *row["tables"]])
+    task = " ".join([*["full"] * row.get("full", False), str(row["action"]), *row["databases"], *row["tables"]])
     next_run = f", next {row['next_run']}" if row["next_run"] else ""
     runs = plural(row["runs"], "run") + ("" if row["enabled"] else ", paused")
     return f"{row['name']}: {task} at {row['cron']} ({row['timezone']}){next_run}, {runs}"

@@ -144,9 +144,17 @@ def _format_image(image: Row) -> list[str]:
     lines = [
         f"    image: {image['image']}{'  (held)' if image.get('held') else ''}",
         f"        of: {selection}, {plural(len(image['tables']), 'table')}, log index {image['log_index']}",
+        f"        kind: {format_kind(image)}",
         f"        time: {image['time']}, taken in {image['seconds']:.1f} s",
         f"        rows: {image['rows']}, {format_size(image['bytes'])}, stored as {format_size(image['stored_bytes'])}",
     ]
     if image["parent"]:
-        lines.append(f"        synthesized from: {image['parent']} and the log")
+        lines.append(f"        built in the vault from: {image['parent']}")
+    if image.get("damage"):
+        lines.append(f"        DAMAGED: {image['damage']}")
     return lines
+
+
+def format_kind(image: Row) -> str:
+    """Formats the kind of a base backup. Servers of earlier builds do not report it."""
+    return f"incremental, depends on {image['depends_on']}" if image.get("depends_on") else "full"

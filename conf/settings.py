@@ -175,6 +175,7 @@ class Backup:
     enabled: bool = True
     max_log_bytes: int = integer(8 * GIB, 1 * MIB, 1 << 46)
     max_bytes_per_second: int = integer(0, 0, 1 << 40)
+    max_incremental_backups: int = integer(14, 0, 100)
     stall_timeout_ms: int = integer(600_000, 1_000, 86_400_000)
     alarm_gap_ms: int = integer(60_000, 1_000, 86_400_000)
     alarm_age_ms: int = integer(172_800_000, 0, 31_536_000_000)

@@ -186,6 +186,8 @@ backup:
   max_log_bytes: 8_589_934_592
   # The rate limit for reading a base backup. 0: no limit.
   max_bytes_per_second: 0
+  # The most incremental base backups after a full one. 0: every backup is full.
+  max_incremental_backups: 14
   # A vault operation that makes no progress for this long counts as stalled.
   stall_timeout_ms: 600_000
   # The archive lag, and the age of the newest backup, above which current_issues reports an issue. An age of 0 disables

@@ -6,7 +6,7 @@ It consists of hard links, which retain disk space until the directory is delete
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import Final, NamedTuple
@@ -60,6 +60,11 @@ class CheckpointReader:
     def index_ready(self, index_id: int) -> bool:
         """Whether a secondary index is complete."""
         return self._reader.get(ready_key(index_id)) is not None
+
+    def get_many(self, table_id: int, keys: Sequence[bytes]) -> list[bytes | None]:
+        """The rows in the order of `keys`, with None for missing rows."""
+        prefix = table_prefix(table_id)
+        return self._reader.get_many([prefix + key for key in keys])
 
     def span(self, table_id: int) -> tuple[bytes, bytes] | None:
         """The key range [low, high) of a table's rows; None if it has none."""

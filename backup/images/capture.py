@@ -7,15 +7,16 @@ complete.
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
+from rewinddb.backup.images.capture_changes import ChangeSet, capture_changes
 from rewinddb.backup.images.capture_tables import Progress, capture_tables
 from rewinddb.backup.images.expire import delete_image
-from rewinddb.backup.vaults.manifest import CaptureRequest, ImageManifest, encode
+from rewinddb.backup.vaults.manifest import FORMAT, INCREMENTAL_FORMAT, CaptureRequest, ImageManifest, encode
 from rewinddb.backup.vaults.vault import Vault
-from rewinddb.backup.vaults.vault_contents import IMAGES
+from rewinddb.backup.vaults.vault_contents import IMAGES, manifest_name
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import RewindError, UnfitArchive
@@ -77,25 +78,44 @@ class CaptureResult(NamedTuple):
     sha256: str
 
 
-def capture(image: CheckpointReader, vault: Vault, request: CaptureRequest, progress: Progress) -> CaptureResult:
-    """Stores a base backup of a checkpoint. Raises VaultUnavailable, UnfitArchive or Corrupt.
+def capture(
+    image: CheckpointReader, vault: Vault, request: CaptureRequest, progress: Progress, changes: ChangeSet | None = None
+) -> CaptureResult:
+    """Stores a base backup of a checkpoint: an incremental one if `changes` are given, otherwise a full one.
 
-    On failure it tries to delete the partial backup, so that a full vault still has room for the log.
+    Raises VaultUnavailable, UnfitArchive or Corrupt.
     """
+    with deleting_on_failure(vault, request.image):
+        return store_manifest(vault, _store_blocks(image, vault, request, progress, changes))
+
+
+@contextmanager
+def deleting_on_failure(vault: Vault, image: str) -> Iterator[None]:
+    """Tries to delete an unfinished backup after an error, so that a vault without space has room for the log."""
     try:
-        return _capture(image, vault, request, progress)
+        yield
     except RewindError:
         with suppress(RewindError):  # keep the original error
-            delete_image(vault, request.image)
+            delete_image(vault, image)
         raise
 
 
-def _capture(image: CheckpointReader, vault: Vault, request: CaptureRequest, progress: Progress) -> CaptureResult:
+def _store_blocks(
+    image: CheckpointReader, vault: Vault, request: CaptureRequest, progress: Progress, changes: ChangeSet | None
+) -> ImageManifest:
     began_s = time.monotonic()
     tables = selected_tables(image.catalog, request.selection)
     directory = f"{IMAGES}/{request.image}"
-    images = capture_tables(image, vault, tables, directory, request.max_bytes_per_s, progress)
-    manifest = ImageManifest(
+    whole = [table for table in tables if changes is None or table.table_id not in changes.tables]
+    images = capture_tables(image, vault, whole, directory, request.max_bytes_per_s, progress)
+    if changes is not None:
+        done_rows, done_bytes = sum(table.rows for table in images), sum(table.row_bytes for table in images)
+
+        def report(what: str, rows: int, size: int) -> None:
+            progress(what, done_rows + rows, done_bytes + size)
+
+        images += capture_changes(image, vault, changes, directory, request.max_bytes_per_s, report)
+    return ImageManifest(
         image=request.image,
         cluster_id=request.cluster_id,
         log_index=image.applied_index,
@@ -106,12 +126,19 @@ def _capture(image: CheckpointReader, vault: Vault, request: CaptureRequest, pro
         server_version=request.server_version,
         selection=request.selection,
         catalog=tuple(selected_catalog(image.catalog, tables, not request.selection)),
-        tables=tuple(images),
+        tables=tuple(sorted(images, key=lambda table: table.table_id)),
         parent=request.parent,
         next_id=image.catalog.next_id,
         left_out=excluded_tables(image.catalog, tables),
+        format=FORMAT if changes is None else INCREMENTAL_FORMAT,
+        depends_on=None if changes is None else changes.parent.image,
+        ancestors=() if changes is None else changes.parent.chain,
     )
-    name = f"{directory}/manifest"
+
+
+def store_manifest(vault: Vault, manifest: ImageManifest) -> CaptureResult:
+    """Completes a base backup whose blocks are stored."""
+    name = manifest_name(manifest.image)
     text = encode(manifest)
     sha256, _ = vault.put(name, text)
     if vault.get(name, sha256) != text:

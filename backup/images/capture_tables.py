@@ -7,7 +7,6 @@ The resulting blocks are in key order and cover all rows.
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import CancelledError, ProcessPoolExecutor
 from concurrent.futures.process import BrokenProcessPool
@@ -25,6 +24,7 @@ from rewinddb.backup.images.block_writer import (
     worker_vault,
 )
 from rewinddb.backup.images.key_ranges import KeyRange, KeyRangeQueue
+from rewinddb.backup.images.rate_limit import RateLimit
 from rewinddb.backup.vaults.manifest import TableImage
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model.catalog import Table
@@ -36,7 +36,6 @@ RANGE_BYTES: Final = 16 << 20  # bytes read from a key range before an idle proc
 RANGE_BLOCKS: Final = 100  # block numbers reserved per range, which has at most RANGE_BYTES / BLOCK_BYTES + 1 blocks
 MIN_PARALLEL_ROWS: Final = 100_000  # with fewer rows, worker processes cost more than they save
 MIN_PARALLEL_BYTES_PER_S: Final = 64 << 20  # below this rate limit, one process is fast enough
-HEARTBEAT_INTERVAL_S: Final = 5.0
 
 Progress = Callable[[str, int, int], None]
 """Called periodically with (table name, rows done, bytes done)."""
@@ -96,9 +95,7 @@ class RangeReader:
         self._image = image
         self._writer = BlockWriter(vault)
         self._directories = directories
-        self._bytes_per_s = bytes_per_s
-        self._bytes = 0
-        self._began_s = time.monotonic()
+        self._limit = RateLimit(bytes_per_s)
 
     def read(self, key_range: KeyRange, on_progress: Callable[[int, int], None]) -> RangeResult:
         """Reads about RANGE_BYTES from the start of a range and starts uploading its blocks.
@@ -113,7 +110,7 @@ class RangeReader:
             row_bytes = sum(map(len, rows))
             size += row_bytes + sum(map(len, keys))
             on_progress(len(rows), row_bytes)
-            self._wait_for_limit(row_bytes, lambda: on_progress(0, 0))
+            self._limit.wait(row_bytes, lambda: on_progress(0, 0))
             if size >= RANGE_BYTES:
                 return RangeResult(uploaded, keys[-1] + b"\0")
         return RangeResult(uploaded, None)
@@ -121,15 +118,6 @@ class RangeReader:
     def finish(self) -> list[StoredBlock]:
         """Waits for the remaining uploads."""
         return self._writer.finish()
-
-    def _wait_for_limit(self, row_bytes: int, on_progress: Callable[[], None]) -> None:
-        self._bytes += row_bytes
-        while self._bytes_per_s:
-            ahead_s = self._bytes / self._bytes_per_s - (time.monotonic() - self._began_s)
-            if ahead_s <= 0:
-                return
-            time.sleep(min(ahead_s, HEARTBEAT_INTERVAL_S))
-            on_progress()
 
     def close(self) -> None:
         self._writer.close()

@@ -13,6 +13,7 @@ from pathlib import Path
 from msgspec import UNSET
 
 from rewinddb.backup.images.image_loading import Progress, max_worker_count
+from rewinddb.backup.images.integrity import recording_damage
 from rewinddb.backup.recovery.gap_report import gaps_at_restore
 from rewinddb.backup.recovery.index_build import check_and_build_indexes
 from rewinddb.backup.recovery.rebuild import rebuild
@@ -28,7 +29,7 @@ from rewinddb.storage.checkpoint_reader import CheckpointReader
 
 
 def drill(vault: Vault, scratch: Path, progress: Progress) -> DrillReport:
-    """Raises the errors of a restore."""
+    """Raises the errors of a restore. A damaged base backup is marked in the vault."""
     began_s = time.monotonic()
     contents = select_history(list_contents(vault))
     plan = plan_restore(contents.images, contents.segments, StopPoint(newest=True), contents.marks)
@@ -37,7 +38,8 @@ def drill(vault: Vault, scratch: Path, progress: Progress) -> DrillReport:
     scratch.parent.mkdir(parents=True, exist_ok=True)
     report = VerifyReport("rows")
     try:
-        rebuilt = rebuild(source, scratch, progress, workers=max_worker_count())
+        with recording_damage(vault, plan.image):
+            rebuilt = rebuild(source, scratch, progress, workers=max_worker_count())
         indexes = check_and_build_indexes(scratch, rebuilt.catalog, progress)
         restore_s = time.monotonic() - began_s
         with CheckpointReader(scratch) as found:
@@ -46,7 +48,7 @@ def drill(vault: Vault, scratch: Path, progress: Progress) -> DrillReport:
                 if counted[table_id] != count:
                     report.add(f"table number {table_id} has {counted[table_id]} rows, but counts {count}")
             if found.applied_index == plan.image.log_index:
-                report.problems += compare_with_manifest(found, plan.image)
+                report.problems += compare_with_manifest(found, plan.image, vault)
     finally:
         shutil.rmtree(scratch, ignore_errors=True)
     steps = _plan_from_previous_image(contents, plan.image)

@@ -22,6 +22,7 @@ class BackupContext:
         in_thread: calls a blocking function in a thread.
         stall_s: the time after which a silent worker is killed.
         max_bytes_per_s: the default rate limit of base backups; 0 for none.
+        max_incrementals: the most incremental backups in a chain.
     """
 
     documents: SystemDocuments
@@ -33,6 +34,7 @@ class BackupContext:
     server_version: str
     stall_s: float
     max_bytes_per_s: int
+    max_incrementals: int = 0
 
     @property
     def work_dir(self) -> Path:

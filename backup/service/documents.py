@@ -14,6 +14,7 @@ from msgspec import UNSET, UnsetType, structs
 
 from rewinddb.backup.service.cron import check_cron
 from rewinddb.backup.vaults.access import ACCESS_FIELDS, NAME, VaultAccess, VaultRef, parse_access, stored_access
+from rewinddb.backup.vaults.manifest import FULL
 from rewinddb.backup.vaults.retention import POLICY_FIELDS, parse_policy
 from rewinddb.backup.vaults.sealing import DEFAULT_LEVEL
 from rewinddb.backup.vaults.vault import Label, check_new_url
@@ -24,7 +25,7 @@ from rewinddb.server.jobs.documents import Collection, Document, Timestamp, repl
 from rewinddb.server.jobs.queue import JobDocument
 from rewinddb.server.system_tables.row_parser import RowParser, checked, refuse
 
-SCHEDULED_TASKS: Final = ("verify", "drill", "expire", "synthesise", "sync", "look")
+SCHEDULED_TASKS: Final = ("verify", "drill", "expire", "consolidate", "synthesise", "sync", "look")
 IMAGE_TASKS: Final = ("hold", "release", "delete")  # tasks on named base backups
 TASK_KINDS: Final = (*SCHEDULED_TASKS, *IMAGE_TASKS)
 ACTIONS: Final = ("backup", *SCHEDULED_TASKS)
@@ -78,24 +79,34 @@ class VaultDocument(Document, frozen=True, kw_only=True):
 
 
 class StoredImage(Document, frozen=True, kw_only=True):
-    """A base backup that a job wrote to one vault."""
+    """A base backup that a job wrote to one vault.
+
+    Attributes:
+        bytes: the size of the objects that it added.
+        depends_on: the parent of an incremental backup.
+        full_because: why it is full, unless that was requested.
+    """
 
     vault: str
     url: str
     image: str
     bytes: int = 0
     manifest_sha256: str | None = None
+    kind: str = FULL
+    depends_on: str | None = None
+    full_because: str | None = None
     expired: bool | UnsetType = UNSET
 
 
 class BackupJob(JobDocument, frozen=True, kw_only=True):
-    """A row of `rethinkdb.backups`. `server` is the member that takes the backup."""
+    """A row of `rethinkdb.backups`. `server` is the member that takes the backup; `full` forbids increments."""
 
     databases: list[str] = []
     tables: list[str] = []
     vaults: list[str]
     max_bytes_per_s: int = 0
     hold: bool = False
+    full: bool = False
     server: str | None = None
     images: list[StoredImage] = []
     warnings: list[str] | UnsetType = UNSET
@@ -145,6 +156,7 @@ class ScheduleDocument(Document, frozen=True, kw_only=True):
     tables: list[str] = []
     vaults: list[str] = []
     depth: str = "files"
+    full: bool = False
     parts: int = 1
     to: str | None = None
     last_due_ms: int
@@ -220,6 +232,7 @@ def parse_backup(key: Any, row: Mapping[str, Any], catalog: Catalog, now_ms: int
         name=fields.text("name") or default_backup_name(databases, tables, now_ms),
         max_bytes_per_s=fields.number("max_bytes_per_s", 0, 0, 1 << 40),
         hold=fields.flag("hold", False),
+        full=fields.flag("full", False),
     )
     waits = fields.flag("wait", False)
     fields.end()
@@ -276,6 +289,7 @@ def parse_schedule(key: Any, row: Mapping[str, Any], catalog: Catalog, now_ms: i
         tables=fields.names("tables", "table"),
         vaults=fields.names("vaults", "vault"),
         depth=fields.text("depth", "files", DEPTHS),
+        full=fields.flag("full", False),
         parts=fields.number("parts", 1, 1, MAX_VERIFY_PARTS),
         to=fields.text("to"),
         last_due_ms=now_ms,
@@ -291,6 +305,8 @@ def parse_schedule(key: Any, row: Mapping[str, Any], catalog: Catalog, now_ms: i
     _check_vault_names(catalog, [*schedule.vaults, *filter(None, [schedule.to])])
     if schedule.action == "sync" and schedule.enabled and not schedule.to:
         raise refuse("A schedule with the action `sync` needs a destination `to`.")
+    if schedule.full and schedule.action != "backup":
+        raise refuse("`full` applies only to schedules with the action `backup`.")
     return schedule
 
 

@@ -115,6 +115,7 @@ def _create_job(catalog: Catalog, schedule: ScheduleDocument, now_ms: int) -> Ef
             vaults=vaults,
             databases=schedule.databases,
             tables=schedule.tables,
+            full=schedule.full,
         )
         return BACKUPS.put(catalog, backup.id, backup)
     part = [schedule.runs % schedule.parts + 1, schedule.parts] if schedule.parts > 1 else None

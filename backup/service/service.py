@@ -85,6 +85,7 @@ class BackupService:
             server_version=VERSION,
             stall_s=settings.stall_timeout_ms / 1000,
             max_bytes_per_s=settings.max_bytes_per_second,
+            max_incrementals=settings.max_incremental_backups,
         )
         shutil.rmtree(context.work_dir, ignore_errors=True)  # the scratch files of an earlier process
         self.state = ServerLog(server.node, server.log_store)
@@ -106,7 +107,7 @@ class BackupService:
             access_errors=self.peers.access_errors,
         )
         self._checkpoints = checkpoints
-        self._source = ServerData(server.machine, server.log_store, in_thread)
+        self._source = ServerData(server.machine, server.log_store, in_thread, checkpoints.retained)
         self._backups = BackupRunner(context, self._source, self.archiver)
         self._tasks = VaultTaskRunner(context, self.inventory, server.log_time.retention_ms)
         self._log_store = server.log_store

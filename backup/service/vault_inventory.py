@@ -65,17 +65,17 @@ class VaultInventory:
         return {**fields, "seen": time_at(entry.seen_ms)}
 
     def newest_s(self, vault: VaultDocument) -> float | None:
-        """Returns the time of a vault's newest full backup, or None."""
+        """Returns the time of a vault's newest intact backup of the whole server, or None."""
         since_s, times = vault.added_s, []
         if (entry := self._current(vault)) is not None:
             since_s = entry.seen_ms / 1000
-            times = [image.time_ms / 1000 for image in entry.listing.images if not image.selection]
+            times = [image.time_ms / 1000 for image in entry.listing.images if not (image.selection or image.damage)]
         times += [finished_s for job, _, finished_s in self._stored(vault) if job.is_full and finished_s >= since_s]
         latest_s = self._documents.now_ms() / 1000 + MAX_AHEAD_S
         return max((time_s for time_s in times if time_s <= latest_s), default=None)
 
     def age_s(self) -> float | None:
-        """Returns the age of the newest full backup in any vault, or None."""
+        """Returns the age of the newest whole-server backup in any vault, or None."""
         times = [self.newest_s(vault) for vault in self._documents.all(VAULTS).values()]
         newest_s = max((time_s for time_s in times if time_s is not None), default=None)
         return None if newest_s is None else max(self._documents.now_ms() / 1000 - newest_s, 0.0)
@@ -93,7 +93,7 @@ class VaultInventory:
         ]
 
     def has_lost_all(self, vault: VaultDocument) -> bool:
-        """Whether a vault had full backups and has none now."""
+        """Whether a vault had whole-server backups and has none now."""
         return self.newest_s(vault) is None and any(job.is_full for job, _ in self.lost(vault))
 
     def mark_lost(self, rows: Iterable[Row]) -> Iterator[Row]:

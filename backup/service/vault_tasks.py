@@ -17,6 +17,8 @@ from rewinddb.backup.service.context import BackupContext
 from rewinddb.backup.service.documents import BACKUPS, TASKS, TaskJob, VaultDocument, find_vault, new_task
 from rewinddb.backup.service.vault_inventory import VaultInventory
 from rewinddb.backup.vault_requests import (
+    ConsolidateImages,
+    ConsolidationReport,
     DeleteImages,
     DeletionReport,
     DrillReport,
@@ -48,7 +50,16 @@ log = logging.getLogger("rewinddb.backup")
 RETENTION_USER: Final = "retention"  # `requested_by` of the expiry task that follows a backup
 STALL_CHECK_INTERVAL_S: Final = 1.0
 
-TaskResult = VaultListing | VerifySummary | DrillReport | ImageSummary | SyncReport | DeletionReport | HoldReport
+TaskResult = (
+    VaultListing
+    | VerifySummary
+    | DrillReport
+    | ImageSummary
+    | SyncReport
+    | DeletionReport
+    | HoldReport
+    | ConsolidationReport
+)
 
 
 class VaultTaskRunner:
@@ -88,7 +99,7 @@ class VaultTaskRunner:
             vaults = ", ".join(job.row.vaults)
             raise RewindError(f"There is no image {', '.join(missing)} in any of the vaults {vaults}.")
         for name, result in results.items():
-            if isinstance(result, ImageSummary):
+            if isinstance(result, ImageSummary) or (isinstance(result, ConsolidationReport) and result.images):
                 self.after_new_image(name)
         counted = [
             result for result in results.values() if isinstance(result, VerifySummary | DrillReport | ImageSummary)
@@ -136,7 +147,7 @@ class VaultTaskRunner:
             await self._context.in_thread(shutil.rmtree, scratch, True)
         if isinstance(result, VaultListing):
             self._inventory.record(vault, result, began_ms)
-        elif not _problems(result):
+        elif isinstance(result, VerifySummary) or not _problems(result):  # a verification marks damaged backups
             await self._refresh_listing(vault)
         return result
 
@@ -153,6 +164,8 @@ class VaultTaskRunner:
             case "synthesise":
                 version = self._context.server_version
                 return SynthesiseImage(vault=ref, data_dir=data_dir, scratch=scratch, server_version=version)
+            case "consolidate":
+                return ConsolidateImages(vault=ref, data_dir=data_dir)
             case "sync" if task.to:
                 return SyncVault(vault=ref, data_dir=data_dir, to=self._vault(task.to).ref)
             case "hold" | "release":

@@ -1,4 +1,4 @@
-"""The first base backup, and the second one after 1 % of the rows have changed."""
+"""The first base backup, the second one after 1 % of the rows have changed, and their consolidation."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ CHANGED_SHARE: Final = 0.01
 
 
 def measure(loaded: LoadedServer) -> None:
-    timing, first = loaded.command("backup")
+    timing, first = loaded.command("backup", "--full")
     first_bytes = first["images"][0]["bytes"]
     loaded.report("first backup", f"{first_bytes / MB:.1f} MB in {timing.format_rates(loaded.rows, first['bytes'])}")
     changed = random.Random(0).sample(range(loaded.rows), int(loaded.rows * CHANGED_SHARE))
@@ -25,3 +25,5 @@ def measure(loaded: LoadedServer) -> None:
     second_bytes = second["images"][0]["bytes"]
     share = f"{second_bytes / first_bytes:.1%} of the first"
     loaded.report("second backup, 1 % changed", f"{second_bytes / MB:.1f} MB in {timing.wall_s:.1f} s: {share}")
+    timing, _ = loaded.command("consolidate")
+    loaded.report("consolidation of the two", timing.format_rates(loaded.rows, first["bytes"]))

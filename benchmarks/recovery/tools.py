@@ -26,14 +26,14 @@ def measure(loaded: LoadedServer) -> None:
 
 
 def _measure_backup(loaded: LoadedServer, dump: Path) -> None:
-    timing, row = loaded.command("backup")
+    timing, row = loaded.command("backup", "--full")
     size, stored = row["bytes"], row["images"][0]["bytes"]
     loaded.report("base backup", f"{timing.format_rates(loaded.rows, size)}, {stored / MB:.0f} MB stored")
     dumped = _run_tool(loaded, NICENESS, "rethinkdb-dump", "-e", "bench.rows", "-f", str(dump))
     loaded.report("rethinkdb-dump", f"{dumped.format_rates(loaded.rows, size)}, {dump.stat().st_size / MB:.0f} MB")
     loaded.report("", f"{timing.format_speedup(dumped)}; {stored / dump.stat().st_size:.2f} of the size")
     loaded.report("get", format_latencies(latencies_during(loaded, GET, lambda: time.sleep(GETS_ALONE_S))))
-    during = latencies_during(loaded, GET, lambda: loaded.command("backup"))
+    during = latencies_during(loaded, GET, lambda: loaded.command("backup", "--full"))
     loaded.report("get during a backup", format_latencies(during))
 
 

@@ -54,7 +54,7 @@ def _table_name(table: Any) -> Any:
 
 
 def _backup_database(self: Any, name: str | None = None, wait: bool = True, **fields: Any) -> Any:
-    """Backs up a database and returns its row in `backups`. `fields`: vault, vaults, hold, max_bytes_per_s."""
+    """Backs up a database and returns its row in `backups`. `fields`: vault, vaults, full, hold, max_bytes_per_s."""
     request = _without_none({"name": name, "wait": wait, **fields})
     return _database_name(self).do(
         lambda database: _insert("backups", r.expr(request).merge({"databases": [database]}))

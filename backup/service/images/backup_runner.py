@@ -16,7 +16,7 @@ from rewinddb.backup.service.documents import VAULTS, BackupJob, StoredImage, Va
 from rewinddb.backup.service.images.image_servers import ImageServer, ImageServerLost, LocalImageServer
 from rewinddb.backup.service.images.local_capture import POLL_INTERVAL_S, ServerData
 from rewinddb.backup.service.images.messages import ImageDestination, ImageOutcome, ImageSpec
-from rewinddb.backup.vaults.manifest import image_name
+from rewinddb.backup.vaults.manifest import FULL, INCREMENTAL, image_name
 from rewinddb.backup.vaults.vault import Label
 from rewinddb.model.errors import RewindError
 from rewinddb.server.jobs.documents import LogEvent, ignore_logged_failure, replace
@@ -125,7 +125,8 @@ class BackupRunner:
             for vault in vaults
         ]
         selection = [*job.databases, *job.tables]
-        return ImageSpec(destinations, selection, job.max_bytes_per_s, job.hold, self._source.applied_index)
+        limit = 0 if job.full else self._context.max_incrementals
+        return ImageSpec(destinations, selection, job.max_bytes_per_s, job.hold, self._source.applied_index, limit)
 
     def _record_outcomes(
         self, job: Job[BackupJob], image: str, outcomes: list[tuple[VaultDocument, ImageOutcome]], warnings: list[str]
@@ -140,6 +141,9 @@ class BackupRunner:
                 image=image,
                 bytes=outcome.stored_bytes,
                 manifest_sha256=outcome.manifest_sha256 or None,
+                kind=FULL if outcome.depends_on is None else INCREMENTAL,
+                depends_on=outcome.depends_on,
+                full_because=outcome.full_because or None,
             )
             for vault, outcome in complete
         ]
@@ -156,7 +160,7 @@ class BackupRunner:
         return replace(job.row, rows=totals.rows, bytes=totals.bytes, warnings=warnings, tables_done=totals.tables)
 
     def _clear_missing(self, seen: VaultDocument) -> None:
-        """Records that a new full backup follows the gap in a vault's log, unless there is a newer gap."""
+        """Records that a new whole-server backup follows the gap in a vault's log, unless there is a newer gap."""
 
         def clear(vault: VaultDocument) -> VaultDocument:
             return replace(vault, missing=None) if (vault.url, vault.missing) == (seen.url, seen.missing) else vault

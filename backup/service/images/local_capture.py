@@ -14,9 +14,10 @@ from typing import Any, Final
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
+from rewinddb.backup.service.checkpoints.lifecycle import RetainedHistory
 from rewinddb.backup.service.context import BackupContext
 from rewinddb.backup.service.images.messages import ImageOutcome, ImageSpec
-from rewinddb.backup.vault_requests import CapturedImage, CaptureImage, VaultOpened, WriteImage
+from rewinddb.backup.vault_requests import CapturedImage, CaptureImage, IncrementalOptions, VaultOpened, WriteImage
 from rewinddb.backup.vaults.access import VaultRef, parse_access
 from rewinddb.backup.vaults.manifest import CaptureRequest
 from rewinddb.backup.vaults.vault import Label
@@ -26,6 +27,7 @@ from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.server.jobs.launcher import WorkerLauncher, kill_stalled
 from rewinddb.server.jobs.messages import Progress
 from rewinddb.storage.machine import Machine
+from rewinddb.wal.log_tail import Known
 
 CHECKPOINT_ATTEMPTS: Final = 100
 POLL_INTERVAL_S: Final = 0.05
@@ -36,7 +38,14 @@ CATCH_UP_TIMEOUT_S: Final = 15.0
 class ServerData:
     """This server's data, of which base backups are taken."""
 
-    def __init__(self, machine: Machine, store: LogStore, in_thread: Callable[..., Deferred[Any]]) -> None:
+    def __init__(
+        self,
+        machine: Machine,
+        store: LogStore,
+        in_thread: Callable[..., Deferred[Any]],
+        retained: Callable[[], RetainedHistory],
+    ) -> None:
+        self.retained = retained
         self._machine = machine
         self._store = store
         self._in_thread = in_thread
@@ -48,6 +57,10 @@ class ServerData:
     @property
     def applied_index(self) -> int:
         return self._machine.applied_index
+
+    @property
+    def log_dir(self) -> Path:
+        return Path(self._store.directory)
 
     def count(self, table_id: int) -> int:
         return self._machine.store.count(table_id)
@@ -87,6 +100,8 @@ class VaultCapture:
             tables=[f"{table.db}.{table.table}" for table in summary.tables],
             selection=summary.selection,
             manifest_sha256=captured.manifest_sha256,
+            depends_on=summary.depends_on,
+            full_because=captured.full_because,
         )
 
     def _on_failed(self, failure: Failure) -> None:
@@ -102,6 +117,7 @@ class LocalCapture:
         self._source = source
         self._spec = spec
         self._checkpoint = context.work_dir / f"checkpoint-{secrets.token_hex(6)}"
+        self._scratch = context.work_dir / f"scratch-{secrets.token_hex(6)}"
         self._raft_term = 0
         requests = [
             CaptureImage(
@@ -167,14 +183,27 @@ class LocalCapture:
             selection=tuple(self._spec.selection),
             max_bytes_per_s=self._spec.max_bytes_per_s or context.max_bytes_per_s,
         )
+        command = WriteImage(self._checkpoint, request, self._spec.hold, self._incremental_options())
         for worker in workers:
             worker.last_output_s = context.launcher.seconds()  # until now it was waiting for this command
-            worker.send(WriteImage(self._checkpoint, request, self._spec.hold))
+            worker.send(command)
         while len(outcomes := [vault.outcome for vault in self.vaults if vault.outcome is not None]) < len(workers):
             await context.sleeper.sleep(POLL_INTERVAL_S)
             kill_stalled(workers, context.launcher.seconds(), context.stall_s)
             on_progress()
         return outcomes
+
+    def _incremental_options(self) -> IncrementalOptions | None:
+        if not self._spec.max_incrementals:
+            return None
+        retained = self._source.retained()
+        return IncrementalOptions(
+            max_incrementals=self._spec.max_incrementals,
+            log=Known(retained.first_index, self.log_index, retained.terms),
+            log_dir=self._source.log_dir,
+            checkpoints_dir=retained.directory,
+            scratch=self._scratch,
+        )
 
     # -- at any time
 
@@ -184,6 +213,7 @@ class LocalCapture:
             vault.worker.kill(reason)
 
     async def end(self) -> None:
-        """Kills any remaining workers and deletes the checkpoint."""
+        """Kills any remaining workers and deletes the checkpoint and their scratch files."""
         self.cancel("The backup has ended.")
-        await self._context.in_thread(shutil.rmtree, self._checkpoint, True)
+        for directory in (self._checkpoint, self._scratch):
+            await self._context.in_thread(shutil.rmtree, directory, True)

@@ -36,13 +36,17 @@ class ImageDestination(msgspec.Struct, array_like=True, frozen=True):
 
 
 class ImageSpec(msgspec.Struct, array_like=True, frozen=True):
-    """The requested backup. `selection` is as in `backups`; `from_index` is the lowest acceptable log index."""
+    """The requested backup. `selection` is as in `backups`; `from_index` is the lowest acceptable log index.
+
+    `max_incrementals` limits the chain. It is 0 for a full backup, and from earlier leaders, which read no other kind.
+    """
 
     vaults: list[ImageDestination]
     selection: list[str]
     max_bytes_per_s: int
     hold: bool
     from_index: int
+    max_incrementals: int = 0
 
 
 class ImageOutcome(msgspec.Struct, array_like=True, frozen=True):
@@ -55,6 +59,8 @@ class ImageOutcome(msgspec.Struct, array_like=True, frozen=True):
     tables: list[str] = []
     selection: list[str] = []
     manifest_sha256: str = ""
+    depends_on: str | None = None
+    full_because: str = ""
 
 
 class ImageRequest(msgspec.Struct, array_like=True, frozen=True):

@@ -13,7 +13,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from rewinddb.backup.images import block_writer
+from rewinddb.backup.images import block_writer, rate_limit
 from rewinddb.backup.images import capture_tables as capturing
 from rewinddb.backup.images.block_writer import BlockWriter, kill_pool, sigint_blocked, spare_worker_count
 from rewinddb.backup.images.blocks import read_block
@@ -221,10 +221,10 @@ def test_rate_limit_is_kept_and_progress_is_still_reported(large, tmp_path, monk
     clock = SimpleNamespace(now_s=50.0)
 
     def sleep(seconds):
-        assert 0 < seconds <= capturing.HEARTBEAT_INTERVAL_S
+        assert 0 < seconds <= rate_limit.HEARTBEAT_INTERVAL_S
         clock.now_s += seconds + 0.001  # as a real one does, it takes a little longer
 
-    monkeypatch.setattr(capturing, "time", SimpleNamespace(monotonic=lambda: clock.now_s, sleep=sleep))
+    monkeypatch.setattr(rate_limit, "time", SimpleNamespace(monotonic=lambda: clock.now_s, sleep=sleep))
     monkeypatch.setattr(capturing, "BLOCK_BYTES", 10_000)
     reported = []
     with CheckpointReader(large) as image:
@@ -233,7 +233,7 @@ def test_rate_limit_is_kept_and_progress_is_still_reported(large, tmp_path, monk
             image, Vault(f"file://{tmp_path}/vault"), order, lambda *what: reported.append(what)
         ).manifest
     assert clock.now_s - 50 == pytest.approx(manifest.row_bytes / 100, abs=0.01)
-    assert len(reported) > manifest.row_bytes / 100 / capturing.HEARTBEAT_INTERVAL_S
+    assert len(reported) > manifest.row_bytes / 100 / rate_limit.HEARTBEAT_INTERVAL_S
     assert reported[-1][1:] == (manifest.rows, manifest.row_bytes)
 
 

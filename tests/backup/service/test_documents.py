@@ -53,8 +53,8 @@ SCHEDULE |= {"tables": [], "vaults": [], "depth": "files", "parts": 1, "to": Non
         (
             "backups",
             {},
-            {**BACKUP, "server": None, "images": []},
-            {**CHOSEN, "max_bytes_per_s": 5, "hold": True, "wait": True},
+            {**BACKUP, "full": False, "server": None, "images": []},
+            {**CHOSEN, "max_bytes_per_s": 5, "hold": True, "full": True, "wait": True},
         ),
         (
             "backup_tasks",
@@ -73,7 +73,7 @@ SCHEDULE |= {"tables": [], "vaults": [], "depth": "files", "parts": 1, "to": Non
         (
             "backup_schedules",
             CRON,
-            SCHEDULE,
+            {**SCHEDULE, "full": False},
             {
                 **CHOSEN,
                 "timezone": "Europe/Rome",
