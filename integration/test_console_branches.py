@@ -107,6 +107,47 @@ def test_branch_is_browsed_and_queried(server, conn, people, page):
         BRANCHES.delete().run(conn)
 
 
+def test_diff_of_a_branch_is_shown_and_a_change_reverted(server, conn, people, page):
+    BRANCHES.insert([{"name": "staging"}, {"name": "untouched"}]).run(conn)
+    try:
+        browser = page("branches")
+        browser.click("[aria-label=staging] a[href$='branches/staging']")
+        browser.until("#main", "No difference")
+        with r.connect(host="127.0.0.1", port=BRANCHES.get("staging")["port"].run(conn)) as branch:
+            people.filter(r.row["id"] < 20).update({"contact": {"email": r.row["name"] + "@example.com"}}).run(branch)
+            people.get(0).update({"name": "Ann"}).run(branch)
+            people.get(29).delete().run(branch)
+            people.index_create("email", r.row["contact"]["email"]).run(branch)
+            r.table_create("orders").run(branch)
+            r.table("orders").insert({"id": "o1", "total": 12}).run(branch)
+        browser.click("text=Refresh")
+        card = "[aria-label='test.people']"
+        browser.until(card, r"0 inserted, 1 deleted, 20 changed \(30 → 29 rows\)")
+        browser.until(f"{card} [aria-label=Schema]", r"Index email\s+created")
+        browser.until(f"{card} [aria-label=Fields]", r"contact\s+20\s+0\s+0\s+name\s+0\s+0\s+1")
+        browser.until(f"{card} [aria-label='Sample rows']", "P0 Ann")
+        browser.until("[aria-label='test.orders']", r"created\s+1 row")
+        capture(browser, "branch-diff")
+
+        browser.fill("[aria-label=Comparison]", "untouched")
+        browser.until(card, "1 inserted, 0 deleted, 20 changed")
+        browser.until("[aria-label='test.orders']", "dropped")
+
+        browser.open(f"{address(server)}/?branch=staging#/data/test/people?doc=0")
+        browser.until(".versions", "already existed")
+        capture(browser, "branch-versions")
+        browser.click(".versions li:first-child button.link")
+        browser.until(".dialog", "These fields will change")
+        browser.click("text=Apply")
+        browser.until(".toast", "The change was reverted")
+        browser.click(".drawer [aria-label=Close]")
+        browser.click("text=Diff")
+        assert "name" not in browser.until(f"{card} [aria-label=Fields]", "contact")
+        assert browser.errors() == []
+    finally:
+        BRANCHES.delete().run(conn)
+
+
 def test_only_admin_opens_a_branch(server, conn, page):
     r.db("rethinkdb").table("users").insert({"id": "eve", "password": "right"}).run(conn)
     url = f"{address(server)}/?branch=staging#/data"

@@ -4,7 +4,6 @@ import { formatTime } from '../format';
 import { system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { ConcurrentChange, type DocumentRef, type Row, replaceIfUnchanged, termOf } from '../state/documents';
-import { openBranch } from '../state/branch';
 import { formatDocument, parseDocument } from '../state/document_text';
 import { useFeed } from '../state/feed';
 import { viewedTime } from '../state/route';
@@ -70,7 +69,7 @@ export function Drawer({
     error,
     reload,
   } = useQuery(signal => fetchViewed<Row | null>(termOf(docRef), {}, signal), [docRef, viewedTime.value]);
-  const hasVersions = isAdmin.value && openBranch === null;
+  const hasVersions = isAdmin.value;
   const isPast = viewedTime.value !== null;
   // The initial value triggers a reload once the feed is open, so no change is missed.
   const interruption = useFeed(
@@ -175,13 +174,7 @@ export function Drawer({
         </section>
         <section class="half" aria-label="Versions">
           <h3>Versions</h3>
-          {!hasVersions && (
-            <p class="muted">
-              {openBranch === null
-                ? 'Only admin can view earlier versions.'
-                : 'The console does not show versions in a branch.'}
-            </p>
-          )}
+          {!hasVersions && <p class="muted">Only admin can view earlier versions.</p>}
           {hasVersions && past.isLoading && !past.value && <p class="muted">Reading earlier versions …</p>}
           <ErrorMessage error={past.error} />
           <Gaps gaps={past.value?.not_in_step} />

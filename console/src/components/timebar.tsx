@@ -19,6 +19,9 @@ export function TimeBar() {
         <span class="grow">
           You are in the branch <strong>{openBranch}</strong>. Changes affect only this branch.
         </span>
+        <a class="button" href={`./#/branches/${encodeURIComponent(openBranch)}`}>
+          Diff
+        </a>
         <a class="button" href="./#/branches">
           Leave
         </a>

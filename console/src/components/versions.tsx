@@ -1,6 +1,7 @@
 // The versions of a document with their user and query, and the dialogs that revert or restore one.
 import { useRef, useState } from 'preact/hooks';
 import { formatTime } from '../format';
+import { openBranch } from '../state/branch';
 import { type DocumentRef, type Row, replaceIfUnchanged, withField } from '../state/documents';
 import { useQuery } from '../state/query';
 import type { Undo } from '../state/undos';
@@ -92,7 +93,7 @@ function Item({
               Revert this change
             </button>
           )}
-          {query && <a href={urlOf(query)}>All changes by this query</a>}
+          {query && openBranch === null && <a href={urlOf(query)}>All changes by this query</a>}
         </div>
       )}
     </li>

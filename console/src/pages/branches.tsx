@@ -1,6 +1,7 @@
 import { useState } from 'preact/hooks';
 import { NewBranch } from '../branches/create';
 import { ConnectSnippet } from '../branches/connect';
+import { BranchDiff } from '../branches/diff';
 import { type Branch, describeOrigin } from '../branches/branch';
 import { ago, bytes, msOf, seconds } from '../format';
 import { Dialog, Empty, Pill, ErrorMessage, notify } from '../components/controls';
@@ -8,7 +9,7 @@ import { Icon } from '../components/icons';
 import { Menu } from '../components/menu';
 import { system } from '../reql/terms';
 import { useQuery } from '../state/query';
-import { setParams, query } from '../state/route';
+import { href, path, setParams, query } from '../state/route';
 import { branchUrl } from '../state/branch';
 import { isAdmin } from '../state/server';
 import { fetchNow, write } from '../state/session';
@@ -72,6 +73,10 @@ function Card({ branch, onStep }: { branch: Branch; onStep: (step: Step) => void
               <Icon name="explore" size={16} />
               Query
             </a>
+            <a class="button" href={href(['branches', name])}>
+              <Icon name="time" size={16} />
+              Diff
+            </a>
           </div>
         </>
       ) : (
@@ -99,6 +104,8 @@ export default function Branches() {
         </Empty>
       </div>
     );
+  const [, compared] = path.value;
+  if (compared) return <BranchDiff name={compared} names={value?.map(branch => branch.name) ?? []} />;
   const create = (
     <button class="button main" onClick={() => setParams({ [NEW]: '' })}>
       <Icon name="plus" size={16} />
