@@ -18,7 +18,7 @@ class S3Store(FsspecStore):
     """Stores objects through `fs`, an s3fs file system. Paths are "bucket/key"."""
 
     def __init__(self, fs: Any) -> None:
-        super().__init__(fs, is_atomic=True, traits=StoreTraits(lists_ranges=True, max_deletes=MAX_DELETES))
+        super().__init__(fs, True, StoreTraits(lists_ranges=True, has_leftovers=False, max_deletes=MAX_DELETES))
         fs.max_concurrency = 1  # otherwise a read first requests the object's size
 
     def size(self, path: str) -> int | None:

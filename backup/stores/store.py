@@ -22,11 +22,13 @@ class StoreTraits(NamedTuple):
     Attributes:
         is_local: a request is a system call, which is neither billed nor slow.
         lists_ranges: listing the end of a directory costs nothing for the rest of it.
+        has_leftovers: an interrupted write may leave an object with PARTIAL_MARKER in its name.
         max_deletes: how many objects one request deletes.
     """
 
     is_local: bool = False
     lists_ranges: bool = False
+    has_leftovers: bool = True
     max_deletes: int = 1
 
 

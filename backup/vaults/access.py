@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field, fields
 from functools import partial
@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from rewinddb.backup.vaults.locations import absolute_url, resolve_stored_url
+from rewinddb.backup.vaults.manifest import SliceName
 from rewinddb.backup.vaults.sealing import DEFAULT_LEVEL, load_keyring
 from rewinddb.backup.vaults.vault import RETRY_DELAYS_S, Vault, VaultUnavailable, check_new_url, check_url
 from rewinddb.backup.vaults.vault_contents import check_keys
@@ -204,8 +205,10 @@ class VaultRef:
         return vault
 
 
-def prepare_for_writing(vault: Vault, cluster_id: str, is_known: bool, time_ms: int) -> None:
-    """Prepares a vault for writing, and claims it for this cluster if it is new.
+def prepare_for_writing(
+    vault: Vault, cluster_id: str, is_known: bool, time_ms: int, segments: Collection[SliceName] | None = None
+) -> None:
+    """Prepares a vault for writing, and claims it for this cluster if it is new. `segments` saves a listing.
 
     Raises:
         UnfitArchive: the vault belongs to another cluster.
@@ -216,7 +219,7 @@ def prepare_for_writing(vault: Vault, cluster_id: str, is_known: bool, time_ms: 
     if is_known and vault.label() is None:
         raise VaultMissing(vault)
     vault.claim(cluster_id, time_ms)
-    check_keys(vault)
+    check_keys(vault, segments)
 
 
 @contextmanager

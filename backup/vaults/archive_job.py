@@ -191,7 +191,7 @@ class ArchiveLoop:
         )
         opened = _OpenVault(vault, lease, shipper, Maintenance(shipper, host.executor, host.seconds, self._pipe.send))
         self._begin(opened, known)
-        for directory in (LOG, MARKS, FILTERS):
+        for directory in (LOG, MARKS, FILTERS) if vault.traits.has_leftovers else ():
             vault.sweep(directory)
         self._is_known, self._changed_s = True, host.seconds()
         self._report_ready(opened)

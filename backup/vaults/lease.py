@@ -34,7 +34,7 @@ from typing import Any, Final, NoReturn
 from rewinddb.backup.vaults.access import VaultMissing
 from rewinddb.backup.vaults.sealing import seal
 from rewinddb.backup.vaults.vault import NotInVault, Vault, VaultUnavailable
-from rewinddb.backup.vaults.vault_contents import MARKS, list_segments
+from rewinddb.backup.vaults.vault_contents import LOG, MARKS
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.os_calls import boot_seconds, write_atomically
@@ -49,6 +49,8 @@ LEGACY_WRITER_TIMEOUT_S: Final = 25.0  # versions without a lease write a mark e
 POLL_INTERVAL_S: Final = 3.0  # polling interval while waiting for the lease
 VISIBILITY_DELAY_S: Final = 1.5  # time for a concurrently written token to become visible
 MAX_MISSED_RENEWALS: Final = 2  # a member may have missed this many renewals
+MAX_RENEWAL_STEP: Final = int(IDLE_RENEW_INTERVAL_S // RENEW_INTERVAL_S)
+MAX_UNSTORED_RENEWALS: Final = MAX_RENEWAL_STEP + 1  # a token is recorded first, and two writes may have failed
 _TOKEN_NAME: Final = re.compile(rf"{WRITERS}/([0-9a-f]{{8}})-([0-9a-f]{{16}})-([0-9a-f]{{8}})\Z")
 
 AS_NEW_CLUSTER_HINT: Final = (
@@ -71,7 +73,7 @@ class LeaseToken:
 
     epoch: int  # incremented on every acquisition
     writer: str
-    renewal: int
+    renewal: int  # counts RENEW_INTERVAL_S, so that a snapshot of the data directory is soon outdated
 
     @property
     def name(self) -> str:
@@ -108,8 +110,9 @@ class LastToken:
             is_here = saved["folder"] == data_dir_inode(self._data_dir)
         except (OSError, ValueError, KeyError, TypeError):
             return False  # missing, or truncated by a crash: the server has to wait
-        is_same = last is not None and (last.epoch, last.writer) == (token.epoch, token.writer)
-        return is_here and is_same and last is not None and abs(last.renewal - token.renewal) <= MAX_MISSED_RENEWALS
+        if not is_here or last is None or (last.epoch, last.writer) != (token.epoch, token.writer):
+            return False
+        return -MAX_UNSTORED_RENEWALS <= token.renewal - last.renewal <= MAX_MISSED_RENEWALS
 
     def save(self, token: LeaseToken) -> None:
         """Records a token. Must be called before the token is written to the vault."""
@@ -191,7 +194,6 @@ class WriterLease:
         self._own_text = b""
         self._confirmed: tuple[LeaseToken, bytes] | None = None  # the last token known to be stored and the newest
         self._renewed_s = self._reported_s = 0.0
-        self._log_from = 0  # while waiting: the first entry of the newest segment
         self._seen: list[str] = []  # the vault's listing at the last poll while waiting
         self._checked_s: float | None = None
         self._idle_s = 0.0
@@ -241,10 +243,11 @@ class WriterLease:
         if token is None:
             raise self._not_held()
         has_token = self._check_own_token(token)
-        if self._seconds() - self._renewed_s >= max_age_s:
+        if (age_s := self._seconds() - self._renewed_s) >= max_age_s:
             if not has_token and self._vault.label() != self._label:
                 raise VaultMissing(self._vault)
-            self._replace_token(replace(token, renewal=token.renewal + 1))
+            step = 1 if age_s == inf else max(1, min(int(age_s // RENEW_INTERVAL_S), MAX_RENEWAL_STEP))
+            self._replace_token(replace(token, renewal=token.renewal + step))
         elif self._seconds() - self._reported_s >= RENEW_INTERVAL_S:
             self._report(token)  # a member may have started since
         return has_token
@@ -263,7 +266,7 @@ class WriterLease:
 
     def _wait_until_idle(self, last: LeaseToken | None) -> bool:
         """Raises LeaseHeld until the vault has been unchanged for long enough. Returns False if it is empty."""
-        seen = self._signs_of_life()
+        seen = [name for directory in (WRITERS, MARKS, LOG) for name, _ in self._vault.names(directory)]
         if not seen:
             return False
         now_s = self._seconds()
@@ -289,14 +292,6 @@ class WriterLease:
         raise LeaseHeld(
             f"{text} This server waits {needed_s:.0f} seconds to see whether that one is still writing.", False
         )
-
-    def _signs_of_life(self) -> list[str]:
-        """Lists the tokens, the marks and the end of the log, as it was when the wait began."""
-        segments = list_segments(self._vault, self._log_from if self._checked_s is not None else 0)
-        if self._checked_s is None:
-            self._log_from = segments[-1].first_index if segments else 0
-        names = [name for directory in (WRITERS, MARKS) for name, _ in self._vault.names(directory)]
-        return names + [segment.name for segment in segments if segment.first_index >= self._log_from]
 
     def _replace_token(self, token: LeaseToken, delay_s: float = 0) -> None:
         """Writes a token, and then checks that it is the newest.

@@ -104,9 +104,9 @@ class Shipper:
 
         `is_known` means that the vault was claimed before. Raises HistoryMismatch.
         """
-        prepare_for_writing(self._vault, self._cluster_id, is_known, self._clock_ms())
-        self._guard.label = self._vault.label()
         self._listing.reload()
+        prepare_for_writing(self._vault, self._cluster_id, is_known, self._clock_ms(), self._listing.segments())
+        self._guard.label = self._vault.label()
         self._listing.watch_for_late_writes()
         self._has_begun = self._is_in_doubt = True
         self._damaged.clear()

@@ -214,12 +214,15 @@ def is_truncated(segment: SliceName) -> bool:
     return segment.stored_bytes < MIN_OBJECT_BYTES
 
 
-def check_keys(vault: Vault) -> None:
+def check_keys(vault: Vault, segments: Collection[SliceName] | None = None) -> None:
     """Raises UnknownKey if the vault's newest object is encrypted with a key that is not in the keyring.
 
-    Called before writing, because the holder of the vault's key could not read the new objects.
+    Called before writing, because the holder of the vault's key could not read the new objects. `segments` saves a
+    listing.
     """
-    newest = sorted(list_segments(vault), key=lambda segment: segment.last_index, reverse=True)
+    newest = sorted(
+        list_segments(vault) if segments is None else segments, key=lambda segment: segment.last_index, reverse=True
+    )
     names = [segment.name for segment in newest if not is_truncated(segment)]
     for name in names or sorted((name for name, _ in vault.names(IMAGES) if name.endswith("/manifest")), reverse=True):
         with suppress(NotInVault):  # merged or deleted since it was listed

@@ -13,9 +13,11 @@ from fsspec.implementations.memory import MemoryFileSystem
 from rewinddb.backup.vaults.access import VaultMissing
 from rewinddb.backup.vaults.lease import (
     CONTESTED_LEASE_TIMEOUT_S,
+    IDLE_RENEW_INTERVAL_S,
     LEASE_TIMEOUT_S,
     LEGACY_WRITER_TIMEOUT_S,
     MAX_MISSED_RENEWALS,
+    MAX_UNSTORED_RENEWALS,
     POLL_INTERVAL_S,
     RENEW_INTERVAL_S,
     VISIBILITY_DELAY_S,
@@ -130,6 +132,52 @@ def test_copy_that_starts_immediately_waits_too(world, original):
     copy = world.server(world.copy("a", "b"))
     with pytest.raises(LeaseHeld):
         copy.acquire()
+
+
+def test_snapshot_is_outdated_as_soon_if_the_holder_renews_rarely(world, monkeypatch):
+    """A snapshot of the disk has the same inodes, so only its old token shows that it is a copy."""
+    monkeypatch.setattr("rewinddb.backup.vaults.lease.data_dir_inode", lambda folder: 7)
+    original = world.server(world.folder("a"))
+    original.acquire()
+    snapshot = world.server(world.copy("a", "b"))
+    for _ in range(MAX_MISSED_RENEWALS + 1):
+        world.s += RENEW_INTERVAL_S
+        original.check(IDLE_RENEW_INTERVAL_S)
+    assert [parse_token(name).renewal for _, name in world.reported] == [0, 0, 0, 3]
+    with pytest.raises(LeaseHeld):
+        snapshot.acquire()
+
+
+def test_takeover_during_a_renewal_is_noticed_before_the_write(world, original):
+    """The new holder has deleted the old token, and does not know of the next one."""
+    vault, heir = Vault(world.url), LeaseToken(9, "f" * 16, 0)
+
+    def take_over(key, name):
+        vault.delete_many(token.name for token in list_tokens(vault))
+        vault.put(heir.name, b"{}")
+
+    lease = WriterLease(vault, world.directories / "a", lambda *token: hook(*token), lambda: world.s)
+    hook = lambda key, name: None  # noqa: E731
+    lease.acquire()
+    hook = take_over
+    world.s += RENEW_INTERVAL_S
+    with pytest.raises(LeaseHeld, match="taken over"):
+        lease.check()
+    assert list_tokens(vault) == [heir]
+
+
+def test_other_thread_verifies_the_lease_across_a_renewal(small):
+    renewals = []
+    lease = small.server(small.folder("a"), make_faulty(Vault(small.url), lambda name: renewals and renewals.pop()()))
+    lease.acquire()
+    small.s += RENEW_INTERVAL_S
+    renewals.append(lambda: lease.check() and None)  # deletes the token that is about to be read
+    lease.verify()
+    [token] = list_tokens(Vault(small.url))
+    assert token.renewal == 1
+    Vault(small.url).delete(token.name)
+    with pytest.raises(LeaseHeld):
+        lease.verify()
 
 
 def test_next_leader_takes_over_at_once(world, original):
@@ -353,9 +401,9 @@ def test_tokens_are_ordered_numerically_and_other_names_are_ignored(small):
     [
         (TOKEN, True, True),
         (replace(TOKEN, renewal=16 + MAX_MISSED_RENEWALS), True, True),
-        (replace(TOKEN, renewal=16 - MAX_MISSED_RENEWALS), True, True),
+        (replace(TOKEN, renewal=16 - MAX_UNSTORED_RENEWALS), True, True),
         (replace(TOKEN, renewal=17 + MAX_MISSED_RENEWALS), False, True),
-        (replace(TOKEN, renewal=15 - MAX_MISSED_RENEWALS), False, True),
+        (replace(TOKEN, renewal=15 - MAX_UNSTORED_RENEWALS), False, True),
         (replace(TOKEN, epoch=27), False, False),
         (replace(TOKEN, writer="cd" * 8), False, False),
     ],
@@ -422,12 +470,12 @@ def test_renewal_replaces_the_last_token(small):
         (2, 1),
         (RENEW_INTERVAL_S - 1, 1),
         (2, 2),
-        (9 * RENEW_INTERVAL_S, 3),
+        (9 * RENEW_INTERVAL_S, 5),
     ):
         small.s += seconds
         lease.check()
         assert list_tokens(vault) == [replace(first, renewal=renewal)]
-    assert [name for _, name in small.reported] == [replace(first, renewal=renewal).name for renewal in range(4)]
+    assert [name for _, name in small.reported] == [replace(first, renewal=renewal).name for renewal in (0, 1, 2, 5)]
     small.server(small.directories / "a").acquire()
     assert [(token.epoch, token.renewal) for token in list_tokens(vault)] == [(2, 0)]
 
