@@ -14,7 +14,6 @@ from rewinddb.backup.vaults.manifest import TableImage
 from rewinddb.branches.diff.report import FieldCounts, TableChanges
 from rewinddb.model import datum as d
 from rewinddb.model.keys import key_from_bytes
-from rewinddb.model.order import equal
 
 KEYS_PER_READ: Final = 16  # few, because a row can be large
 MAX_FIELDS: Final = 200  # counted per table; objects that are used as maps have arbitrarily many
@@ -59,7 +58,7 @@ class RowComparer:
             if before is not None and after is not None:
                 was, now = d.loads(before), d.loads(after)
                 paths = dict.fromkeys(path[: self._depth] for path in changed_fields(was, now))
-                if not paths and equal(was, now):  # the same fields in another order
+                if not paths:  # the same fields in another order
                     continue
                 changes.other_field_changes += _count_fields(fields, paths, was, now)
             counts[change] += 1

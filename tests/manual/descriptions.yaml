@@ -9,6 +9,7 @@ system_tables:
   backup_schedules: "[Schedules](backup.md#schedules)"
   backup_tasks: "[Maintenance jobs](backup.md#maintenance-tasks)"
   backups: "[Backup jobs](backup.md#from-a-driver)"
+  branch_diffs: "[What a branch changed](branches.md#the-fields-of-a-diff). Read with `get`"
   branches: "This server's [branches](branches.md#from-a-driver)"
   cluster_config: Cluster options, as in RethinkDB
   connections: "This server's [client connections](users.md#connections). Users see their own"
@@ -90,6 +91,7 @@ python:
   r.backups: Lists the successful full backups, newest first
   r.branch_create: "Creates a branch, and runs the queries in `prepare` before clients can connect.
     `fields`: [those of `branches`](branches.md#from-a-driver)"
+  r.branch_diff: "Returns [what a branch changed](branches.md#review-a-migration), or how the branch `other` differs from it"
   r.branch_drop: Drops a branch and returns its last row
   r.branch_reset: Recreates a branch with the same port and passwords
   r.branches: Lists the branches of the connected server

@@ -41,12 +41,13 @@ def diff(tmp_path):
 
 
 def test_fields_are_counted_by_path_and_kind_of_change(diff):
-    old = [put(1, a={"b": 1, "c": 1}), put(2, a={"b": 1}), put(3, x=1, y=2)]
-    [table] = diff(old, [put(1, a={"b": 2}), put(2, a={"b": 3, "c": 1}), put(3, y=2, x=1)])
+    old = [put(1, a={"b": 1, "c": 1}, flag=1), put(2, a={"b": 1}), put(3, x=1, y=2)]
+    [table] = diff(old, [put(1, a={"b": 2}, flag=True), put(2, a={"b": 3, "c": 1}), put(3, y=2, x=1)])
     assert table.changed == 2
     assert table.fields == [
         FieldCounts(("a", "b"), changed=2),
         FieldCounts(("a", "c"), added=1, removed=1),
+        FieldCounts(("flag",), changed=1),
     ]
 
 
