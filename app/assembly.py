@@ -585,6 +585,7 @@ class Assembly:
         self.drivers.catalog_changed(effect)
         if effect[0] == Kind.CREATE_INDEX:
             self.jobs_table.index_build_started(effect[2])
+            self.backups.restored_indexes.on_index_created(self.index_builds.wake)
             self.index_builds.wake()
         elif effect[0] in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM):
             self._document_changed(effect[1])

@@ -48,6 +48,7 @@ JOBS: Final = {
     "find_versions": "rewinddb.backup.recovery.restore_jobs",
     "update_filters": "rewinddb.backup.service.checkpoints.key_filters",
     "diff_targets": "rewinddb.backup.recovery.restore_jobs",
+    "write_index_files": "rewinddb.backup.recovery.index_jobs",
     "read_row_histories": "rewinddb.backup.recovery.row_histories",
     "read_catalog": "rewinddb.backup.service.time_travel.rebuild_jobs",
     "find_activity": "rewinddb.backup.recovery.activity",
@@ -67,6 +68,7 @@ NICENESS_OF: Final = {
     "write_back": LOW_LATENCY_NICENESS,
     "read_row_histories": LOW_LATENCY_NICENESS,  # bad rows stay visible until they are undone
     "read_tables": INTERACTIVE_NICENESS,
+    "write_index_files": INTERACTIVE_NICENESS,
     "find_versions": INTERACTIVE_NICENESS,
     "diff_targets": INTERACTIVE_NICENESS,
     "read_catalog": INTERACTIVE_NICENESS,

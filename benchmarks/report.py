@@ -77,6 +77,7 @@ PARTS: Final = {
     "long_queries": Part("docs/performance.md, Readers, long queries", "long_queries --kit KIT"),
     "start_and_memory": Part("docs/performance.md, Memory and start", "start_and_memory"),
     "backup": Part("docs/performance.md, Backups; README.md", "recovery --sizes 1000 --only tools"),
+    "recovery": Part("docs/performance.md, Backups", "recovery"),
     "undo": Part("docs/undo.md, What it costs", "undo"),
     "growth": Part("docs/performance.md, Growth, and docs/growth.svg", "growth --most 10000000"),
     "initial_copy": Part("docs/live-replication.md, Load on the source", "initial_copy --rows 60000"),

@@ -46,6 +46,10 @@ class BulkIndexBuild:
         self._is_swept = False
 
     @property
+    def is_complete(self) -> bool:
+        return all(sindex.is_ready for sindex in self._sindexes)
+
+    @property
     def is_obsolete(self) -> bool:
         """Whether the build cannot go on: an index was dropped, the state was replaced, or too many rows changed."""
         is_current = all(sindex.index_id in self._machine.index_builder.deferred for sindex in self._sindexes)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Final
 
 from rethinkdb import r
@@ -14,6 +15,7 @@ from benchmarks.recovery.loaded_server import POLL_INTERVAL_S, ROWS, SYSTEM, Loa
 from benchmarks.timing import MB
 from rewinddb.app.server_process import ServerProcess
 
+MIB: Final = 1 << 20
 ALONE_S: Final = 2.0
 JOIN_TIMEOUT_S: Final = 3600.0
 UPDATE: Final = ROWS.get(KEY).update({"price": r.row["price"] + 1})
@@ -34,17 +36,22 @@ def _report_latencies(loaded: LoadedServer, when: str, work: Callable[[], None])
 
 
 def _join(loaded: LoadedServer) -> None:
-    """Adds a learner, so that the leader's writes do not wait for it, and stops it once it has all rows."""
+    """Adds a learner, so that the leader's writes do not wait for it, and stops it once it is ready."""
     _, invitation = loaded.command("member", "invite", "--learner")
-    directory, start = loaded.work_dir / "member", time.monotonic()
-    target = loaded.run(SYSTEM.table("members").nth(0)["log"]["applied"])
-    with ServerProcess(directory, "--join", invitation["token"], "--name", "new", deadline_s=JOIN_TIMEOUT_S) as member:
-        with member.connect() as conn:
-            own_row = SYSTEM.table("members", read_mode="outdated").filter({"name": "new"}).nth(0)
-            while own_row["log"]["applied"].run(conn) < target:
-                time.sleep(POLL_INTERVAL_S)
-        seconds = time.monotonic() - start
-        is_snapshot = "installed a snapshot" in member.output
-        size = sum(path.stat().st_size for path in directory.glob("rows-*/*")) if is_snapshot else loaded.size_mb * MB
-    copied = f"{size / MB:.0f} MB of {'snapshot' if is_snapshot else 'log'}"
-    loaded.report("new member", f"ready after {seconds:.1f} s: {copied}, {size / seconds / (1 << 20):.0f} MiB/s")
+    flags = ("--join", invitation["token"], "--name", "new")
+    start = time.monotonic()
+    sent: list[tuple[float, int]] = []  # (time, bytes of the snapshot)
+    with ThreadPoolExecutor(1) as thread, loaded.server.connect() as conn:
+        starting = thread.submit(ServerProcess, loaded.work_dir / "member", *flags, deadline_s=JOIN_TIMEOUT_S)
+        while not wait([starting], POLL_INTERVAL_S).done:
+            for snapshot in SYSTEM.table("members")["snapshot"].run(conn):
+                if not sent or snapshot["sent_bytes"] > sent[-1][1]:
+                    sent.append((time.monotonic(), snapshot["sent_bytes"]))
+    with starting.result():
+        ready_s = time.monotonic() - start
+    if len(sent) < 2:
+        copied = f"{loaded.size_mb * MB / MIB / ready_s:.0f} MiB/s of rows, from the log or a small snapshot"
+    else:
+        rate = (sent[-1][1] - sent[0][1]) / (sent[-1][0] - sent[0][0])
+        copied = f"a snapshot of {snapshot['bytes'] / MB:.0f} MB at {rate / MIB:.0f} MiB/s"
+    loaded.report("new member", f"ready after {ready_s:.1f} s: {copied}")

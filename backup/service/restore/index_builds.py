@@ -62,6 +62,8 @@ class RestoredIndexBuilds:
             await self._take_checkpoint(scratch / "rows")
             build.supply(await self._write_files(build, WriteIndexFiles(index_ids=index_ids, scratch=scratch)))
             await self._ingest(build)
+            if build.is_complete:
+                log.info("built %d indexes of restored tables", len(index_ids))
         except (RewindError, OSError) as error:
             if not build.is_obsolete:
                 log.warning("the indexes of restored tables are built on one core, after this error: %s", error)
