@@ -132,7 +132,7 @@ class LocalLog:
             return [EntryRun(first, last, None, None) for first, last in ranges]
         filters = LocalFilters(self._info.checkpoints_folder / FILTERS_DIR, tail)
         if plan.only is None:
-            return (EntryRun(first, last, None, next(filters.runs(first, last)).location) for first, last in ranges)
+            return (EntryRun(first, last, None, filters.position(first)) for first, last in ranges)
         return skip_runs((run for one in ranges for run in filters.runs(*one)), plan.only, plan.until_ms)
 
     def _read_run(self, tail: LogTail, run: EntryRun[Position | None]) -> Iterator[LogEntry]:

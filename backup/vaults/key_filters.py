@@ -12,7 +12,7 @@ of a server's own log.
 from __future__ import annotations
 
 import json
-import struct
+from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Sequence
 from typing import Any, Final
@@ -40,7 +40,7 @@ LogEntry = tuple[int, int, int, bytes]
 """(log_index, raft_term, time_ms or 0, payload)"""
 
 
-class KeyFilter(msgspec.Struct, array_like=True, frozen=True, gc=False):
+class KeyFilter(msgspec.Struct, array_like=True, frozen=True):
     """Describes the entries `first_index` to `last_index`.
 
     Attributes:
@@ -49,7 +49,7 @@ class KeyFilter(msgspec.Struct, array_like=True, frozen=True, gc=False):
         min_ms, max_ms: the range of the timestamps.
         oldest_query: the first entry of the oldest query that writes here.
         tables: table ID -> the last entry that writes its rows.
-        hashes: the `key_hash` of each row write, sorted, as little-endian 32-bit numbers.
+        hashes: the `key_hash` of each row write, sorted, as 32-bit numbers (all supported platforms are little-endian).
         outline: the entries that have other effects than row writes, without the latter. Also, with empty payloads, the
             last entry and the last one that has a timestamp.
         origins: encoded entries like those of `outline`, which also have a write to NO_TABLE for each origin mark that
@@ -76,12 +76,13 @@ class KeyFilter(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
     def count(self, hashed: int) -> int:
         """The number of writes to keys with this hash."""
-        written = self.hashes.cast("I")
-        at = bisect_left(written, hashed)
-        return bisect_right(written, hashed, at) - at if at < len(written) and written[at] == hashed else 0
+        return count_hash(self.hashes, hashed)
+
+    def origin_entries(self) -> list[LogEntry]:
+        return _ENTRIES.decode(self.origins)
 
     def outline_with_origins(self) -> list[LogEntry]:
-        return sorted({entry[0]: entry for entry in (*self.outline, *_ENTRIES.decode(self.origins))}.values())
+        return sorted({entry[0]: entry for entry in (*self.outline, *self.origin_entries())}.values())
 
 
 class _SegmentFilter(msgspec.Struct, array_like=True):
@@ -96,6 +97,13 @@ _SEGMENT_FILTER: Final = msgspec.msgpack.Decoder(_SegmentFilter)
 
 def key_hash(table_id: int, key: bytes) -> int:
     return crc32(key, crc32(table_id.to_bytes(8, "little")))
+
+
+def count_hash(hashes: memoryview, hashed: int) -> int:
+    """Counts a hash in the bytes of sorted ones."""
+    numbers = hashes.cast("I")
+    at = bisect_left(numbers, hashed)
+    return bisect_right(numbers, hashed, at) - at if at < len(numbers) and numbers[at] == hashed else 0
 
 
 class _Builder:
@@ -167,7 +175,7 @@ def describe_entries(entries: Sequence[StoredEntry]) -> KeyFilter | None:
         max(times, default=0),
         builder.oldest_query,
         builder.tables,
-        memoryview(struct.pack(f"<{len(builder.hashes)}I", *sorted(builder.hashes))),
+        memoryview(array("I", sorted(builder.hashes)).tobytes()),
         sorted(builder.outline.values()),
         memoryview(msgspec.msgpack.encode(builder.origins)),
     )

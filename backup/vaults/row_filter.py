@@ -7,8 +7,9 @@ and the last timestamp. Only the row writes that it did not ask for are missing,
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import accumulate
 from typing import Final, Generic, TypeVar
 
 from rewinddb.backup.vaults.key_filters import KeyFilter, LogEntry, key_hash
@@ -24,8 +25,8 @@ class RowFilter:
     """Describes the row writes that a reader needs. It may get any others too.
 
     Attributes:
-        needs: whether a run has to be read. It is called at most once for each run, in log order, and only for runs
-            that can be skipped.
+        needs: whether a run has to be read. It is called in log order, and only for runs that can be skipped. After
+            true, it may be called again for parts of the run.
         with_origins: the reader also needs the origins of those writes.
     """
 
@@ -47,12 +48,18 @@ def rows_of(table_ids: Collection[int], keys: Collection[bytes] | None = None) -
 
 @dataclass(slots=True)
 class EntryRun(Generic[T]):
-    """Consecutive entries to be read from `location`. `filter` describes at least these, if there is one."""
+    """Consecutive entries to be read from `location`.
+
+    Attributes:
+        filter: describes at least these entries.
+        divide: returns the same entries as shorter runs, if these have filters of their own.
+    """
 
     first_index: int
     last_index: int
     filter: KeyFilter | None
     location: T
+    divide: Callable[[], Iterable[EntryRun[T]]] | None = None
 
 
 def skip_runs(
@@ -61,16 +68,35 @@ def skip_runs(
     """Yields in order the runs that have to be read, and the outlines of the others."""
     skipped = _SkippedRuns(only.with_origins)
     is_past_target = False
-    for run in runs:
-        found = run.filter
-        if found is not None and until_ms is not None and found.max_ms > until_ms:
-            is_past_target = True
-        if found is None or is_past_target or found.last_index != run.last_index or only.needs(found):
-            yield from skipped.drain()
-            yield run
-        elif outline := skipped.add(run.first_index, found):
-            yield outline
+
+    def visit(some: Iterable[EntryRun[T]]) -> Iterator[EntryRun[T] | list[LogEntry]]:
+        nonlocal is_past_target
+        for run in some:
+            found = run.filter
+            has_target = found is not None and until_ms is not None and found.max_ms > until_ms
+            is_whole = found is not None and found.last_index == run.last_index and not (has_target or is_past_target)
+            if found is not None and is_whole and not only.needs(found):
+                if outline := skipped.add(run.first_index, found):
+                    yield outline
+            elif run.divide is not None:
+                yield from visit(run.divide())
+            else:
+                is_past_target = is_past_target or has_target
+                yield from skipped.drain()
+                yield run
+
+    yield from visit(runs)
     yield from skipped.drain()
+
+
+def origin_window(filters: Sequence[KeyFilter]) -> Sequence[KeyFilter]:
+    """Returns the last of consecutive filters, as many as may define the origins that later entries use."""
+    sizes = accumulate(map(_window_bytes, reversed(filters)))
+    return filters[-1 - sum(size < WINDOW_BYTES for size in sizes) :]
+
+
+def _window_bytes(found: KeyFilter) -> int:
+    return found.size + ENTRY_BYTES * (found.last_index - found.first_index + 1)
 
 
 class _SkippedRuns:
@@ -84,7 +110,7 @@ class _SkippedRuns:
 
     def add(self, first_index: int, found: KeyFilter) -> list[LogEntry]:
         """Returns the outlines of the runs that are no longer held back."""
-        runs, size = self._runs, found.size + ENTRY_BYTES * (found.last_index - found.first_index + 1)
+        runs, size = self._runs, _window_bytes(found)
         runs.append((first_index, found, size))
         self._bytes += size
         outline: list[LogEntry] = []

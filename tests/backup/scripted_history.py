@@ -215,7 +215,8 @@ class ScriptedHistory:
             before = Snapshot(first - 1, self.log[max(first - 2, 0)][1], ConfState(voters=(1,)))
             entries = [Entry(index, term, EntryKind(kind), data) for index, term, kind, data in self.log[first - 1 :]]
             store = LogStore(folder, first - 1, installed=before, segment_bytes=1 << 16)
-            store.append(entries, None, None)
+            for at in range(0, len(entries), 10):  # a segment ends only between appends
+                store.append(entries[at : at + 10], None, None)
             store.close()
         last = last or self.last_index
         names = [self.checkpoint(index).name for index in checkpoints]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import random
 import shutil
 from collections.abc import Iterator
@@ -47,6 +48,7 @@ from tests.backup.scripted_history import (
 )
 
 KEYS = 40
+PADDED = [json.dumps(str(value) * 1000) for value in range(3)]  # so that the WAL has several segments
 NAMES = ("orders", "notes", "items")
 
 
@@ -84,7 +86,9 @@ class BusyHistory(ScriptedHistory):
     def _row(self) -> Effect:
         rng = self.rng
         table_id, number = rng.choice(list(self.tables.values())), rng.choice((0, rng.randrange(KEYS)))
-        return delete_row(table_id, number) if rng.random() < 0.2 else put_row(table_id, number, rng.randrange(3))
+        return (
+            delete_row(table_id, number) if rng.random() < 0.2 else put_row(table_id, number, PADDED[rng.randrange(3)])
+        )
 
     def _rows(self) -> None:
         self.queries.append(self._query())
@@ -192,12 +196,14 @@ def test_local_filters_change_no_answer(tmp_path: Path, seed: int) -> None:
     expected = list(answers(past, {"log": log}, seed))
     add_local_filters(log, add_local_filters({**log, "last_index": 70}))
     assert list(answers(past, {"log": log}, seed)) == expected
-    [file, *_] = filter_files(log)
-    intact = file.read_bytes()
-    file.write_bytes(damaged(intact, past.rng))
+    files = filter_files(log)
+    assert sum(file.suffix == ".summary" for file in files) > 1
+    for file in past.rng.sample(files, 3):
+        file.write_bytes(damaged(file.read_bytes(), past.rng))
+    past.rng.choice(files).unlink()
     assert list(answers(past, {"log": log}, seed)) == expected
     assert add_local_filters(log) > past.last_index - 4
-    assert len(file.read_bytes()) == pytest.approx(len(intact), rel=0.2), "the damaged part is built again"
+    assert list(answers(past, {"log": log}, seed)) == expected
 
 
 @pytest.mark.slow
@@ -224,6 +230,29 @@ def test_vault_filters_change_no_answer(tmp_path: Path, seed: int) -> None:
             case 2:
                 past.vault.put(name, other)
     assert list(answers(past, source, seed)) == expected
+
+
+def test_damaged_bucket_of_a_summary_hides_no_version(tmp_path: Path) -> None:
+    past = ScriptedHistory(tmp_path)
+    for number in range(100):
+        past.write(put_row(1, number, PADDED[0]))
+    log = past.own_log()
+    add_local_filters(log)
+    [summary] = [file for file in filter_files(log) if file.suffix == ".summary"]
+    summary.write_bytes(summary.read_bytes()[:-100] + bytes(100))
+    for key in range(0, 100, 5):
+        assert len(find_versions({"log": log, "table": "shop.orders", "key": key})["versions"]) == 1
+
+
+def test_filters_of_released_entries_are_deleted(tmp_path: Path) -> None:
+    past = ScriptedHistory(tmp_path)
+    for number in range(200):
+        past.write(put_row(1, number, PADDED[0]))
+    log = past.own_log()
+    checked, before = add_local_filters(log), filter_files(log)
+    later = {**log, "first_index": int(before[2].name, 16), "terms": [(1, 1)]}
+    assert add_local_filters(later, checked) == checked
+    assert filter_files(log) == before[2:]
 
 
 def test_filters_of_another_history_are_ignored_and_replaced(tmp_path: Path) -> None:
