@@ -34,6 +34,7 @@ nav:
       - Glossary: docs/glossary.md
   - Backup and recovery:
       - Continuous backup: docs/backup.md
+      - Incremental backups: docs/incremental-backups.md
       - Vaults: docs/vaults.md
       - Retention: docs/retention.md
       - Verification: docs/verification.md

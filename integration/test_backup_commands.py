@@ -123,7 +123,7 @@ def test_emptied_vault_is_reported(start, tmp_path):
         until(lambda: list(SYSTEM.table("current_issues")["type"].run(conn)) == ["backup_lost"])
         assert r.backups().run(conn)[0]["images"][0]["lost"]
         assert "verified" not in command("backups", "-c", port)[0]
-        assert "lost all its full backups" in command("status", "-c", port, expect=1)[0]
+        assert "lost all its whole-server backups" in command("status", "-c", port, expect=1)[0]
         done(conn)
         until(lambda: not list(SYSTEM.table("current_issues").run(conn)))
         command("status", "-c", port)

@@ -41,7 +41,7 @@ class NewCluster:
 
     Attributes:
         seconds: duration of the whole restore, including the indexes.
-        missing_data: what could not be restored, if the vault has no full backup.
+        missing_data: what could not be restored, if the vault has no backup of the whole server.
     """
 
     data_dir: Path

@@ -64,8 +64,8 @@ def _find_changes(
 ) -> ChangeSet:
     """Raises NeedsFullBackup or VaultUnavailable."""
     selected = {(table.table_id, table.uuid) for table in selected_tables(image.catalog, request.selection)}
-    first_index, last_index, terms = options.log
-    info = LocalLogInfo(options.log_dir, first_index, last_index, terms, 0, checkpoints_folder=options.checkpoints_dir)
+    first, last, terms = options.log
+    info = LocalLogInfo(options.log_dir, first, last, tuple(terms), 0, checkpoints_folder=options.checkpoints_dir)
     sorter, limit, heartbeat = KeySorter(scratch), RateLimit(request.max_bytes_per_s), partial(progress, "log", 0, 0)
 
     def on_read(size: int) -> None:

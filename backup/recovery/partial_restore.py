@@ -1,4 +1,4 @@
-"""Restores a recovery target from partial backups, for a vault that has no full backup.
+"""Restores a recovery target from partial backups, for a vault that has none of the whole server.
 
 Each backup and the log after it supply the tables that it holds and those created since. A table is restored completely
 or not at all, and missing tables are reported if any backup names them.
@@ -70,7 +70,7 @@ class MissingData:
     has_users: bool
 
     def in_words(self) -> Iterator[str]:
-        yield "The vault has no full backup, only backups of databases or tables."
+        yield "The vault has no backup of the whole server, only of databases or tables."
         if self.tables:
             yield f"Not restored, because no backup contains them: {', '.join(self.tables)}"
         if self.others:

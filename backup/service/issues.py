@@ -27,7 +27,7 @@ class BackupIssues:
 
     Args:
         max_gap_s: the limit for a vault's archive lag.
-        max_age_s: the limit for the age of the newest full backup; 0 for none.
+        max_age_s: the limit for the age of the newest whole-server backup; 0 for none.
         access_errors: see `BackupPeers.access_errors`.
     """
 
@@ -138,7 +138,7 @@ class BackupIssues:
         info = {"vault": name, "url": vault.url}
         if self._inventory.has_lost_all(vault):
             text = (
-                f"Vault {name} has lost all its full backups, so nothing can be restored from it. Take a new backup: "
+                f"Vault {name} has lost all its whole-server backups, so it cannot be restored. Take a new backup: "
                 "`rewinddb backup`."
             )
             yield Issue("backup_lost", name, True, text, info)

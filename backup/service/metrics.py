@@ -26,7 +26,7 @@ class BackupCollector(Collector):
         if summary is not None:  # unknown while there is no leader
             yield _gauge("backup_alarms", "Number of current backup issues.", len(summary.issues))
             if summary.age_s is not None:
-                text = "Age of the newest full backup in any vault."
+                text = "Age of the newest backup of the whole server in any vault."
                 yield _gauge("backup_age_seconds", text, summary.age_s)
             if summary.reach is not None and summary.reach.since_ms is not None:
                 text = "Length of the recovery window for undo and restore."
@@ -54,7 +54,9 @@ def _vault_metrics(vaults: Iterable[VaultSummary]) -> Iterator[GaugeMetricFamily
         "rewinddb_vault_shipped_bytes", "Bytes of log archived since the server started.", labels=["vault"]
     )
     up = GaugeMetricFamily("rewinddb_vault_up", "Whether the log can be archived to a vault.", labels=["vault"])
-    images = GaugeMetricFamily("rewinddb_vault_images", "Number of full backups in a vault.", labels=["vault"])
+    images = GaugeMetricFamily(
+        "rewinddb_vault_images", "Number of backups of the whole server in a vault.", labels=["vault"]
+    )
     for vault in vaults:
         gap.add_metric([vault.name], vault.gap_s)
         index.add_metric([vault.name], vault.shipped_index)

@@ -14,7 +14,7 @@ class VaultSummary(msgspec.Struct, frozen=True):
     """The state of one vault. New fields must have defaults, for members of earlier versions.
 
     Attributes:
-        images: number of full backups at the last listing; None if it has not been listed.
+        images: number of whole-server backups at the last listing; None if it has not been listed.
         label: its vault.json.
     """
 
@@ -32,7 +32,7 @@ class VaultSummary(msgspec.Struct, frozen=True):
 
 
 class BackupSummary(msgspec.Struct, frozen=True):
-    """The state of all backups. `age_s` is that of the newest full backup; `reach` is None from earlier versions."""
+    """The state of all backups. `age_s` is the newest whole-server one's; `reach` is None from earlier versions."""
 
     issues: list[Issue]
     age_s: float | None
