@@ -38,13 +38,6 @@ def assert_indexed(conn, table=TABLE, rows=ROWS):
         assert sorted(found) == list(range(1, rows, divisor))
 
 
-def is_ready(conn, table):
-    try:
-        return all(table.get_all(0, index=name).limit(1).count().run(conn) for name in INDEXES)
-    except r.ReqlOpFailedError:
-        return False
-
-
 def test_restored_directory_is_ready_with_its_indexes(start, tmp_path):
     server = start()
     with server.connect() as conn:
@@ -73,7 +66,8 @@ def test_every_member_builds_the_indexes_of_an_undropped_table(tmp_path):
             local = r.table("t", read_mode="outdated")
             wait_until(lambda: "t" in r.table_list().run(conn, read_mode="outdated"), "the table on the follower")
             wait_until(lambda: local.count().run(conn) == ROWS - 100, "the deletion on the follower")
-            wait_until(lambda: is_ready(conn, local), "the follower's indexes")
+            for name in INDEXES:
+                wait_until(lambda name=name: local.get_all(0, index=name).nth(0).run(conn), "the follower's index")
             assert_indexed(conn, local, ROWS - 100)
         assert "one core" not in cluster.output()
 

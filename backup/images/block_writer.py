@@ -1,19 +1,12 @@
-"""Compresses and uploads blocks of rows, and manages the worker processes of backups and restores.
+"""Compresses and uploads blocks of rows.
 
-A block is reported only after it has been read back. Workers receive their parameters through pipes, because command
-lines are public and vault keys are secret. They exit when their parent does.
+A block is reported only after it has been read back.
 """
 
 from __future__ import annotations
 
-import os
-import signal
-import threading
 from collections import deque
-from collections.abc import Iterator
-from concurrent.futures import Future, ProcessPoolExecutor, ThreadPoolExecutor
-from contextlib import contextmanager
-from multiprocessing import active_children, parent_process, resource_tracker
+from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Final, NamedTuple
 
 import msgspec
@@ -38,29 +31,6 @@ class StoredBlock(NamedTuple):
 def spare_worker_count() -> int:
     """Returns the number of worker processes that leaves half of the cores to the server. May be 0."""
     return min(core_count() // 2, MAX_WORKERS)
-
-
-@contextmanager
-def sigint_blocked() -> Iterator[None]:
-    """Defers SIGINT until the block ends. Processes started within the block never receive it.
-
-    A terminal sends Ctrl-C to the whole process group, but the parent must stop the workers itself. A worker that died
-    holding the lock of the shared pipe would deadlock the others and the parent.
-    """
-    resource_tracker.ensure_running()  # otherwise the first spawn starts it, which unblocks SIGINT
-    before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
-    try:
-        yield
-    finally:
-        signal.pthread_sigmask(signal.SIG_SETMASK, before)
-
-
-def kill_pool(workers: ProcessPoolExecutor) -> None:
-    """Kills the worker processes and discards their pending work."""
-    with sigint_blocked():
-        for process in active_children():
-            process.kill()
-        workers.shutdown(wait=True, cancel_futures=True)
 
 
 class BlockWriter:
@@ -102,27 +72,3 @@ class BlockWriter:
     def close(self) -> None:
         """Stops the threads and cancels uploads that have not started."""
         self._uploads.shutdown(wait=True, cancel_futures=True)
-
-
-_VAULT: Vault | None = None  # set in worker processes
-
-
-def init_worker(vault: Vault) -> None:
-    """Initializes a worker process: sets its vault and makes it exit with its parent."""
-    global _VAULT
-    _VAULT = vault
-    threading.Thread(target=_exit_with_parent, name="parent", daemon=True).start()
-
-
-def worker_vault() -> Vault:
-    """Returns the vault of this worker process."""
-    assert _VAULT is not None
-    return _VAULT
-
-
-def _exit_with_parent() -> None:
-    """Exits when the parent does. An orphaned worker would otherwise wait for work forever."""
-    parent = parent_process()
-    if parent is not None:
-        parent.join()
-        os._exit(1)

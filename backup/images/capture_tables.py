@@ -8,27 +8,18 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Sequence
-from concurrent.futures import CancelledError, ProcessPoolExecutor
-from concurrent.futures.process import BrokenProcessPool
-from multiprocessing import get_context
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from rewinddb.backup.images.block_writer import (
-    BlockWriter,
-    StoredBlock,
-    init_worker,
-    kill_pool,
-    sigint_blocked,
-    spare_worker_count,
-    worker_vault,
-)
+from rewinddb.backup.images.block_writer import BlockWriter, StoredBlock, spare_worker_count
 from rewinddb.backup.images.key_ranges import KeyRange, KeyRangeQueue
 from rewinddb.backup.images.rate_limit import RateLimit
 from rewinddb.backup.vaults.manifest import TableImage
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model.catalog import Table
-from rewinddb.model.errors import RewindError, UnfitArchive
+from rewinddb.model.errors import UnfitArchive
+from rewinddb.server.jobs.process_pool import ProcessPool
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 
 BLOCK_BYTES: Final = 4 << 20
@@ -151,14 +142,18 @@ class _ParallelCapture:
         directories = {table.table_id: f"{directory}/{table.uuid}" for table in tables}
         self._reader = RangeReader(image, vault, directories, share)
         begin = (vault, image.directory, directories, share)
-        self._workers = [ProcessPoolExecutor(1, get_context("spawn"), _init_reader, begin) for _ in range(workers)]
+        self._workers = [ProcessPool(1, "compressed rows", _init_reader, *begin) for _ in range(workers)]
         self._drivers = [
             threading.Thread(target=self._drive, name="worker", args=(worker,), daemon=True) for worker in self._workers
         ]
 
     def run(self) -> list[StoredBlock]:
         """Stores all blocks and returns them in no particular order."""
-        try:
+        with ExitStack() as cleanup:
+            cleanup.callback(self._reader.close)
+            for worker in self._workers:
+                cleanup.enter_context(worker)
+            cleanup.callback(self._ranges.end)
             for driver in self._drivers:
                 driver.start()
             while (key_range := self._ranges.next_range()) is not None:
@@ -168,39 +163,23 @@ class _ParallelCapture:
                 driver.join()
             if self._errors:
                 raise self._errors[0]
-        except BaseException:
-            self._ranges.end()
-            for worker in self._workers:
-                kill_pool(worker)
-            raise
-        finally:
-            self._reader.close()
-            for worker in self._workers:
-                worker.shutdown()
         return self._stored
 
-    def _drive(self, worker: ProcessPoolExecutor) -> None:
+    def _drive(self, worker: ProcessPool) -> None:
         """Feeds key ranges to one worker process. Runs in a thread."""
         try:
             while (key_range := self._ranges.next_range()) is not None:
-                with sigint_blocked():  # the first submission starts the process
-                    reading = worker.submit(_read_in_worker, key_range)
-                read, rows, size = reading.result()
+                read, rows, size = worker.submit(_read_in_worker, key_range).result()
                 self._progress_of(key_range)(rows, size)
                 self._collect(key_range, read)
             self._stored += worker.submit(_finish_in_worker).result()
-        except (BrokenProcessPool, CancelledError):
-            self._fail(RewindError("A process that compressed rows has ended unexpectedly."))
         except Exception as error:
-            self._fail(error)
+            self._errors.append(error)
+            self._ranges.end()
 
     def _collect(self, key_range: KeyRange, read: RangeResult) -> None:
         self._stored += read.uploaded
         self._ranges.complete(key_range, read.rest)
-
-    def _fail(self, error: Exception) -> None:
-        self._errors.append(error)
-        self._ranges.end()
 
     def _progress_of(self, key_range: KeyRange) -> Callable[[int, int], None]:
         name = self._names[key_range.table_id]
@@ -218,8 +197,7 @@ _READER: RangeReader | None = None  # set in worker processes
 
 def _init_reader(vault: Vault, checkpoint: Path, directories: dict[int, str], bytes_per_s: int) -> None:
     global _READER
-    init_worker(vault)
-    _READER = RangeReader(CheckpointReader(checkpoint), worker_vault(), directories, bytes_per_s)
+    _READER = RangeReader(CheckpointReader(checkpoint), vault, directories, bytes_per_s)
 
 
 def _read_in_worker(key_range: KeyRange) -> tuple[RangeResult, int, int]:

@@ -9,20 +9,17 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import Future, ProcessPoolExecutor
-from concurrent.futures.process import BrokenProcessPool
+from concurrent.futures import Future
 from itertools import islice
-from multiprocessing import get_context
 from pathlib import Path
 from typing import Final
 
-from rewinddb.backup.images.block_writer import init_worker, kill_pool, sigint_blocked, worker_vault
 from rewinddb.backup.images.blocks import check_count
 from rewinddb.backup.images.table_reader import TablePart, read_rows, split_table, whole_table
 from rewinddb.backup.vaults.manifest import ImageBlock, TableImage
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.control_groups import core_count
-from rewinddb.model.errors import RewindError
+from rewinddb.server.jobs.process_pool import ProcessPool
 from rewinddb.storage.bulk_load import BulkLoad, SortedFile, write_sorted
 from rewinddb.storage.rocks_options import DEFAULT_SETTINGS, RocksSettings
 
@@ -66,8 +63,7 @@ class ImageLoader:
 
     def _load_in_workers(self, tables: Sequence[TableImage], load: BulkLoad, progress: Progress, total: int) -> None:
         """Has worker processes write one sorted file per run of blocks, and ingests the files in key order."""
-        pool = ProcessPoolExecutor(self._workers, get_context("spawn"), init_worker, (self._vault,))
-        try:
+        with ProcessPool(self._workers, "loaded rows", _init_worker, self._vault) as pool:
             runs = ((table, run) for table in tables for run in self._parts(whole_table(table)))
             waiting: deque[tuple[TableImage, Future[SortedFile | None]]] = deque()
 
@@ -76,13 +72,12 @@ class ImageLoader:
                     job = (run, table.table_id, load.new_file(), self._settings, self._is_packed)
                     waiting.append((table, pool.submit(_load_run, *job)))
 
-            with sigint_blocked():  # the first submission starts them
-                submit(2 * self._workers)
+            submit(2 * self._workers)
             loaded = 0
             counts: Counter[int] = Counter()
             while waiting:
                 table, future = waiting.popleft()
-                file = _result(future)
+                file = future.result()
                 submit(1)
                 if file is not None:
                     load.adopt(file)
@@ -91,10 +86,6 @@ class ImageLoader:
                     progress(table.name, loaded, total)
             for table in tables:
                 check_count(table, counts[table.table_id])
-        except BaseException:
-            kill_pool(pool)
-            raise
-        pool.shutdown(wait=True)
 
     def _parts(self, table: TablePart) -> Iterator[TablePart]:
         return split_table(self._vault, table, list(split_into_runs(table.blocks)))
@@ -114,13 +105,15 @@ def split_into_runs(blocks: Sequence[ImageBlock]) -> Iterator[tuple[ImageBlock, 
         yield tuple(run)
 
 
+_VAULT: Vault | None = None  # set in worker processes
+
+
+def _init_worker(vault: Vault) -> None:
+    global _VAULT
+    _VAULT = vault
+
+
 def _load_run(run: TablePart, table_id: int, path: Path, settings: RocksSettings, is_packed: bool) -> SortedFile | None:
     """Writes a run of blocks to a sorted file, in a worker process. Returns None if there are no rows."""
-    return write_sorted(path, table_id, read_rows(worker_vault(), run), settings, is_packed)
-
-
-def _result(future: Future[SortedFile | None]) -> SortedFile | None:
-    try:
-        return future.result()
-    except BrokenProcessPool as error:
-        raise RewindError("A process that loaded rows has ended unexpectedly.") from error
+    assert _VAULT is not None
+    return write_sorted(path, table_id, read_rows(_VAULT, run), settings, is_packed)

@@ -1,13 +1,10 @@
 """Parallel capture produces the same blocks as a single process, and reports failures."""
 
 import random
-import signal
 import threading
-from concurrent.futures import ProcessPoolExecutor
-from concurrent.futures.process import BrokenProcessPool
 from dataclasses import replace
 from itertools import count, pairwise
-from multiprocessing import active_children, get_context, resource_tracker
+from multiprocessing import active_children
 from threading import Event
 from types import SimpleNamespace
 
@@ -15,7 +12,7 @@ import pytest
 
 from rewinddb.backup.images import block_writer, rate_limit
 from rewinddb.backup.images import capture_tables as capturing
-from rewinddb.backup.images.block_writer import BlockWriter, kill_pool, sigint_blocked, spare_worker_count
+from rewinddb.backup.images.block_writer import BlockWriter, spare_worker_count
 from rewinddb.backup.images.blocks import read_block
 from rewinddb.backup.images.capture import capture
 from rewinddb.backup.images.capture_tables import RangeResult
@@ -28,6 +25,7 @@ from rewinddb.backup.vaults.vault_contents import list_contents
 from rewinddb.model.effect import PUT_ROW, Kind
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.model.packed_rows import encode_rows
+from rewinddb.server.jobs import process_pool
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from tests.backup.faults import at_operation, make_faulty
 from tests.backup.random_history import CLUSTER, History
@@ -99,7 +97,7 @@ def test_parallel_capture_gives_the_same_image(large, tmp_path, monkeypatch):
 
 def test_low_rate_limit_uses_one_process(checkpoint, tmp_path, monkeypatch):
     monkeypatch.setattr(capturing, "MIN_PARALLEL_ROWS", 0)
-    monkeypatch.setattr(capturing, "ProcessPoolExecutor", None)  # cannot be called
+    monkeypatch.setattr(capturing, "ProcessPool", None)  # cannot be called
     with CheckpointReader(checkpoint) as image:
         order = CaptureRequest("slow", CLUSTER, 1, 1000, "test", max_bytes_per_s=capturing.MIN_PARALLEL_BYTES_PER_S - 1)
         assert capture(image, Vault(f"file://{tmp_path}/vault"), order, nothing).manifest.rows
@@ -155,33 +153,6 @@ def test_half_of_the_cores_are_left_to_the_server(monkeypatch):
         assert spare_worker_count() == workers
 
 
-def test_workers_ignore_sigint():
-    """A worker that died holding the lock of the shared pipe would deadlock its parent."""
-    resource_tracker._resource_tracker._stop()  # which the first process that is spawned starts, as in a new server
-    with sigint_blocked():
-        workers = ProcessPoolExecutor(2, get_context("spawn"))
-        blocked = workers.submit(signal.pthread_sigmask, signal.SIG_BLOCK, ())
-    assert signal.SIGINT in blocked.result()
-    assert signal.SIGINT not in signal.pthread_sigmask(signal.SIG_BLOCK, ())
-    stuck = [workers.submit(signal.pause) for _ in range(3)]
-    processes = active_children()
-    kill_pool(workers)
-    assert active_children() == [] and -signal.SIGKILL in [process.exitcode for process in processes]
-    assert all(future.cancelled() or isinstance(future.exception(), BrokenProcessPool) for future in stuck)
-
-
-def test_sigint_is_deferred_until_the_block_ends():
-    reached = []
-    before = signal.signal(signal.SIGINT, signal.default_int_handler)  # shells start what is in the background without
-    try:
-        with pytest.raises(KeyboardInterrupt), sigint_blocked():
-            signal.raise_signal(signal.SIGINT)
-            reached.append("the end")
-    finally:
-        signal.signal(signal.SIGINT, before)
-    assert reached == ["the end"]
-
-
 def test_worker_reads_each_row_once(large, tmp_path, monkeypatch):
     monkeypatch.setattr(capturing, "BLOCK_BYTES", 2000)
     monkeypatch.setattr(capturing, "RANGE_BYTES", 10_000)
@@ -202,18 +173,6 @@ def test_worker_reads_each_row_once(large, tmp_path, monkeypatch):
     found = [pair for part in parts for pair in zip(*part, strict=True)]
     assert found == sorted(expected.items())
     assert reported == [len(expected), sum(map(len, expected.values()))]
-
-
-def test_worker_exits_with_its_parent(monkeypatch):
-    """Waiting for that does not keep it from exiting earlier."""
-    happened, ended = [], Event()
-    parent = SimpleNamespace(join=lambda: happened.append(("waits", threading.current_thread().daemon)))
-    monkeypatch.setattr(block_writer, "parent_process", lambda: parent)
-    monkeypatch.setattr(block_writer, "os", SimpleNamespace(_exit=lambda code: (happened.append(code), ended.set())))
-    vault = object()
-    block_writer.init_worker(vault)
-    assert block_writer.worker_vault() is vault
-    assert ended.wait(60) and happened == [("waits", True), 1]
 
 
 def test_rate_limit_is_kept_and_progress_is_still_reported(large, tmp_path, monkeypatch):
@@ -294,7 +253,7 @@ def pools(monkeypatch):
             if capturing._READER is not None:
                 capturing._READER.close()  # the end of a process is that of its threads
 
-    monkeypatch.setattr(capturing, "ProcessPoolExecutor", lambda *how: pools.append(Pool(*how)) or pools[-1])
+    monkeypatch.setattr(process_pool, "ProcessPoolExecutor", lambda *how: pools.append(Pool(*how)) or pools[-1])
     monkeypatch.setattr(capturing, "spare_worker_count", lambda: 1)
     monkeypatch.setattr(capturing, "_READER", None)
     for name, value in (("BLOCK_BYTES", 50), ("RANGE_BYTES", 100), ("MIN_PARALLEL_ROWS", 60)):
@@ -319,7 +278,7 @@ def test_workers_share_large_backups_and_the_rate_limit(small, pools, monkeypatc
     before = set(threading.enumerate())
     order = CaptureRequest("one", CLUSTER, 1, 1000, "test", max_bytes_per_s=limit)
     assert [table.rows for table in capture(small, new_vault(), order, nothing).manifest.tables] == [30, 30, 0]
-    assert [pool.begun_with[-1] for pool in pools] == shares
+    assert [pool.begun_with[-1][-1] for pool in pools] == shares
     assert threads_left(before) == []
 
 
@@ -376,7 +335,7 @@ def test_aborted_capture_stops_its_workers(small, pools, monkeypatch):
             raise KeyboardInterrupt
 
     monkeypatch.setattr(capturing, "_read_in_worker", stuck)
-    monkeypatch.setattr(capturing, "kill_pool", lambda pool: is_ended.set())
+    monkeypatch.setattr(process_pool, "active_children", lambda: is_ended.set() or [])
     with pytest.raises(KeyboardInterrupt) as _kept:
         capture(small, new_vault(), CaptureRequest("one", CLUSTER, 1, 1000, "test"), progress)
     assert is_ended.is_set() and threads_left(before) == []

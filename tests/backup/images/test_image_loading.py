@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import random
 import threading
-from concurrent.futures import Future
-from concurrent.futures.process import BrokenProcessPool
 from dataclasses import replace
 from multiprocessing import active_children
 from pathlib import Path
@@ -13,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from rewinddb.backup.images import image_loading
-from rewinddb.backup.images.block_writer import init_worker
 from rewinddb.backup.images.blocks import read_block
 from rewinddb.backup.images.image_loading import ImageLoader, max_worker_count, split_into_runs
 from rewinddb.backup.images.table_reader import TablePart
@@ -22,8 +19,9 @@ from rewinddb.backup.vaults.manifest import ImageBlock, TableImage
 from rewinddb.backup.vaults.sealing import Keyring, new_key
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import list_contents
-from rewinddb.model.errors import Corrupt, RewindError, UnfitArchive
-from rewinddb.storage.bulk_load import BulkLoad, SortedFile, write_sorted
+from rewinddb.model.errors import Corrupt, UnfitArchive
+from rewinddb.server.jobs import process_pool
+from rewinddb.storage.bulk_load import BulkLoad, write_sorted
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.layout import table_prefix
 from tests.backup.random_history import SETTINGS, random_history
@@ -112,7 +110,7 @@ def test_worker_writes_one_file_per_run(tmp_path: Path, monkeypatch: pytest.Monk
     vault = Vault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]))
     history = random_history(tmp_path, vault, 72, entries=150)
     image = list_contents(vault).images[-1]
-    init_worker(vault)
+    monkeypatch.setattr(image_loading, "_VAULT", vault)
     load = BulkLoad(tmp_path / "loaded", SETTINGS)
     for table in sorted(image.tables, key=lambda table: table.table_id):
         for run in split_into_runs(table.blocks):
@@ -126,13 +124,6 @@ def test_worker_writes_one_file_per_run(tmp_path: Path, monkeypatch: pytest.Monk
             rows = {key: row for part in found.blocks(table_id) for key, row in zip(part.keys, part.rows, strict=True)}
             assert rows == table.rows
     history.close()
-
-
-def test_dead_worker_is_an_error() -> None:
-    ended: Future[SortedFile | None] = Future()
-    ended.set_exception(BrokenProcessPool("A process was terminated abruptly."))
-    with pytest.raises(RewindError, match="A process that loaded rows has ended unexpectedly"):
-        image_loading._result(ended)
 
 
 def test_offline_restore_uses_all_cores(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -158,7 +149,7 @@ def test_all_runs_are_loaded_in_order_and_workers_exit(
 ) -> None:
     """There are more runs than are in flight at once, the tables are unordered, and one is empty."""
     pools: list[ThreadPool] = []
-    monkeypatch.setattr(image_loading, "ProcessPoolExecutor", lambda *how: pools.append(ThreadPool(*how)) or pools[-1])
+    monkeypatch.setattr(process_pool, "ProcessPoolExecutor", lambda *how: pools.append(ThreadPool(*how)) or pools[-1])
     monkeypatch.setattr(image_loading, "MIN_PARALLEL_ROWS", least_rows)
     monkeypatch.setattr(image_loading, "RUN_BYTES", 1)
     vault, load, reported = new_vault(), BulkLoad(tmp_path / "loaded", SETTINGS), []

@@ -7,7 +7,7 @@ from contextlib import closing
 
 import pytest
 
-from rewinddb.backup.images import block_writer, capture_changes, capture_tables, image_loading
+from rewinddb.backup.images import capture_changes, capture_tables, image_loading
 from rewinddb.backup.images.expire import delete_image
 from rewinddb.backup.recovery import incremental, log_changes
 from rewinddb.backup.recovery.key_sorter import KeySorter
@@ -56,9 +56,9 @@ def test_chains_equal_the_model(vault, tmp_path, monkeypatch, seed, selection):
 def test_workers_load_a_chain_in_parts(vault, history, monkeypatch):
     monkeypatch.setattr(capture_tables, "BLOCK_BYTES", 500)
     monkeypatch.setattr(capture_changes, "BLOCK_BYTES", 500)
-    for name, value in (("RUN_BYTES", 1000), ("MIN_PARALLEL_ROWS", 0), ("ProcessPoolExecutor", ThreadPool)):
+    for name, value in (("RUN_BYTES", 1000), ("MIN_PARALLEL_ROWS", 0), ("_VAULT", None)):
         monkeypatch.setattr(image_loading, name, value)
-    monkeypatch.setattr(block_writer, "_VAULT", None)
+    monkeypatch.setattr("rewinddb.server.jobs.process_pool.ProcessPoolExecutor", ThreadPool)
     history.change(range(20, 100))
     history.back_up(vault)
     history.change(range(-10, 120, 3))
