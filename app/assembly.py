@@ -28,9 +28,12 @@ from rewinddb.app.inherited import NOTHING_INHERITED, Inherited
 from rewinddb.app.storage_files import open_storage, rocks_settings
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
 from rewinddb.backup.service.checkpoints.lifecycle import create_checkpoint_manager
+from rewinddb.backup.service.erasure.local_purge import PurgePorts
+from rewinddb.backup.service.erasure.service import ErasureService
 from rewinddb.backup.service.startup import create_backup_service
 from rewinddb.backup.service.time_travel.cache import create_time_travel
 from rewinddb.branches.diff.service import branch_diffs_table
+from rewinddb.branches.erasure import BranchErasures
 from rewinddb.branches.process import BranchEntryPoint
 from rewinddb.branches.service import create_branch_service
 from rewinddb.branches.table import branches_table
@@ -45,6 +48,7 @@ from rewinddb.migration.replication.logins import SourceLogins
 from rewinddb.migration.replication.ownership import OWNERSHIP
 from rewinddb.migration.replication.service import create_replication
 from rewinddb.model.effect import Effect, Kind, encode
+from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.issue import Issue
 from rewinddb.os_calls import monotonic_seconds
 from rewinddb.proxy.clients import NO_PEER_PROCESSES, Clients
@@ -128,7 +132,7 @@ class Assembly:
         self.reactor = reactor
         self._loop = loop
         self._on_fatal = on_fatal
-        self._inherited = inherited
+        self.inherited = inherited
         self.is_started = self.is_stopping = False
         self.memory_plan = MemoryPlan(settings)
         self.timers = LoopTimers(loop)
@@ -175,7 +179,7 @@ class Assembly:
             machine=self.machine,
             store=self.store,
             log_time=self.log_time,
-            is_branch=self._inherited.is_branch,
+            is_branch=self.inherited.is_branch,
         )
         self.recovered_from = self.machine.applied_index
         self.recovered_to = self.store.last_index()
@@ -220,8 +224,8 @@ class Assembly:
             machine,
             history=self.checkpoints,
             on_fatal=self._on_fatal,
-            disk=self._inherited.disk,
-            disk_name=self._inherited.disk_name,
+            disk=self.inherited.disk,
+            disk_name=self.inherited.disk_name,
         )
         self.log_retention = LogRetention(self.store, settings.log.retain_bytes, self.space.log_limit)
         lagging = CatchUpRetention(self.log_retention, settings.log.catch_up_bytes, lambda: self.node.slowest_match)
@@ -444,6 +448,15 @@ class Assembly:
         )
         diffs = branch_diffs_table(self.branches, history, context.launcher)
         context.system_tables.add(branches_table(self.branches, context), diffs)
+        self.erasures = ErasureService(
+            context,
+            self.backups,
+            branches=BranchErasures(self.branches, self.backups.context.sleeper),
+            ports=PurgePorts(
+                checkpoints=self.checkpoints, retention=self.log_retention, unlink_copies=self._unlink_copies
+            ),
+            close_snapshots=self._close_snapshots,
+        )
 
         self.replication = create_replication(context)
         self.cutover = CutoverService(context, backups=self.backups, replication=self.replication)
@@ -465,6 +478,17 @@ class Assembly:
             (lambda offset: None) if self.publisher is None else self.publisher.publish_time,
             self.backups.scheduler.clock_step_effects,
         )
+
+    def _close_snapshots(self) -> None:
+        """Closes everything that may serve rows from before an erasure."""
+        self.views.close_all()
+        self.time_travel.evict_all()
+        self.backups.undos.conflicts.forget_all()
+
+    def _unlink_copies(self) -> None:
+        self._close_snapshots()
+        if self.readers is not None:
+            self.readers.renew_checkpoints()
 
     def _add_monitoring(self, context: ServerContext) -> JobsTable:
         in_readers = [] if self.readers is None else [ReaderQueries(self.readers.running, self.fibers)]
@@ -503,6 +527,7 @@ class Assembly:
             self.cutover.tick,
             self.time_travel.tick,
             self.branches.tick,
+            self.erasures.tick,
             self.feeds.poll,
             self.views.drop_idle,
             self.replica.transactions.tick,
@@ -524,7 +549,7 @@ class Assembly:
             driver.port,
             tls=tls,
             hand_off=hand_off,
-            sockets=self._inherited.sockets,
+            sockets=self.inherited.sockets,
         )
 
     def _create_http_listener(self, http: Http) -> HttpListener:
@@ -574,6 +599,7 @@ class Assembly:
         if self.readers is not None:
             self.readers.restart()
         self.checkpoints.replaced()
+        self.erasures.member.list_changed()
         self.views.close_all()
         self.feeds.fail_all()
         self.index_builds.wake()
@@ -596,6 +622,8 @@ class Assembly:
         """Called after a system document in `collection` was written or deleted."""
         if collection == REPLICATED_TABLES.name:
             self.replication.protect()
+        elif collection == ERASURE_LIST.name:
+            self.erasures.member.list_changed()
         elif collection == SOURCES.name:
             self.reactor.callLater(0, self.replication.sources_changed)
         elif collection == OWNERSHIP.name:

@@ -57,7 +57,9 @@ def serve(launch: process.BranchLaunch, channel: Connection) -> None:
         directory = DataDirectory(Path(settings.server.data_dir))
         loop = install_reactor()
         parent = ParentChannel(channel, launch.space_left)
-        inherited = Inherited(launch.sockets, disk_for_branch(lambda: parent.room), DISK_NAME, is_branch=True)
+        inherited = Inherited(
+            launch.sockets, disk_for_branch(lambda: parent.room), DISK_NAME, is_branch=True, erasures=launch.erasures
+        )
         daemon = Daemon(settings, directory, loop, inherited)
         if launch.refusal:
             daemon.refuse_writes(launch.refusal)
@@ -97,6 +99,8 @@ def _init_branch_process(log_file: Path) -> None:
 _CALLS: Final[dict[str, Callable[[Assembly, Any], Awaitable[Any]]]] = {
     process.LINK_ROWS: lambda assembly, folder: assembly.checkpoints.link_rows(folder),
     process.DESCRIBE_LOG: lambda assembly, log_index: assembly.backups.history.describe_log(log_index),
+    process.ERASE: lambda assembly, erasures: assembly.erasures.inherit(erasures),
+    process.PURGE: lambda assembly, _: assembly.erasures.member.purge(),
 }
 """What the parent server can request with `BranchProcess.call`."""
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from rewinddb.model.erasure import Erasure
 from rewinddb.server.data.disk_space import DISK_NAME, disk_usage
 
 
@@ -20,12 +21,14 @@ class Inherited:
         disk: like `disk_usage`, limited to the space that the server may use.
         disk_name: the name of that space in error messages.
         is_branch: whether there is a parent server.
+        erasures: those of the parent, which the server applies before it serves.
     """
 
     sockets: Sequence[socket.socket] = ()
     disk: Callable[[Path], tuple[int, int]] = disk_usage
     disk_name: str = DISK_NAME
     is_branch: bool = False
+    erasures: Sequence[Erasure] = ()
 
 
 NOTHING_INHERITED: Final = Inherited()

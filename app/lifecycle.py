@@ -61,6 +61,7 @@ class Lifecycle:
         await self._separate()
         await self._write_initial_data()
         await server.checkpoints.start_branch_history()
+        await server.erasures.inherit(server.inherited.erasures)
         server.index_builds.wake()
         server.space.begin(server.node, server.replica)
         server.periodic_tasks.start(1.0, now=False)

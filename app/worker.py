@@ -57,6 +57,9 @@ JOBS: Final = {
     "write_back": "rewinddb.migration.cutover.worker.reverse_replication",
     "rebuild_table": "rewinddb.backup.service.time_travel.rebuild_jobs",
     "rebuild_all": "rewinddb.backup.service.time_travel.rebuild_jobs",
+    "find_tables": "rewinddb.backup.service.erasure.related_tables",
+    "store_erasures": "rewinddb.backup.service.erasure.vault_jobs",
+    "purge_vault": "rewinddb.backup.service.erasure.vault_jobs",
     "prepare_branch": "rewinddb.branches.prepare.job",
     "diff_branches": "rewinddb.branches.diff.job",
 }
@@ -76,6 +79,7 @@ NICENESS_OF: Final = {
     "rebuild_all": INTERACTIVE_NICENESS,
     "prepare_branch": INTERACTIVE_NICENESS,
     "diff_branches": INTERACTIVE_NICENESS,
+    "find_tables": INTERACTIVE_NICENESS,
     "find_activity": INTERACTIVE_NICENESS,
     "find_writes": INTERACTIVE_NICENESS,
 }

@@ -25,6 +25,7 @@ from twisted.internet.threads import deferToThread
 
 from rewinddb.backup.recovery.checkpoints import Checkpoint
 from rewinddb.conf.settings import Settings
+from rewinddb.model.erasure import Erasure
 from rewinddb.model.errors import Overloaded, RewindError
 
 log = logging.getLogger("rewinddb.branches")
@@ -37,6 +38,8 @@ CALL: Final = "call"  # (number, name, argument); answered by (number, result or
 # Names of calls.
 LINK_ROWS: Final = "link rows"  # into this directory; returns their `Checkpoint`
 DESCRIBE_LOG: Final = "describe log"  # once it can be read up to this index; returns a `LocalLogInfo`
+ERASE: Final = "erase"  # applies those of these erasures that the branch lacks
+PURGE: Final = "purge"  # removes the bytes of erased rows
 
 HAS_ENDED: Final = "The process of the branch has ended."
 
@@ -59,6 +62,7 @@ class BranchLaunch:
         idle_s: it exits after this long without a connection.
         space_left: the bytes that branches may still use.
         refusal: if set, all writes fail with this message.
+        erasures: those of the server, which apply to the branch too.
     """
 
     settings: Settings
@@ -67,6 +71,7 @@ class BranchLaunch:
     idle_s: float
     space_left: int
     refusal: str
+    erasures: Sequence[Erasure] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +120,10 @@ class BranchProcess:
         self._loop.add_reader(self._process.sentinel, self._on_exit)
 
     # -- commands
+
+    @property
+    def has_ended(self) -> bool:
+        return self._channel.closed
 
     def send(self, kind: str, value: Any = None) -> None:
         """Sends a command once the process has started. Does nothing if it has exited."""

@@ -47,6 +47,7 @@ from rewinddb.branches.record import (
 from rewinddb.branches.settings import WRITE_HOOKS, branch_settings
 from rewinddb.conf.settings import Settings
 from rewinddb.model.clocks import MonotonicClock
+from rewinddb.model.erasure import ERASURE_LIST, Erasure
 from rewinddb.model.errors import Corrupt, DiskFull, RewindError
 from rewinddb.model.formatting import format_size
 from rewinddb.model.issue import Issue
@@ -79,6 +80,7 @@ class BranchHost:
         source: links the server's current rows.
         in_thread: runs blocking calls.
         is_branch: whether the server is itself a branch.
+        erasures: returns the server's erasure list.
     """
 
     loop: asyncio.AbstractEventLoop
@@ -90,6 +92,7 @@ class BranchHost:
     in_thread: Callable[..., Deferred[Any]]
     entry_point: BranchEntryPoint
     is_branch: bool = False
+    erasures: Callable[[], Sequence[Erasure]] = tuple
 
 
 class BranchService:
@@ -381,6 +384,7 @@ class BranchService:
             idle_s=self._settings.branches.idle_ms / 1000,
             space_left=self.space_left,
             refusal=f"The branch `{record.name}` cannot be written to." if record.request.read_only else "",
+            erasures=self._server.erasures(),
         )
         return BranchProcess(self._server.loop, self._server.entry_point, launch)
 
@@ -436,6 +440,7 @@ def create_branch_service(
         in_thread=deferToThread,
         entry_point=entry_point,
         is_branch=checkpoints.is_branch,
+        erasures=lambda: tuple(context.documents.all(ERASURE_LIST).values()),
     )
     builder = BranchBuilder(
         launcher=launcher,

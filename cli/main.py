@@ -56,6 +56,7 @@ SECTIONS: dict[str, dict[str, Subcommand]] = {
     "Recovery and history": {
         "undrop": Subcommand("restore", "undrop", "Restore a dropped table or database."),
         "undo": Subcommand("undo", "undo", "Revert the writes of a query, and nothing else."),
+        "erase": Subcommand("erase", "erase", "Delete rows together with their past."),
         "restore": Subcommand("restore", "restore", "Restore to a point in time, or load a dump."),
         "branch": Subcommand("branch", "branch", "Manage writable copies of the whole database."),
         "at": Subcommand("at", "at", "Serve a past state to drivers, read-only."),

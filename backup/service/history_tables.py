@@ -39,6 +39,7 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.rethinkdb.function_blob import from_func_term
 from rewinddb.model.rethinkdb.pretty_query import index_query
 from rewinddb.model.selection import parse_name
+from rewinddb.model.users import HISTORY
 from rewinddb.reql.env import Env
 from rewinddb.reql.historical_permissions import current_grants
 from rewinddb.reql.terms.indexes import TERM_NAMES
@@ -177,10 +178,14 @@ def parse_activity_key(key: Any, now_ms: int, file: Path) -> FindActivity:
 
 
 def _readable_tables(catalog: Catalog, user: str) -> frozenset[str]:
-    """The UUIDs of the tables that a user may read, and of those that they replaced."""
+    """The UUIDs of the tables whose past a user may read, and of those that they replaced."""
     permissions = current_grants(catalog, user)
     tables = successors(catalog).items()
-    return frozenset(uuid for uuid, table in tables if permissions.has("read", table.database, table.uuid))
+    return frozenset(
+        uuid
+        for uuid, table in tables
+        if all(permissions.has(name, table.database, table.uuid) for name in ("read", HISTORY))
+    )
 
 
 def parse_writes_key(key: Any, now_ms: int) -> WritesFilter:

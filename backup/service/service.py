@@ -10,7 +10,8 @@ on the leader, which may delegate base backups to other members.
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from typing import Any, Final
 
 from twisted.internet.defer import Deferred
@@ -109,10 +110,12 @@ class BackupService:
         self._checkpoints = checkpoints
         self._source = ServerData(server.machine, server.log_store, in_thread, checkpoints.retained)
         self._backups = BackupRunner(context, self._source, self.archiver)
-        self._tasks = VaultTaskRunner(context, self.inventory, server.log_time.retention_ms)
+        self.tasks = VaultTaskRunner(context, self.inventory, server.log_time.retention_ms)
         self._log_store = server.log_store
-        self._key_filters = KeyFilterUpdater(launcher)
+        self.key_filters = KeyFilterUpdater(launcher)
         self._checks = VaultChecks(launcher, documents)
+        self.issue_sources: list[Callable[[], Iterable[Issue]]] = [self.backup_issues.issues]  # read on the leader
+        self._is_archiving_stopped = False
         self._image_requests: ImageRequestHandler | None = None
         self._listed: dict[str, tuple[float, str]] = {}  # vault ID -> (time of the last listing, state then)
 
@@ -145,7 +148,7 @@ class BackupService:
     def _create_queues(self) -> None:
         documents, seconds = self.documents, self.launcher.seconds
         self.backup_queue = JobQueue(BACKUPS, documents, seconds=seconds, work=self._back_up, describe=describe_backup)
-        self.task_queue = JobQueue(TASKS, documents, seconds=seconds, work=self._tasks.run_task, describe=describe_task)
+        self.task_queue = JobQueue(TASKS, documents, seconds=seconds, work=self.tasks.run_task, describe=describe_task)
         self.restore_queue = JobQueue(
             RESTORES, documents, seconds=seconds, work=self.restores.restore, describe=describe_restore
         )
@@ -171,7 +174,8 @@ class BackupService:
 
     def tick(self) -> None:
         if self.documents.is_leader():
-            self.archiver.tick()
+            if not self._is_archiving_stopped:
+                self.archiver.tick()
             self.scheduler.tick()
             self._list_vaults_if_due()
         else:
@@ -196,6 +200,17 @@ class BackupService:
         self.archiver.stop()
         self.launcher.stop()
 
+    @contextmanager
+    def archiving_stopped(self) -> Iterator[None]:
+        """Ends the archiver's workers, and starts new ones after the block. The WAL is retained meanwhile."""
+        self.archiver.stop()
+        self._is_archiving_stopped = True
+        try:
+            yield
+        finally:
+            self._is_archiving_stopped = False
+            self.tick()
+
     def keep_from(self) -> int | None:
         """Returns the first log entry that archiving still needs, or None."""
         return self.archiver.keep_from()
@@ -211,7 +226,7 @@ class BackupService:
         if not self.documents.is_leader():
             return None
         vaults = [self._vault_summary(status) for status in self.archiver.statuses.values()]
-        issues, window = self.backup_issues.issues(), self._local_recovery_window()
+        issues, window = [issue for source in self.issue_sources for issue in source()], self._local_recovery_window()
         if (desired_ms := self._checkpoints.desired_since_ms) is not None:
             issues += recovery_window_issues(window, self.documents.now_ms(), desired_ms)
         return BackupSummary(issues, self.inventory.age_s(), vaults, window)
@@ -268,15 +283,15 @@ class BackupService:
             return await self._backups.back_up(job)
         finally:  # apply retention to the vaults that succeeded, or they would fill up while another keeps failing
             for image in job.row.images:
-                self._tasks.after_new_image(image.vault)
+                self.tasks.after_new_image(image.vault)
 
     def _update_key_filters(self) -> None:
         oldest, segments = self._checkpoints.oldest, self._log_store.segments
         if segments:
             first = self.state.first_index if oldest is None else oldest.log_index
             extent = LogExtent(first, self.state.archivable_index, segments[-1].number, segments[-1].end)
-            if self._key_filters.is_due(extent):
-                self._key_filters.start(extent, self.history.current_log())
+            if self.key_filters.is_due(extent):
+                self.key_filters.start(extent, self.history.current_log())
 
     def _list_vaults_if_due(self) -> None:
         """Lists each vault periodically, and immediately when its state changes."""
@@ -289,7 +304,7 @@ class BackupService:
             interval_s = LIST_RETRY_S if self._is_listing_behind(status) else LIST_INTERVAL_S
             if state != status.state or now_s - listed_s >= interval_s:
                 self._listed[vault.id] = (now_s, status.state)
-                self._tasks.list_in_background(vault)
+                self.tasks.list_in_background(vault)
 
     def _is_listing_behind(self, status: ArchiveStatus) -> bool:
         """Whether the last listing lacks the log up to the newest base backup, which has since been archived."""

@@ -89,9 +89,7 @@ class VaultTaskRunner:
         finally:  # record the deletions in each vault, even if another failed
             for name, result in results.items():
                 if isinstance(result, DeletionReport) and not result.dry_run:
-                    self._documents.change(partial(_mark_expired, name, result.images)).addErrback(
-                        ignore_logged_failure
-                    )
+                    self._documents.change(partial(mark_expired, name, result.images)).addErrback(ignore_logged_failure)
         if failures:
             raise RewindError("; ".join(failures))
         reports = [result for result in results.values() if isinstance(result, DeletionReport | HoldReport)]
@@ -119,7 +117,7 @@ class VaultTaskRunner:
         def log_failure(failure: Failure) -> None:
             log.error("could not list vault %s: %s", vault.name, failure.getTraceback())
 
-        ensureDeferred(self._refresh_listing(vault)).addErrback(log_failure)
+        ensureDeferred(self.refresh_listing(vault)).addErrback(log_failure)
 
     # -- internals
 
@@ -141,14 +139,14 @@ class VaultTaskRunner:
         worker = self._context.launcher.start(self._request(job.row, vault, scratch), on_progress=on_progress)
         job.on_cancel = worker.kill
         try:
-            result: TaskResult = await self._wait_for(worker)
+            result: TaskResult = await self.wait_for(worker)
         finally:
             job.on_cancel = None
             await self._context.in_thread(shutil.rmtree, scratch, True)
         if isinstance(result, VaultListing):
             self._inventory.record(vault, result, began_ms)
         elif isinstance(result, VerifySummary) or not _problems(result):  # a verification marks damaged backups
-            await self._refresh_listing(vault)
+            await self.refresh_listing(vault)
         return result
 
     def _request(self, task: TaskJob, vault: VaultDocument, scratch: Path) -> SimpleRequest[Any]:
@@ -194,11 +192,11 @@ class VaultTaskRunner:
                 )
         raise RewindError(f"The task `{task.task}` is unknown or lacks a destination.")
 
-    async def _refresh_listing(self, vault: VaultDocument) -> None:
+    async def refresh_listing(self, vault: VaultDocument) -> None:
         """Lists a vault. The last listing is kept if it is unreachable, and emptied if it is gone from its location."""
         began_ms = self._documents.now_ms()
         try:
-            listing = await self._wait_for(self._context.launcher.start(ListVault(vault=self._owned_ref(vault))))
+            listing = await self.wait_for(self._context.launcher.start(ListVault(vault=self._owned_ref(vault))))
         except WorkerFailed as error:
             log.warning("could not list vault %s: %s", vault.name, error)
             if error.kind == VaultMissing.__name__:
@@ -207,7 +205,7 @@ class VaultTaskRunner:
             self._inventory.record(vault, listing, began_ms)
         self._documents.changed()
 
-    async def _wait_for(self, worker: Worker[ResultT, Never]) -> ResultT:
+    async def wait_for(self, worker: Worker[ResultT, Never]) -> ResultT:
         """Waits for a worker's result, killing the worker if it stalls."""
         launcher = self._context.launcher
 
@@ -224,7 +222,7 @@ def _problems(result: TaskResult) -> list[str]:
     return result.problems if isinstance(result, VerifySummary | DrillReport | SyncReport) else []
 
 
-def _mark_expired(vault_name: str, deleted: list[str], catalog: Catalog) -> Iterator[Effect]:
+def mark_expired(vault_name: str, deleted: list[str], catalog: Catalog) -> Iterator[Effect]:
     """Yields the effects that mark deleted base backups as expired in the rows of `backups`."""
     for key, job in BACKUPS.all(catalog).items():
         images = [

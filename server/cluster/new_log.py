@@ -26,6 +26,8 @@ CLUSTER_LOCAL_COLLECTIONS: Final = (
     "restores",
     "backup_tasks",
     "undos",
+    "erasures",
+    "purges",
     SERVERS.name,
     "sources",
     "followed_tables",

@@ -24,6 +24,10 @@ class CatalogLock:
         self._is_locked = False
         self._pending_releases = 0
 
+    @property
+    def is_locked(self) -> bool:
+        return self._is_locked
+
     def run(self, change: Callable[[], Deferred[None]]) -> Deferred[None]:
         """Calls `change` with the lock held, at once if the lock is free, and holds it until the result fires."""
 

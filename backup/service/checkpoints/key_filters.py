@@ -61,6 +61,10 @@ class KeyFilterUpdater:
         )
         return (has_moved or written >= RUN_BYTES) and self._launcher.seconds() >= self._next_s
 
+    @property
+    def is_running(self) -> bool:
+        return self._next_s == float("inf")
+
     def start(self, extent: LogExtent, info: LocalLogInfo) -> None:
         def on_done(checked_index: int) -> None:
             self._seen, self._checked_index, self._next_s = extent, checked_index, float("-inf")

@@ -150,6 +150,12 @@ class TimeTravelCache:
         for key in [key for key, point in self._open.items() if point.used_s < oldest_s and not point.jobs]:
             self._close(key, self._open[key])
 
+    def evict_all(self) -> None:
+        """Closes the points that may have rows. Queries that still read from them fail."""
+        for key, point in list(self._open.items()):
+            if point.rows is not None:
+                self._close(key, point)
+
     def close_all(self) -> None:
         """Closes all points after shutdown. Blocks."""
         points, self._open = self._open, {}

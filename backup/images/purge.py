@@ -1,0 +1,92 @@
+"""Deletes all of a vault's history before one full backup, whatever its retention policy says.
+
+Invariant: nothing is deleted before that backup has been read in full. Holds are honored.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+
+from rewinddb.backup.images.expire import delete_image
+from rewinddb.backup.images.integrity import Progress, find_damaged
+from rewinddb.backup.vaults.key_filters import FILTERS
+from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_segment, parse_segment_name
+from rewinddb.backup.vaults.retention import StillRequired
+from rewinddb.backup.vaults.vault import NotInVault, Vault
+from rewinddb.backup.vaults.vault_contents import HOLDS, IMAGES, LOG, list_segments, read_manifest, read_segment
+from rewinddb.consensus.messages import EntryKind
+from rewinddb.model.effect import time_of
+from rewinddb.model.errors import RewindError, UnfitArchive
+
+
+def purge_before(vault: Vault, image: str, progress: Progress) -> list[str]:
+    """Deletes the other base backups and the log up to the log index of `image`. Returns the backups' names.
+
+    The archiver must be stopped for the result to last, since it merges segments. Raises RewindError.
+    """
+    manifest = read_manifest(vault, image)
+    if not manifest.is_full or manifest.depends_on is not None:
+        raise UnfitArchive(f"{image} in {vault.url} is not a full backup.")
+    for reason in find_damaged(vault, [manifest], progress).values():
+        raise UnfitArchive(f"The new backup {image} in {vault.url} is damaged: {reason}")
+    log_index = manifest.log_index
+    older = _older_images(vault, image, log_index)
+    for name in older:
+        if vault.exists(f"{HOLDS}/{name}"):
+            raise StillRequired(f"The backup {name} in {vault.url} is held.", "Release it, and purge again.")
+    for done, name in enumerate(reversed(older)):  # a backup goes before those that it depends on
+        progress("files", done, len(older))
+        delete_image(vault, name)
+    segments = [segment for segment in list_segments(vault) if segment.first_index <= log_index]
+    for done, segment in enumerate(segments):  # oldest first, since the archiver would repair a gap
+        progress("log", done, len(segments))
+        if segment.last_index > log_index:
+            _keep_tail(vault, segment, log_index, manifest.time_ms)
+        vault.delete(segment.name)
+    for name in list(_older_filters(vault, log_index)):
+        vault.delete(name)
+    for directory in (LOG, FILTERS):
+        vault.sweep(directory)
+    left = [*_older_images(vault, image, log_index), *_older_filters(vault, log_index)]
+    left += [segment.name for segment in list_segments(vault) if segment.first_index <= log_index]
+    if left:
+        raise RewindError(f"The vault {vault.url} still has {left[0]} after it was deleted.")
+    return older
+
+
+def _older_images(vault: Vault, image: str, log_index: int) -> list[str]:
+    """Returns the backups to delete, oldest first, with any later ones that depend on them.
+
+    The log index is taken from the name, so that damaged and unfinished backups are included.
+    """
+    names = {name.split("/")[1] for name, _ in vault.names(IMAGES)} | set(vault.directories(IMAGES))
+    indexes = ((int(parts[1]), name) for name in names if len(parts := name.split("-")) > 1 and parts[1].isdigit())
+    older: list[str] = []
+    for index, name in sorted(indexes):
+        with suppress(NotInVault):  # a later backup that is still running
+            if name != image and (index <= log_index or read_manifest(vault, name).depends_on in older):
+                older.append(name)
+    return older
+
+
+def _older_filters(vault: Vault, log_index: int) -> Iterator[str]:
+    for name, _ in vault.names(FILTERS):
+        segment = parse_segment_name(name.replace(FILTERS, LOG, 1))
+        if segment is None or segment.first_index <= log_index:
+            yield name
+
+
+def _keep_tail(vault: Vault, segment: SliceName, log_index: int, time_ms: int) -> None:
+    """Stores a segment's entries after `log_index`, whose time is `time_ms`, as a segment of their own."""
+    try:
+        part = read_segment(vault, segment)
+    except NotInVault:  # merged since it was listed
+        return
+    entries = [entry for entry in part.entries if entry[0] > log_index]
+    times = [time_of(data) for _, _, kind, data in entries if kind == EntryKind.NORMAL and data] or [time_ms]
+    tail = SliceName(log_index + 1, segment.last_index, times[0], max(times))
+    if not vault.exists(tail.name):
+        vault.put(tail.name, encode_segment(ArchivedSegment(part.cluster_id, entries)))
+    if read_segment(vault, tail).entries != entries:
+        raise UnfitArchive(f"{tail.name} in {vault.url} does not read back as it was written.")

@@ -1,0 +1,88 @@
+"""Keeps the erasure list in every vault: also in one that is added later, was unreachable, or has lost the list."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from twisted.internet.defer import DeferredLock, ensureDeferred
+
+from rewinddb.backup.service.documents import VAULTS, VaultDocument
+from rewinddb.backup.service.erasure.vault_jobs import StoreErasures
+from rewinddb.backup.service.service import BackupService
+from rewinddb.backup.vaults.access import VaultRef
+from rewinddb.model.erasure import ERASURE_LIST
+from rewinddb.model.errors import RewindError
+from rewinddb.model.issue import Issue
+
+log = logging.getLogger("rewinddb.backup")
+
+CHECK_INTERVAL_S: Final = 900.0
+RETRY_S: Final = 10.0
+
+
+@dataclass(slots=True)
+class _Delivery:
+    """The last attempt for one vault. It is repeated when it is due, or when `inputs` are outdated."""
+
+    lock: DeferredLock
+    inputs: object = None
+    due_s: float = 0.0
+    error: str = ""
+
+
+class ListDelivery:
+    """Call `tick` once per second."""
+
+    def __init__(self, backups: BackupService) -> None:
+        self._backups = backups
+        self._documents = backups.documents
+        self._deliveries: dict[str, _Delivery] = {}  # by vault ID
+
+    def tick(self) -> None:
+        is_needed = self._documents.is_leader() and self._documents.catalog().documents(ERASURE_LIST.name)
+        vaults = self._documents.all(VAULTS) if is_needed else {}
+        self._deliveries = {key: delivery for key, delivery in self._deliveries.items() if key in vaults}
+        for vault in vaults.values():
+            delivery = self._delivery(vault)
+            is_due = delivery.inputs != self._inputs(vault) or self._backups.launcher.seconds() >= delivery.due_s
+            if is_due and vault.claimed and not delivery.lock.locked:
+                ensureDeferred(self.deliver(vault)).addErrback(lambda failure: log.error("%s", failure.getTraceback()))
+
+    async def deliver(self, vault: VaultDocument) -> str:
+        """Writes the list to a vault and reads it back. Returns the reason if that fails, or else ""."""
+        backups, delivery = self._backups, self._delivery(vault)
+        async with delivery.lock:
+            delivery.inputs, delivery.due_s = self._inputs(vault), backups.launcher.seconds() + RETRY_S
+            request = StoreErasures(
+                vault=VaultRef(vault.access, vault.claimed, backups.context.cluster_id),
+                erasures=list(self._documents.all(ERASURE_LIST).values()),
+            )
+            try:
+                await backups.tasks.wait_for(backups.launcher.start(request))
+            except RewindError as error:
+                if not delivery.error:
+                    log.warning("the erasure list could not be written to vault %s: %s", vault.name, error)
+                delivery.error = error.message
+            else:
+                delivery.error, delivery.due_s = "", backups.launcher.seconds() + CHECK_INTERVAL_S
+            return delivery.error
+
+    def issues(self) -> Iterator[Issue]:
+        for key, vault in self._documents.all(VAULTS).items():
+            if key in self._deliveries and (error := self._deliveries[key].error):
+                text = (
+                    f"Vault {vault.name} may lack erasures, so a restore from it alone may return erased rows. {error}"
+                )
+                yield Issue("erasure_not_in_vault", vault.name, False, text, {"vault": vault.name})
+
+    def _delivery(self, vault: VaultDocument) -> _Delivery:
+        return self._deliveries.setdefault(vault.id, _Delivery(DeferredLock()))
+
+    def _inputs(self, vault: VaultDocument) -> object:
+        """Changes whenever the vault may need the list again."""
+        status = self._backups.archiver.statuses.get(vault.id)
+        count = len(self._documents.catalog().documents(ERASURE_LIST.name))
+        return count, vault.access, None if status is None else status.state

@@ -1,0 +1,132 @@
+"""Removes the bytes of erased rows from a running server's data directory, except from its branches.
+
+Invariant: when `run` returns, every storage file that could hold an erased row has been rewritten, every WAL file is
+newer than the call, and no link to an old file is left.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import time
+from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from rewinddb.backup.recovery.checkpoints import CHECKPOINTS_DIR, FILTERS_DIR
+from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
+from rewinddb.backup.service.documents import VAULTS
+from rewinddb.backup.service.service import BackupService
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.erasure import ERASURE_LIST
+from rewinddb.server.context import ServerContext
+from rewinddb.server.data.log_retention import LogRetention
+from rewinddb.storage.layout import UNUSED_PREFIX, prefix_end, sindex_prefix, table_prefix
+from rewinddb.storage.replaced_rows import REPLACED_NAME
+from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.wiping import wipe_deleted
+
+POLL_S: Final = 0.2
+NOT_SEARCHED: Final = ("branches", "superseded-")  # directories with other data sets
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PurgePorts:
+    """`unlink_copies` makes caches and reader processes give up their links to the storage files."""
+
+    checkpoints: CheckpointManager
+    retention: LogRetention
+    unlink_copies: Callable[[], None]
+
+
+class LocalPurge:
+    """One server's purges.
+
+    Attributes:
+        phase: what it is doing or waiting for.
+        log_start: the first entry that it will leave in the WAL, once that is known. Vaults need all before it.
+    """
+
+    def __init__(self, server: ServerContext, backups: BackupService, ports: PurgePorts) -> None:
+        self._server = server
+        self._context = backups.context
+        self._key_filters = backups.key_filters
+        self._ports = ports
+        self.phase = ""
+        self.log_start = 0
+
+    async def run(self) -> None:
+        """Raises RewindError or OSError."""
+        server, in_thread = self._server, self._context.in_thread
+        self.phase, self.log_start = "rewriting the storage files", 0
+        engine = server.machine.engine
+        assert isinstance(engine, RocksEngine)
+        await in_thread(wipe_deleted, engine, affected_ranges(server.machine.catalog))
+        rewritten_ns, current = time.time_ns(), await in_thread(engine.file_inodes)
+        server.machine.replaced.restart(server.machine.applied_index + 1)
+        (server.directory.rows / REPLACED_NAME).unlink(missing_ok=True)
+        await self._replace_log()
+        self.phase = "deleting the checkpoints"
+        await self._ports.checkpoints.restart_history(self._context.sleeper.sleep)
+        server.replica.repeat_origins()
+        while self._key_filters.is_running:
+            await self._context.sleeper.sleep(POLL_S)
+        with suppress(FileNotFoundError):  # they hold copies of the documents of jobs
+            shutil.rmtree(server.directory.path / CHECKPOINTS_DIR / FILTERS_DIR)
+        self._ports.unlink_copies()
+        while old := await in_thread(_first_old_file, server.directory.path, rewritten_ns, current):
+            self.phase = f"waiting for a query, backup or snapshot that still reads {old}"
+            await self._context.sleeper.sleep(POLL_S)
+
+    async def _replace_log(self) -> None:
+        server, sleep = self._server, self._context.sleeper.sleep
+        store, self.phase = server.log_store, "starting a new log file"
+        store.drop_spares()  # a recycled file keeps old entries beyond its end
+        first = store.segments[-1]
+        if first.first_index <= store.last_index():  # otherwise an earlier attempt has started it
+            last_number = first.number
+            store.roll()
+            while (first := store.segments[-1]).number == last_number:
+                await sleep(POLL_S)
+        self.phase, self.log_start = "waiting for the log to be archived", first.first_index
+        while any(vault.noted_index + 1 < self.log_start for vault in server.documents.all(VAULTS).values()):
+            await sleep(POLL_S)
+        self.phase = "waiting for other members and replication to read the old log"
+        self._ports.retention.discard_before = self.log_start
+        while store.segments[0].number < first.number:
+            await server.node.flush()
+            await sleep(POLL_S)
+        store.keep_spares()
+        for torn in store.directory.glob("*.broken"):
+            torn.unlink()
+
+
+def affected_ranges(catalog: Catalog) -> list[tuple[bytes, bytes]]:
+    """Returns all key ranges but those of the existing tables in which nothing was erased, and of their indexes."""
+    erased = {table_id for erasure in ERASURE_LIST.all(catalog).values() for table_id, _ in erasure.tables}
+    tables = [table for table in catalog.tables.values() if table.table_id not in erased]
+    spared = [table_prefix(table.table_id) for table in tables]
+    spared += [sindex_prefix(index.index_id) for table in tables for index in table.indexes.values()]
+    spared.sort()
+    ranges = zip([b"\0", *map(prefix_end, spared)], [*spared, UNUSED_PREFIX], strict=True)
+    return [(low, high) for low, high in ranges if low < high]
+
+
+def _first_old_file(data_dir: Path, rewritten_ns: int, current: Collection[int]) -> str:
+    """Returns a storage file from before the rewrite whose inode is not among `current`, or ""."""
+    for path in _storage_files(data_dir):
+        try:
+            stat = path.stat()
+        except FileNotFoundError:
+            continue
+        if stat.st_mtime_ns < rewritten_ns and stat.st_ino not in current:
+            return str(path.relative_to(data_dir))
+    return ""
+
+
+def _storage_files(data_dir: Path) -> Iterator[Path]:
+    for directory, below, names in os.walk(data_dir):
+        below[:] = [name for name in below if not name.startswith(NOT_SEARCHED)]
+        yield from (Path(directory, name) for name in names if name.endswith(".sst"))

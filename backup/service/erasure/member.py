@@ -1,0 +1,141 @@
+"""What each server does about erasures and purges in its own caches, files and branches, and reports to the leader."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, Protocol
+
+import msgspec
+from twisted.internet.defer import DeferredLock, ensureDeferred
+
+from rewinddb.backup.service.erasure.local_purge import LocalPurge
+from rewinddb.model.documents import Collection, Document
+from rewinddb.model.erasure import ERASURE_LIST, Erasure
+from rewinddb.model.errors import RewindError
+from rewinddb.server.context import ServerContext
+
+log = logging.getLogger("rewinddb.backup")
+
+SUBJECT: Final = "erasure"  # of `SharedStatus`
+RETRY_S: Final = 10.0
+PURGE_KEY: Final = "newest"
+
+
+class PurgeRequest(Document, frozen=True, kw_only=True):
+    """The members that have yet to purge their data directories after the erasure at `log_index`."""
+
+    log_index: int
+    members: list[int]
+
+
+PURGES: Final = Collection("purges", PurgeRequest)
+
+
+class MemberState(msgspec.Struct, frozen=True, kw_only=True):
+    """A server's progress.
+
+    Attributes:
+        erased_index, purged_index: the last erasure that it has applied to all its branches, and purged.
+        phase, log_start: see `LocalPurge`.
+        error: why its last attempt at the erasure `failed_index` failed.
+    """
+
+    erased_index: int = 0
+    purged_index: int = 0
+    phase: str = ""
+    log_start: int = 0
+    failed_index: int = 0
+    error: str = ""
+    branches: list[str] = []
+
+
+class Branches(Protocol):
+    """The branches of a server. The methods raise RewindError."""
+
+    def names(self) -> list[str]: ...
+
+    def erase(self, erasures: Sequence[Erasure]) -> Awaitable[None]:
+        """Applies the erasures in the running branches. The others must apply them when they start."""
+
+    def purge(self) -> Awaitable[None]: ...
+
+
+class MemberErasures:
+    """Call `tick` once per second. `close_snapshots` closes whatever serves rows from before an erasure."""
+
+    def __init__(
+        self, server: ServerContext, purge: LocalPurge, branches: Branches, close_snapshots: Callable[[], None]
+    ) -> None:
+        self._server = server
+        self._purge = purge
+        self._branches = branches
+        self._close_snapshots = close_snapshots
+        self._state = MemberState()
+        self._last_index = self._read_last_index()
+        self._lock = DeferredLock()
+        self._purge_lock = DeferredLock()
+        self._retry_s = 0.0
+        server.shared_status.publish(SUBJECT, self.state)
+
+    def state(self) -> MemberState:
+        purge = self._purge
+        return msgspec.structs.replace(
+            self._state, phase=purge.phase, log_start=purge.log_start, branches=self._branches.names()
+        )
+
+    def state_of(self, member_id: int) -> MemberState | None:
+        """Returns a member's recent state, or None if it is unreachable."""
+        if member_id == self._server.cluster.member_id:
+            return self.state()
+        shared = self._server.shared_status.of(member_id, SUBJECT)
+        return None if shared is None else msgspec.convert(shared, MemberState)
+
+    def list_changed(self) -> None:
+        """Must be called as soon as the catalog may have a new erasure, before the next query runs."""
+        last_index = self._read_last_index()
+        if last_index > self._last_index:
+            self._last_index, self._retry_s = last_index, 0.0
+            self._close_snapshots()
+
+    def tick(self) -> None:
+        if self._server.launcher.seconds() < self._retry_s:
+            return
+        request = self._server.documents.get(PURGES, PURGE_KEY)
+        if self._state.erased_index < self._last_index and not self._lock.locked:
+            self._attempt(self.erase_in_branches(), self._last_index)
+        elif request is not None and self._is_requested(request) and not self._purge_lock.locked:
+            self._attempt(self.purge(request.log_index), request.log_index)
+
+    async def erase_in_branches(self) -> None:
+        async with self._lock:
+            log_index = self._last_index
+            await self._branches.erase(list(self._server.documents.all(ERASURE_LIST).values()))
+            self._state = msgspec.structs.replace(self._state, erased_index=log_index)
+
+    async def purge(self, log_index: int = 0) -> None:
+        """Purges the data directory with all its branches."""
+        async with self._purge_lock:
+            await self._purge.run()
+            self._purge.phase = "purging the branches"
+            await self._branches.purge()
+            self._purge.phase = ""
+            self._state = msgspec.structs.replace(self._state, purged_index=log_index)
+
+    def _is_requested(self, request: PurgeRequest) -> bool:
+        return self._server.cluster.member_id in request.members and self._state.purged_index < request.log_index
+
+    def _attempt(self, work: Awaitable[None], log_index: int) -> None:
+        async def attempt() -> None:
+            self._state = msgspec.structs.replace(self._state, failed_index=0, error="")
+            try:
+                await work
+            except Exception as error:
+                log.error("an erasure is incomplete: %s", error, exc_info=not isinstance(error, RewindError | OSError))
+                self._state = msgspec.structs.replace(self._state, failed_index=log_index, error=str(error))
+                self._retry_s = self._server.launcher.seconds() + RETRY_S
+
+        ensureDeferred(attempt())
+
+    def _read_last_index(self) -> int:
+        return max((one.log_index for one in self._server.documents.all(ERASURE_LIST).values()), default=0)

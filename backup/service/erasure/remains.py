@@ -1,0 +1,56 @@
+"""Describes where the bytes of erased rows remain, and until when. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from rewinddb.backup.service.documents import VaultDocument
+from rewinddb.backup.service.erasure.request import Remainder
+from rewinddb.backup.vaults.inventory import VaultListing
+from rewinddb.backup.vaults.retention import DAY_MS, parse_policy
+from rewinddb.conf.settings import Settings
+from rewinddb.model.formatting import format_size, plural
+from rewinddb.server.jobs.documents import Timestamp
+
+EVERY_SERVER: Final = "every server"
+
+
+def on_servers(settings: Settings, now_ms: int) -> Iterator[Remainder]:
+    """`settings` are the leader's."""
+    if settings.checkpoints.disk_percent:
+        yield Remainder(
+            where=EVERY_SERVER,
+            what="checkpoints and their log",
+            until="they expire, or sooner if their disk space runs out",
+            not_before=Timestamp.at(now_ms + settings.checkpoints.keep_ms),
+        )
+    written = format_size(settings.log.retain_bytes + settings.log.segment_bytes)
+    yield Remainder(where=EVERY_SERVER, what="write-ahead log", until=f"at least {written} more are written")
+    yield Remainder(where=EVERY_SERVER, what="storage files", until="a compaction happens to rewrite them")
+
+
+def in_branch(server: str, name: str) -> Remainder:
+    return Remainder(where=f"branch {name} on {server}", what="storage files and log", until="it is dropped")
+
+
+def in_vault(vault: VaultDocument, listing: VaultListing | None, now_ms: int) -> Iterator[Remainder]:
+    """`listing` is from the time of the erasure, or None if the vault could not be listed."""
+    where, images = f"vault {vault.name}", [] if listing is None else listing.images
+    for image in images:
+        if image.held:
+            yield Remainder(where=where, what=f"base backup {image.image}", until="its hold is released")
+    count = "base backups" if listing is None else plural(sum(not image.held for image in images), "base backup")
+    what, policy = f"{count} and the archived log", parse_policy(vault.retention or {})
+    if policy.is_empty:
+        yield Remainder(where=where, what=what, until="you delete them: the vault has no retention policy")
+        return
+    ends_ms = [] if policy.window_days is None else [now_ms + policy.window_days * DAY_MS]
+    ends_ms += [image.time_ms + policy.keep_days * DAY_MS for image in images if policy.keep_days is not None]
+    newer = plural(max(policy.minimum_images, policy.keep_images or 0), "newer backup")
+    yield Remainder(
+        where=where,
+        what=what,
+        until=f"they expire, which takes {newer} from the next full one on",
+        not_before=Timestamp.at(max(ends_ms)) if ends_ms else None,
+    )

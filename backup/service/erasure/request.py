@@ -1,0 +1,114 @@
+"""The table `erasures`: an erasure job's document, and validation of a new one.
+
+Invariant: no document holds a key. The leader keeps a job's keys in memory until it has run.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from rewinddb.backup.service.documents import check_key_and_name
+from rewinddb.backup.service.restore.request import parse_keys
+from rewinddb.model.documents import Collection, Document
+from rewinddb.model.features import ERASURE
+from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.selection import SYSTEM_DATABASE, parse_name
+from rewinddb.reql.permissions import ADMIN
+from rewinddb.server.jobs.documents import Timestamp
+from rewinddb.server.jobs.queue import JobDocument, JobQueue
+from rewinddb.server.jobs.table import job_table
+from rewinddb.server.system_tables import RowChange, SystemTable
+from rewinddb.server.system_tables.row_parser import RowParser, checked, refuse
+
+MAX_KEYS: Final = 1000
+
+
+class ErasedTable(Document, frozen=True, kw_only=True):
+    """A table that an erasure applies to. `rows` counts the keys that had a row in it."""
+
+    table: str
+    is_copy: bool
+    is_dropped: bool
+    rows: int
+
+
+class Remainder(Document, frozen=True, kw_only=True):
+    """Files that may still hold bytes of erased rows. `not_before` is the earliest time at which they expire."""
+
+    where: str
+    what: str
+    until: str
+    not_before: Timestamp | None = None
+
+
+class ErasureJob(JobDocument, frozen=True, kw_only=True):
+    """A row of `rethinkdb.erasures`. `log_index` is set once the rows are erased.
+
+    Attributes:
+        copies: whether the rows are also erased in the tables that restores and undos copied from `table`.
+        not_there: the positions in the request of the keys that had no row.
+        lost_since: for a purge, the start of the recovery window that it deletes.
+    """
+
+    table: str
+    key_count: int
+    copies: bool = True
+    purge: bool = False
+    dry_run: bool = False
+    requested_from: str = ""
+    phase: str | None = None
+    tables: list[ErasedTable] = []
+    not_there: list[int] = []
+    remains: list[Remainder] = []
+    lost_since: Timestamp | None = None
+    warnings: list[str] = []
+
+
+ERASURES: Final = Collection("erasures", ErasureJob)
+
+
+def erasures_table(queue: JobQueue[ErasureJob], keys: dict[str, list[bytes]]) -> SystemTable:
+    """Builds the table. `keys` receives the keys of each new job under its ID."""
+
+    def make(change: RowChange) -> tuple[ErasureJob, bool]:
+        env = change.env
+        if env.permissions is not None:
+            raise env.permissions.refusal(ADMIN)
+        env.data.require_feature(ERASURE)
+        row, now_ms = change.new or {}, queue.documents.now_ms()
+        job, keys[job.id], waits = checked(lambda: parse_erasure(change.key, row, now_ms, env.query.client))
+        return job, waits
+
+    return job_table(queue, make, failed="erasure failed")
+
+
+def parse_erasure(
+    key: Any, row: Mapping[str, Any], now_ms: int, client: tuple[str, str]
+) -> tuple[ErasureJob, list[bytes], bool]:
+    """Returns the job, its keys, and whether the insert waits for it. Raises BadSetting or ReqlError."""
+    fields = RowParser(ERASURES.name, row)
+    fields.any("id")
+    table, keys = fields.text("table"), parse_keys(fields, MAX_KEYS)
+    if table is None or keys is None:
+        raise refuse("An erasure requires a `table` and its `keys`.")
+    name = parse_name(table)
+    if name.table is None or name.database == SYSTEM_DATABASE:
+        raise refuse(f"`table` must be DATABASE.TABLE, not {table!r}.")
+    encoded = list(map(primary_key_bytes, keys))
+    job = ErasureJob(
+        id=key,
+        name=fields.text("name") or f"erase-{now_ms}",
+        requested=Timestamp.at(now_ms),
+        requested_by=client[0],
+        requested_from=client[1],
+        table=str(name),
+        key_count=len(set(encoded)),
+        copies=fields.flag("copies", True),
+        purge=fields.flag("purge", False),
+        dry_run=fields.flag("dry_run", False),
+    )
+    waits = fields.flag("wait", False)
+    fields.end()
+    check_key_and_name(ERASURES.name, key, job.name)
+    return job, encoded, waits

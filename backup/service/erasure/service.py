@@ -1,0 +1,49 @@
+"""Assembles the components of erasure, and registers its system table and issues."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from rewinddb.backup.service.erasure.eraser import Eraser
+from rewinddb.backup.service.erasure.local_purge import LocalPurge, PurgePorts
+from rewinddb.backup.service.erasure.member import Branches, MemberErasures
+from rewinddb.backup.service.erasure.request import ERASURES, erasures_table
+from rewinddb.backup.service.erasure.runner import ErasureRunner, describe_erasure
+from rewinddb.backup.service.service import BackupService
+from rewinddb.model.erasure import Erasure
+from rewinddb.server.context import ServerContext
+from rewinddb.server.jobs.queue import JobQueue
+
+
+class ErasureService:
+    """Call `tick` once per second. For `close_snapshots`, see `MemberErasures`."""
+
+    def __init__(
+        self,
+        server: ServerContext,
+        backups: BackupService,
+        *,
+        branches: Branches,
+        ports: PurgePorts,
+        close_snapshots: Callable[[], None],
+    ) -> None:
+        self.member = MemberErasures(server, LocalPurge(server, backups, ports), branches, close_snapshots)
+        self._eraser = Eraser(server, backups)
+        self._runner = runner = ErasureRunner(server, backups, self._eraser, self.member)
+        queue = JobQueue(
+            ERASURES, server.documents, seconds=server.launcher.seconds, work=runner.run, describe=describe_erasure
+        )
+        backups.job_queues[ERASURES.name] = queue
+        server.system_tables.add(erasures_table(queue, runner.keys))
+        backups.issue_sources.append(runner.delivery.issues)
+
+    def tick(self) -> None:
+        self.member.tick()
+        self._runner.delivery.tick()
+        self._runner.purges.tick()
+        self._runner.forget_keys()
+
+    async def inherit(self, erasures: Sequence[Erasure]) -> None:
+        """Applies the erasures of a branch's server to the branch, and to its own branches. Raises RewindError."""
+        await self._eraser.inherit(erasures)
+        await self.member.erase_in_branches()

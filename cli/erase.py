@@ -1,0 +1,96 @@
+"""`rewinddb erase`: deletes rows together with their past. The server does the work, as a job."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import click
+
+from rewinddb.cli.admin_client import AdminClient, Row
+from rewinddb.cli.click_classes import SectionedCommand
+from rewinddb.cli.options import client_options, pop_connection_params
+from rewinddb.cli.output import EXIT_CODES, Output, format_table, format_timestamp, parse_key, string_key_hint
+from rewinddb.model.errors import BadSetting, ToolFailed
+from rewinddb.model.formatting import plural
+
+ELSEWHERE = "Not covered: dumps, exports, log files, and vaults or data directories that this cluster does not manage."
+
+
+@click.command("erase", cls=SectionedCommand, epilog=EXIT_CODES)
+@click.argument("table", metavar="DB.TABLE")
+@click.argument("keys", nargs=-1, required=True, metavar="KEY...")
+@click.option("--dry-run", is_flag=True, help="Only show what would be done.")
+@click.option("--keep-copies", is_flag=True, help="Leave the tables that restores and undos copied from this one.")
+@click.option("--purge", is_flag=True, help="Also remove the bytes now. This deletes the history of all tables.")
+@click.option("--yes", is_flag=True, help="Do not ask before a purge.")
+@client_options
+def erase(table: str, keys: tuple[str, ...], dry_run: bool, purge: bool, **flags: Any) -> None:
+    """Delete rows with all their earlier versions, for good.
+
+    No query of the past, undo, branch or restore returns them afterwards. KEY is a primary key, as JSON or plain text.
+    """
+    request = {"table": table, "keys": list(map(parse_key, keys)), "copies": not flags["keep_copies"], "purge": purge}
+    output = Output(flags)
+    with output.errors(), AdminClient(pop_connection_params(flags)) as client:
+
+        def run(is_dry: bool) -> Row:
+            row = {**request, "dry_run": is_dry}
+            return client.run_job("erasures", row, "erase", quiet=output.quiet, cancellation_hint=_cancellation_hint)
+
+        if purge and not dry_run and not flags["yes"]:
+            _confirm(run(True), keys)
+        row = run(dry_run)
+        for warning in row["warnings"]:
+            output.warn(warning)
+        output.done(list(format_erasure(row, keys)), row)
+
+
+def _confirm(preview: Row, keys: Sequence[str]) -> None:
+    click.echo("\n".join([*preview["warnings"], *format_erasure(preview, keys)]), err=True)
+    click.echo("Erase the rows and delete that history? [y/N] ", nl=False, err=True)
+    answer = sys.stdin.readline()
+    if not answer:
+        click.echo(err=True)
+        raise BadSetting("Nothing was erased, because a purge must be confirmed.", "Add --yes.")
+    if answer.strip().lower() not in ("y", "yes"):
+        raise ToolFailed("Nothing was erased.")
+
+
+def _cancellation_hint(row: Row) -> str:
+    if row["dry_run"] or row["state"] == "queued":
+        return "Nothing was erased."
+    return f"The rows {'are' if row['log_index'] else 'may be'} erased. The same command completes the job."
+
+
+def format_erasure(row: Row, keys: Sequence[str]) -> Iterator[str]:
+    """Describes a finished row of the system table `erasures`. `keys` are those of the request, as typed."""
+    is_dry = row["dry_run"]
+    yield f"{'Would erase' if is_dry else 'Erased'} {plural(row['key_count'], 'key')} with all earlier versions:"
+    for table in row["tables"]:
+        rows = "dropped" if table["is_dropped"] else plural(table["rows"], "current row")
+        yield f"  {table['table']}{' (a copy)' if table['is_copy'] else ''}: {rows}"
+    for at in row["not_there"]:
+        yield " ".join([f"The key {keys[at]} has no current row.", *string_key_hint(keys[at])])
+    yield ""
+    if row["purge"]:
+        since = "" if row["lost_since"] is None else f" from {format_timestamp(row['lost_since'])} UTC until now"
+        if is_dry:
+            yield "The purge takes a full backup and deletes all older history, of all tables and branches."
+            yield f"The recovery window{since} would be lost."
+        else:
+            yield f"The bytes are removed from all servers, branches and vaults. The recovery window{since} is gone."
+    else:
+        yield from (f"Their bytes {'would ' if is_dry else ''}remain on disk, where no command returns them:", "")
+        yield from format_table(("WHERE", "WHAT", "UNTIL"), map(_remainder_cells, row["remains"]))
+        yield from ("", "--purge removes them now.")
+    yield ELSEWHERE
+
+
+def _remainder_cells(remainder: Row) -> list[str]:
+    time = remainder["not_before"]
+    until = (
+        remainder["until"] if time is None else f"{format_timestamp(time)} UTC at the earliest: {remainder['until']}"
+    )
+    return [remainder["where"], remainder["what"], until]

@@ -1,0 +1,34 @@
+"""Until when a vault keeps the bytes of erased rows."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from rewinddb.backup.service.documents import VaultDocument
+from rewinddb.backup.service.erasure.remains import in_vault
+from rewinddb.backup.vaults.inventory import ListedImage, VaultListing
+from rewinddb.backup.vaults.retention import DAY_MS
+from rewinddb.server.jobs.documents import Timestamp
+
+IMAGES = [ListedImage(image=f"day{day}", log_index=day, time_ms=day * DAY_MS, held=day == 1) for day in (1, 5, 8)]
+
+
+@pytest.mark.parametrize(
+    ("retention", "day", "until"),
+    [
+        (None, None, "no retention policy"),
+        ({"keep_images": 3}, None, "3 newer backups"),
+        ({"keep_days": 30}, 38, "1 newer backup"),
+        ({"window_days": 7}, 17, "1 newer backup"),
+        ({"window_days": 7, "keep_days": 30, "minimum_images": 2}, 38, "2 newer backups"),
+    ],
+)
+def test_earliest_expiry_follows_retention(retention: dict[str, Any] | None, day: int | None, until: str) -> None:
+    vault = VaultDocument(id="v", name="main", url="file:///v", retention=retention)
+    held, rest = in_vault(vault, VaultListing(url=vault.url, images=IMAGES), 10 * DAY_MS)
+    assert (held.what, held.not_before) == ("base backup day1", None)
+    assert rest.what.startswith("2 base backups")
+    assert rest.not_before == (None if day is None else Timestamp.at(day * DAY_MS))
+    assert until in rest.until
