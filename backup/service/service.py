@@ -40,7 +40,7 @@ from rewinddb.backup.service.summary import BackupSummary, VaultSummary
 from rewinddb.backup.service.undo.request import UNDOS
 from rewinddb.backup.service.undo.undo_runner import UndoRunner, describe_undo
 from rewinddb.backup.service.vault_checks import VaultChecks
-from rewinddb.backup.service.vault_inventory import VaultInventory
+from rewinddb.backup.service.vault_inventory import VaultInventory, listing_interval_s
 from rewinddb.backup.service.vault_tasks import VaultTaskRunner, describe_task
 from rewinddb.model.issue import Issue
 from rewinddb.server import VERSION
@@ -52,7 +52,6 @@ from rewinddb.server.jobs.queue import Job, JobQueue
 from rewinddb.server.jobs.sleeper import Sleeper
 from rewinddb.storage.compactions import COMPACTIONS
 
-LIST_INTERVAL_S: Final = 900.0
 LIST_RETRY_S: Final = 10.0
 CHECKING: Final = "checking"
 
@@ -301,7 +300,9 @@ class BackupService:
             if not vault.claimed or (status.state == STARTING and not vault.pause):
                 continue
             listed_s, state = self._listed.get(vault.id, (0.0, ""))
-            interval_s = LIST_RETRY_S if self._is_listing_behind(status) else LIST_INTERVAL_S
+            interval_s = (
+                LIST_RETRY_S if self._is_listing_behind(status) else listing_interval_s(self.inventory.listing(vault))
+            )
             if state != status.state or now_s - listed_s >= interval_s:
                 self._listed[vault.id] = (now_s, status.state)
                 self.tasks.list_in_background(vault)

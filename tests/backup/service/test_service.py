@@ -8,8 +8,9 @@ from rethinkdb import r
 from rewinddb.backup.service.documents import BACKUPS, TASKS, VAULTS, VaultDocument
 from rewinddb.backup.service.metrics import BackupCollector
 from rewinddb.backup.service.recovery_window import restorable_table
-from rewinddb.backup.service.service import LIST_INTERVAL_S, LIST_RETRY_S
+from rewinddb.backup.service.service import LIST_RETRY_S
 from rewinddb.backup.service.summary import decode_summary, encode_summary
+from rewinddb.backup.service.vault_inventory import LIST_INTERVAL_S
 from rewinddb.backup.vault_requests import ArchiveError, ArchiveReady, DeletionReport
 from rewinddb.backup.vaults.inventory import ListedImage, ListedLog, VaultListing
 from rewinddb.backup.vaults.manifest import ImageSummary
