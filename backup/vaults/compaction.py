@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from itertools import chain, pairwise
 from typing import Final
 
-from rewinddb.backup.vaults.compaction_plan import Run, due_merges, find_runs, is_large
+from rewinddb.backup.vaults.compaction_plan import LARGE_BYTES, Run, due_merges, find_runs, is_large
 from rewinddb.backup.vaults.filter_writer import FilterWriter
 from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_segment, merged_name
 from rewinddb.backup.vaults.sealing import digest, seal
@@ -150,7 +150,7 @@ class Compactor:
             raise VaultUnavailable(f"Could not store a merged segment. {error}") from error
         self._merged[merged.name] = (sealed.sha256, set(group))
         self._covered_s |= dict.fromkeys(group, self._seconds())
-        merged = self._listing.add(merged, sealed.stored)
+        merged = self._listing.add(merged, sealed.stored, is_final=len(sealed.stored) >= LARGE_BYTES)
         self._filters.write(merged, content)
         return merged
 

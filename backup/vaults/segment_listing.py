@@ -30,7 +30,7 @@ FULL_INTERVAL_S: Final = 900.0
 FULL_INTERVAL_PER_SEGMENT_S: Final = 0.5
 UNRANGED_INTERVAL_PER_SEGMENT_S: Final = 0.02  # for stores that can only list everything
 MAX_LATE_WRITE_MS: Final = 3_600_000  # a write request cannot arrive later than this
-CACHE_BYTES: Final = 32 << 20
+CACHE_BYTES: Final = 40 << 20  # two merges: one that is due, and one that is not quite
 CACHE_ITEM_BYTES: Final = 256  # overhead of one cached segment
 
 
@@ -68,15 +68,16 @@ class SegmentListing:
             found = list(self._segments.values())
         return sorted(found, key=attrgetter("first_index"))
 
-    def add(self, segment: SliceName, stored: bytes) -> SliceName:
-        """Records a segment that was just stored. Returns its name with its size."""
+    def add(self, segment: SliceName, stored: bytes, is_final: bool = False) -> SliceName:
+        """Records a segment that was just stored, and caches it unless it `is_final`. Returns it with its size."""
         sized = SliceName(segment.first_index, segment.last_index, segment.first_ms, segment.last_ms, len(stored))
         name = sized.name
         with self._lock:
             self._segments[name] = self._added[name] = sized
             self._evict(name)
-            self._cache[name] = stored
-            self._cache_bytes += len(stored) + CACHE_ITEM_BYTES
+            if not is_final:
+                self._cache[name] = stored
+                self._cache_bytes += len(stored) + CACHE_ITEM_BYTES
             while self._cache_bytes > CACHE_BYTES:
                 self._evict(next(iter(self._cache)))
         return sized

@@ -104,7 +104,8 @@ class Shipper:
 
         `is_known` means that the vault was claimed before. Raises HistoryMismatch.
         """
-        self._listing.reload()
+        if self._has_begun or self._listing.is_invalid:  # otherwise `remove_late` has just listed it
+            self._listing.reload()
         prepare_for_writing(self._vault, self._cluster_id, is_known, self._clock_ms(), self._listing.segments())
         self._guard.label = self._vault.label()
         self._listing.watch_for_late_writes()

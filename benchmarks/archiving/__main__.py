@@ -18,22 +18,27 @@ from rewinddb.backup.vault_requests import ArchiveReady, SegmentRewritten
 MAX_IDLE_REQUESTS_PER_S = 0.5
 MAX_REQUESTS_PER_SEGMENT = 5
 MAX_AMPLIFICATION = 4
+START = "with the start"
 METHODS = ("PUT", "LIST", "GET", "HEAD", "DELETE")
 COLUMNS = ("period", "requests/s", "per segment", "sent", "fetched", "names listed/min", "lag", "objects", "CPU/min")
 
 
 def report(periods: Mapping[str, Costs]) -> None:
+    """The limits do not apply to START, which lists the whole vault."""
     click.echo(f"| {' | '.join((*COLUMNS, *(f'{method}/s' for method in METHODS)))} |")
     exceeded = []
     for name, costs in periods.items():
         counts, minutes = costs.counts, costs.seconds / 60
         segments, log = (counts["segments"], counts["log"]) if counts["segments"] > minutes else (0, 0)  # else idle
-        cells = [name, f"{costs.requests / costs.seconds:.2f}", f"{costs.requests / segments:.2f}" if segments else ""]
+        cells = [name, f"{costs.requests / costs.seconds:.2f}"]
+        cells += [f"{costs.requests / segments:.2f}" if segments > costs.seconds / 2 else ""]
         cells += [f"{counts[what] / log:.2f}x" if log else "" for what in ("sent", "fetched")]
         cells += [f"{counts['listed'] / minutes:.0f}", f"{costs.max_lag_s:.2f} s", str(costs.objects)]
         cells += [f"{1000 * costs.cpu_s / minutes:.0f} ms" if costs.cpu_s else ""]
         click.echo(f"| {' | '.join((*cells, *(f'{counts[method] / costs.seconds:.3f}' for method in METHODS)))} |")
         quiet_s = max(costs.seconds - segments, 0)
+        if name == START:
+            continue
         if costs.requests > MAX_REQUESTS_PER_SEGMENT * segments + MAX_IDLE_REQUESTS_PER_S * quiet_s or (
             log and max(counts["sent"], counts["fetched"]) > MAX_AMPLIFICATION * log
         ):
@@ -67,7 +72,8 @@ def simulate(days: float, rate: int, hours: float, age: float, latency: float, p
         simulation.run(periods * period_s + 1, period_s)
     if errors := [event for event in simulation.events if not isinstance(event, ArchiveReady | SegmentRewritten)]:
         raise click.ClickException(f"The archiver reported {errors[0]}.")
-    report({f"until hour {at * period_s / 3600:.1f}": costs for at, costs in enumerate(simulation.costs, 1)})
+    names = [START if age and at == 1 else f"until hour {at * period_s / 3600:.1f}" for at in range(1, periods + 1)]
+    report(dict(zip(names, simulation.costs, strict=True)))
 
 
 @main.command()

@@ -19,7 +19,7 @@ from rewinddb.backup.vault_requests import (
     MaintenanceFailed,
     SegmentRewritten,
 )
-from rewinddb.backup.vaults import compaction, compaction_plan
+from rewinddb.backup.vaults import compaction, compaction_plan, maintenance, segment_listing
 from rewinddb.backup.vaults.inventory import ListedLog, VaultListing
 from rewinddb.backup.vaults.key_filters import FILTERS, decode_filter, filter_name
 from rewinddb.backup.vaults.lease import LeaseHeld, WriterLease, list_tokens
@@ -103,6 +103,25 @@ def test_a_kilobyte_a_second_is_sent_and_fetched_about_three_times(tmp_path):
     merged = [cover for cover, _ in group_by_cover(list_segments(simulation.vault()))]
     assert merged[0].last_index > 3500 and len(merged) < 110
     check_log(simulation)
+
+
+@pytest.mark.slow
+def test_busy_log_is_merged_from_memory_as_fast_as_it_grows(tmp_path, monkeypatch):
+    """A megabyte a second, with all sizes divided by 64."""
+    for module, name in (
+        (compaction, "LARGE_BYTES"),
+        (compaction_plan, "LARGE_BYTES"),
+        (compaction_plan, "MERGED_BYTES"),
+        (maintenance, "MERGED_BYTES"),
+        (segment_listing, "CACHE_BYTES"),
+    ):
+        monkeypatch.setattr(module, name, getattr(module, name) // 64)
+    simulation = Simulation(tmp_path, lambda second: 1_000_000 // 64)
+    simulation.run(1401, 700)
+    costs = simulation.costs[1]
+    assert costs.requests <= 5 * costs.counts["segments"] and costs.counts["fetched"] <= 2.1 * costs.counts["log"]
+    groups = group_by_cover(list_segments(simulation.vault()))
+    assert sum(one.first_index == one.last_index for one, _ in groups) <= 34 and costs.objects < 760
 
 
 @pytest.mark.slow
