@@ -173,9 +173,8 @@ def _restore_into_directory(
     dry_run: bool,
 ) -> NoReturn:
     """Restores in this process. `server` is contacted only to look up a vault that is given by name."""
-    from rewinddb.app.new_cluster.lineage import cluster_location, list_successors
+    from rewinddb.app.new_cluster.lineage import list_successors
     from rewinddb.app.new_cluster.restore_directory import check_empty, restore_to_directory
-    from rewinddb.backup.recovery.gap_report import gaps_at_restore
     from rewinddb.backup.recovery.partial_restore import plan_full_restore
     from rewinddb.backup.recovery.restore_plan import retry_with_older_image
 
@@ -203,12 +202,26 @@ def _restore_into_directory(
     planned, cluster = retry_with_older_image(
         partial(plan_full_restore, vault, target, image, history), run_restore, output.warn
     )
+    _report_new_cluster(output, vault_args, vault.url, data_dir, planned, cluster)
+
+
+def _report_new_cluster(
+    output: Output,
+    vault_args: VaultArguments,
+    vault_url: str,
+    data_dir: Path,
+    planned: RestorePlan | PartialRestorePlan,
+    cluster: NewCluster,
+) -> NoReturn:
+    from rewinddb.app.new_cluster.lineage import cluster_location
+    from rewinddb.backup.recovery.gap_report import gaps_at_restore
+
     state, built, base = cluster.rebuilt, cluster.indexes, planned.base
     gaps = gaps_field(gaps_at_restore(state, base.source, base.contents.segments))
     warnings = [] if cluster.missing_data is None else list(cluster.missing_data.in_words())
     for line in (*warnings, *paused_notices(state.catalog)):
         output.warn(line)
-    next_vault = cluster_location(vault.url, cluster.cluster_id)
+    next_vault = cluster_location(vault_url, cluster.cluster_id)
     names = sorted(qualified_name(state.catalog, table) for table in state.catalog.tables.values())
     lines = [
         f"{plural(state.rows, 'row')} in {plural(cluster.tables, 'table')} as of log index {state.log_index} "

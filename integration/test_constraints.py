@@ -126,6 +126,10 @@ def test_restores_branches_and_dumps_keep_both_and_pause_expiry(start, tmp_path)
     run_cli("restore", tmp_path / "dump.tar.gz", "-c", address, "--as", "test.t=test.d")
     check_copy(conn, r.table("d"))
 
+    into = ("--into", f"rethinkdb://{address}", "--as", "test.t=test.e")
+    assert "is paused" in run_cli("restore", "--to", then, "-c", address, "-i", "test.t", *into).stderr
+    check_copy(conn, r.table("e"))
+
     shipped(conn)
     assert "is paused" in run_cli("restore", "--vault", url, "--to", then, "--data-dir", tmp_path / "new").stderr
     with start(data_dir=tmp_path / "new").connect() as restored:

@@ -128,6 +128,10 @@ def config_fields(table: Table) -> dict[str, Any]:
     return fields
 
 
+def expiry_field(table: Table) -> dict[str, Any]:
+    return {name: value for name, value in config_fields(table).items() if name == EXPIRY}
+
+
 def qualified_name(catalog: Catalog, table: Table) -> str:
     return f"{catalog.databases_by_uuid[table.database].name}.{table.name}"
 

@@ -43,7 +43,7 @@ def tables_at(server: ConnectionParams, moment: str, selection: Selection) -> li
         info = session.run(f"table info: {name}", table.info())
         indexes = session.run(f"indexes of {name}", table.index_status(), binary_format="raw")
         hook = session.run(f"write hook of {name}", table.get_write_hook(), binary_format="raw")
-        described = parse_info(encode_info(info, indexes, hook, {}), name)
+        described = parse_info(encode_info(info, indexes, hook, {"expiry": info.get("expiry")}), name)
         gap = info.get("not_in_step")
         tables.append(
             TableAtTarget(

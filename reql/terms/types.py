@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Any, Final
 
 from rewinddb.model import datum as d
+from rewinddb.model.constraints import expiry_field
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.pseudo_binary import binary_bytes, make_binary
 from rewinddb.model.rethinkdb.function_blob import from_func_term
@@ -284,6 +285,7 @@ def info(env: Env, value: Any) -> dict[str, Any]:
             "indexes": _index_names(value),
             "doc_count_estimates": value.source.doc_counts(env),
             **_replication_gap(value),
+            **_expiry(value),
         }
     elif isinstance(value, TableSlice):
         out |= {"table": info(env, value.table), **_slice_info(value)}
@@ -308,6 +310,12 @@ def _replication_gap(table: Table) -> dict[str, Any]:
     stored = getattr(table.source, "table", None)
     gap = None if stored is None else stored.options.get("not_in_step")
     return {} if gap is None else {"not_in_step": gap}
+
+
+def _expiry(table: Table) -> dict[str, Any]:
+    """Unlike `config`, `info` can also be read at a past time."""
+    stored = getattr(table.source, "table", None)
+    return {} if stored is None else expiry_field(stored)
 
 
 def _source_code(function: Func) -> str:

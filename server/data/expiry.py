@@ -82,7 +82,7 @@ class RowExpiry:
                 try:
                     self._visit(table_id, self._queue.pop(table_id))
                 except (ReqlError, RewindError) as error:
-                    if self._last_error != error.message:  # it may repeat every second
+                    if self._data.can_write() and self._last_error != error.message:  # it may repeat every second
                         log.warning("row expiry is delayed: %s", error.message)
                     self._last_error = error.message
                 self._fibers.maybe_yield()

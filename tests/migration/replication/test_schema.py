@@ -9,6 +9,7 @@ from rewinddb.migration.replication.documents import REPLICATED_TABLES, SOURCES,
 from rewinddb.migration.replication.schema import SchemaSync, SourceIdentityChanged, read_only_reasons
 from rewinddb.migration.replication.worker.messages import SourceCatalog, TableRef, TableSchema
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.constraints import NO_CONSTRAINTS, Constraints, Expiry, Unique, constraints_of
 from rewinddb.model.effect import Kind
 from rewinddb.model.rethinkdb import function_blob
 from rewinddb.reql.evaluator import ReqlEvaluator  # noqa: F401  (fills the registry before functions are compiled)
@@ -161,6 +162,8 @@ def test_local_table_is_adopted_only_with_replace(world):
         world.catalog.apply(effect)
     own_index = {"function": [69, [[2, [1]], [170, [[10, [1]], "own"]]]], "multi": False, "geo": False}
     world.catalog.apply((int(Kind.CREATE_INDEX), old.table_id, 99, "own", own_index))
+    kept = old.indexes["x"].index_id
+    world.catalog.apply(Constraints((Unique(kept, 1),), Expiry(kept)).effects(old)[0])
     world.catalog.apply((int(Kind.PUT_SYSTEM), SOURCES.name, "main", source))
     assert "--replace" in world.sync(*tables)[uuid("a")]
 
@@ -170,6 +173,7 @@ def test_local_table_is_adopted_only_with_replace(world):
     [adopted, _] = world.catalog.tables.values()
     assert (adopted.table_id, set(adopted.indexes)) == (old.table_id, {"x", "y"})
     assert adopted.indexes["x"].index_id < 99 < adopted.indexes["y"].index_id
+    assert constraints_of(adopted) == NO_CONSTRAINTS, "they would refuse or delete the source's rows"
     assert adopted.table_id in read_only_reasons(world.catalog)
     assert not world.catalog.documents(SOURCES.name)["main"]["replace"], "it applies once"
 
