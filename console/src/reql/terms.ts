@@ -211,7 +211,7 @@ const CONSOLE_TERMS: TermRow[] = [
   ['TABLE_CREATE', 60, 1, ['primary_key', 'shards', 'replicas', 'durability']],
   ['TABLE_DROP', 61, 1, []],
   ['INDEX_LIST', 77, 1, []],
-  ['INDEX_CREATE', 75, 2, ['multi', 'geo']],
+  ['INDEX_CREATE', 75, 2, ['multi', 'geo', 'unique']],
   ['INDEX_DROP', 76, 2, []],
   ['INDEX_STATUS', 139, 1, []],
   ['SYNC', 138, 1, []],
@@ -251,6 +251,9 @@ const CONSOLE_TERMS: TermRow[] = [
   ['IN_TIMEZONE', 104, 2, []],
   ['TYPE_OF', 52, 1, []],
   ['SET_WRITE_HOOK', 189, 2, []],
+  ['SET_INSERT', 88, 2, []],
+  ['SET_DIFFERENCE', 91, 2, []],
+  ['EPOCH_TIME', 101, 1, []],
 ];
 
 export const r = makeR(CONSOLE_TERMS);

@@ -13,6 +13,8 @@ export interface Conflict {
   before?: unknown;
   after?: unknown;
   now?: unknown;
+  /** For a conflict with a unique index: the primary key of the row that has the same key. */
+  holder?: unknown;
 }
 
 interface ConflictPage {

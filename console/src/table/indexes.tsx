@@ -7,7 +7,7 @@ import { lazy } from '../components/lazy';
 import { type Term, r } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { viewedTime } from '../state/route';
-import { fetchViewed, fetchNow } from '../state/session';
+import { fetchViewed, fetchNow, write } from '../state/session';
 
 interface Draft {
   name: string;
@@ -15,6 +15,7 @@ interface Draft {
   field: string;
   multi: boolean;
   geo: boolean;
+  unique: boolean;
 }
 interface IndexStatus {
   index: string;
@@ -22,6 +23,7 @@ interface IndexStatus {
   progress?: number;
   multi: boolean;
   geo: boolean;
+  unique?: boolean;
   query: string;
   outdated: boolean;
 }
@@ -63,6 +65,7 @@ export function Indexes({
   const [draft, setDraft] = useState<Draft>();
   const written = useRef<FunctionField>(null);
   const [target, setTarget] = useState<string>();
+  const [toggled, setToggled] = useState<IndexStatus>();
   const changed = (): void => {
     reload();
     onChanged();
@@ -74,7 +77,7 @@ export function Indexes({
         {canChange && (
           <button
             class="button"
-            onClick={() => setDraft({ name: '', by: 'field', field: '', multi: false, geo: false })}
+            onClick={() => setDraft({ name: '', by: 'field', field: '', multi: false, geo: false, unique: false })}
           >
             <Icon name="plus" size={16} />
             Index
@@ -100,7 +103,8 @@ export function Indexes({
               {value.map(one => (
                 <tr key={one.index}>
                   <td>
-                    <strong>{one.index}</strong> {one.multi && <Pill>multi</Pill>} {one.geo && <Pill>geo</Pill>}
+                    <strong>{one.index}</strong> {one.multi && <Pill>multi</Pill>} {one.geo && <Pill>geo</Pill>}{' '}
+                    {one.unique && <Pill>unique</Pill>}
                   </td>
                   <td>
                     <code>{definitionOf(one.query)}</code>
@@ -113,6 +117,11 @@ export function Indexes({
                     )}
                   </td>
                   <td class="right">
+                    {canChange && !one.geo && (
+                      <button class="button plain" name="unique" onClick={() => setToggled(one)}>
+                        {one.unique ? 'Allow duplicates' : 'Make unique'}
+                      </button>
+                    )}
                     {canChange && (
                       <button class="button plain danger" onClick={() => setTarget(one.index)}>
                         Drop
@@ -139,7 +148,8 @@ export function Indexes({
                 : fields.length === 1 && fields[0] === draft.name
                   ? []
                   : [(row: Term) => fields.reduce((part, name) => part(name), row)];
-            await fetchNow(source.indexCreate(draft.name, ...definitionOf, { multi: draft.multi, geo: draft.geo }));
+            const options = { multi: draft.multi, geo: draft.geo, ...(draft.unique && { unique: true }) };
+            await fetchNow(source.indexCreate(draft.name, ...definitionOf, options));
             setBuilding(true);
             changed();
           }}
@@ -191,6 +201,38 @@ export function Indexes({
             />
             Geospatial: index geometry
           </label>
+          <label class="check">
+            <input
+              type="checkbox"
+              name="unique"
+              checked={draft.unique}
+              onChange={event => setDraft({ ...draft, unique: event.currentTarget.checked })}
+            />
+            Unique: refuse a value that another document has
+          </label>
+        </Dialog>
+      )}
+      {toggled && (
+        <Dialog
+          title={toggled.unique ? `Allow duplicates in ${toggled.index}?` : `Make ${toggled.index} unique?`}
+          action={toggled.unique ? 'Allow' : 'Make unique'}
+          onClose={() => setToggled(undefined)}
+          onAction={async () => {
+            const changes = (config: Term) => {
+              const names = config('unique_indexes').default([]);
+              return {
+                unique_indexes: toggled.unique ? names.setDifference([toggled.index]) : names.setInsert(toggled.index),
+              };
+            };
+            await write(source.config().update(changes));
+            changed();
+          }}
+        >
+          <p>
+            {toggled.unique
+              ? 'The index stays, and writes are no longer checked.'
+              : 'All documents are checked first. This fails if two of them have the same value.'}
+          </p>
         </Dialog>
       )}
       {target && (
@@ -204,7 +246,7 @@ export function Indexes({
             changed();
           }}
         >
-          <p>Queries that use it will fail. No documents are lost.</p>
+          <p>Queries that use it will fail. No documents are lost. If it is unique or expires rows, that ends.</p>
         </Dialog>
       )}
     </>

@@ -8,6 +8,7 @@ import { useQuery } from '../state/query';
 import { dialog } from '../state/data_dialog';
 import { go, href } from '../state/route';
 import { fetchNow, isPermissionError, write } from '../state/session';
+import { type ExpiryConfig, Expiry } from './expiry';
 import { WriteHook } from './hook';
 
 interface Config {
@@ -17,6 +18,8 @@ interface Config {
   write_acks: string;
   shards: { primary_replica: string; replicas: string[] }[];
   write_hook: { query: string } | null;
+  indexes: string[];
+  expiry?: ExpiryConfig;
 }
 
 /** The table, database and global grants that apply to a table. */
@@ -162,6 +165,7 @@ export function Settings({ db, table, onChanged }: { db: string; table: string; 
       <section class="card c6 stack">
         <WriteHook db={db} table={table} query={config.write_hook?.query} onChanged={loaded.reload} />
       </section>
+      <Expiry db={db} table={table} indexes={config.indexes} expiry={config.expiry} onChanged={loaded.reload} />
       <Grants db={db} table={table} />
     </div>
   );

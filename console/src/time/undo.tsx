@@ -1,7 +1,7 @@
 // The undo page of one query: a preview, the conflicts, and the button that runs the undo.
 import { useRef, useState } from 'preact/hooks';
 import { formatLine, plural, msOf, formatTime } from '../format';
-import { Meter, Pill, ErrorMessage } from '../components/controls';
+import { Field, Meter, Pill, ErrorMessage } from '../components/controls';
 import { FieldList } from '../components/document';
 import { download } from '../components/download';
 import { Drawer } from '../components/drawer';
@@ -35,7 +35,13 @@ function RowLink({ table, value }: { table: string; value: unknown }) {
 }
 
 /** Describes how a value has changed since the query. */
-function describeConflict({ field, before, after, now }: Conflict) {
+function describeConflict({ table, field, before, after, now, holder }: Conflict) {
+  if (holder !== undefined)
+    return (
+      <>
+        would have the same key as <RowLink table={table} value={holder} />
+      </>
+    );
   if (field === '') {
     if (now === undefined) return after === undefined ? 'was inserted and deleted again' : 'was deleted';
     return before === undefined ? 'was changed' : 'was inserted again';
@@ -121,7 +127,7 @@ function Conflicts({
               <span class="muted">
                 {plural(plan.in_conflict[field] ?? 0, 'row')}: {outcomeOf(field)}
               </span>
-              {onChoose && field !== '' && field !== '...' && (
+              {onChoose && field !== '' && field !== '...' && !field.startsWith('(unique index ') && (
                 <span class="row wrap">
                   {choice(field, 'overwrite', 'Overwrite with the old value')}
                   {(choices.delta.includes(field) || of(field).some(isCounted)) &&
@@ -212,7 +218,9 @@ export function UndoPage({ name }: { name: string }) {
   const [job, setJob] = useState<string>();
   const [done, setDone] = useState<Undo>();
   const [failure, setFailure] = useState<Error>();
-  const request = { queries: [name], ...choices };
+  const [atomic, setAtomic] = useState<boolean | null>(null);
+  const selection = { queries: [name], ...(atomic !== null && { atomic }) };
+  const request = { ...selection, ...choices };
   const { value, error, isLoading, reload } = useQuery(
     signal => previewJob<Undo>('undos', request, signal, setProgress),
     [request],
@@ -238,7 +246,7 @@ export function UndoPage({ name }: { name: string }) {
     setFailure(undefined);
     try {
       const id = await startJob('undos', {
-        ...(done ? request : { queries: [name] }),
+        ...(done ? request : selection),
         dry_run: true,
         keep_conflicts: true,
       });
@@ -285,6 +293,22 @@ export function UndoPage({ name }: { name: string }) {
         </p>
       ))}
       <ErrorMessage error={error ?? failure} />
+      {job === undefined && (
+        <Field
+          label="Apply"
+          hint="One step is all or nothing, and limited in size. Batches can divide an atomic query."
+        >
+          <select
+            name="atomic"
+            value={JSON.stringify(atomic)}
+            onChange={event => setAtomic(JSON.parse(event.currentTarget.value) as boolean | null)}
+          >
+            <option value="null">Atomically if the query was atomic</option>
+            <option value="true">Atomically, in one step</option>
+            <option value="false">In batches</option>
+          </select>
+        </Field>
+      )}
       {job === undefined ? (
         <section class="card undo-summary" aria-live="polite" aria-busy={isLoading}>
           {value && !isLoading ? (

@@ -1,0 +1,113 @@
+// The row expiry of a table, in its Settings tab.
+import { useState } from 'preact/hooks';
+import { Dialog, ErrorMessage, Field, Pill } from '../components/controls';
+import { plural } from '../format';
+import { r } from '../reql/terms';
+import { useQuery } from '../state/query';
+import { fetchNow, write } from '../state/session';
+
+export interface ExpiryConfig {
+  index: string;
+  paused: boolean;
+}
+
+const MAX_COUNTED = 10_000;
+const EARLIEST_S = -1e10;
+
+/** Shows how many rows expiry by this index would delete at once. */
+function DueRows({ db, table, index }: { db: string; table: string; index: string }) {
+  const rows = r.db(db).table(table).between(r.epochTime(EARLIEST_S), r.now(), { index });
+  const { value, error } = useQuery(
+    signal => fetchNow<number>(rows.limit(MAX_COUNTED).count(), {}, signal),
+    [db, table, index],
+  );
+  if (value === undefined) return <ErrorMessage error={error} />;
+  return (
+    <p class="note">
+      {value === MAX_COUNTED && 'At least '}
+      {plural(value, 'row')} will be deleted at once.
+    </p>
+  );
+}
+
+export function Expiry({
+  db,
+  table,
+  indexes,
+  expiry,
+  onChanged,
+}: {
+  db: string;
+  table: string;
+  indexes: string[];
+  expiry: ExpiryConfig | undefined;
+  onChanged: () => void;
+}) {
+  const [index, setIndex] = useState<string>(); // while the dialog is open
+  const [failure, setFailure] = useState<Error>();
+  const save = async (next: ExpiryConfig | null): Promise<void> => {
+    await write(r.db(db).table(table).config().update({ expiry: next }));
+    onChanged();
+  };
+  const stop = (next: ExpiryConfig | null): void => {
+    setFailure(undefined);
+    save(next).catch(setFailure);
+  };
+  return (
+    <section class="card c12 stack expiry">
+      <header class="row wrap apart">
+        <h2>Row expiry {expiry && (expiry.paused ? <Pill>paused</Pill> : <Pill tone="good">running</Pill>)}</h2>
+        <div class="row wrap">
+          {expiry && !expiry.paused ? (
+            <button class="button" name="pause" onClick={() => stop({ ...expiry, paused: true })}>
+              Pause
+            </button>
+          ) : (
+            <button
+              class="button"
+              name="start"
+              disabled={!indexes.length}
+              onClick={() => setIndex(expiry?.index ?? '')}
+            >
+              {expiry ? 'Resume' : 'Set up'}
+            </button>
+          )}
+          {expiry && (
+            <button class="button danger" name="remove" onClick={() => stop(null)}>
+              Remove
+            </button>
+          )}
+        </div>
+      </header>
+      <ErrorMessage error={failure} />
+      {expiry ? (
+        <p>
+          Rows are deleted when their time in the index <code>{expiry.index}</code> has passed.
+        </p>
+      ) : (
+        <p class="muted">Deletes each row when its time has passed. It needs an index of those times.</p>
+      )}
+      {index !== undefined && (
+        <Dialog
+          title={`Expire rows of ${table}?`}
+          action="Start"
+          isReady={index !== ''}
+          onClose={() => setIndex(undefined)}
+          onAction={() => save({ index, paused: false })}
+        >
+          <Field label="Index of the expiry times">
+            <select value={index} onChange={event => setIndex(event.currentTarget.value)}>
+              <option value="" disabled>
+                Choose an index
+              </option>
+              {indexes.map(name => (
+                <option key={name}>{name}</option>
+              ))}
+            </select>
+          </Field>
+          {index !== '' && <DueRows key={index} db={db} table={table} index={index} />}
+        </Dialog>
+      )}
+    </section>
+  );
+}
