@@ -120,3 +120,29 @@ def test_follower_has_history_after_becoming_leader(tmp_path):
             assert r.table("items").sum("price").run(conn, at=then) == sum(range(100))
     finally:
         cluster.close()
+
+
+def test_past_is_read_through_key_filters_across_a_restart(start, tmp_path):
+    server = start()
+    conn, items = server.connect(), r.table("items")
+    for name in ("items", "busy"):
+        r.table_create(name).run(conn)
+    items.insert({"id": 1, "price": 10}).run(conn)
+    then = moment(conn)
+    for price in (0, 5):
+        items.get(1).update({f"price{price}": price}).run(conn)
+        for _ in range(3):
+            r.table("busy").insert({"id": 1, "text": "x" * 1_100_000}, conflict="replace").run(conn)
+            r.table("busy").delete().run(conn)
+    filters = tmp_path / "data" / "checkpoints" / "filters"
+    wait_until(lambda: any(file.stat().st_size for file in filters.glob("*")), "a key filter")
+    server.kill()
+    server = start()
+    conn = server.connect()
+    assert items.get(1).run(conn, at=then) == {"id": 1, "price": 10}
+    newest = json.loads(rewinddb(server, "history", "test.items", 1, "--limit", 2, "--json"))
+    assert ([len(one["row"]) for one in newest["versions"]], newest["more"]) == ([4, 3], True)
+    assert {one["user"] for one in newest["versions"]} == {"admin"}
+    assert "price5: (missing) -> 5" in rewinddb(server, "history", "test.items", 1, "-n", 2)
+    rewinddb(server, "undo", newest["versions"][1]["query"])
+    assert items.get(1).run(conn) == {"id": 1, "price": 10, "price5": 5}

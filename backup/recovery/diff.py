@@ -254,7 +254,7 @@ def _pair_tables(before: TargetScan, after: TargetScan, names: Collection[TableN
     requested = {uuid for name in names for uuid in by_name.get(name, ())} if names else {*old, *new}
 
     def pair(was: Table | None, now: Table | None) -> _Pair:
-        diff = TableDiff(was and before.table_name(was), now and after.table_name(now))
+        diff = TableDiff(before.table_name(was) if was else None, after.table_name(now) if now else None)
         return _Pair(was.table_id if was else 0, now.table_id if now else 0, diff)
 
     return [pair(old.get(uuid), new.get(uuid)) for uuid in sorted(requested)]
@@ -316,8 +316,8 @@ class _Comparison:
             pair.diff.deleted -= len(self._find(pair.old, batch, _digest))
             return
         old, new = (
-            self._find(pair[side], {key for key, logged in batch.items() if side not in logged}, _digest)
-            for side in (OLD, NEW)
+            self._find(table_id, {key for key, logged in batch.items() if side not in logged}, _digest)
+            for side, table_id in enumerate(pair[:2])
         )
         for key, logged in batch.items():
             was, now = logged.get(OLD, old.get(key)), logged.get(NEW, new.get(key))
@@ -334,8 +334,8 @@ class _Comparison:
         handles: dict[tuple[int, int], dict[bytes, bytes | None]] = {}  # by side and table
         for pair in self._pairs:
             keys = dict.fromkeys(key for key, _ in pair.diff.keys)
-            for side in (OLD, NEW) if keys else ():
-                handles.setdefault((side, pair[side]), {}).update(keys | self._find(pair[side], keys, spilled.put))
+            for side, table_id in enumerate(pair[:2]) if keys else ():
+                handles.setdefault((side, table_id), {}).update(keys | self._find(table_id, keys, spilled.put))
         table_ids = {table_id for _, table_id in handles}
         only = rows_of(table_ids, {key for rows in handles.values() for key in rows})
         for log_index, _, _, payload in self._source.read(replace(self._source.plan, only=only)) if handles else ():

@@ -22,7 +22,7 @@ from typing import BinaryIO, Final, NamedTuple
 
 import google_crc32c
 import msgspec
-from msgspec.structs import astuple, replace
+from msgspec.structs import asdict, replace
 
 from rewinddb.backup.recovery.filter_summaries import Bucket, SummaryFilter, summarize
 from rewinddb.backup.vaults.key_filters import FORMAT, KeyFilter, describe_entries
@@ -200,7 +200,7 @@ class LocalFilters:
                 return os.pread(file.fileno(), size, begin + offset)
             return b""
 
-        return replace(stored, filter=SummaryFilter(*astuple(stored.filter), stored.buckets, read))
+        return replace(stored, filter=SummaryFilter(**asdict(stored.filter), buckets=stored.buckets, read=read))
 
     def _write_summary(self, name: int) -> None:
         """Summarizes a complete file, unless that has been done."""

@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace as replace_fields
 
+from rewinddb.backup.recovery.checkpoints import CheckpointDeleted
 from rewinddb.backup.recovery.chunk_transfer import ChunkReady, ChunksTaken, send_chunks
 from rewinddb.backup.recovery.combined_log import check_same_history, extend_with_local_log
 from rewinddb.backup.recovery.diff import ALL_KEYS, DiffPage, DiffReport, compare
@@ -27,7 +28,7 @@ from rewinddb.backup.recovery.history import (
     is_placeholder,
 )
 from rewinddb.backup.recovery.history_source import CombinedHistory, HistoryRequest, SimpleHistoryRequest
-from rewinddb.backup.recovery.local_log import local_history
+from rewinddb.backup.recovery.local_log import LogSegmentReleased, local_history
 from rewinddb.backup.recovery.rebuild import check_rows
 from rewinddb.backup.recovery.restore_plan import (
     reporting_damaged_images,
@@ -190,7 +191,7 @@ class DocumentHistory(Struct, frozen=True, kw_only=True):
 
     Attributes:
         known_since: the start of the history that was searched.
-        more: whether there are versions before the listed ones. Set only for a request with a limit.
+        more: whether there are older versions, or may be in a vault that was not searched. Set only with a limit.
     """
 
     table: str
@@ -205,22 +206,26 @@ class DocumentHistory(Struct, frozen=True, kw_only=True):
 class FindVersions(SimpleHistoryRequest[DocumentHistory], tag="find_versions", frozen=True, kw_only=True):
     """Lists the versions of the document `key` in `table` ("db.table"), oldest first.
 
-    With `limit`, it lists that many, newest first.
+    With `limit`, it lists that many, newest first. With `is_local` too, it uses a vault only if the local history does
+    not have the table.
     """
 
     table: str
     key: Any
     limit: int | None = None
+    is_local: bool = False
 
 
 def find_versions(request: FindVersions, pipe: SimplePipe) -> DocumentHistory:
     source = request.source
     if source.vault is not None and source.log is not None and request.limit is not None:
         history = replace_fields(source, vault=None).open()
-        with suppress(NotFoundAtTarget):  # the vault may know the table
+        with suppress(OutsideHistory, LogSegmentReleased, CheckpointDeleted):  # the vault may have it
             found = _search_versions(request, history, spans := history.spans())
-            if _needs_no_older_history(found, spans, request.limit):
+            if _needs_no_older_history(found, spans, request.limit) or source.log.first_index == 1:
                 return _history_row(request, found)
+            if request.is_local:
+                return replace_fields(_history_row(request, found), more=True)
     history = source.open(StopPoint(index=0))
     with reporting_damaged_images(), reporting_damaged_manifests(history.vault, (NoBaseImage, OutsideHistory)):
         return _history_row(request, _search_versions(request, history, history.spans()))

@@ -24,7 +24,7 @@ class SpilledBytes:
     """Stores byte strings, each under a short handle. `folder` is None for the system's temporary directory."""
 
     def __init__(self, folder: Path | None) -> None:
-        self._file = SpooledTemporaryFile(MEMORY_BYTES, dir=folder and str(folder))  # noqa: SIM115
+        self._file = SpooledTemporaryFile(MEMORY_BYTES, dir=None if folder is None else str(folder))  # noqa: SIM115
         self.size = 0
         finalize(self, self._file.close)
 

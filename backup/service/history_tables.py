@@ -1,7 +1,7 @@
 """System tables that query history.
 
     history          get([db, table, key])                           the versions of a document
-                     get([db, table, key, {limit}])                  the newest of them, newest first
+                     get([db, table, key, {limit, local}])           the newest of them, newest first
     differences      get([from, to]), get([from, to, [names]])       what changed between two recovery targets
                      get([from, to, [names], {rows, skip, limit}])   the same with the rows, page by page
     activity         get([from, to]), get([from, to, seconds])       writes and drops over time
@@ -129,8 +129,9 @@ def parse_history_key(key: Any) -> FindVersions:
         return FindVersions(table=table, key=key[2])
     fields = RowParser("history", key[3])
     limit = fields.number("limit", DEFAULT_VERSIONS, 1, MAX_VERSIONS)
+    is_local = fields.flag("local", False)
     fields.end()
-    return FindVersions(table=table, key=key[2], limit=limit)
+    return FindVersions(table=table, key=key[2], limit=limit, is_local=is_local)
 
 
 def parse_diff_key(key: Any) -> DiffTargets:

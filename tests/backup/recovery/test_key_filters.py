@@ -317,3 +317,5 @@ def test_newest_versions_need_no_vault(tmp_path: Path) -> None:
     assert ([one["log_index"] for one in found["versions"]], found["more"]) == ([10, 9, 8, 7], True)
     with pytest.raises(UnfitArchive):
         find_versions({**job, "limit": 5})
+    found = find_versions({**job, "limit": 20, "is_local": True})
+    assert ([one["log_index"] for one in found["versions"]], found["more"]) == (list(range(10, 4, -1)), True)

@@ -135,7 +135,7 @@ PARSERS = {
     ("table", "key", "expected"),
     [
         ("history", ["a", "b", 1, {"limit": 5}], FindVersions(table="a.b", key=1, limit=5)),
-        ("history", ["a", "b", 1, {}], FindVersions(table="a.b", key=1, limit=100)),
+        ("history", ["a", "b", 1, {"local": True}], FindVersions(table="a.b", key=1, limit=100, is_local=True)),
         ("history", ["a", "b", [1, "x"]], FindVersions(table="a.b", key=[1, "x"])),
         ("differences", ["x", "y"], DiffTargets(first="x", second="y", page=DiffPage(0, 1000))),
         (
