@@ -40,6 +40,7 @@ nav:
       - Verification: docs/verification.md
       - Point-in-time recovery: docs/point-in-time-recovery.md
       - Undo a query: docs/undo.md
+      - Erase rows from the past: docs/erasure.md
       - Query history: docs/query-history.md
       - Audit log: docs/audit-log.md
       - Restore into another server: docs/restore-into.md

@@ -72,12 +72,12 @@ def format_erasure(row: Row, keys: Sequence[str]) -> Iterator[str]:
         rows = "dropped" if table["is_dropped"] else plural(table["rows"], "current row")
         yield f"  {table['table']}{' (a copy)' if table['is_copy'] else ''}: {rows}"
     for at in row["not_there"]:
-        yield " ".join([f"The key {keys[at]} has no current row.", *string_key_hint(keys[at])])
+        yield "; ".join([f"The key {keys[at]} has no current row", *string_key_hint(keys[at])])
     yield ""
     if row["purge"]:
         since = "" if row["lost_since"] is None else f" from {format_timestamp(row['lost_since'])} UTC until now"
         if is_dry:
-            yield "The purge takes a full backup and deletes all older history, of all tables and branches."
+            yield "The purge deletes the history of all tables and branches, after a full backup into every vault."
             yield f"The recovery window{since} would be lost."
         else:
             yield f"The bytes are removed from all servers, branches and vaults. The recovery window{since} is gone."

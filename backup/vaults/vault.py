@@ -8,6 +8,7 @@ the vault's root and use "/":
     images/<image>/<table uuid>/<number>          blocks of rows
     log/<first index>-<last index>-<times>        archived log segments
     marks/<index>-<time>                          the last log entry at that time
+    erasures/<random>                             the erasure list
     holds/<image>                                 base backups that must not expire
     expired/<index>                               the log after held backups was deleted up to this index
     checks/<image>                                base backups that have been read in full once

@@ -19,6 +19,7 @@ system_tables:
   differences: "[Differences](time-travel-queries.md#compare-two-points-in-time) between two times. Read with `get`"
   history: "[Versions of a document](time-travel-queries.md#document-history). Read with `get`"
   invitations: "[Join tokens](cluster.md#manage-members)"
+  erasures: "[Erasure jobs](erasure.md#from-a-driver)"
   jobs: Running queries and index builds. Users see their own
   logs: Recent lines of the server log
   members: "[Cluster members](cluster.md#manage-members)"
@@ -62,6 +63,7 @@ issues:
   branch_is_a_copy: A branch shares less than half of its files, and has at least 64 MB of its own
   branch_port_taken: Another program uses a branch's port
   branches_full: Branches have reached `branches.max_bytes` and refuse writes
+  erasure_not_in_vault: "A vault has not received the [erasure list](erasure.md#the-erasure-list). Make it available again"
   certificate_expires: A certificate expires within two weeks. Critical once it has expired
   certificate_unusable: A reloaded certificate is unusable, so the previous one remains in use
   clock_leap: "The system clock jumped away from [log time](clocks.md)"

@@ -102,12 +102,17 @@ class PurgeRunner:
 
     async def _wait_for_archiving(self, job: Job[ErasureJob], vault: VaultDocument, log_index: int) -> None:
         """Waits for an entry after the backup, from which archiving can resume when the earlier ones are gone."""
-        while self._archived_index(vault) <= log_index:
+        context, archived, until_s = self._backups.context, -1, 0.0
+        while archived <= log_index:
             job.check_cancelled()
-            status = self._backups.archiver.statuses.get(vault.id)
-            if status is None or status.error or status.document.pause:
-                raise RewindError(f"The log is not being archived to vault {vault.name}.")
-            await self._backups.context.sleeper.sleep(POLL_S)
+            if self._archived_index(vault) > archived:
+                archived, until_s = self._archived_index(vault), context.launcher.seconds() + context.stall_s
+            elif context.launcher.seconds() > until_s:
+                status = self._backups.archiver.statuses.get(vault.id)
+                raise RewindError(
+                    f"The log is not being archived to vault {vault.name}.", status.error if status else ""
+                )
+            await context.sleeper.sleep(POLL_S)
 
     def _archived_index(self, vault: VaultDocument) -> int:
         status = self._backups.archiver.statuses.get(vault.id)

@@ -100,6 +100,8 @@ class ErasureRunner:
         row, data = job.row, self._server.replica
         related = self._related(row, graph, keys, data.catalog)
         erased = related.own + related.copies if row.copies else related.own
+        for reason in filter(None, (data.read_only.reasons.get(table.table_id) for table in erased)):
+            raise RewindError(reason)
         present = {
             table.table_id: {key for key in keys if data.get(table.table_id, key) is not None}
             for table in (*related.own, *related.copies, *related.namesakes)
