@@ -103,6 +103,20 @@ def test_document_versions_link_to_their_queries(shop, browser):
     assert "3" in browser.until(".returned", "price")
 
 
+def test_older_versions_are_loaded_on_request(shop, browser):
+    server, conn, _ = shop
+    ORDERS.insert({"id": "edited", "n": 0}).run(conn)
+    for number in range(1, 30):
+        ORDERS.get("edited").update({"n": number}).run(conn)
+    open_at(browser, server, "data/shop/orders?doc=%22edited%22")
+    assert "29" in browser.until(".versions li", "newest")
+    browser.until(".versions li:nth-child(25):last-child")
+    browser.click("text=Show older versions")
+    browser.until(".versions li:nth-child(30):last-child", "created")
+    assert "Show older versions" not in browser.until("[aria-label=Versions]")
+    ORDERS.get("edited").delete().run(conn)
+
+
 def test_conflict_is_overwritten_on_request(shop, browser):
     server, conn, _ = shop
     app = server.connect(user="app")

@@ -18,7 +18,12 @@ import { type Gap, Gaps } from './gaps';
 import { Icon } from './icons';
 import { RestoreVersionDialog, RevertDialog, type Version, Versions, type RevertRequest } from './versions';
 
+const FIRST_VERSIONS = 25;
+const MAX_VERSIONS = 100_000;
+
+/** versions: newest first. more: there are older ones, or a vault that was not searched may have some. */
 interface History {
+  more: boolean;
   versions: Version[];
   known_since: string | null;
   not_in_step?: Gap[];
@@ -78,10 +83,12 @@ export function Drawer({
     !isPast,
     reload,
   );
+  const [limit, setLimit] = useState(FIRST_VERSIONS);
+  // Opening a document does not search the vaults.
+  const historyKey = [docRef.db, docRef.table, docRef.key, { limit, local: limit === FIRST_VERSIONS }];
   const past = useQuery(
-    async signal =>
-      hasVersions ? fetchNow<History>(system('history').get([docRef.db, docRef.table, docRef.key]), {}, signal) : null,
-    [docRef, now],
+    async signal => (hasVersions ? fetchNow<History>(system('history').get(historyKey), {}, signal) : null),
+    [docRef, now, limit],
   );
   useEffect(() => {
     dialog.current?.showModal();
@@ -185,6 +192,15 @@ export function Drawer({
               onChoose={version => leaving(() => setChosen(version))}
               onRevert={isPast || !canWrite ? undefined : one => leaving(() => setRevert(one))}
             />
+          )}
+          {past.value?.more && limit < MAX_VERSIONS && (
+            <button
+              class="button"
+              disabled={past.isLoading}
+              onClick={() => setLimit(Math.min(4 * limit, MAX_VERSIONS))}
+            >
+              Show older versions
+            </button>
           )}
         </section>
       </div>

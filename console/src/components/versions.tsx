@@ -100,7 +100,7 @@ function Item({
   );
 }
 
-/** onRevert: undefined if the user cannot write. */
+/** versions: newest first. onRevert: undefined if the user cannot write. */
 export function Versions({
   versions,
   chosen,
@@ -114,16 +114,15 @@ export function Versions({
 }) {
   const container = useRef<HTMLUListElement>(null);
   useRovingFocus(container);
-  const newestFirst = [...versions].reverse();
   return (
     <ul class="versions" ref={container}>
-      {newestFirst.map((version, at) => {
+      {versions.map((version, at) => {
         const isChosen = version.log_index === chosen?.log_index;
         return (
           <Item
             key={version.log_index}
             version={version}
-            before={newestFirst[at + 1]}
+            before={versions[at + 1]}
             isNewest={at === 0}
             isChosen={isChosen}
             onChoose={() => onChoose(isChosen ? undefined : version)}
