@@ -20,7 +20,9 @@ MAX_MULTIPLIER: Final = 128
 LATENCY_FACTOR: Final = 1.5
 LATENCY_MARGIN_S: Final = 0.0005
 """Latency holds while its mean is at most LATENCY_FACTOR times that at the minimum rate, plus this margin."""
-HOLD_PERIODS: Final = 3
+BASELINE_DECAY: Final = 0.1
+"""How far a calmer period lowers the baseline. Compared with the calmest one, noise would look like load."""
+HOLD_PERIODS: Final = 2
 """After latency has risen, the bursts do not grow for this many periods."""
 
 
@@ -74,7 +76,10 @@ class CatchUpLimiter:
             self.headroom = 1
             return
         mean_s = (latency.sum_s - before.sum_s) / samples
-        self._baseline_s = mean_s if self.headroom == 1 else min(self._baseline_s, mean_s)
+        if self.headroom == 1:
+            self._baseline_s = mean_s
+        elif mean_s < self._baseline_s:
+            self._baseline_s -= BASELINE_DECAY * (self._baseline_s - mean_s)
         if mean_s > LATENCY_FACTOR * self._baseline_s + LATENCY_MARGIN_S:
             self.headroom //= 2
             self._held_periods = HOLD_PERIODS

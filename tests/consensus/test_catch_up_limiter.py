@@ -157,7 +157,7 @@ def test_bursts_double_while_latency_holds_however_high_it_is(latency_ms: float)
 
 
 def test_bursts_stay_mostly_below_the_size_that_raises_latency() -> None:
-    assert bursts(15, lambda period, size: 1 if size <= 4 else 5) == [1, 2, 4, 8, 4, 4, 4, 4, 8, 4, 4, 4, 4, 8, 4]
+    assert bursts(13, lambda period, size: 1 if size <= 4 else 5) == [1, 2, 4, 8, 4, 4, 4, 8, 4, 4, 4, 8, 4]
 
 
 def test_gradual_rise_of_latency_does_not_move_the_baseline() -> None:
@@ -165,8 +165,17 @@ def test_gradual_rise_of_latency_does_not_move_the_baseline() -> None:
 
 
 def test_lasting_rise_of_client_load_becomes_the_new_baseline() -> None:
-    sizes = bursts(14, lambda period, size: 1 if period < 3 else 20)
-    assert sizes == [1, 2, 4, 8, 4, 2, 1, 1, 1, 1, 2, 4, 8, 16]
+    sizes = bursts(13, lambda period, size: 1 if period < 3 else 20)
+    assert sizes == [1, 2, 4, 8, 4, 2, 1, 1, 1, 2, 4, 8, 16]
+
+
+def test_one_calm_period_does_not_make_the_usual_latency_look_high() -> None:
+    assert bursts(6, lambda period, size: 0.1 if period == 1 else 2) == [1, 2, 4, 8, 16, 32]
+
+
+def test_lasting_fall_of_client_load_lowers_the_baseline() -> None:
+    sizes = bursts(42, lambda period, size: 20 if period == 0 else 1 if period < 40 else 5)
+    assert sizes[-2:] == [MAX_MULTIPLIER, MAX_MULTIPLIER // 2]
 
 
 def test_bursts_do_not_outgrow_the_link() -> None:

@@ -3,6 +3,7 @@
 import shutil
 import tempfile
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -24,6 +25,7 @@ from rewinddb.storage.engine import scan
 from rewinddb.storage.layout import ready_key
 from rewinddb.storage.machine import Machine, MachineListeners
 from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.rocks_options import SLOWDOWN_FILES
 from rewinddb.storage.sindex import LONG_KEYS
 from rewinddb.storage.sindex_bulk import BulkIndexBuild
 from tests.example_counts import examples
@@ -233,6 +235,21 @@ def test_build_is_obsolete_after_a_snapshot_replaced_the_state(tmp_path):
         assert build.is_obsolete and not build.step()
         build.close()
         assert not later.is_obsolete and log.machine.indexes_waiting == list(INDEXES)
+
+
+def test_overlapping_files_wait_for_compactions_instead_of_stalling_writes(tmp_path, monkeypatch):
+    monkeypatch.setattr(index_files, "BLOCK_BYTES", 1)
+    log = AppliedLog(Machine(RocksEngine(tmp_path / "rows", replace(SMALL, compacts=False)), index_function))
+    with closing(log.machine):
+        log.add(NEW_DATABASE, new_table(1), new_table(2), *numbered_rows(300), *CREATE_INDEXES)
+        log.machine.build_step(0.0)  # its range tombstones keep the files in level 0
+        build = BulkIndexBuild(log.machine, INDEXES)
+        supply(log, build, tmp_path, limits=BuildLimits(run_bytes=1000))
+        with pytest.raises(Overloaded):
+            while build.step():
+                pass
+        assert len(log.machine.engine.files()) < SLOWDOWN_FILES
+        log.add(put(1, 0, {"a": "still writable"}))
 
 
 def test_stalled_write_keeps_the_deferred_changes(tmp_path, monkeypatch):
