@@ -15,7 +15,7 @@ from rewinddb.cli.admin_client import AdminClient, Row
 from rewinddb.cli.click_classes import SectionedCommand
 from rewinddb.cli.options import DIRECTORY, RECOVERY_TARGETS, client_options, pop_connection_params
 from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, EXIT_OK, Output, parse_key, string_key_hint, truncate
-from rewinddb.cli.vault_arguments import VaultArguments, now_ms, parse_target_in_vault, vault_options
+from rewinddb.cli.vault_arguments import OpenedVault, VaultArguments, now_ms, parse_target_in_vault, vault_options
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import plural
 from rewinddb.model.selection import parse_name
@@ -48,26 +48,24 @@ def history(table: str, key: str, limit: int | None, data_dir: Path | None, **fl
         if name.table is None:
             raise BadSetting(f"{table} is not of the form DB.TABLE.")
         server = pop_connection_params(flags)
-        if vault_args.vault is None and data_dir is None:
+        opened = vault_args.open_for("latest", server)
+        if opened is None and data_dir is None:
             options = [] if limit is None else [{"limit": limit}]
             with AdminClient(server) as client:
                 result = client.lookup("history", [name.database, name.table, parse_key(key), *options])
         else:
-            result = _read_history_locally(vault_args, data_dir, table, parse_key(key), limit)
+            result = _read_history_locally(opened, data_dir, table, parse_key(key), limit)
         output.done(_format_history(result) + ([] if result["versions"] else string_key_hint(key)), result)
 
 
 def _read_history_locally(
-    vault_args: VaultArguments, data_dir: Path | None, table: str, key: Any, limit: int | None
+    opened: OpenedVault | None, data_dir: Path | None, table: str, key: Any, limit: int | None
 ) -> Row:
     from rewinddb.backup.recovery.history_source import HistorySource
     from rewinddb.backup.recovery.local_log import LocalLogInfo
     from rewinddb.backup.recovery.restore_jobs import FindVersions, find_versions
 
-    vault = None
-    if vault_args.vault is not None:
-        vault_args.open()
-        vault = VaultRef(vault_args.access())
+    vault = None if opened is None else VaultRef(opened.access)
     log = None if data_dir is None else LocalLogInfo.scan(data_dir / "log", now_ms())
     request = FindVersions(source=HistorySource(vault=vault, log=log), table=table, key=key, limit=limit)
     result: Row = to_datum(find_versions(request, NullPipe()))
@@ -136,7 +134,7 @@ def diff(names: tuple[str, ...], start: str, end: str, max_keys: int, **flags: A
         for name in names:
             parse_name(name)
         server = pop_connection_params(flags)
-        if vault_args.vault is None:
+        if (opened := vault_args.open_for(end, server)) is None:
             with AdminClient(server) as client:
                 result = client.lookup("differences", [start, end, list(names)])
             for table in result["tables"]:
@@ -147,9 +145,8 @@ def diff(names: tuple[str, ...], start: str, end: str, max_keys: int, **flags: A
             from rewinddb.backup.recovery.history_source import HistorySource
             from rewinddb.backup.recovery.restore_jobs import DiffTargets, diff_targets
 
-            vault = vault_args.open()
-            start, end = (parse_target_in_vault(vault, text).absolute_text for text in (start, end))
-            source = HistorySource(vault=VaultRef(vault_args.access()), now_ms=now_ms())
+            start, end = (parse_target_in_vault(opened.vault, text).absolute_text for text in (start, end))
+            source = HistorySource(vault=VaultRef(opened.access), now_ms=now_ms())
             request = DiffTargets(source=source, first=start, second=end, names=list(names), page=DiffPage(0, max_keys))
             result = to_datum(diff_targets(request, NullPipe()))
         code = EXIT_FAILED if result["older_tables"] else EXIT_OK

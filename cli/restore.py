@@ -178,15 +178,16 @@ def _restore_into_directory(
     from rewinddb.backup.recovery.partial_restore import plan_full_restore
     from rewinddb.backup.recovery.restore_plan import retry_with_older_image
 
-    requested = parse_recovery_target(target_text, now_ms())
+    parse_recovery_target(target_text, now_ms())  # only to validate it
     check_empty(data_dir)
-    if vault_args.vault is None:
-        raise BadSetting("--data-dir needs a vault: --vault URL, or --vault NAME for one of a running server's (-c).")
     try:
-        vault = vault_args.open_for(requested, server)
+        opened = vault_args.open_for(target_text, server)
     except ServerUnreachable as error:
         error.hint += " If that server is lost, give the vault's URL: --vault file:///..."
         raise
+    if opened is None:
+        raise BadSetting("--data-dir needs a vault: --vault URL, or --vault NAME for one of a running server's (-c).")
+    vault = opened.vault
 
     def run_restore(planned: RestorePlan | PartialRestorePlan) -> NewCluster:
         if dry_run:

@@ -61,11 +61,10 @@ def _open_past_tables(
     """Opens the selected tables at the recovery target: from the vault if one is named, or else from the server."""
     names, target_text = [*request["databases"], *request["tables"]], request["to"]
     selection = Selection.parse(names)
-    if vault_args.vault is None:
+    if (opened := vault_args.open_for(target_text, server)) is None:
         yield tables_at(server, _pin_recovery_target(target_text, server), selection)
         return
-    vault = vault_args.open_for(parse_recovery_target(target_text, now_ms()), server)
-    planned = plan_from_vault(vault, parse_target_in_vault(vault, target_text), None, names)
+    planned = plan_from_vault(opened.vault, parse_target_in_vault(opened.vault, target_text), None, names)
     bar = output.progress_bar("loading rows")
     with bar, rebuilt_tables(planned, selection.names, RestoreProgressBar(bar)) as tables:
         bar.stop()

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 
@@ -54,6 +54,11 @@ def pop_retention(flags: dict[str, Any]) -> dict[str, Any]:
     return {field: value for field in RETENTION_FIELDS if (value := flags.pop(field)) is not None}
 
 
+class OpenedVault(NamedTuple):
+    vault: Vault
+    access: VaultAccess
+
+
 @dataclass(frozen=True)
 class VaultArguments:
     """The values of `vault_options`. `vault` is the name of one of the server's vaults, a URL, or None."""
@@ -94,18 +99,22 @@ class VaultArguments:
         """Opens a vault given by URL. Raises BadSetting, VaultUnavailable, or UnfitArchive if there is none."""
         return _open(self.access())
 
-    def open_for(self, target: RecoveryTarget, server: ConnectionParams) -> Vault:
-        """Like `open`, but also accepts the name of a vault of `server`, once that vault has reached `target`.
+    def open_for(self, target: str, server: ConnectionParams) -> OpenedVault | None:
+        """Decides where a command reads the past: None means on `server`, or else from this vault in its own process.
 
-        The files and environment variables that the vault's settings name must exist on this machine too.
+        A vault of `server` may be given by name, and is then opened once it has reached the recovery target. The files
+        and environment variables that its settings name must exist on this machine too.
         """
         from rewinddb.backup.vaults.access import stored_access
 
-        if self.vault is None or self.is_url:
-            return self.open()
-        with AdminClient(server) as client:
-            row = _wait_for_vault(client, self.vault, target)
-        return _open(stored_access(row))
+        if self.vault is None:
+            return None
+        if self.is_url:
+            access = self.access()
+        else:
+            with AdminClient(server) as client:
+                access = stored_access(_wait_for_vault(client, self.vault, parse_recovery_target(target, now_ms())))
+        return OpenedVault(_open(access), access)
 
 
 def _open(access: VaultAccess) -> Vault:

@@ -104,6 +104,8 @@ def test_branch_of_earlier_release_has_history_from_its_next_start(serve, tmp_pa
     assert "history of this branch starts" in refused.stderr
     assert "an earlier release created it" in cli(server.port, "branch", "diff", "old", "--exit-code", expect=2).stderr
     make(conn, "new")
+    shutil.rmtree(tmp_path / "data/branches/new/data/checkpoints")  # as when the disk is full
+    assert "no longer reaches its creation" in cli(server.port, "branch", "diff", "new", expect=1).stderr
     report = cli_json(server.port, "branch", "diff", "new", "old")
     assert counts(report) == {"test.users": (0, 1, 0)} and report["samples_withheld"]
 

@@ -352,8 +352,10 @@ def test_history_and_diff(conn, server, shop, tmp_path):
     [table] = here["tables"]
     assert (table["after"], table["inserted"], table["deleted"], table["changed"]) == ("shop.notes", 1, 1, 0)
     assert table["keys"] == [{"key": "n1000", "change": "inserted"}, {"key": "n3", "change": "deleted"}]
-    said, _ = command("diff", "--from", then, "--to", "latest", "-c", port)
-    assert "shop.notes: 1 inserted, 1 deleted, 0 changed" in said
+    for source in ((), ("--vault", "main")):
+        said, _ = command("diff", "--from", then, "--to", "latest", "-c", port, *source)
+        assert "shop.notes: 1 inserted, 1 deleted, 0 changed" in said
+    assert json.loads(command("history", "shop.notes", "n3", "--vault", "main", "-c", port, "--json")[0]) == reported
 
 
 def test_restored_table_has_full_history(start, server, conn, shop, tmp_path):

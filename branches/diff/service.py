@@ -53,7 +53,8 @@ def branch_diffs_table(branches: BranchService, history: HistoryReader, launcher
 def parse_key(key: Any) -> tuple[str, str | None, int]:
     """Returns the two names and the number of samples. Raises ReqlOpFailedError."""
     parts = key if isinstance(key, list) and 1 <= len(key) <= 3 else [key]
-    name, other, options = [*parts, *[None, {}][len(parts) - 1 :]]
+    defaults: list[Any] = [None, None, {}]
+    name, other, options = parts + defaults[len(parts) :]
     if not isinstance(name, str) or not isinstance(other, str | None) or not isinstance(options, dict):
         raise refuse(USAGE)
     fields = RowParser(BRANCH_DIFFS, options)
