@@ -1,4 +1,4 @@
-// Cards of the Backups page: vaults, the backup calendar and drill durations.
+// Cards of the Backups page: vaults, their base backups, the backup calendar and drill durations.
 import { ago, bytes, plural, msOf, seconds, formatTime } from '../format';
 import { Pill } from '../components/controls';
 import { type Job, type Task, type Vault } from '../state/server';
@@ -68,6 +68,57 @@ export function VaultCard({
         </button>
       </div>
     </section>
+  );
+}
+
+const SHOWN_IMAGES = 15;
+
+/** The newest base backups of all vaults. */
+export function StoredBackups({ vaults }: { vaults: Vault[] }) {
+  const all = vaults.flatMap(vault => (vault.inventory?.images ?? []).map(image => ({ vault, image })));
+  const shown = all
+    .reverse()
+    .sort((a, b) => b.image.log_index - a.image.log_index)
+    .slice(0, SHOWN_IMAGES);
+  if (!all.length) return <p class="muted">None yet.</p>;
+  return (
+    <>
+      <table class="plain">
+        <thead>
+          <tr>
+            <th>Image</th>
+            <th>Vault</th>
+            <th>Contents</th>
+            <th>Kind</th>
+            <th>Depends on</th>
+            <th class="right">Stored size</th>
+          </tr>
+        </thead>
+        <tbody>
+          {shown.map(({ vault, image }) => (
+            <tr key={`${vault.id} ${image.image}`}>
+              <td class="nowrap" title={formatTime(image.time_ms)}>
+                {image.image}
+              </td>
+              <td>{vault.name}</td>
+              <td>{image.selection.join(', ') || 'everything'}</td>
+              <td>
+                {image.kind}
+                {image.held && ', held'}
+                {image.damage && <div class="bad">Damaged: {image.damage}</div>}
+              </td>
+              <td class="nowrap">{image.depends_on}</td>
+              <td class="right nowrap">{bytes(image.stored_bytes)}</td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      {all.length > shown.length && (
+        <p class="muted">
+          <code>rewinddb backups</code> lists {plural(all.length - shown.length, 'older backup')}.
+        </p>
+      )}
+    </>
   );
 }
 

@@ -11,6 +11,8 @@ import { WriteRejected, write } from '../state/session';
 const DAYS = ['Sunday', 'Monday', 'Tuesday', 'Wednesday', 'Thursday', 'Friday', 'Saturday'];
 export const JOB_LABELS: Record<string, string> = {
   backup: 'Backup',
+  full: 'Full backup',
+  consolidate: 'Consolidation',
   verify: 'Verification',
   drill: 'Drill',
   expire: 'Expiration',
@@ -116,7 +118,7 @@ export function AddSchedule({ onClose, onDone }: { onClose: () => void; onDone: 
         name: name || `${action}-${Date.now().toString(36)}`,
         cron,
         timezone: ZONE,
-        action,
+        ...(action === 'full' ? { action: 'backup', full: true } : { action }),
       }),
     );
     onDone();
@@ -125,7 +127,7 @@ export function AddSchedule({ onClose, onDone }: { onClose: () => void; onDone: 
     <Dialog title="New schedule" action="Add" onClose={onClose} onAction={add}>
       <Field label="Job">
         <select value={action} onChange={event => setAction(event.currentTarget.value)}>
-          {['backup', 'drill', 'verify'].map(one => (
+          {['backup', 'full', 'consolidate', 'drill', 'verify'].map(one => (
             <option key={one} value={one}>
               {JOB_LABELS[one]}
             </option>

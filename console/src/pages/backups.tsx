@@ -9,7 +9,7 @@ import { useQuery } from '../state/query';
 import { refreshActivity } from '../state/activity';
 import { type Job, type Task, type Vault, refresh, canReadSystem, serverStatus } from '../state/server';
 import { fetchNow, write } from '../state/session';
-import { Calendar, Drills, VaultCard } from '../backups/cards';
+import { Calendar, Drills, StoredBackups, VaultCard } from '../backups/cards';
 import { AddSchedule, AddVault, JOB_LABELS, describeCron } from '../backups/forms';
 
 interface Schedule {
@@ -18,6 +18,7 @@ interface Schedule {
   cron: string;
   timezone: string;
   action: string;
+  full?: boolean;
   enabled: boolean;
   next_run: unknown;
   vaults: string[];
@@ -104,6 +105,9 @@ export default function Backups() {
               <Icon name="plus" size={16} />
               Vault
             </button>
+            <button class="button" onClick={() => void start('backups', 'Full backup', { full: true })}>
+              Full backup
+            </button>
             <button class="button main" onClick={() => void start('backups', 'Backup', {})}>
               Back up now
             </button>
@@ -175,8 +179,8 @@ export default function Backups() {
               {value.schedules.map(one => (
                 <li key={one.id}>
                   <span class="grow">
-                    <strong>{JOB_LABELS[one.action] ?? one.action}</strong> {describeCron(one.cron)},{' '}
-                    {one.timezone.split('/').at(-1)!.replaceAll('_', ' ')}
+                    <strong>{JOB_LABELS[one.full ? 'full' : one.action] ?? one.action}</strong> {describeCron(one.cron)}
+                    , {one.timezone.split('/').at(-1)!.replaceAll('_', ' ')}
                     <br />
                     <span class="muted">{one.enabled ? `next ${formatTime(msOf(one.next_run))}` : 'paused'}</span>
                   </span>
@@ -196,6 +200,20 @@ export default function Backups() {
                 </li>
               ))}
             </ul>
+          </section>
+          <section class="card c12 scroll">
+            <header>
+              <h2>Stored backups</h2>
+              {vaults.some(vault => vault.inventory?.images.at(-1)?.depends_on) && (
+                <button
+                  class="button"
+                  onClick={() => void start('backup_tasks', 'Consolidation', { task: 'consolidate' })}
+                >
+                  Consolidate
+                </button>
+              )}
+            </header>
+            <StoredBackups vaults={vaults} />
           </section>
           <section class="card c12 scroll">
             <header>
@@ -268,6 +286,7 @@ export default function Backups() {
           title={job.title}
           onClose={() => {
             setJob(undefined);
+            refresh();
             reload();
           }}
         >

@@ -26,6 +26,9 @@ export interface Image {
   bytes: number;
   stored_bytes: number;
   held: boolean;
+  kind: 'full' | 'incremental';
+  depends_on: string | null;
+  damage: string | null;
   selection: string[];
   tables: { db: string; table: string; rows: number }[];
 }
