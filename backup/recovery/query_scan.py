@@ -118,7 +118,7 @@ def count_rows(query: QueryEffects, includes: Callable[[int], bool], key: bytes 
         if kind >= Kind.CREATE_DATABASE:
             continue
         if not includes(effect[1]) or effect[2] == HIDDEN_KEY:
-            new -= kind == PUT_ROW and new > 0
+            new -= (kind == PUT_ROW or effect[2] == HIDDEN_KEY) and new > 0
             continue
         if kind == PUT_ROWS:
             keys = packed_contents(effect)[0]

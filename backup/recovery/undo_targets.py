@@ -30,6 +30,7 @@ from rewinddb.backup.vaults.row_filter import MAX_HASHES, RowFilter
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.clock_steps import SkewedRange
 from rewinddb.model.effect import PUT_ROWS, Effect
+from rewinddb.model.erasure import HIDDEN_KEY
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import UNKNOWN, WINDOW_ENTRIES, Origin, OriginReader, QueryEffects, QueryId
@@ -237,6 +238,7 @@ class UndoTargets:
         for part, names in zip(parts, matches, strict=True):
             rows = list(enumerate((effect for effect in part.effects if effect[0] in ROW_KINDS), position))
             position += len(rows)
+            rows = [row for row in rows if row[1][2] != HIDDEN_KEY]
             if names and self._filter.owner not in (None, part.origin.user):
                 raise BadSetting("Only `admin` may undo queries of others.")
             if self._filter.names:

@@ -108,6 +108,9 @@ class Machine(RuleBasedStateMachine):
         for database in self.model.databases:
             self.server.run(r.db_drop(database))
 
+    def forget_row(self, tables, key):
+        """Removes an erased row from the model. Subclasses extend this for the rows that they keep."""
+
     # -- for rules
 
     def log(self, text):

@@ -84,6 +84,8 @@ class Table:
     is_dropped: bool = False
     was_restored: bool = False
     former_names: set[str] = field(default_factory=set)
+    source: Table | None = None  # the table of which a restore or an undo made it a copy
+    has_mixed_rows: bool = False  # an undo wrote into it after it had a past of its own
 
     @property
     def full_name(self):

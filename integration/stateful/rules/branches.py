@@ -26,6 +26,7 @@ class Branch:
     snapshot: Snapshot | None
     masked: str | None
     rows: dict | None = None
+    origins: dict | None = None  # the table of the server for each name
     first_rows: dict | None = None
 
 
@@ -96,6 +97,9 @@ class BranchRules(Machine):
                 key: row | {FLAG: "masked"} for key, row in branch.rows[branch.masked].items()
             }
         branch.first_rows = dict(branch.rows)
+        branch.origins = {
+            name: state.table for name, state in (branch.snapshot or self.model.snapshots[-1]).tables.items()
+        }
         self.check_branch()
 
     @step(weight=6, when=lambda self: self.branch is not None)
@@ -141,6 +145,14 @@ class BranchRules(Machine):
     def check_branch(self):
         actual = read_tables(self.run_in_branch, self.model.databases)
         require_equal(actual, self.branch.rows, "branch-wrong-rows", "tables in the branch")
+
+    def forget_row(self, tables, key):
+        super().forget_row(tables, key)
+        if (branch := self.branch) is not None:
+            for name in (name for name, origin in branch.origins.items() if origin in tables):
+                branch.rows[name].pop(key, None)
+                branch.first_rows[name].pop(key, None)
+            self.check_branch()
 
     def clean_up(self):
         if self.branch is not None:

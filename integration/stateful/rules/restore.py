@@ -50,7 +50,9 @@ class RestoreRules(Machine):
     def restore_as_copy(self):
         snapshot = self.choose_snapshot()
         name, state = self.choose(snapshot.tables.items())
-        copy = Table(state.table.database, self.new_name("copy"), is_append_only=state.is_append_only)
+        copy = Table(
+            state.table.database, self.new_name("copy"), is_append_only=state.is_append_only, source=state.table
+        )
         request = {"to": self.choose_target(snapshot), "table": name, "as": {name: copy.full_name}}
         self.log(f"restore {name} at {request['to']} as {copy}")
         self.server.job("restores", request)

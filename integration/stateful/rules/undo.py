@@ -147,6 +147,7 @@ class UndoRules(ClientRules):
         if is_new:
             self.model.all_tables.append(into)
             self.adopt_grants(into, {user: self.model.permissions(user, source) for user in USERS})
+        into.source, into.has_mixed_rows = source, not is_new
         query = Query(undo.user, Origin.RESTORE, is_single=False)
         into.replace_rows(query, rows)
         self.commit(query)

@@ -99,7 +99,9 @@ class VaultRules(Machine):
         later = [one for one in self.model.snapshots if one.time_ms > vault.kept[0].snapshot.time_ms]
         snapshot = self.choose_snapshot(later) if later else self.model.snapshots[-1]
         name, state = self.choose(snapshot.tables.items())
-        copy = Table(state.table.database, self.new_name("copy"), is_append_only=state.is_append_only)
+        copy = Table(
+            state.table.database, self.new_name("copy"), is_append_only=state.is_append_only, source=state.table
+        )
         target = self.choose_target(snapshot) if later else "latest"
         self.log(f"restore {name} at {target} from {vault.name} as {copy}")
         self.server.job("restores", {"to": target, "vault": vault.name, "table": name, "as": {name: copy.full_name}})

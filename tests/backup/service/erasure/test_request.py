@@ -1,0 +1,49 @@
+"""What the table `erasures` stores, and when it refuses a job."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from rethinkdb import r
+from twisted.internet.defer import DeferredLock
+
+from rewinddb.backup.service.erasure.request import ERASURES, erasures_table
+from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.features import ERASURE
+from rewinddb.model.keys import primary_key_bytes
+from rewinddb.server.jobs.documents import SystemDocuments
+from rewinddb.server.jobs.queue import JobQueue
+from tests.reql.conftest import SmallWorld
+
+INSERT = r.db("rethinkdb").table("erasures").insert({"id": "e", "table": "test.t", "keys": ["erika", "erika"]})
+
+
+def follower(keys: dict[str, list[bytes]]) -> SmallWorld:
+    """A world in which jobs stay queued."""
+    world = SmallWorld()
+    unused: Any = None
+    documents = SystemDocuments(lambda: world.machine.catalog, unused, bool, int, unused, DeferredLock())
+    queue = JobQueue(ERASURES, documents, seconds=float, work=unused, describe=unused)
+    world.system.add(erasures_table(queue, keys))
+    return world
+
+
+def test_keys_stay_out_of_the_document() -> None:
+    keys: dict[str, list[bytes]] = {}
+    world = follower(keys)
+    assert world.run(INSERT)["inserted"] == 1
+    stored = world.machine.catalog.documents(ERASURES.name)["e"]
+    assert stored["key_count"] == 1
+    assert "erika" not in str(stored)
+    assert keys == {"e": [primary_key_bytes("erika")] * 2}
+
+
+def test_erasure_is_refused_with_older_members() -> None:
+    def refuse(feature: str) -> None:
+        raise ReqlOpFailedError(feature)
+
+    keys: dict[str, list[bytes]] = {}
+    world = follower(keys)
+    world.data.require_feature = refuse
+    assert world.run(INSERT)["first_error"] == ERASURE
+    assert not keys
