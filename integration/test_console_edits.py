@@ -103,6 +103,24 @@ def test_issue_has_a_button_that_resolves_it(conn, people, page, tmp_path):
         SYSTEM.table("vaults").delete().run(conn)
 
 
+def test_backups_page_lists_chains_and_consolidates_them(conn, people, page, tmp_path):
+    add_vault(conn, tmp_path.as_uri())
+    try:
+        for _ in range(2):
+            SYSTEM.table("backups").insert({"wait": True}).run(conn)
+        browser = page("backups")
+        browser.until("#main", "incremental")
+        browser.click("text=Consolidate")
+        browser.until(".dialog [role=status]", "Done in")
+        browser.click("text=Close")
+        browser.click("text=Full backup")
+        browser.until(".dialog [role=status]", "Done in")
+        kinds = SYSTEM.table("vault_contents").get("main")["images"]["kind"].run(conn)
+        assert kinds == ["full", "incremental", "full", "full"]
+    finally:
+        SYSTEM.table("vaults").delete().run(conn)
+
+
 def test_past_document_opens_with_a_custom_primary_key(conn, page):
     r.table_create("books", primary_key="isbn").run(conn)
     r.table("books").insert({"isbn": "1-23", "title": "Before"}).run(conn)

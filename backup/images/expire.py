@@ -242,8 +242,7 @@ def _time_of(image: str) -> float:
 def delete_image(vault: Vault, image: str) -> None:
     """Deletes all objects of a base backup. After VaultUnavailable, a later `expire` removes the rest."""
     vault.delete(manifest_name(image))
-    for name, _ in vault.names(f"{IMAGES}/{image}"):
-        vault.delete(name)
+    vault.delete_many([name for name, _ in vault.names(f"{IMAGES}/{image}")])
     vault.sweep(f"{IMAGES}/{image}")
     vault.delete_empty(f"{IMAGES}/{image}")
     vault.delete(f"{HOLDS}/{image}")

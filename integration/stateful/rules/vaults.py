@@ -1,4 +1,4 @@
-"""Vaults: settings stay as they were set, retention expires exactly the old backups, and the rest can be restored."""
+"""Vaults: settings stay as they were set, retention keeps exactly the needed chains, and these can be restored."""
 
 from dataclasses import dataclass, field
 
@@ -13,21 +13,34 @@ VAULTS = SYSTEM.table("vaults")
 
 @dataclass
 class Backup:
-    name: str
+    """parent: the backup that it depends on. has_job: whether it has a row in `backups`, unlike a consolidated one."""
+
+    image: str
     snapshot: Snapshot
+    parent: "Backup | None" = None
+    has_job: bool = True
+
+    @property
+    def chain(self):
+        return [self] if self.parent is None else [*self.parent.chain, self]
 
 
 @dataclass
 class Vault:
+    """since_ms: the log is complete from this time on. Older backups may remain as ancestors of newer ones."""
+
     name: str
     settings: dict
     kept: list[Backup] = field(default_factory=list)
     expired: list[Backup] = field(default_factory=list)
+    since_ms: int = 0
 
     def expire(self):
-        keep = (self.settings["retention"] or {}).get("keep_images", len(self.kept))
-        while len(self.kept) > keep:
-            self.expired.append(self.kept.pop(0))
+        covered = self.kept[-(self.settings["retention"] or {}).get("keep_images", len(self.kept)) :]
+        needed = {one.image for backup in covered for one in backup.chain}
+        self.expired += [backup for backup in self.kept if backup.image not in needed]
+        self.kept = [backup for backup in self.kept if backup.image in needed]
+        self.since_ms = max(self.since_ms, covered[0].snapshot.time_ms)
 
 
 def has_vaults(machine):
@@ -66,11 +79,27 @@ class VaultRules(Machine):
     @step(weight=8, when=has_vaults)
     def back_up(self):
         """Retention is applied after each backup."""
-        backup = Backup(self.new_name(f"{self.prefix}_backup"), self.model.snapshots[-1])
-        self.log(f"take {backup.name}")
-        self.server.job("backups", {"name": backup.name})
+        is_full, snapshot = self.choose([False, False, True]), self.model.snapshots[-1]
+        self.log(f"back up, full={is_full}")
+        images = {image["vault"]: image for image in self.server.job("backups", {"full": is_full})["images"]}
         for vault in self.vaults:
-            vault.kept.append(backup)
+            image, parent = images[vault.name], None
+            has_only_new_tables = "much of the data" in (image["full_because"] or "")
+            if vault.kept and not is_full and not has_only_new_tables:
+                parent = vault.kept[-1]
+            require_equal(image["depends_on"], parent and parent.image, "chain", f"{image} in {vault.name}")
+            vault.kept.append(Backup(image["image"], snapshot, parent))
+        self.expire()
+
+    @step(weight=4, when=has_backups)
+    def consolidate(self):
+        self.log("consolidate")
+        results = self.server.job("backup_tasks", {"task": "consolidate"})["result"]
+        for vault in self.vaults:
+            newest, made = vault.kept[-1], results[vault.name]["images"]
+            expected = [] if newest.parent is None else [newest.image]
+            require_equal([image["parent"] for image in made], expected, "chain", f"consolidated in {vault.name}")
+            vault.kept += [Backup(image["image"], newest.snapshot, has_job=False) for image in made]
         self.expire()
 
     @step(weight=3, when=has_vaults)
@@ -79,30 +108,45 @@ class VaultRules(Machine):
         self.server.job("backup_tasks", {"task": "expire"})
         self.server.job("backup_tasks", {"task": "look"})
         self.server.wait_for(SYSTEM.table("backup_tasks").filter(r.row["finished"].eq(None)).is_empty())
-        rows = {row["name"]: row for row in self.server.run(SYSTEM.table("backups"))}
+        images = [image for row in self.server.run(SYSTEM.table("backups")) for image in row["images"]]
         for vault in self.vaults:
             vault.expire()
-            images = {
-                backup.name: next(image for image in rows[backup.name]["images"] if image["vault"] == vault.name)
-                for backup in (*vault.kept, *vault.expired)
-            }
-            actual = {name: (bool(image.get("expired")), bool(image.get("lost"))) for name, image in images.items()}
-            expected = {backup.name: (backup in vault.expired, False) for backup in (*vault.kept, *vault.expired)}
+            own = [image for image in images if image["vault"] == vault.name]
+            actual = {image["image"]: (bool(image.get("expired")), bool(image.get("lost"))) for image in own}
+            jobs = [backup for backup in (*vault.kept, *vault.expired) if backup.has_job]
+            expected = {backup.image: (backup in vault.expired, False) for backup in jobs}
             require_equal(actual, expected, "expiry", f"(expired, lost) in {vault.name}")
-            stored = self.server.run(SYSTEM.table("vault_contents").get(vault.name)["images"].count())
-            require_equal(stored, len(vault.kept), "expiry", f"images in {vault.name}")
+            listed = self.server.run(SYSTEM.table("vault_contents").get(vault.name)["images"])
+            stored = {image["image"]: (image["depends_on"], image["damage"]) for image in listed}
+            expected = {backup.image: (backup.parent and backup.parent.image, None) for backup in vault.kept}
+            require_equal(stored, expected, "expiry", f"images in {vault.name}")
 
     @step(weight=6, when=has_backups)
     def restore_from_vault(self):
-        """Any point since the oldest backup that is left can be restored."""
+        """Any point since the oldest backup that the policy covers can be restored."""
         vault = self.choose(vault for vault in self.vaults if vault.kept)
-        later = [one for one in self.model.snapshots if one.time_ms > vault.kept[0].snapshot.time_ms]
+        later = [one for one in self.model.snapshots if one.time_ms > vault.since_ms]
         snapshot = self.choose_snapshot(later) if later else self.model.snapshots[-1]
+        self.restore_copy(vault, snapshot, self.choose_target(snapshot) if later else "latest")
+
+    @step(weight=6, when=has_backups)
+    def restore_listed_point(self):
+        """Every listed backup can be restored, also one that remains only as an ancestor, and every listed range."""
+        vault = self.choose(vault for vault in self.vaults if vault.kept)
+        listing = self.server.run(SYSTEM.table("vault_contents").get(vault.name))
+        snapshots = {backup.image: backup.snapshot for backup in vault.kept}
+        points = [(image["log_index"], snapshots[image["image"]]) for image in reversed(listing["images"])]
+        for span in listing["ranges"]:
+            inside = range(span["first_index"], span["last_index"] + 1)
+            points += [(one.log_index, one) for one in self.model.snapshots if one.log_index in inside]
+        log_index, snapshot = self.choose(points)
+        self.restore_copy(vault, snapshot, f"index:{log_index}")
+
+    def restore_copy(self, vault, snapshot, target):
         name, state = self.choose(snapshot.tables.items())
         copy = Table(
             state.table.database, self.new_name("copy"), is_append_only=state.is_append_only, source=state.table
         )
-        target = self.choose_target(snapshot) if later else "latest"
         self.log(f"restore {name} at {target} from {vault.name} as {copy}")
         self.server.job("restores", {"to": target, "vault": vault.name, "table": name, "as": {name: copy.full_name}})
         self.model.all_tables.append(copy)

@@ -50,6 +50,7 @@ def test_one_job_is_created_each_time_the_schedule_is_due(server):
         ({}, "all", ["far", "main"]),
         ({"databases": ["shop"], "vaults": ["far"]}, "shop", ["far"]),
         ({"tables": ["shop.orders"]}, "shop-orders", ["far", "main"]),
+        ({"full": True}, "all", ["far", "main"]),
     ],
 )
 def test_backup_has_the_selection_and_vaults_of_its_schedule(server, fields, name, vaults):
