@@ -20,7 +20,7 @@ ELSEWHERE = "Not covered: dumps, exports, log files, and vaults or data director
 
 @click.command("erase", cls=SectionedCommand, epilog=EXIT_CODES)
 @click.argument("table", metavar="DB.TABLE")
-@click.argument("keys", nargs=-1, required=True, metavar="KEY...")
+@click.argument("keys", nargs=-1, required=True, metavar="KEY [KEY]...")
 @click.option("--dry-run", is_flag=True, help="Only show what would be done.")
 @click.option("--keep-copies", is_flag=True, help="Leave the tables that restores and undos copied from this one.")
 @click.option("--purge", is_flag=True, help="Also remove the bytes now. This deletes the history of all tables.")

@@ -144,6 +144,10 @@ def test_no_reader_of_the_past_returns_erased_row(start, config, tmp_path):
     offline = run_cli("history", "test.persons", KEY, "--data-dir", tmp_path / "data", "--json").stdout
     assert [one["row"]["mail"] for one in json.loads(offline)["versions"]] == ["new"]
     server.kill()
+    dump = tmp_path / "export" / "dump.tar.zst"
+    dump.parent.mkdir()
+    run_cli("backups", "export", "--vault", (tmp_path / "vault").as_uri(), "--to", second, "-f", dump)
+    assert files_with([OTHER["mail"]], dump.parent) and not files_with(SECRETS, dump.parent)
     alone = restore_alone(start, tmp_path, tmp_path / "vault", second)
     assert list(PEOPLE.run(alone)) == [{**OTHER, "n": 2}]
     assert files_with(SECRETS, tmp_path / "restored-vault") == []
@@ -274,7 +278,8 @@ def test_purge_leaves_no_bytes(start, config, tmp_path):
 @pytest.mark.extended
 def test_cluster_erases_across_failover_and_purges_every_member(tmp_path):
     config = tmp_path / "settings.yaml"
-    config.write_text(json.dumps({"log": {"segment_bytes": 1 << 20}}))
+    settings = {"log": {"segment_bytes": 1 << 20}, "branches": {"first_port": random.randrange(20_000, 28_000)}}
+    config.write_text(json.dumps(settings))
     cluster = Cluster(tmp_path, "--config", str(config), is_proxied=False, election_timeout_ms=3000)
     try:
         leader = cluster.grow(3).leader()
@@ -283,7 +288,9 @@ def test_cluster_erases_across_failover_and_purges_every_member(tmp_path):
         write_past(conn)
         shipped(conn)
         then = moment(conn)
+        inside = enter(make(cluster.followers()[0].connect(), "on_follower"))
         assert erase(conn) is None
+        assert list(PEOPLE.run(inside)) == [OTHER]
         leader.kill()
         conn = cluster.leader().connect()
         assert list(PEOPLE.run(conn, at=then)) == [OTHER]

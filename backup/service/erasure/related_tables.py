@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
+from dataclasses import replace
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -16,9 +17,11 @@ from rewinddb.backup.recovery.history import HistorySpan
 from rewinddb.backup.recovery.history_source import SimpleHistoryRequest
 from rewinddb.backup.recovery.image_rows import image_catalog
 from rewinddb.backup.recovery.query_scan import PROGRESS_EVERY, table_name
+from rewinddb.backup.service.documents import VAULTS
 from rewinddb.backup.service.restore.request import RESTORES, RestoreJob, find_table, rename_tables
 from rewinddb.backup.service.undo.request import UNDOS
 from rewinddb.backup.vaults.recovery_target import LogWalk
+from rewinddb.backup.vaults.row_filter import rows_of
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect, Kind, has_row_effects
 from rewinddb.model.errors import BadSetting
@@ -95,7 +98,7 @@ def _add_span(graph: TableGraph, span: HistorySpan, progress: Callable[[str, int
     plan = span.plan
 
     def catalog_entries() -> Iterator[tuple[int, int, int, bytes]]:
-        for entry in span.read(plan):
+        for entry in span.read(replace(plan, only=rows_of(()))):
             if entry[0] % PROGRESS_EVERY == 0:
                 progress("log", entry[0] - plan.image.log_index, plan.last_index - plan.image.log_index)
             if entry[3] and not has_row_effects(entry[3]):
@@ -117,7 +120,8 @@ def _copies(graph: TableGraph, catalog: Catalog, effect: Effect) -> Iterator[Cop
     """Yields the copies that a job's document reports."""
     if effect[1] == RESTORES.name:
         job = RESTORES.decode(effect[3])
-        if job.restored and not job.dry_run and not isinstance(job.vault, dict):  # that may be another cluster's
+        own_urls = {vault.access.url for vault in VAULTS.all(catalog).values()}
+        if job.restored and not job.dry_run and (not isinstance(job.vault, dict) or job.vault["url"] in own_urls):
             keys = None if job.keys is None else tuple(map(primary_key_bytes, job.keys))
             for name, source_id in _tables_at(graph, job.log_index or 0).items():
                 target = _restored_as(job, name)

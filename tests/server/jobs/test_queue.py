@@ -123,6 +123,16 @@ def test_row_shows_progress_and_keeps_unknown_fields(server, caplog, error, end,
     assert [record.levelname for record in caplog.records] == [level]
 
 
+def test_no_job_starts_while_queue_is_held(server):
+    server.queue.holds += 1
+    server.add("a")
+    server.tick()
+    assert server.states() == {"a": QUEUED}
+    server.queue.holds -= 1
+    server.tick()
+    assert server.states() == {"a": RUNNING}
+
+
 def test_feed_notifications_are_rate_limited(server):
     server.add("a")
     server.tick()
