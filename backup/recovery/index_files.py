@@ -11,7 +11,7 @@ from __future__ import annotations
 import shutil
 import sys
 import time
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from concurrent.futures import FIRST_COMPLETED, Future, as_completed, wait
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -151,8 +151,9 @@ class _Build:
     def merge(self, pool: ProcessPool | None) -> list[Path]:
         """Merges the runs into SST files, and deletes them."""
         files = {self._scratch / f"{number}.sst": part for number, part in enumerate(partitions(self._runs))}
+        steps: Iterable[None]
         if pool is None:
-            steps = (write_partition(partition, path) for path, partition in files.items())
+            steps = map(write_partition, files.values(), files)
         else:
             futures = [pool.submit(write_partition, partition, path) for path, partition in files.items()]
             steps = (future.result() for future in as_completed(futures))
