@@ -141,7 +141,7 @@ class Compactor:
         content = ArchivedSegment(self._cluster_id, entries)
         sealed = seal(merged.name, encode_segment(content), vault.keyring, vault.level)
         self._guard.verify()
-        if any(one.first_index == merged.first_index and one.name == merged.name for one in self._listing.segments()):
+        if self._listing.has(merged):
             self._listing.delete([merged])  # it is damaged, or its parts would not have been chosen
         try:
             vault.put_stored(merged.name, sealed.stored, True, True)

@@ -68,6 +68,9 @@ class SegmentListing:
             found = list(self._segments.values())
         return sorted(found, key=attrgetter("first_index"))
 
+    def has(self, segment: SliceName) -> bool:
+        return segment.name in self._segments
+
     def add(self, segment: SliceName, stored: bytes, is_final: bool = False) -> SliceName:
         """Records a segment that was just stored, and caches it unless it `is_final`. Returns it with its size."""
         sized = SliceName(segment.first_index, segment.last_index, segment.first_ms, segment.last_ms, len(stored))
