@@ -8,7 +8,7 @@ import time
 from collections import Counter
 from itertools import count
 
-from integration.stateful.runner import BATCH, GROUPS, RULES, Report, run_batch
+from integration.stateful.runner import BATCH, DEFAULT_GROUPS, GROUPS, RULES, Report, run_batch
 from rewinddb.app.server_process import COMMAND
 
 
@@ -20,7 +20,7 @@ def parse_arguments():
     )
     parser.add_argument("--program", help="the `rewinddb` executable to test; default: this build")
     parser.add_argument(
-        "--rules", nargs="+", choices=[*GROUPS, *RULES], default=list(GROUPS), help="groups, or single rules"
+        "--rules", nargs="+", choices=[*GROUPS, *RULES], default=DEFAULT_GROUPS, help="groups, or single rules"
     )
     parser.add_argument("--max-failures", type=int, default=1, help="continue with the next seed until so many failed")
     parser.add_argument("--shrink", action="store_true", help="minimize a failing history, which takes minutes")

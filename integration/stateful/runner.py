@@ -12,6 +12,7 @@ from hypothesis.stateful import initialize, precondition, rule, run_state_machin
 from integration.stateful.rules.atomic import AtomicRules
 from integration.stateful.rules.branches import BranchRules
 from integration.stateful.rules.clients import ClientRules
+from integration.stateful.rules.compaction import ENVIRONMENT, CompactionRules
 from integration.stateful.rules.constraints import ConstraintRules
 from integration.stateful.rules.restart import RestartRules
 from integration.stateful.rules.restore import RestoreRules
@@ -31,7 +32,9 @@ GROUPS = {
     "vaults": VaultRules,
     "constraints": ConstraintRules,
     "restart": RestartRules,
+    "compaction": CompactionRules,
 }
+DEFAULT_GROUPS = tuple(name for name in GROUPS if name != "compaction")
 BATCH = 9  # histories per seed and server. Every job reads the whole log, so more would be slower
 STEPS = 12  # per history; a step may be several commands
 
@@ -73,7 +76,7 @@ class Report:
     failures: list[Failure] = field(default_factory=list)
 
 
-def run_batch(command, report, batch_seed, names=tuple(GROUPS), shrink=False):
+def run_batch(command, report, batch_seed, names=DEFAULT_GROUPS, shrink=False):
     """Runs the histories of one seed on a new server. Raises the error of the first that fails.
 
     names: the groups and single rules to use.
@@ -93,7 +96,7 @@ def run_batch(command, report, batch_seed, names=tuple(GROUPS), shrink=False):
         suppress_health_check=[check for check in HealthCheck if check != HealthCheck.large_base_example],
         verbosity=Verbosity.quiet,
     )
-    server = Server(command)
+    server = Server(command, ENVIRONMENT if {"compaction", "compact"} & set(names) else {})
     try:
         run_state_machine_as_test(seed(batch_seed)(lambda: machine(server)), settings=options)
     finally:

@@ -26,9 +26,10 @@ class JobFailed(Exception):
 
 
 class Server:
-    """command: the program to test, such as `["rewinddb"]`."""
+    """command: the program to test, such as `["rewinddb"]`. environment: additional variables for it."""
 
-    def __init__(self, command):
+    def __init__(self, command, environment):
+        self._environment = environment
         self._command = command
         self._process = None
         self._connections = {}
@@ -94,7 +95,9 @@ class Server:
         return json.loads(finished.stdout)
 
     def _start(self):
-        self._process = ServerProcess(self.directory / "data", "--readers", "0", command=self._command)
+        self._process = ServerProcess(
+            self.directory / "data", "--readers", "0", command=self._command, environment=os.environ | self._environment
+        )
 
     def _stop(self, is_crash):
         for connection in self._connections.values():

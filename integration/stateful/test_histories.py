@@ -9,6 +9,7 @@ import random
 import pytest
 
 from integration.stateful.rules.restart import RestartRules
+from integration.stateful.rules.vaults import VaultRules
 from integration.stateful.runner import Report, run_batch
 from rewinddb.app.server_process import COMMAND
 
@@ -37,3 +38,11 @@ def test_constraints_agree_with_model():
     report = Report()
     run_batch(COMMAND, report, FIRST_SEED, ("constraints", "restart"))
     assert report.passed
+
+
+def test_vaults_agree_with_model_across_compaction_and_its_crashes(monkeypatch):
+    monkeypatch.setattr(VaultRules, "share", 1.0)
+    monkeypatch.setattr("integration.stateful.runner.BATCH", 9 if IS_EXPLORING else 2)
+    report = Report()
+    run_batch(COMMAND, report, FIRST_SEED, ("clients", "vaults", "compaction", "restart"))
+    assert report.steps["compact"] or IS_EXPLORING

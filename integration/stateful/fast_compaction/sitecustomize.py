@@ -1,0 +1,57 @@
+"""With this directory in PYTHONPATH, a server compacts its vaults within seconds, and its archiver can be crashed.
+
+A file `crash-after` in a vault's directory holds a number. The archiver exits after so many writes and deletions of its
+maintenance thread, and removes the file.
+"""
+
+import os
+import sys
+import threading
+from importlib.machinery import PathFinder
+from pathlib import Path
+
+CONSTANTS = {
+    "rewinddb.backup.service.archiver": {"RESTART_DELAY_S": 0.5},
+    "rewinddb.backup.vaults.compaction": {"REMOVAL_DELAY_S": 2.0},
+    "rewinddb.backup.vaults.compaction_plan": {"MIN_MERGE_SEGMENTS": 3},
+    "rewinddb.backup.vaults.maintenance": {"ROUND_INTERVAL_S": 0.5},
+    "rewinddb.backup.vaults.segment_listing": {"REFRESH_INTERVAL_S": 0.0, "UNRANGED_INTERVAL_PER_SEGMENT_S": 0.0},
+    "rewinddb.backup.stores.directory": {},
+}
+
+
+def crashing(change):
+    def counted(store, path, *more):
+        change(store, path, *more)
+        file = Path(path).parents[1] / "crash-after"
+        if threading.current_thread().name.startswith("maintenance") and file.exists():
+            if (left := int(file.read_text()) - 1) == 0:
+                file.unlink()
+                os._exit(9)
+            file.write_text(str(left))
+
+    return counted
+
+
+class Patcher:
+    """Changes the modules when they are imported, so that processes that do not need them start as fast as ever."""
+
+    @staticmethod
+    def find_spec(name, path, target=None):
+        spec = PathFinder.find_spec(name, path) if name in CONSTANTS else None
+        if spec is not None:
+            execute = spec.loader.exec_module
+
+            def exec_module(module):
+                execute(module)
+                assert CONSTANTS[name].keys() <= vars(module).keys(), name
+                vars(module).update(CONSTANTS[name])
+                if name.endswith(".directory"):
+                    store = module.DirectoryStore
+                    store.write, store.delete = crashing(store.write), crashing(store.delete)
+
+            spec.loader.exec_module = exec_module
+        return spec
+
+
+sys.meta_path.insert(0, Patcher)
