@@ -200,7 +200,7 @@ def test_named_images_are_found_in_any_vault(filled, tmp_path):
     _, conn = filled
     add_vault(conn, f"file://{tmp_path}/second", "second")
     [only] = done(conn, vaults=["main"])["images"]
-    [both, _] = done(conn)["images"]
+    [both, _] = done(conn, full=True)["images"]
     result = done(conn, "backup_tasks", task="hold", images=[only["image"], both["image"]])["result"]
     assert {name: report["images"] for name, report in result.items()} == {
         "main": [only["image"], both["image"]],

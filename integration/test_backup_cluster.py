@@ -57,7 +57,7 @@ def test_new_leader_continues_archiving(cluster, tmp_path):
     assert done(conn)["rows"] == 3000
     for round_number in range(2):
         conn = cluster.followers()[0].connect()
-        SYSTEM.table("backups").insert({"id": f"slow{round_number}", "max_bytes_per_s": 50_000}).run(conn)
+        SYSTEM.table("backups").insert({"id": f"slow{round_number}", "full": True, "max_bytes_per_s": 50_000}).run(conn)
         until(lambda conn=conn, n=round_number: SYSTEM.table("backups").get(f"slow{n}")["state"].run(conn) == "running")
         r.table("t").insert(rows(200)).run(conn)
         leader = cluster.leader()
@@ -101,6 +101,10 @@ def test_follower_takes_the_backup(cluster, tmp_path):
     assert restored(tmp_path / "vault", tmp_path / "new") == written
     [image] = done(conn, "backup_tasks", task="look")["result"]["main"]["images"]
     assert (image["log_index"], image["rows"]) == (row["log_index"], 3000)
+    r.table("t").get(written.pop()["id"]).delete().run(conn)
+    second = done(conn)
+    assert second["server"] != leader.name and second["images"][0]["depends_on"] == image["image"]
+    assert restored(tmp_path / "vault", tmp_path / "newer") == written
 
 
 def test_leader_takes_the_backup_if_followers_lack_the_secret(tmp_path, monkeypatch):
@@ -199,7 +203,7 @@ def test_restore_reaches_all_members_and_a_new_leader_drops_leftovers(cluster, t
 
 def slow_backup(conn, cluster):
     """Starts a slow backup, and returns the follower that is taking it."""
-    SYSTEM.table("backups").insert({"id": "slow", "max_bytes_per_s": 60_000}).run(conn)
+    SYSTEM.table("backups").insert({"id": "slow", "full": True, "max_bytes_per_s": 60_000}).run(conn)
     until(lambda: SYSTEM.table("backups").get("slow")["rows"].run(conn) > 0)
     name = SYSTEM.table("backups").get("slow")["server"].run(conn)
     return next(member for member in cluster.members if member.name == name)

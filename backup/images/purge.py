@@ -26,7 +26,7 @@ def purge_before(vault: Vault, image: str, progress: Progress) -> list[str]:
     The archiver must be stopped for the result to last, since it merges segments. Raises RewindError.
     """
     manifest = read_manifest(vault, image)
-    if not manifest.is_full or manifest.depends_on is not None:
+    if not manifest.is_whole_server or manifest.depends_on is not None:
         raise UnfitArchive(f"{image} in {vault.url} is not a full backup.")
     for reason in find_damaged(vault, [manifest], progress).values():
         raise UnfitArchive(f"The new backup {image} in {vault.url} is damaged: {reason}")

@@ -116,8 +116,10 @@ def _last_needed_index(target: RecoveryTarget, last_index: int, segments: Iterab
 
 
 def _missing_ranges(contents: VaultContents, needed: int) -> list[tuple[int, int]]:
-    """Returns the ranges up to `needed` that the vault lacks after its newest full backup."""
-    end = max((image.log_index for image in contents.images if image.is_full and image.log_index <= needed), default=0)
+    """Returns the ranges up to `needed` that the vault lacks after its newest whole-server backup."""
+    end = max(
+        (image.log_index for image in contents.images if image.is_whole_server and image.log_index <= needed), default=0
+    )
     if not end:
         end = min(image.log_index for image in contents.images)
     found = []

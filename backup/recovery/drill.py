@@ -72,7 +72,7 @@ def drill(vault: Vault, scratch: Path, progress: Progress) -> DrillReport:
 
 def _plan_from_previous_image(contents: VaultContents, image: ImageManifest) -> ReplayPlan | None:
     """Plans a replay from the previous base backup up to `image`, to verify the log. Returns None if impossible."""
-    before = [older for older in contents.images if older.is_full and older.log_index < image.log_index]
+    before = [older for older in contents.images if older.is_whole_server and older.log_index < image.log_index]
     if not before:
         return None
     try:

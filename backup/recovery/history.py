@@ -76,7 +76,7 @@ def history_spans(history: AvailableHistory, since: StopPoint | None = None) -> 
     contents = history.contents
     spans: list[HistorySpan] = []
     reached = 0
-    images = sorted((image for image in contents.images if image.is_full), key=lambda image: image.log_index)
+    images = sorted((image for image in contents.images if image.is_whole_server), key=lambda image: image.log_index)
     for image in _images_since(images, since, contents.clock_steps):
         if spans and image.log_index <= reached and not is_placeholder(spans[-1].plan.image):
             continue

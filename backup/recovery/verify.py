@@ -160,7 +160,7 @@ def _check_listing(vault: Vault, contents: VaultContents, report: VerifyReport) 
 
 def _check_chain(contents: VaultContents, report: VerifyReport) -> None:
     """Checks that the log has no gap after the oldest whole-server backup."""
-    full = [image for image in contents.images if image.is_full]
+    full = [image for image in contents.images if image.is_whole_server]
     if not contents.images:
         report.add("there is no image, so nothing can be restored: take one with `rewinddb backup`")
     elif not full:
@@ -238,7 +238,7 @@ def _read_slice(vault: Vault, reader: SegmentReader, segment: SliceName) -> tupl
 
 def _check_rows(vault: Vault, contents: VaultContents, report: VerifyReport, progress: Progress, scratch: Path) -> None:
     """Rebuilds every whole-server backup, from the previous one and the log where possible."""
-    full = [image for image in contents.images if image.is_full]
+    full = [image for image in contents.images if image.is_whole_server]
     inside = covered_segments(contents.segments)
     segments = [segment for segment in contents.segments if segment.name not in inside]
     for at, image in enumerate(full):

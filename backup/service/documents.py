@@ -113,7 +113,7 @@ class BackupJob(JobDocument, frozen=True, kw_only=True):
     tables_done: list[str] | UnsetType = UNSET
 
     @property
-    def is_full(self) -> bool:
+    def is_whole_server(self) -> bool:
         return not self.databases and not self.tables
 
     def without_progress(self) -> Self:

@@ -70,7 +70,9 @@ class VaultInventory:
         if (entry := self._current(vault)) is not None:
             since_s = entry.seen_ms / 1000
             times = [image.time_ms / 1000 for image in entry.listing.images if not (image.selection or image.damage)]
-        times += [finished_s for job, _, finished_s in self._stored(vault) if job.is_full and finished_s >= since_s]
+        times += [
+            finished_s for job, _, finished_s in self._stored(vault) if job.is_whole_server and finished_s >= since_s
+        ]
         latest_s = self._documents.now_ms() / 1000 + MAX_AHEAD_S
         return max((time_s for time_s in times if time_s <= latest_s), default=None)
 
@@ -94,7 +96,7 @@ class VaultInventory:
 
     def has_lost_all(self, vault: VaultDocument) -> bool:
         """Whether a vault had whole-server backups and has none now."""
-        return self.newest_s(vault) is None and any(job.is_full for job, _ in self.lost(vault))
+        return self.newest_s(vault) is None and any(job.is_whole_server for job, _ in self.lost(vault))
 
     def mark_lost(self, rows: Iterable[Row]) -> Iterator[Row]:
         """Yields the rows of `backups`, with `lost` set on the images that are missing from their vault."""

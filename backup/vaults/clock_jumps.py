@@ -42,7 +42,9 @@ class _DatedSegment:
 
 def resolve_time(contents: VaultContents, target_ms: int, read: ReadEntries) -> StopPoint:
     """Returns the stop for a target time: a log index, or the time itself if the timestamps are in order."""
-    newest = max((image for image in contents.images if image.is_full), key=lambda one: one.log_index, default=None)
+    newest = max(
+        (image for image in contents.images if image.is_whole_server), key=lambda one: one.log_index, default=None
+    )
     chain = _chain(contents.segments)
     if newest is None or not chain:
         return StopPoint(time_ms=target_ms)

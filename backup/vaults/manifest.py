@@ -149,7 +149,7 @@ class ImageManifest:
         return sum(block.stored_bytes for table in self.tables for layer in table.layers for block in layer)
 
     @property
-    def is_full(self) -> bool:
+    def is_whole_server(self) -> bool:
         """Whether it covers the whole server, so that the whole log can be replayed on it."""
         return not self.selection
 

@@ -247,7 +247,7 @@ def restorable_ranges(images: Iterable[ImageManifest], segments: Iterable[SliceN
     """Returns all targets that `plan_restore` can reach, as disjoint ranges."""
     all_segments = list(segments)
     found: list[RestorableRange] = []
-    for image in sorted((image for image in images if image.is_full), key=lambda image: image.log_index):
+    for image in sorted((image for image in images if image.is_whole_server), key=lambda image: image.log_index):
         if found and found[-1].last_index >= image.log_index:
             continue  # already covered by the previous range
         chain, end = _chain(all_segments, image.log_index, StopPoint(newest=True))

@@ -345,9 +345,12 @@ def resolve_stop(contents: VaultContents, target: RecoveryTarget, read: ReadEntr
 
 
 def find_image(contents: VaultContents, name: str) -> ImageManifest:
-    """Returns the named base backup. Raises UnfitArchive if it is missing or damaged."""
+    """Returns the named base backup, or else its consolidation. Raises UnfitArchive if it is missing or damaged."""
     for image in contents.images:
         if image.image == name:
+            return image
+    for image in contents.images:
+        if image.parent == name and f"-{image.log_index}-" in name:  # a synthetic backup is at a later index
             return image
     for damaged, reason in contents.damaged:
         if f"/{name}/" in damaged:
@@ -368,7 +371,7 @@ def last_drop(contents: VaultContents, name: TableName, read: ReadEntries, at: i
     others: set[str] = set()
     entries: list[DropEntry] = []  # those that affect `name`, newest first
     found: DroppedTable | None = None
-    images = [image for image in contents.images if image.is_full and (at is None or image.log_index < at)]
+    images = [image for image in contents.images if image.is_whole_server and (at is None or image.log_index < at)]
     for image in sorted(images, key=lambda image: -image.log_index):
         plan = plan_contiguous_replay(contents.describe(image), contents.segments, until)
         walk = LogWalk(plan, read(plan), expand_rows=False)

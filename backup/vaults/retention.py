@@ -100,8 +100,8 @@ def plan_expiry(
             reasons.setdefault(ancestor.image, _needed_by(image))
     expiring = tuple(image.image for image in images if image.image not in reasons)
     covered = _covered_by_policy(images, policy, now_ms)
-    floor = min((image.log_index for image in images if image.is_full and image.image in covered), default=0)
-    is_older_kept = any(image.is_full and image.log_index < floor for image in images if image.image in reasons)
+    floor = min((image.log_index for image in images if image.is_whole_server and image.image in covered), default=0)
+    is_older_kept = any(image.is_whole_server and image.log_index < floor for image in images if image.image in reasons)
     expired = tuple(segment for segment in segments if segment.last_index <= floor)
     return ExpiryPlan(expiring, expired, reasons, floor if is_older_kept else 0)
 
@@ -113,7 +113,7 @@ def missing_entries(
 
     `expired_index` is the highest `ExpiryPlan.gap_until` applied so far.
     """
-    full = [image.log_index for image in images if image.is_full]
+    full = [image.log_index for image in images if image.is_whole_server]
     if not full:
         return []
     position = min(full)
@@ -133,7 +133,7 @@ def qualifying_images(images: Sequence[ImageManifest], policy: RetentionPolicy, 
     for newest_first in _by_selection(images):
         number = max(policy.minimum_images, policy.keep_images or 0)
         found += newest_first[:number]
-        if policy.window_days is not None and newest_first[0].is_full:
+        if policy.window_days is not None and newest_first[0].is_whole_server:
             begin_ms = now_ms - int(policy.window_days * DAY_MS)
             base = next((at for at, image in enumerate(newest_first) if image.time_ms <= begin_ms), 0)
             found += newest_first[base : base + 1] if base >= number else []
@@ -174,7 +174,7 @@ def _covered_by_policy(images: Sequence[ImageManifest], policy: RetentionPolicy,
             reason = _retention_reason(image, rank, policy, now_ms)
             if reason:
                 reasons[image.image] = reason
-        if policy.window_days is not None and newest_first[0].is_full:
+        if policy.window_days is not None and newest_first[0].is_whole_server:
             reasons |= _window(newest_first, now_ms - int(policy.window_days * DAY_MS), reasons)
     return reasons
 

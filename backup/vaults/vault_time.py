@@ -45,7 +45,7 @@ def with_corrected_times(images: Sequence[ImageManifest], steps: Iterable[ClockS
     Otherwise a backup taken while the clock was behind would expire at once. `steps` are clock steps in addition to
     those that the newest backup records.
     """
-    newest = max(images, key=lambda image: (image.is_full, image.log_index), default=None)
+    newest = max(images, key=lambda image: (image.is_whole_server, image.log_index), default=None)
     corrections = [] if newest is None else skewed_ranges(merge_steps(newest.catalog, steps))
     corrected = [
         replace(image, time_ms=corrected_ms(corrections, image.log_index, image.time_ms))

@@ -185,6 +185,7 @@ def test_consolidation_frees_the_chain_and_can_be_continued(vault, history, tmp_
     assert consolidate(vault, no_progress) == []
     expire(vault, KEEP_ONE, NOW_MS)
     assert names(vault) == [full.image]
+    assert plan_from_vault(vault, parse_recovery_target(f"image:{taken[2]}", 0)).plan.image == full
     [later] = take(history, vault, "I")
     assert names(vault) == [full.image, later]
     history.check_restore(vault, history.last_index)

@@ -102,9 +102,9 @@ def test_restore_from_a_named_image(filled):
 def test_retention_runs_after_each_backup(filled):
     world = filled
     world.ask(SYSTEM.table("vaults").update({"retention": {"keep_images": 2}}))
-    for _ in range(4):
+    for number in range(4):  # two chains
         world.ask(r.table("t").insert({}))
-        assert world.do("backups")["state"] == "successful"
+        assert world.do("backups", full=number == 2)["state"] == "successful"
         world.until(lambda: all(task.state == "successful" for task in world.documents.all(TASKS).values()))
     tasks = world.documents.all(TASKS).values()
     assert [(task.task, task.vaults, task.requested_by) for task in tasks] == [("expire", ["main"], "retention")] * 4

@@ -46,7 +46,7 @@ def refusal(world, table, /, **row):
         ("backups", {"hold": 1}, "`hold` of a row of `backups` must be true or false"),
         ("backups", {"max_bytes_per_s": -1}, "an integer from 0"),
         ("backups", {"max_bytes_per_s": True}, "an integer from 0"),
-        ("backups", {"colour": 1}, "has no field `colour`; it may have: database, databases, hold"),
+        ("backups", {"colour": 1}, "has no field `colour`; it may have: database, databases, full"),
         ("backup_tasks", {}, "needs a `task`: one of verify"),
         ("backup_tasks", {"task": "dance"}, "`task` of a row of `backup_tasks` must be one of verify"),
         ("backup_tasks", {"task": "verify", "depth": "deep"}, "one of manifest, files, rows"),

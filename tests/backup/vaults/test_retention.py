@@ -29,7 +29,7 @@ def by_the_words(images, held, policy):
         alike = [other for other in images if set(other.selection) == set(image.selection)]
         newer = [other for other in alike if (other.log_index, other.image) > (image.log_index, image.image)]
         days = (NOW_MS - image.time_ms) / DAY_MS
-        window = policy.window_days if image.is_full else None
+        window = policy.window_days if image.is_whole_server else None
         is_in_window = window and all(NOW_MS - other.time_ms < window * DAY_MS for other in newer)
         reasons = (
             (len(newer) < policy.minimum_images, f"the newest {policy.minimum_images} always stay"),
@@ -59,10 +59,12 @@ def test_plan_matches_the_documented_policy():
         )
         kept, relied_on = by_the_words(images, held, policy)
         based = [
-            image.log_index for image in images if image.is_full and kept.get(image.image, "it is held") != "it is held"
+            image.log_index
+            for image in images
+            if image.is_whole_server and kept.get(image.image, "it is held") != "it is held"
         ]
         floor = min(based, default=0)
-        has_gap = any(image.is_full and image.image in held and image.log_index < floor for image in images)
+        has_gap = any(image.is_whole_server and image.image in held and image.log_index < floor for image in images)
         gone = tuple(image.image for image in images if image.image not in kept)
         expected = ExpiryPlan(gone, tuple(one for one in segments if one.last_index <= floor), kept, floor * has_gap)
         if policy == RetentionPolicy(minimum_images=policy.minimum_images):
@@ -79,7 +81,7 @@ def test_missing_entries_are_those_in_no_segment_after_the_oldest_full_backup():
         firsts = [rng.randrange(1, 20) for _ in range(rng.randrange(6))]
         segments = [segment_name(first, first + rng.randrange(5)) for first in firsts]
         marks, expired = [IdleMark(rng.randrange(26), 0) for _ in range(rng.randrange(3))], rng.choice((0, 0, 6))
-        whole = sorted(image.log_index for image in images if image.is_full)
+        whole = sorted(image.log_index for image in images if image.is_whole_server)
         there = {index for one in segments for index in range(one.first_index, one.last_index + 1)}
         end, marked = max(there, default=0), max((mark.index for mark in marks), default=0)
         lacking = [

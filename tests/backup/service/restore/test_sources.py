@@ -152,7 +152,7 @@ def test_all_images_damaged_is_reported(world, pattern):
 def test_history_and_diff_skip_damaged_image(world, is_newest):
     fill(world, "main")
     first = newest_image(world)
-    assert world.do("backups")["state"] == "successful"
+    assert world.do("backups", full=True)["state"] == "successful"
     then = world.log.applied_index
     world.ask(r.table("t").get(5).update({"n": 1}))
     world.shipped()
