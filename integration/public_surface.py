@@ -40,7 +40,7 @@ SERVER_COMMANDS = (
     "writes", "diff --from=index:{first} --to=latest", "undo --by=writer --since=-1h --dry-run",
     "restore --to=latest -i test.t --as=test.t=test.restored", "undrop test.gone", "branch create b", "branch list",
     "branch drop b", "dump -f {folder}/dump.tar.gz", "export -d {folder}/export", "member remove nobody",
-    "restore --to=latest --vault=file://{folder}/vault --data-dir={folder}/restored",
+    "restore --to=latest --vault=file://{folder}/vault --data-dir={folder}/restored", "erase test.t 1 --dry-run",
 )  # fmt: skip
 LOCAL_COMMANDS = (
     "version", "--help", "no-such-command", "serve --no-such-flag", "serve --config={folder}/missing.yaml",

@@ -14,6 +14,7 @@ from integration.stateful.rules.branches import BranchRules
 from integration.stateful.rules.clients import ClientRules
 from integration.stateful.rules.compaction import ENVIRONMENT, CompactionRules
 from integration.stateful.rules.constraints import ConstraintRules
+from integration.stateful.rules.erasure import ErasureRules
 from integration.stateful.rules.restart import RestartRules
 from integration.stateful.rules.restore import RestoreRules
 from integration.stateful.rules.time_travel import TimeTravelRules
@@ -30,6 +31,7 @@ GROUPS = {
     "time_travel": TimeTravelRules,
     "branches": BranchRules,
     "vaults": VaultRules,
+    "erasure": ErasureRules,
     "constraints": ConstraintRules,
     "restart": RestartRules,
     "compaction": CompactionRules,
