@@ -58,6 +58,7 @@ def use_a_vault(conn):
     done(conn, "backup_tasks", task="verify", depth="rows")
     [drill] = done(conn, "backup_tasks", task="drill")["result"].values()
     assert drill["rows"] == 1501
+    done(conn, "backup_tasks", task="consolidate")
     SYSTEM.table("vaults").update({"retention": {"keep_images": 1}}).run(conn)
     done(conn, "backup_tasks", task="expire")
     until(lambda: len(vault(conn)["inventory"]["images"]) == 2)  # of the whole server, and of the database
