@@ -100,6 +100,17 @@ def test_undo_of_a_rotation_is_all_or_nothing(conn):
     assert T.order_by("id")["u"].run(conn) == [0, 1, 2]
 
 
+def test_preview_of_an_undo_in_batches_knows_the_keys_that_earlier_batches_free(conn):
+    create(conn)
+    rows = r.range(600).map(lambda key: {"id": key, "u": key})
+    T.insert(rows).run(conn)
+    T.update({"u": r.row["u"] + 1}).run(conn, atomic=True)
+    query = newest_query(conn)
+    for dry_run in (True, False):
+        row = done(conn, "undos", queries=[query], atomic=False, dry_run=dry_run)
+        assert (row["changed"], row["in_conflict"]) == (600, {})
+
+
 def test_restores_branches_and_dumps_keep_both_and_pause_expiry(start, tmp_path):
     server = start()
     address, conn = f"127.0.0.1:{server.port}", server.connect()
