@@ -41,6 +41,7 @@ IN_SYNC: Final = "in step"
 CATCHING_UP: Final = "catching up"
 NOT_REPLICATED: Final = "not followed"
 MISSING_AT_SOURCE: Final = "not at the source"
+STATE_LABELS: Final = {REPLICATING: "replicating", IN_SYNC: "in sync", NOT_REPLICATED: "not replicated"}
 
 
 @click.command(
@@ -202,7 +203,7 @@ def _format_source(source: Row) -> list[str]:
     if source.get("replaced"):
         return [*_format_reverse_replication(source), *_format_users(source)]
     tables = source["tables"]
-    summary = f"{source['url']}: {source['state']}"
+    summary = f"{source['url']}: {_state_label(source)}"
     if source["remaining_s"]:
         summary += f", {format_duration(source['remaining_s'], nearest=True)} left"
     if source.get("held_back"):
@@ -210,13 +211,18 @@ def _format_source(source: Row) -> list[str]:
     if source["error"]:
         summary += f": {source['error']}"
     if tables:
-        states = sorted(Counter(table["state"] for table in tables).items(), reverse=True)
+        states = sorted(Counter(map(_state_label, tables)).items(), reverse=True)
         summary += f" ({plural(len(tables), 'table')}: {', '.join(f'{count} {state}' for state, count in states)})"
     omitted = len(tables) - MAX_LISTED_TABLES
     if omitted > 0:
         tables = sorted(tables, key=lambda table: table["state"] == IN_SYNC)[:MAX_LISTED_TABLES]
     lines = [summary, *_format_users(source), *(f"  {_format_table_status(table)}" for table in tables)]
     return [*lines, f"  and {omitted} more; --json shows them all"] if omitted > 0 else lines
+
+
+def _state_label(row: Row) -> str:
+    state: str = row["state"]
+    return STATE_LABELS.get(state, state)
 
 
 def _format_reverse_replication(source: Row) -> list[str]:
@@ -237,11 +243,11 @@ def _format_users(source: Row) -> list[str]:
     names = source.get("users_without_password", [])
     omitted = len(names) - MAX_LISTED_USERS
     listed = ", ".join(names[:MAX_LISTED_USERS]) + (f" and {omitted} more" if omitted > 0 else "")
-    return [f"  users without a password here, who log in with the source's: {listed}"] if names else []
+    return [f"  users who log in with the source's password: {listed}"] if names else []
 
 
 def _format_table_status(table: Row) -> str:
-    parts = [f"{table['table']}: {table['state']}"]
+    parts = [f"{table['table']}: {_state_label(table)}"]
     if table["state"] == IN_SYNC:
         parts[0] += f" since {table['since']}"
         parts.append(f"{table['changes_per_s']} changes/s")
@@ -270,7 +276,7 @@ def _compare(client: AdminClient, output: Output, names: list[str]) -> NoReturn:
     if source is None:
         raise ToolFailed("No source is being replicated, so there is nothing to compare.")
     if source["state"] != REPLICATING:
-        raise ToolFailed(f"{source['url']} cannot be compared: {source['error'] or source['state']}")
+        raise ToolFailed(f"{source['url']} cannot be compared: {source['error'] or _state_label(source)}")
     tables = _selected_tables(source, selection)
     if not tables:
         called = f" called {' or '.join(names)}" if names else ""
@@ -314,7 +320,7 @@ def _wait_for_comparison(client: AdminClient, output: Output, source_id: str, se
 def _format_comparison(table: Row) -> list[str]:
     comparison = table["compared"]
     if comparison is None:
-        return [f"{table['table']}: {table['state']}, so it was not compared: {table['error']}"]
+        return [f"{table['table']}: {_state_label(table)}, so it was not compared: {table['error']}"]
     summary = f"{table['table']}: {plural(comparison['rows'], 'row')} compared"
     if not comparison["different"]:
         return [f"{summary}, all equal"]

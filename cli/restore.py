@@ -191,6 +191,8 @@ def _restore_into_directory(
 
     def run_restore(planned: RestorePlan | PartialRestorePlan) -> NewCluster:
         if dry_run:
+            for line in superseded:
+                output.warn(line)
             output.done([*planned.describe(), f"into the new directory {data_dir}"], planned.as_plain())
         for line in planned.describe():
             output.notice(line)
@@ -198,12 +200,14 @@ def _restore_into_directory(
             return restore_to_directory(planned, data_dir, RestoreProgressBar(bar), now_ms)
 
     target = parse_target_in_vault(vault, target_text)
-    for url in list_successors(vault):
-        output.warn(f"This vault ends where its cluster was lost. A cluster that was recovered from it writes to {url}")
+    superseded = [
+        f"This vault ends where its cluster was lost. For the data of a cluster recovered from it, use --vault {url}"
+        for url in list_successors(vault)
+    ]
     planned, cluster = retry_with_older_image(
         partial(plan_full_restore, vault, target, image, history), run_restore, output.warn
     )
-    _report_new_cluster(output, vault_args, vault.url, data_dir, planned, cluster)
+    _report_new_cluster(output, vault_args, vault.url, data_dir, planned, cluster, superseded=superseded)
 
 
 def _report_new_cluster(
@@ -213,6 +217,8 @@ def _report_new_cluster(
     data_dir: Path,
     planned: RestorePlan | PartialRestorePlan,
     cluster: NewCluster,
+    *,
+    superseded: list[str],
 ) -> NoReturn:
     from rewinddb.app.new_cluster.lineage import cluster_location
     from rewinddb.backup.recovery.gap_report import gaps_at_restore
@@ -220,7 +226,7 @@ def _report_new_cluster(
     state, built, base = cluster.rebuilt, cluster.indexes, planned.base
     gaps = gaps_field(gaps_at_restore(state, base.source, base.contents.segments))
     warnings = [] if cluster.missing_data is None else list(cluster.missing_data.in_words())
-    for line in (*warnings, *paused_notices(state.catalog)):
+    for line in (*warnings, *superseded, *paused_notices(state.catalog)):
         output.warn(line)
     next_vault = cluster_location(vault_url, cluster.cluster_id)
     names = sorted(qualified_name(state.catalog, table) for table in state.catalog.tables.values())
@@ -245,7 +251,7 @@ def _report_new_cluster(
         "tables": cluster.tables,
         "restored": names,
         "not_restored": [] if cluster.missing_data is None else list(cluster.missing_data.tables),
-        "warnings": warnings,
+        "warnings": [*warnings, *superseded],
         "next_vault": next_vault,
         "rows": state.rows,
         "log_entries": state.entries,

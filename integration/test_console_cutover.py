@@ -33,7 +33,7 @@ def test_cutover_and_rollback(source, shop, server, conn, tmp_path, page):
     browser.until("#main", "All changes are replicated back")
     assert SHOP.table("rows").get("here").run(shop) == {"id": "here"}
     browser.click("text=Finish the cutover")
-    browser.until(".dialog [aria-live]", "no password here: admin")
+    browser.until(".dialog [aria-live]", "password: admin")
     browser.click("text=Cancel")
     browser.click("text=Roll back")
     browser.until(".dialog [aria-live]", "All checks passed")

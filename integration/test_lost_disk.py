@@ -1,5 +1,6 @@
 """A member whose disk is not mounted must not serve an empty database."""
 
+import json
 import os
 import shutil
 from functools import partial
@@ -10,6 +11,7 @@ from rethinkdb import r
 
 from integration import DEADLINE_S
 from integration.backup_kit import add_vault, shipped
+from integration.cli import run_cli
 from integration.cluster_kit import Cluster
 from rewinddb.app.server_process import StartupFailed
 
@@ -79,7 +81,7 @@ def vault_url(request, tmp_path):
     s3.stop()
 
 
-def test_empty_server_restores_itself_from_its_vault(start, vault_url):
+def test_empty_server_restores_itself_from_its_vault(start, vault_url, tmp_path, monkeypatch):
     url, environment = vault_url
     start = partial(start, "--readers", "0", "--bootstrap-vault", url, environment=environment)
     server = start()
@@ -96,4 +98,9 @@ def test_empty_server_restores_itself_from_its_vault(start, vault_url):
         with server.connect() as conn:
             r.table("t").insert({"id": key}).run(conn)
             assert r.table("t").count().run(conn) == key
+            r.db("rethinkdb").table("backups").insert({"wait": True}).run(conn)
         server.kill()
+    for name, value in (environment or {}).items():
+        monkeypatch.setenv(name, value)
+    restored = run_cli("restore", "--to", "latest", "--vault", url, "--data-dir", tmp_path / "old", "--json")
+    assert any("-after-" in warning for warning in json.loads(restored.stdout)["warnings"]), "it is not the newest"

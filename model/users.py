@@ -99,7 +99,7 @@ class User(StoredCredential, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         has_password: False if the password is empty.
         is_locked: No password matches until one is set.
-        copied_salt: The salt of the password that a cutover copied from the source. Only `admin` has it.
+        copied_salt: The salt of a password that equalled the source's at a cutover. Only `admin` has it.
     """
 
     has_password: bool

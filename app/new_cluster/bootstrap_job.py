@@ -32,7 +32,7 @@ from rewinddb.backup.vaults.vault_contents import list_segments
 from rewinddb.backup.vaults.vault_time import log_end_ms
 from rewinddb.model.clocks import WallClock
 from rewinddb.model.errors import RewindError
-from rewinddb.model.formatting import format_size, format_time
+from rewinddb.model.formatting import format_size, format_time, plural
 from rewinddb.os_calls import wall_seconds
 
 QUIET_S: Final = MARK_INTERVAL_S + 5  # a running cluster writes into its vault more often than this
@@ -89,8 +89,8 @@ def restore_newest(
     if rebuilt.log_index < (last := max((one.last_index for one in list_segments(vault)), default=0)):
         say(f"Warning: the vault's log has a gap; entries {rebuilt.log_index + 1} to {last} are not restored")
     say(
-        f"Restored {rebuilt.rows} rows in {made.tables} tables as of log index {rebuilt.log_index} "
-        f"({format_time(rebuilt.time_ms)}). Later writes of the cluster {archive.cluster_id} are lost"
+        f"Restored {plural(rebuilt.rows, 'row')} in {plural(made.tables, 'table')} as of log index {rebuilt.log_index} "
+        f"({format_time(rebuilt.time_ms)}). Later writes of the cluster {archive.cluster_id}, if any, are lost"
     )
     return made
 

@@ -75,13 +75,13 @@ def _permissions(grants: Grants, uuids: Mapping[str, str], local_tables: Mapping
 
 
 def _admin(document: User, has_source_password: bool, password: str | None) -> tuple[User, bool]:
-    """Returns the document of `admin` and whether it has the source's password. Keeps one that the operator set."""
+    """Returns the document of `admin` and whether it has the source's password. A different local one is kept."""
     if not has_source_password:
         password = ""
     if password is None:
         return document, False
     if Credential.from_document(document).matches(password):
-        return document, True
+        return (replace(document, copied_salt=document.salt) if password else document), True
     if not password or (document.has_password and document.copied_salt != document.salt):
         return document, False
     copied = with_credential(document, make_credential(password).to_document())

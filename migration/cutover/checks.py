@@ -94,7 +94,7 @@ def replication_problems(source: SourceStatus, now_s: float) -> Iterator[Problem
     if unverified:
         yield Problem(
             True,
-            f"These tables were not found equal to the source within the last day: {format_names(unverified)}.",
+            f"These tables have not passed a comparison with the source in the last day: {format_names(unverified)}.",
             "`rewinddb replicate --compare` compares all rows without blocking either side.",
         )
 

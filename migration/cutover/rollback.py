@@ -240,7 +240,9 @@ def finish_problems(catalog: Catalog, reverse: ReverseReplicationService) -> Ite
     require_owned(catalog)
     users = USERS.all(catalog)
     if lacking := [name for name in delegated_users(catalog) if users[name].copied_salt != users[name].salt]:
-        yield Problem(False, f"These users have no password here: {format_names(lacking)}.", SET_PASSWORD)
+        yield Problem(
+            False, f"These users still log in with the source's password: {format_names(lacking)}.", SET_PASSWORD
+        )
     if reverse.unfenced:
         yield Problem(
             False,

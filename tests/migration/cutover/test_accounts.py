@@ -77,3 +77,9 @@ def test_copied_admin_password_is_replaced_at_the_next_cutover():
     users, _ = after_cutover(source_password="first")
     users, _ = after_cutover(local_admin=users["admin"], source_password="second")
     assert Credential.from_document(users["admin"]).matches("second")
+
+
+@pytest.mark.parametrize(("local", "is_known_to_match"), [("", True), ("secret", True), ("own", False)])
+def test_cutover_records_that_admin_can_log_in_without_the_source(local, is_known_to_match):
+    users, _ = after_cutover(local_admin=new_user(local), source_password="secret")
+    assert (users["admin"].copied_salt == users["admin"].salt) == is_known_to_match
