@@ -1,7 +1,7 @@
 """Queries on the past, whose time and memory must not grow with the database and the log.
 
-Times are medians, taken through the driver, since starting a command would take longer than most of these queries.
-Memory is the peak resident size of the job's worker process.
+Times are medians, taken through the driver, since starting a command would take longer than most of these queries. CPU
+times are means. Memory is the peak resident size of the job's worker process.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from rethinkdb import r
 from benchmarks.recovery.loaded_server import DB, ROWS, SYSTEM, LoadedServer
 from benchmarks.timing import MB
 
-REPEATS: Final = 7
+REPEATS: Final = 15
 SETTLE_S: Final = 3.0  # for the key filters of the last writes
 SAMPLE_INTERVAL_S: Final = 0.01
 SMALL: Final = DB.table("small")
@@ -44,12 +44,15 @@ def _measure_times(loaded: LoadedServer, conn: Any) -> None:
     values, ten_keys = itertools.count(1), [loaded.rows * tenth // 10 for tenth in range(10)]
 
     def report(label: str, run: Callable[[Any], object], prepare: Callable[[], Any] = lambda: None) -> None:
-        times_s = []
-        for _ in range(REPEATS + 1):  # the first run also starts the fork server
-            prepared, start = prepare(), time.perf_counter()
+        run(prepare())  # also starts the fork server
+        times_s, cpu_s = [], 0.0
+        for _ in range(REPEATS):
+            prepared = prepare()
+            start_cpu, start = _cpu_seconds(loaded.server.pid), time.perf_counter()
             run(prepared)
             times_s.append(time.perf_counter() - start)
-        loaded.report(label, f"{statistics.median(times_s[1:]) * 1000:.0f} ms")
+            cpu_s += _cpu_seconds(loaded.server.pid) - start_cpu
+        loaded.report(label, f"{statistics.median(times_s) * 1000:.0f} ms (CPU: {cpu_s / REPEATS * 1000:.0f} ms)")
 
     def update_ten_rows() -> str:
         ROWS.get_all(*ten_keys).update({"flag": next(values)}).run(conn)
@@ -91,6 +94,15 @@ def _insert_of(conn: Any, key: int) -> Any:
 def _job(conn: Any, table: str, /, **fields: Any) -> None:
     result = SYSTEM.table(table).insert(r.expr({**fields, "wait": True}), return_changes=True).run(conn)
     assert not result["errors"] and result["changes"][0]["new_val"]["state"] == "successful", result
+
+
+def _cpu_seconds(server_pid: int) -> float:
+    """Returns the CPU time of the server, its child processes, and the workers that these have waited for."""
+    server, total = psutil.Process(server_pid), 0.0
+    for process in (server, *server.children()):
+        with suppress(psutil.NoSuchProcess):
+            total += sum(process.cpu_times()[:4])
+    return total
 
 
 def _peak_of_new_workers(server_pid: int, run: Callable[[], object]) -> int:

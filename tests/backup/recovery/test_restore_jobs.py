@@ -212,8 +212,8 @@ def test_events_are_tables_then_count_then_chunks(small: ScriptedHistory) -> Non
     [(event, scan)], planned = pipe.events, plan_of(job)
     assert (event, scan["plan"], scan["lines"]) == ("tables", planned.as_plain(), planned.describe())
     same = {"database_uuid": "d", "primary_key": "id"}
-    no_extras = {"options": {}, "write_hook": None, "indexes": {}}
-    extras = {"options": options, "write_hook": hook, "indexes": {"b": FIELD_B}}
+    no_extras = {"options": {}, "write_hook": None, "indexes": {}, "index_ids": {}}
+    extras = {"options": options, "write_hook": hook, "indexes": {"b": FIELD_B}, "index_ids": {"b": 9}}
     assert scan["tables"] == [
         {"table_id": 1, "uuid": "t1", "name": ["shop", "orders"], **same, **no_extras},
         {"table_id": 2, "uuid": "t2", "name": ["shop", "notes"], **same, **extras},
