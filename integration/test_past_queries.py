@@ -136,6 +136,14 @@ def test_table_is_rebuilt_only_when_it_differs_between_targets(start, tmp_path):
     assert copies() == (3, 4)
 
 
+def test_finished_queries_do_not_keep_their_points_open(start):
+    conn, table = start().connect(), r.table("t")
+    r.table_create("t").run(conn)
+    for number in range(10):  # more than a user may have open
+        table.insert({"n": 1}).run(conn)
+        assert table.sum("n").run(conn, at="latest") == number + 1
+
+
 def test_views_show_current_date(start):
     conn = start().connect()
     earliest = r.now().run(conn)

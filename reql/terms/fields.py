@@ -5,6 +5,7 @@ The result is that of the `get_field` term, without the cost of a call per row.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any, Final
 
 from rewinddb.model import datum as d
@@ -35,7 +36,7 @@ class FieldFunc(NativeFunc):
     __slots__ = ("key",)
 
     def __init__(self, env: Env, key: Any, path: Path) -> None:
-        super().__init__(env, self._get, 1, path)
+        super().__init__(env, partial(_get_field, key), 1, path)  # a bound method would keep `env` alive in a cycle
         self.key = key
 
     def each(self, rows: list[Any]) -> list[Any]:
@@ -54,29 +55,31 @@ class FieldFunc(NativeFunc):
                 return found
         return _each_or(self, rows, on_missing)
 
-    def _get(self, row: Any) -> Any:
-        if row.__class__ is list:
-            return [self._of_object(item) for item in row if self._is_in(item)]
-        _check_object(row)
-        return self._of_object(row)
 
-    def _of_object(self, row: dict[str, Any]) -> Any:
-        key = self.key
-        if key.__class__ is not str:
-            d.expect(key, "STRING")
-        try:
-            return row[key]
-        except KeyError:
-            raise MissingFieldError(key, row) from None
+def _get_field(key: Any, row: Any) -> Any:
+    if row.__class__ is list:
+        return [_of_object(key, item) for item in row if _is_in(key, item)]
+    _check_object(row)
+    return _of_object(key, row)
 
-    def _is_in(self, item: Any) -> bool:
-        """Whether an element has the field. Null has no fields."""
-        if item.__class__ is list:
-            fail("Cannot perform get_field on a sequence of sequences.")
-        if item is None:
-            return False
-        _check_object(item)
-        return self.key.__class__ is not str or self.key in item
+
+def _of_object(key: Any, row: dict[str, Any]) -> Any:
+    if key.__class__ is not str:
+        d.expect(key, "STRING")
+    try:
+        return row[key]
+    except KeyError:
+        raise MissingFieldError(key, row) from None
+
+
+def _is_in(key: Any, item: Any) -> bool:
+    """Whether an element has the field. Null has no fields."""
+    if item.__class__ is list:
+        fail("Cannot perform get_field on a sequence of sequences.")
+    if item is None:
+        return False
+    _check_object(item)
+    return key.__class__ is not str or key in item
 
 
 def _check_object(row: Any) -> None:
