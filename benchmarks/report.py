@@ -1,8 +1,8 @@
 """Runs the benchmarks behind the README and docs/: RETHINKDB=BINARY python -m benchmarks.report --kit DIRECTORY.
 
-Takes several hours and needs an otherwise idle machine. RETHINKDB names a RethinkDB 2.4.4 binary; --kit is the
-directory of the C load generator and its `bench.py`. Queries run as an ordinary user. Each result is printed under the
-page and heading where it belongs.
+By default it runs those of docs/performance.md, in about half an hour plus the time to load 5 GB into both servers. It
+needs an otherwise idle machine. RETHINKDB names a RethinkDB 2.4.4 binary; --kit is the directory of the C load
+generator and its `bench.py`. Queries run as an ordinary user. Each result is printed under its page and heading.
 """
 
 from __future__ import annotations
@@ -61,8 +61,8 @@ class Part(NamedTuple):
     """A benchmark and the documentation that quotes its results.
 
     Attributes:
-        command: What follows `python -m benchmarks.`. KIT stands for the kit's directory, RETHINKDB for the address
-            of a RethinkDB. Empty for the kit's own workloads.
+        command: What follows `python -m benchmarks.`. KIT stands for the kit's directory, DATA for that of --data,
+            RETHINKDB for the port of a RethinkDB. Empty for the kit's own workloads.
     """
 
     pages: str
@@ -72,19 +72,23 @@ class Part(NamedTuple):
 PARTS: Final = {
     "throughput": Part("docs/performance.md, Throughput; README.md", ""),
     "everyday": Part("docs/performance.md, Everyday queries", "everyday --other RETHINKDB --rows 4000 --rounds 2"),
+    "disk": Part("docs/performance.md, Data beyond memory", "scale disk --seconds 2 --directory DATA"),
+    "feeds": Part("docs/performance.md, Many changefeeds", "scale feeds --seconds 1"),
+    "followers": Part("docs/performance.md, Reads in a cluster", "scale cluster --seconds 2 --clients 64"),
     "mixed_load": Part("docs/performance.md, Gets beside other work", "mixed_load"),
-    "readers": Part("docs/performance.md, Readers", "readers --kit KIT --turns 5 --seconds 2 --docs 50000"),
-    "long_queries": Part("docs/performance.md, Readers, long queries", "long_queries --kit KIT"),
     "start_and_memory": Part("docs/performance.md, Memory and start", "start_and_memory"),
-    "backup": Part("docs/performance.md, Backups; README.md", "recovery --sizes 1000 --only tools"),
-    "recovery": Part("docs/performance.md, Backups", "recovery"),
+    "recovery": Part("docs/backup-performance.md", "recovery"),
+    "tools": Part("docs/backup-performance.md; README.md", "recovery --sizes 500 --only tools"),
+    "readers": Part("docs/readers.md, Speedup", "readers --kit KIT --turns 5 --seconds 2 --docs 50000"),
+    "long_queries": Part("docs/readers.md, Speedup", "long_queries --kit KIT"),
     "undo": Part("docs/undo.md, What it costs", "undo"),
-    "growth": Part("docs/performance.md, Growth, and docs/growth.svg", "growth --most 10000000"),
+    "growth": Part("docs/sizing.md, Growth, and docs/growth.svg", "growth --most 10000000"),
     "initial_copy": Part("docs/live-replication.md, Load on the source", "initial_copy --rows 60000"),
     "upstream": Part("docs/proxy-mode.md, Latency", "upstream --rounds 60"),
     "branches": Part("docs/branches.md, What it costs", "branches"),
     "cluster": Part("docs/cluster.md, Failover", "cluster"),
 }
+DEFAULT_PARTS: Final = [name for name, part in PARTS.items() if part.pages.startswith("docs/performance.md")]
 
 
 def compare_throughput(kit: Path, directory: Path, rethinkdb: RethinkDB) -> None:
@@ -121,8 +125,9 @@ def _means(runs: list[dict[str, Any]], workload: str) -> tuple[float, float]:
 
 @click.command()
 @click.option("--kit", type=click.Path(path_type=Path, exists=True, file_okay=False), required=True)
-@click.option("--only", default=",".join(PARTS), help="Comma-separated parts to run.")
-def main(kit: Path, only: str) -> None:
+@click.option("--only", default=",".join(DEFAULT_PARTS), help=f"Comma-separated parts of: {', '.join(PARTS)}.")
+@click.option("--data", type=click.Path(exists=True, file_okay=False), help="Keeps the large table for later runs.")
+def main(kit: Path, only: str, data: str | None) -> None:
     """Prints each result under the page and heading where it belongs."""
     if not BINARY:
         raise click.UsageError("The environment variable RETHINKDB must name RethinkDB's binary.")
@@ -132,12 +137,12 @@ def main(kit: Path, only: str) -> None:
         with tempfile.TemporaryDirectory(prefix="report-") as name:
             directory = Path(name)
             if command and "RETHINKDB" not in command:
-                _run(command.replace("KIT", str(kit.resolve())))
+                _run(command.replace("KIT", str(kit.resolve())).replace("DATA", data or name))
                 continue
             rethinkdb = RethinkDB(directory / "rethinkdb", cache_mb=CACHE_MB)
             try:
                 if command:
-                    _run(command.replace("RETHINKDB", f"127.0.0.1:{rethinkdb.port}"))
+                    _run(command.replace("RETHINKDB", str(rethinkdb.port)))
                 else:
                     compare_throughput(kit.resolve(), directory, rethinkdb)
             finally:

@@ -56,7 +56,7 @@ REQUIREMENTS = (
         ("test_cutover_cluster.py*", "test_replication_shards.py*", "test_sharded_source.py*"),
     ),
     ("a C compiler, to slow down a server's disk", _has("cc"), ("test_slow_disk.py*",)),
-    ("jq", _has("jq"), ("test_guides.py::*dump-and-restore*",)),
+    ("jq", _has("jq"), ("test_guides.py::*dump-and-restore*]",)),
     ("chromedriver", _has("chromedriver"), ("test_console*", "test_site.py*")),
     ("the site: run `make site`", (ROOT / "build/site").exists, ("test_site.py*",)),
     (

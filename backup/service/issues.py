@@ -170,13 +170,11 @@ class BackupIssues:
             task = last_finished([task for task in tasks if task.task == kind and self._is_relevant(task)], now_ms)
             if task is not None and task.state == FAILED:
                 text = f"The last {kind} of backups failed: {task.error}"
-                yield Issue(
-                    f"backup_{kind}_failed",
-                    kind,
-                    True,
-                    text,
-                    {"task": task.id, "vaults": task.vaults, "error": task.error},
-                )
+                about = {"task": task.id, "vaults": task.vaults, "error": task.error}
+                if kind == "verify":
+                    yield Issue("backup_verify_failed", kind, True, text, about)
+                else:
+                    yield Issue("backup_drill_failed", kind, True, text, about)
         backup = last_finished(self._documents.all(BACKUPS).values(), now_ms)
         if backup is not None and backup.state == FAILED:
             info = {"backup": backup.id, "name": backup.name, "error": backup.error}

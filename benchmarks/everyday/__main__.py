@@ -184,7 +184,7 @@ def summary(name: str, ratios: list[Cost]) -> str:
 
 
 @click.command()
-@click.option("--other", default="", help="HOST:PORT of a running server, or the directory of another checkout.")
+@click.option("--other", default="", help="The port of a server on this machine, or the directory of another checkout.")
 @click.option("--rows", default=8000, help="Orders in the table.")
 @click.option("--rounds", default=5)
 @click.option("--only", default="", help="Parts of the names of queries or of their families, separated by commas.")
@@ -196,7 +196,7 @@ def main(other: str, rows: int, rounds: int, only: str) -> None:
         if Path(other).is_dir() and other:
             servers.append(stack.enter_context(start_server("other", Path(other).resolve())))
         elif other:
-            servers.append(Server("other", int(other.rpartition(":")[2])))
+            servers.append(Server("other", int(other.removeprefix("127.0.0.1:"))))
         for server in servers:
             server.load(rows)
         gc.disable()

@@ -58,7 +58,8 @@ issues:
     [Your data may be there](disaster-recovery.md#all-disks-are-lost)"
   backup_vault_secret: A vault's `options` or `url` contain a secret. Replace the credential and move it to `options_file`
   backup_vault_unavailable: "The log cannot be archived to a vault. See [Troubleshooting](troubleshooting.md#vaults-and-backups)"
-  backup_{kind}_failed: "`backup_verify_failed` or `backup_drill_failed`: the last [verification or drill](verification.md) failed"
+  backup_verify_failed: The last [verification](verification.md) failed
+  backup_drill_failed: The last [restore drill](verification.md) failed
   branch_failed: A branch's process does not start. See `branches/NAME/server.log` in the data directory
   branch_is_a_copy: A branch shares less than half of its files, and has at least 64 MB of its own
   branch_port_taken: Another program uses a branch's port
