@@ -79,7 +79,8 @@ class BulkIndexBuild:
             self._sweep()
         elif self._paths:
             self._engine.check_ingest_room()
-            self._engine.ingest([self._paths.popleft()])
+            self._engine.ingest([self._paths[0]])
+            self._paths.popleft()  # only now, since the step may be repeated
         else:
             return self._write_deferred()
         return True

@@ -252,7 +252,8 @@ def test_overlapping_files_wait_for_compactions_instead_of_stalling_writes(tmp_p
         log.add(put(1, 0, {"a": "still writable"}))
 
 
-def test_stalled_write_keeps_the_deferred_changes(tmp_path, monkeypatch):
+@pytest.mark.parametrize("stalled", ["ingest", "write"])
+def test_stalled_step_loses_no_entries(stalled, tmp_path, monkeypatch):
     rows, late = numbered_rows(3), put(1, 0, {"a": "late"})
     log = open_log(tmp_path / "bulk", *rows)
     with closing(log.machine):
@@ -260,11 +261,12 @@ def test_stalled_write_keeps_the_deferred_changes(tmp_path, monkeypatch):
         supply(log, build, tmp_path)
         log.add(late)
         with monkeypatch.context() as patches, pytest.raises(Overloaded):
-            patches.setattr(RocksEngine, "write", lambda *_: (_ for _ in ()).throw(Overloaded("stalled")))
+            patches.setattr(RocksEngine, stalled, lambda *_: (_ for _ in ()).throw(Overloaded("stalled")))
             while build.step():
                 pass
         assert log.machine.indexes_waiting == list(INDEXES)
-        assert not build.step()
+        while build.step():
+            pass
     assert reopened(tmp_path / "bulk") == built_online(tmp_path / "online", *rows, late)
 
 
