@@ -155,6 +155,34 @@ def test_diff_shows_a_migration(serve):
     assert row["expires"] is None and not cli_json(server.port, "branch", "diff", "try")["has_changes"]
 
 
+def test_diff_shows_constraints_and_counts_no_erased_rows(serve):
+    server, conn = serve()
+    USERS.index_create("ends").run(conn)
+    USERS.config().update({"expiry": {"index": "ends"}}).run(conn)
+    r.table_create("old").run(conn)
+    r.table("old").insert([{"id": 1}, {"id": 2}]).run(conn)
+    inside = enter(make(conn, "try"))
+    assert r.db("rethinkdb").table("branch_diffs").get("try")["tables"].run(conn) == []
+
+    USERS.config().update({"expiry": {"paused": False}}).run(inside)
+    USERS.get_all(2, 3).update({"price": 0}).run(inside)
+    r.table_drop("old").run(inside)
+    r.table_create("new", primary_key="code").run(inside)
+    r.table("new").index_create("name", unique=True).run(inside)
+    for table in ("test.users", "test.old"):
+        cli(server.port, "erase", table, "2", "--yes")
+    assert cli(server.port, "branch", "diff", "try", "--samples", "0").stdout.splitlines()[1:] == [
+        "test.new: created, 0 rows",
+        "    index name created: indexCreate('name', function(var1) { return var1.getField(\"name\"); })",
+        '    setting primary_key: null -> "code"',
+        '    setting unique_indexes: null -> ["name"]',
+        "test.old: dropped, 1 row",
+        "test.users: 0 inserted, 0 deleted, 1 changed (9 -> 9 rows)",
+        '    setting expiry: {"index": "ends", "paused": true} -> {"index": "ends", "paused": false}',
+        "    field price: changed in 1 row",
+    ]
+
+
 def test_diff_of_two_branches_shows_no_masked_values(serve):
     server, conn = serve()
     early = enter(make(conn, "early"))

@@ -160,3 +160,14 @@ def _tags(option: Any, at: str) -> list[str]:
         if tag.__class__ is not str:
             fail(f"Expected type STRING but found {d.type_name(tag)}:\n{d.print_datum(tag)}", at)
     return [check_name(tag, "Server tag", at) for tag in option]
+
+
+def table_options(given: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns the table settings that are portable between clusters, which excludes replica placement."""
+    shards = given.get("shards")
+    is_valid = isinstance(shards, int) and 1 <= shards <= MAX_SHARDS
+    return {
+        "durability": "soft" if given.get("durability") == "soft" else "hard",
+        "write_acks": "single" if given.get("write_acks") == "single" else "majority",
+        "shards": shards if is_valid else 1,
+    }

@@ -9,6 +9,7 @@ from itertools import groupby, islice
 from operator import itemgetter
 from pathlib import Path
 
+from rewinddb.backup.recovery.erased_rows import count_visible
 from rewinddb.backup.recovery.image_rows import CheckpointRows, ImageRows
 from rewinddb.backup.recovery.key_sorter import KeySorter
 from rewinddb.backup.recovery.local_log import LocalLogInfo, LocalSegment, local_history
@@ -18,6 +19,7 @@ from rewinddb.branches.diff.report import DiffBranches, Differences, LogRange, T
 from rewinddb.branches.diff.rows import RowComparer, TableRows
 from rewinddb.branches.diff.schema import database_changes, pair_tables, schema_changes
 from rewinddb.model.catalog import Table
+from rewinddb.model.constraints import pause_effects
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, decode_for_tables
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
 from rewinddb.server.jobs.pipe import SimplePipe
@@ -35,6 +37,9 @@ class _State:
             self._rows = available.open_rows(image)
         with CheckpointReader(folder) as reader:
             self.catalog, self._counts = reader.catalog, reader.counts
+        if history is not None:  # creating the branch paused row expiry, in the entry after this checkpoint
+            for effect in pause_effects(self.catalog.tables.values()):
+                self.catalog.apply(effect)
 
     def rows_of(self, table: Table | None) -> TableRows:
         if table is None:
@@ -51,20 +56,23 @@ def diff_branches(request: DiffBranches, pipe: SimplePipe) -> Differences:
     tables: list[TableChanges] = []
     logged: dict[int, tuple[TableChanges, TableRows, TableRows]] = {}  # tables that differ only by `request.writes`
     for before, after in pair_tables(old.catalog, new.catalog):
-        changes = schema_changes(old.catalog, new.catalog, (before, after))
+        changes = schema_changes(old.catalog, new.catalog, (before, after), request.shows_values)
         was, now = old.rows_of(before), new.rows_of(after)
-        changes.rows_before, changes.rows_after = was.count, now.count
+        changes.rows_after = now.count
         tables.append(changes)
         keys = (key for key, _ in groupby(merge(was.all_keys(), now.all_keys())))
         if before is None or after is None:
             comparer.compare(changes, was, now, islice(keys, comparer.samples))
-            changes.inserted, changes.deleted = now.count, was.count
+            changes.inserted = now.count
+            changes.deleted = 0 if was.table is None else count_visible(was.rows, was.table)
         elif request.writes is None or (before.table_id, before.uuid) != (after.table_id, after.uuid):
             comparer.compare(changes, was, now, keys)
         else:
             logged[after.table_id] = changes, was, now
     for table_id, rows in groupby(_written_keys(request.writes or (), logged, request.scratch), itemgetter(0)):
         comparer.compare(*logged[table_id], (key for _, key, _ in rows))
+    for changes in tables:  # the stored count includes rows that were erased since
+        changes.rows_before = changes.rows_after - changes.inserted + changes.deleted
     changed = sorted((table for table in tables if table.has_changes), key=lambda one: one.after or one.before or "")
     return Differences(databases=database_changes(old.catalog, new.catalog), tables=changed)
 

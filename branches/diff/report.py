@@ -88,7 +88,7 @@ class Side(Struct, frozen=True, kw_only=True):
 
 
 class BranchDiff(Differences, frozen=True, kw_only=True, rename={"first": "from", "second": "to"}):
-    """`samples_withheld`: the two sides were masked differently, so no keys or values are shown."""
+    """`samples_withheld`: the two sides were masked differently, so no keys, values or functions are shown."""
 
     first: Side
     second: Side
@@ -112,7 +112,7 @@ class DiffBranches(SimpleRequest[Differences], tag="diff_branches", frozen=True,
         old_history: the history whose first checkpoint `old` is, if any. The old rows are then read through it.
         writes: hold every write by which the two differ; None if that is unknown, so that all rows are compared.
         samples: rows to show per table and kind of change.
-        shows_values: whether the result may contain anything from the rows except top-level field names.
+        shows_values: whether the result may contain functions, or more of the rows than top-level field names.
         scratch: an existing directory for temporary files.
     """
 

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 from rewinddb.backup.recovery.query_scan import table_name
 from rewinddb.branches.diff.report import HookChange, IndexChange, Renaming, SettingChange, TableChanges
 from rewinddb.model.catalog import Catalog, Database, Index, Table
+from rewinddb.model.constraints import config_fields
 from rewinddb.model.rethinkdb.function_blob import from_func_term
 from rewinddb.model.rethinkdb.pretty_query import index_query, write_hook_query
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.reql.ids import Term
+from rewinddb.reql.layouts import table_options
 from rewinddb.reql.terms.indexes import TERM_NAMES
+
+WITHHELD: Final = "(not shown because of masking)"
 
 T = TypeVar("T")
 
@@ -36,8 +40,16 @@ def pair_tables(old: Catalog, new: Catalog) -> list[TablePair]:
     return [(before and before[0], after and after[0]) for before, after in pairs]
 
 
-def schema_changes(old: Catalog, new: Catalog, pair: TablePair) -> TableChanges:
-    """Compares everything about a table except its rows. The indexes and hook of a dropped table are not listed."""
+def schema_changes(old: Catalog, new: Catalog, pair: TablePair, shows_functions: bool) -> TableChanges:
+    """Compares everything about a table except its rows.
+
+    A dropped table has no details, and a created one is compared with the defaults. The functions of indexes and hooks
+    can contain values that masking removed.
+    """
+
+    def shown(query: str) -> str:
+        return query if shows_functions else WITHHELD
+
     before, after = pair
     changes = TableChanges(
         before=None if before is None else str(table_name(old, before)),
@@ -45,18 +57,25 @@ def schema_changes(old: Catalog, new: Catalog, pair: TablePair) -> TableChanges:
     )
     if after is None:
         return changes
-    changes.indexes = list(_index_changes({} if before is None else before.indexes, after.indexes))
+    changes.indexes = list(_index_changes({} if before is None else before.indexes, after.indexes, shown))
     hooks = None if before is None else before.write_hook, after.write_hook
     if _normalized(hooks[0]) != _normalized(hooks[1]):
-        changes.write_hook = HookChange(before=_hook_query(hooks[0]), after=_hook_query(hooks[1]))
-    if before is not None:
-        was, now = ({"primary_key": table.primary_key, **table.options} for table in (before, after))
-        changes.settings = [
-            SettingChange(setting=name, before=was.get(name), after=now.get(name))
-            for name in sorted({*was, *now})
-            if was.get(name) != now.get(name)
-        ]
+        queries = [None if hook is None else shown(_hook_query(hook)) for hook in hooks]
+        changes.write_hook = HookChange(before=queries[0], after=queries[1])
+    was, now = _settings(before), _settings(after)
+    changes.settings = [
+        SettingChange(setting=name, before=None if before is None else was.get(name), after=now.get(name))
+        for name in sorted({*was, *now})
+        if was.get(name) != now.get(name)
+    ]
     return changes
+
+
+def _settings(table: Table | None) -> dict[str, Any]:
+    """Returns the defaults for None. Constraints name their indexes, since each branch has its own index IDs."""
+    if table is None:
+        return {"primary_key": "id", **table_options({})}
+    return {"primary_key": table.primary_key, **table_options(table.options), **config_fields(table)}
 
 
 def _databases(catalog: Catalog) -> list[Database]:
@@ -73,7 +92,9 @@ def _pair(old: Iterable[T], new: Iterable[T], *keys: Callable[[T], Hashable]) ->
     return [*pairs, *((item, None) for item in old), *((None, item) for item in new)]
 
 
-def _index_changes(old: Mapping[str, Index], new: Mapping[str, Index]) -> Iterator[IndexChange]:
+def _index_changes(
+    old: Mapping[str, Index], new: Mapping[str, Index], shown: Callable[[str], str]
+) -> Iterator[IndexChange]:
     def identity(index: Index) -> Hashable:
         return index.index_id, repr(index.definition)  # two branches allocate the same IDs independently
 
@@ -84,11 +105,11 @@ def _index_changes(old: Mapping[str, Index], new: Mapping[str, Index]) -> Iterat
             continue
         name, definition = names[1] or names[0] or "", now or was
         function = from_func_term(definition["function"], bool(definition.get("multi")), bool(definition.get("geo")))
-        yield IndexChange(before=names[0], after=names[1], query=index_query(name, function, TERM_NAMES))
+        yield IndexChange(before=names[0], after=names[1], query=shown(index_query(name, function, TERM_NAMES)))
 
 
-def _hook_query(hook: Mapping[str, Any] | None) -> str | None:
-    return None if hook is None else write_hook_query(from_func_term(_normalized(hook)["function"]), TERM_NAMES)
+def _hook_query(hook: Mapping[str, Any]) -> str:
+    return write_hook_query(from_func_term(_normalized(hook)["function"]), TERM_NAMES)
 
 
 def _normalized(definition: Mapping[str, Any] | None) -> Any:

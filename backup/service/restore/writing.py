@@ -9,7 +9,7 @@ leaves nothing, and the next leader drops what a crash left.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from statistics import fmean
 from typing import Any, Final, NamedTuple, Protocol
@@ -28,6 +28,7 @@ from rewinddb.model.origin import WritingQuery
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
 from rewinddb.reql.env import Data
 from rewinddb.reql.historical_permissions import HistoricalTable
+from rewinddb.reql.layouts import table_options
 from rewinddb.reql.responses import Fibers, WaitTimeout
 from rewinddb.server.data.transactions import Transactions
 from rewinddb.server.jobs.documents import replace
@@ -36,7 +37,6 @@ from rewinddb.server.system_tables.db_config import drop_effects
 
 MAX_IN_FLIGHT: Final = 4  # unapplied entries in flight, so that writing overlaps with reading
 MAX_BYTES_IN_FLIGHT: Final = 16 << 20  # bytes of rows in flight; a single entry may exceed it
-MAX_SHARDS: Final = 64
 POLL_S: Final = 0.02
 
 
@@ -230,17 +230,6 @@ class TableRestore:
     def _pause(self) -> None:
         with suppress(WaitTimeout):
             self._fibers.wait_for(lambda done: None, POLL_S)
-
-
-def table_options(given: Mapping[str, Any]) -> dict[str, Any]:
-    """Returns the table settings that are portable between clusters, which excludes replica placement."""
-    shards = given.get("shards")
-    is_valid = isinstance(shards, int) and 1 <= shards <= MAX_SHARDS
-    return {
-        "durability": "soft" if given.get("durability") == "soft" else "hard",
-        "write_acks": "single" if given.get("write_acks") == "single" else "majority",
-        "shards": shards if is_valid else 1,
-    }
 
 
 def _constraint_options(target: TableToRestore, table: Table) -> dict[str, Any]:

@@ -13,7 +13,6 @@ from uuid import uuid4
 from rewinddb.backup.recovery.undo_targets import WrittenTable
 from rewinddb.backup.service.restore.grants import TableCopy, exposure_warnings, grant_effects
 from rewinddb.backup.service.restore.request import find_table
-from rewinddb.backup.service.restore.writing import table_options
 from rewinddb.backup.service.undo.request import check_table_permissions
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.constraints import NO_CONSTRAINTS, constraints_of
@@ -21,6 +20,7 @@ from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.selection import parse_name
 from rewinddb.reql.historical_permissions import HistoricalTable, current_grants
+from rewinddb.reql.layouts import table_options
 from rewinddb.reql.permissions import ADMIN
 
 REQUIRED_PERMISSIONS: Final = ("config", "read", "write")  # to create the table

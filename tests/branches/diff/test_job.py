@@ -4,8 +4,9 @@ import orjson
 import pytest
 
 from rewinddb.branches.diff.job import diff_branches
-from rewinddb.branches.diff.report import DiffBranches, FieldCounts
+from rewinddb.branches.diff.report import DiffBranches, FieldCounts, SettingChange
 from rewinddb.branches.diff.rows import MAX_FIELDS, MAX_SAMPLE_BYTES
+from rewinddb.model.constraints import Constraints, Unique
 from rewinddb.model.effect import Kind
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.server.jobs.pipe import NullPipe
@@ -18,8 +19,19 @@ def put(key, **fields):
     return (Kind.PUT_ROW, 1, primary_key_bytes(key), orjson.dumps({"id": key, **fields}))
 
 
-def index(name, variable, field):
-    return (Kind.CREATE_INDEX, 1, 2, name, {"function": [69, [[2, [variable]], [31, [[10, [variable]], field]]]]})
+def index(name, variable, field, index_id=2):
+    return (
+        Kind.CREATE_INDEX,
+        1,
+        index_id,
+        name,
+        {"function": [69, [[2, [variable]], [31, [[10, [variable]], field]]]]},
+    )
+
+
+def unique_index(index_id, requested_at):
+    constraints = Constraints((Unique(index_id, requested_at, state="ready"),))
+    return [index("a", 1, "x", index_id), (Kind.ALTER_TABLE, 1, constraints.as_options())]
 
 
 @pytest.fixture
@@ -67,6 +79,22 @@ def test_withheld_values_include_keys_and_nested_field_names(diff):
     [table] = diff(old, [put(1, friends={})], shows_values=False)
     assert (table.deleted, table.fields) == (1, [FieldCounts(("friends",), changed=1)])
     assert "example.com" not in repr(table)
+
+
+def test_withheld_values_include_the_functions_of_indexes_and_hooks(diff):
+    hook = (Kind.SET_WRITE_HOOK, 1, {"function": [69, [[2, [1, 2, 3]], {"token": "secret"}]]})
+    [table] = diff([index("a", 1, "secret"), hook], [], shows_values=False)
+    assert [(one.before, one.after) for one in table.indexes] == [("a", None)]
+    assert table.write_hook.before and table.write_hook.after is None
+    assert "secret" not in repr(table)
+
+
+@pytest.mark.parametrize(
+    ("old", "expected"),
+    [(unique_index(2, 10), []), ([], [SettingChange(setting="unique_indexes", before=None, after=["a"])])],
+)
+def test_unique_indexes_are_compared_by_name(diff, old, expected):
+    assert [change for table in diff(old, unique_index(3, 20)) for change in table.settings] == expected
 
 
 @pytest.mark.parametrize(

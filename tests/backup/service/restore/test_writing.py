@@ -14,7 +14,6 @@ from rewinddb.backup.service.restore.writing import (
     ReceivedChunk,
     TableRestore,
     put_documents,
-    table_options,
 )
 from rewinddb.model.documents import to_datum
 from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Kind, encode
@@ -33,6 +32,7 @@ from rewinddb.reql.historical_permissions import (
     with_permission_effects,
 )
 from rewinddb.reql.index_functions import index_function
+from rewinddb.reql.layouts import table_options
 from rewinddb.reql.responses import WaitTimeout
 from rewinddb.server.jobs.documents import Timestamp, replace
 from rewinddb.server.system_tables.db_config import drop_effects
