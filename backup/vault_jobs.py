@@ -160,7 +160,7 @@ def consolidate(request: ConsolidateImages, pipe: SimplePipe) -> ConsolidationRe
 
 def sync(request: SyncVault, pipe: SimplePipe) -> SyncReport:
     target = _open_for_writing(request.to, request)
-    copied = copy_vault(request.vault.open(), target, progress_reporter(pipe))
+    copied = copy_vault(request.vault.open(), target, progress_reporter(pipe), None, request.running_since_ms)
     return SyncReport(copied.images, copied.objects, copied.bytes, list(copied.problems))
 
 

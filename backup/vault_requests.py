@@ -298,9 +298,10 @@ class ConsolidateImages(WriteRequest[ConsolidationReport], tag="consolidate", fr
 
 
 class SyncVault(WriteRequest[SyncReport], tag="sync", frozen=True, kw_only=True):
-    """Copies the objects that the vault `to` lacks."""
+    """Copies the objects that the vault `to` lacks. For `running_since_ms`, see `ExpireImages`."""
 
     to: VaultRef
+    running_since_ms: int | None = None
 
 
 class ExpireImages(WriteRequest[DeletionReport], tag="expire", frozen=True, kw_only=True):

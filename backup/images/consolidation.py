@@ -20,7 +20,7 @@ from rewinddb.backup.images.table_reader import Rows, read_rows, whole_table
 from rewinddb.backup.vaults.history_choice import select_history
 from rewinddb.backup.vaults.manifest import FORMAT, ImageManifest, TableImage, image_name
 from rewinddb.backup.vaults.vault import Vault
-from rewinddb.backup.vaults.vault_contents import IMAGES, list_contents
+from rewinddb.backup.vaults.vault_contents import IMAGES, list_contents, wrong_row_images
 from rewinddb.model.errors import UnfitArchive
 
 
@@ -34,11 +34,19 @@ def consolidate(vault: Vault, progress: Progress) -> list[ImageManifest]:
     for orphan in contents.orphans:
         other = newest.get(frozenset(orphan.selection))
         if other is None or other.order < orphan.order:
-            raise UnfitArchive(
-                f"The image {orphan.image} cannot be consolidated: a backup that it depends on is missing or damaged.",
-                "Take a full backup with `rewinddb backup --full`.",
-            )
-    return [_consolidate(vault, image, progress) for image in newest.values() if image.ancestors]
+            raise _refusal(orphan, "a backup that it depends on is missing or damaged")
+    chosen, wrong = [image for image in newest.values() if image.ancestors], wrong_row_images(contents)
+    for image in chosen:
+        if image.image in wrong:
+            raise _refusal(image, wrong[image.image])
+    return [_consolidate(vault, image, progress) for image in chosen]
+
+
+def _refusal(image: ImageManifest, reason: str) -> UnfitArchive:
+    return UnfitArchive(
+        f"The image {image.image} cannot be consolidated: {reason}.",
+        "Take a full backup with `rewinddb backup --full`.",
+    )
 
 
 def _consolidate(vault: Vault, image: ImageManifest, progress: Progress) -> ImageManifest:

@@ -13,6 +13,7 @@ from collections.abc import Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+from functools import partial
 from typing import Final
 
 from rewinddb.backup.images.integrity import CHECKS, Progress, find_damaged
@@ -44,6 +45,7 @@ from rewinddb.backup.vaults.vault_contents import (
     record_expired_index,
     unfinished_images,
     with_dependants,
+    wrong_row_images,
 )
 from rewinddb.backup.vaults.vault_time import listing_end_ms, with_corrected_times
 from rewinddb.model.errors import UnfitArchive
@@ -83,15 +85,14 @@ def expire(
         raise _damage_error(vault, *contents.damaged[0])
     select_history(contents)
     segments = (*contents.segments, *contents.truncated)
-    expiry = plan_expiry(contents.images, segments, contents.held, policy, now_ms)
+    plan = partial(plan_expiry, contents.images, segments, is_backup_running=running_since_ms is not None)
+    expiry = plan(contents.held, policy, now_ms)
     relied_on = _relied_on(contents.images, expiry.images, policy, now_ms)
     for image, reason in find_damaged(vault, relied_on, progress, record_checks=not dry_run).items():
         raise _damage_error(vault, image, reason)
     if expiry.images:  # reading took time, during which backups may have been held or taken
         held = {image for image in expiry.images if vault.exists(f"{HOLDS}/{image}")}
-        expiry = plan_expiry(
-            contents.images, segments, contents.held | held, policy, now_ms, _unlisted(vault, contents)
-        )
+        expiry = plan(contents.held | held, policy, now_ms, _unlisted(vault, contents))
     leftovers = _leftovers(vault, contents, begun_before_ms)
     if not dry_run:
         for image in (*_dependants_first(expiry.images, manifests), *leftovers):
@@ -117,7 +118,7 @@ def _damage_error(vault: Vault, image: str, reason: str) -> UnfitArchive:
 
 
 def _list_checked(vault: Vault) -> tuple[VaultContents, list[ImageManifest]]:
-    """Lists the vault, counting base backups with missing blocks as damaged so that they satisfy no retention rule.
+    """Lists the vault, counting backups with missing blocks or wrong rows as damaged, so that they satisfy no rule.
 
     Also returns all readable manifests, damaged or not. Raises VaultMissing if the vault disappeared meanwhile.
     """
@@ -125,6 +126,7 @@ def _list_checked(vault: Vault) -> tuple[VaultContents, list[ImageManifest]]:
     contents = list_contents(vault)
     missing = ((image.image, next(missing_blocks(vault, contents, image), None)) for image in contents.images)
     incomplete = with_dependants(contents.images, {image: reason for image, reason in missing if reason})
+    incomplete = wrong_row_images(contents) | incomplete
     if vault.label() != label:
         raise VaultMissing(vault)
     complete = with_corrected_times([image for image in contents.images if image.image not in incomplete])

@@ -19,7 +19,7 @@ from rewinddb.backup.vaults.access import VaultRef
 from rewinddb.backup.vaults.history_choice import common_prefix
 from rewinddb.backup.vaults.plan import NoBaseImage, StopPoint
 from rewinddb.backup.vaults.recovery_target import RecoveryTarget, parse_recovery_target
-from rewinddb.backup.vaults.vault_contents import is_stored_as, list_contents
+from rewinddb.backup.vaults.vault_contents import is_stored_as, list_contents, without_wrong_rows
 from rewinddb.model.clock_steps import ClockStep, SkewedRange, skewed_ranges
 from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import WINDOW_ENTRIES
@@ -83,7 +83,7 @@ class HistorySource(Struct, frozen=True, kw_only=True):
         if self.vault is None:
             return None
         vault = self.vault.open()
-        contents = common_prefix(list_contents(vault)).without(self.without)
+        contents = without_wrong_rows(common_prefix(list_contents(vault))).without(self.without)
         if self.without and not contents.images:
             raise NoBaseImage("All base backups in the vault are damaged.")
         if self.log is None:

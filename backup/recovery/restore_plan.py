@@ -20,7 +20,7 @@ from rewinddb.backup.vaults.plan import LogEndsEarly, LogGap, NoBaseImage, Repla
 from rewinddb.backup.vaults.recovery_target import LogWalk, RecoveryTarget, find_image, plan_recovery
 from rewinddb.backup.vaults.replication_gaps import ReplicationGaps
 from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
-from rewinddb.backup.vaults.vault_contents import IMAGES, VaultContents, list_contents
+from rewinddb.backup.vaults.vault_contents import IMAGES, VaultContents, list_contents, without_wrong_rows
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.model.formatting import format_time
@@ -114,7 +114,7 @@ def plan_from_vault(
     """Plans a restore from a vault. Raises AmbiguousHistory or the errors of `plan_restore`.
 
     Args:
-        base: name of the base backup to start from.
+        base: name of the base backup to start from. One that is known to have wrong rows is used only by name.
         names: "db" and "db.table" names; empty for everything.
         history: the history to use if the log has forked.
         without: base backups that are known to be damaged.
@@ -123,8 +123,8 @@ def plan_from_vault(
     contents = history_at(list_contents(vault), target, base, history)
     if base is not None:
         contents = replace(contents, images=(find_image(contents, base),))
-    elif without:
-        contents = contents.without(without)
+    else:
+        contents = (contents if target.image else without_wrong_rows(contents)).without(without)
     if own_log is None:
         return plan_from_history(vault_history(vault, contents), target, names)
     known = vault_history(vault, contents, own_log.erasures, own_log.cluster_id)

@@ -18,7 +18,7 @@ from rewinddb.backup.vaults.history_choice import select_history
 from rewinddb.backup.vaults.manifest import CaptureRequest, ImageManifest
 from rewinddb.backup.vaults.plan import StopPoint, plan_restore
 from rewinddb.backup.vaults.vault import Vault
-from rewinddb.backup.vaults.vault_contents import list_contents
+from rewinddb.backup.vaults.vault_contents import list_contents, without_wrong_rows
 from rewinddb.model.errors import RewindError
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 
@@ -30,7 +30,7 @@ def synthesise(
 
     Raises RewindError if there is no log after the newest backup.
     """
-    contents = select_history(list_contents(vault))
+    contents = without_wrong_rows(select_history(list_contents(vault)))
     plan = plan_restore(contents.images, contents.segments, StopPoint(newest=True), contents.marks)
     if not plan.replays:
         raise RewindError(f"{vault.url} has no log after its newest image, {plan.image.image}.")

@@ -165,7 +165,8 @@ class VaultTaskRunner:
             case "consolidate":
                 return ConsolidateImages(vault=ref, data_dir=data_dir)
             case "sync" if task.to:
-                return SyncVault(vault=ref, data_dir=data_dir, to=self._vault(task.to).ref)
+                to = self._vault(task.to).ref
+                return SyncVault(vault=ref, data_dir=data_dir, to=to, running_since_ms=self._running_since_ms())
             case "hold" | "release":
                 held = task.task == "hold"
                 return SetHolds(vault=ref, data_dir=data_dir, images=task.images, skip_missing=skip_missing, held=held)
@@ -180,17 +181,21 @@ class VaultTaskRunner:
                     dry_run=task.dry_run,
                 )
             case "expire":
-                backups = self._documents.all(BACKUPS).values()
-                running = [job.started.epoch_time for job in backups if job.state == RUNNING and job.started]
                 return ExpireImages(
                     vault=ref,
                     data_dir=data_dir,
                     retention=parse_policy(vault.retention or {}),
                     now_ms=self._retention_ms(),
                     dry_run=task.dry_run,
-                    running_since_ms=int(1000 * min(running)) if running else None,
+                    running_since_ms=self._running_since_ms(),
                 )
         raise RewindError(f"The task `{task.task}` is unknown or lacks a destination.")
+
+    def _running_since_ms(self) -> int | None:
+        """Returns the start time of the oldest running backup, if any."""
+        backups = self._documents.all(BACKUPS).values()
+        running = [job.started.epoch_time for job in backups if job.state == RUNNING and job.started]
+        return int(1000 * min(running)) if running else None
 
     async def refresh_listing(self, vault: VaultDocument) -> None:
         """Lists a vault. The last listing is kept if it is unreachable, and emptied if it is gone from its location."""

@@ -6,7 +6,7 @@ Without a policy, nothing is deleted.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields
 from typing import Any, Final
 
@@ -86,6 +86,7 @@ def plan_expiry(
     policy: RetentionPolicy,
     now_ms: int,
     unlisted: Iterable[ImageManifest] = (),
+    is_backup_running: bool = False,
 ) -> ExpiryPlan:
     """Returns what has expired. The log is kept from the oldest whole-server backup that the policy itself keeps.
 
@@ -98,12 +99,27 @@ def plan_expiry(
     for image in unlisted:
         for ancestor in chains.get(image.depends_on or "", ()):
             reasons.setdefault(ancestor.image, _needed_by(image))
+    for image in _possible_parents(images) if is_backup_running else ():
+        for one in image.chain:
+            reasons.setdefault(one.image, "the running backup may depend on it")
     expiring = tuple(image.image for image in images if image.image not in reasons)
     covered = _covered_by_policy(images, policy, now_ms)
     floor = min((image.log_index for image in images if image.is_whole_server and image.image in covered), default=0)
     is_older_kept = any(image.is_whole_server and image.log_index < floor for image in images if image.image in reasons)
     expired = tuple(segment for segment in segments if segment.last_index <= floor)
     return ExpiryPlan(expiring, expired, reasons, floor if is_older_kept else 0)
+
+
+def _possible_parents(images: Iterable[ImageManifest]) -> Iterator[ImageManifest]:
+    """Yields the backups that may have been the newest when the running one began.
+
+    A server takes one backup at a time, so only consolidated and synthetic ones can have been added since.
+    """
+    for newest_first in _by_selection(images):
+        for image in newest_first:
+            yield image
+            if image.parent is None:
+                break
 
 
 def missing_entries(

@@ -148,8 +148,28 @@ def known_damage(vault: Vault, contents: VaultContents, images: Collection[Image
         if missing := next(missing_blocks(vault, contents, image), None):
             damage[image.image] = missing
         elif any(f"{IMAGES}/{image.image}/{mark}" in contents.sizes for mark in (DAMAGED_FILES, DAMAGED_ROWS)):
-            damage[image.image] = f"the image {image.image} failed a check; `rewinddb verify` reports the details"
+            damage[image.image] = _failed_check(image)
     return with_dependants(images, damage)
+
+
+def wrong_row_images(contents: VaultContents) -> dict[str, str]:
+    """Returns the base backups in which a verification found wrong rows, and their dependants, with reasons.
+
+    Their blocks are intact, so a reader cannot notice this damage by itself.
+    """
+    marked = (image for image in contents.images if f"{IMAGES}/{image.image}/{DAMAGED_ROWS}" in contents.sizes)
+    return with_dependants(contents.images, {image.image: _failed_check(image) for image in marked})
+
+
+def without_wrong_rows(contents: VaultContents) -> VaultContents:
+    """Returns the contents with the `wrong_row_images` moved from `images` to `damaged`."""
+    wrong = wrong_row_images(contents)
+    damaged = (*contents.damaged, *((manifest_name(image), reason) for image, reason in wrong.items()))
+    return replace(contents.without(wrong), damaged=damaged)
+
+
+def _failed_check(image: ImageManifest) -> str:
+    return f"the image {image.image} failed a check; `rewinddb verify` reports the details"
 
 
 def missing_blocks(vault: Vault, contents: VaultContents, image: ImageManifest) -> Iterator[str]:

@@ -14,11 +14,12 @@ from rewinddb.backup.images.expire import delete_images, expire
 from rewinddb.backup.recovery.drill import drill
 from rewinddb.backup.recovery.rebuild import rebuild
 from rewinddb.backup.recovery.restore_plan import plan_from_vault, retry_with_older_image, suggesting_workarounds
+from rewinddb.backup.recovery.synthesis import synthesise
 from rewinddb.backup.recovery.verify import FILES, MANIFEST, ROWS, verify
 from rewinddb.backup.vaults import holds
 from rewinddb.backup.vaults.copying import copy_vault
 from rewinddb.backup.vaults.inventory import list_vault
-from rewinddb.backup.vaults.manifest import encode
+from rewinddb.backup.vaults.manifest import encode, image_name
 from rewinddb.backup.vaults.plan import StopPoint, plan_restore
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.retention import RetentionPolicy, StillRequired
@@ -107,6 +108,58 @@ def test_backup_that_finishes_during_expiry_keeps_its_parent(vault, history):
     assert names(vault) == taken
 
 
+def test_running_backup_keeps_a_parent_that_was_consolidated_meanwhile(vault, history):
+    """Its manifest could appear between the last check of an expiry and the first deletion."""
+    taken = take(history, vault, "FFI")
+    history.change([1])
+    back_up, consolidated = history.begin_backup(), []
+
+    def consolidate_and_expire(what, *_):
+        if what == "base":
+            consolidated.extend(consolidate(vault, no_progress))
+            expire(vault, KEEP_ONE, NOW_MS, running_since_ms=NOW_MS)
+
+    image = back_up(vault, consolidate_and_expire)
+    assert names(vault) == [*taken[1:], consolidated[0].image, image.image] and image.depends_on == taken[2]
+    history.check_restore(vault, history.last_index)
+
+
+@pytest.fixture
+def wrong_chain(vault, history, tmp_path) -> list[str]:
+    """A full backup, an incremental one in which a verification has found a change missing, and one after that."""
+    [first] = take(history, vault, "F")
+    history.change([5])
+    history.ship(vault)
+    history.log[-1] = (*history.log[-1][:3], b"")
+    taken = [first, history.back_up(vault).image, history.back_up(vault).image]
+    assert verify(vault, ROWS, no_progress, tmp_path / "scratch").damaged == set(taken[1:])
+    return taken
+
+
+def test_backup_with_wrong_rows_lets_nothing_expire(vault, wrong_chain):
+    before = objects(vault)
+    with pytest.raises(UnfitArchive, match="Nothing is deleted"):
+        expire(vault, KEEP_ONE, NOW_MS)
+    assert objects(vault) == before
+    delete_images(vault, wrong_chain[1:], KEEP_ONE, NOW_MS)
+    assert names(vault) == wrong_chain[:1]
+
+
+def test_backup_with_wrong_rows_is_restored_only_by_name(vault, wrong_chain):
+    def base(target: str, image: str | None = None) -> str:
+        return plan_from_vault(vault, parse_recovery_target(target, 0), image).plan.image.image
+
+    assert [base("latest"), base(f"image:{wrong_chain[1]}"), base("latest", wrong_chain[2])] == wrong_chain
+
+
+def test_wrong_rows_are_not_passed_on(vault, history, wrong_chain, tmp_path):
+    with pytest.raises(UnfitArchive, match="cannot be consolidated"):
+        consolidate(vault, no_progress)
+    target = Vault("memory://copy")
+    assert len(copy_vault(vault, target, no_progress).problems) == 2 and names(target) == wrong_chain[:1]
+    history.check_image(vault, synthesise(vault, tmp_path / "scratch", image_name, "test", no_progress))
+
+
 def test_nothing_expires_on_the_strength_of_a_backup_whose_parent_is_damaged(vault, history):
     taken = take(history, vault, "FFI")
     corrupt_object(vault, first_block(vault, taken[1]))
@@ -174,6 +227,33 @@ def test_copy_of_one_backup_includes_its_ancestors(vault, history):
     assert names(target) == taken[1:3]
     assert copy_vault(vault, target, no_progress).images == 2
     assert history.back_up(target).depends_on == taken[3]
+
+
+def test_copy_replaces_the_blocks_of_a_backup_that_failed_in_the_target(vault, history):
+    """There it was a full backup, with the same name and block names."""
+    taken, target = take(history, vault, "FI"), Vault("memory://copy")
+    target.put(first_block(vault, taken[1]), b"all rows")
+    assert copy_vault(vault, target, no_progress).problems == ()
+    history.check_restore(target, history.last_index)
+
+
+def test_copy_leaves_out_a_running_backup(vault, history):
+    taken, target = take(history, vault, "FI"), Vault("memory://copy")
+    target.put(block := first_block(vault, taken[1]), b"all rows")
+    copy_vault(vault, target, no_progress, running_since_ms=list_contents(vault).images[1].time_ms)
+    assert (names(target), target.get(block)) == (taken[:1], b"all rows")
+
+
+@pytest.mark.parametrize("damaged", ["block", "manifest"])
+def test_copy_onto_a_damaged_parent_is_reported(vault, history, damaged):
+    taken, target = take(history, vault, "FI"), Vault("memory://copy")
+    copy_vault(vault, target, no_progress, taken[:1])
+    if damaged == "block":
+        target.delete(first_block(vault, taken[0]))
+    else:
+        corrupt_object(target, manifest_name(taken[0]))
+    [problem] = copy_vault(vault, target, no_progress).problems
+    assert problem.startswith(f"{taken[1]} cannot be restored from memory://copy")
 
 
 def test_consolidation_frees_the_chain_and_can_be_continued(vault, history, tmp_path):

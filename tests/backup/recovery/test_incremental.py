@@ -8,7 +8,9 @@ from contextlib import closing
 import pytest
 
 from rewinddb.backup.images import capture_changes, capture_tables, image_loading
+from rewinddb.backup.images.consolidation import consolidate
 from rewinddb.backup.images.expire import delete_image
+from rewinddb.backup.images.table_reader import find_rows
 from rewinddb.backup.recovery import incremental, log_changes
 from rewinddb.backup.recovery.key_sorter import KeySorter
 from rewinddb.backup.recovery.verify import FILES, ROWS, verify
@@ -17,6 +19,7 @@ from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import list_contents, list_segments, manifest_name
 from rewinddb.model.effect import PUT_ROW
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.storage.rows import HASH_MODULUS, sum_of_digests
 from tests.backup.chain_history import BASE, ChainHistory
 from tests.backup.vault_kit import ThreadPool, corrupt_object, new_vault, no_progress
 
@@ -90,6 +93,42 @@ def test_only_incremental_manifests_have_a_format_that_earlier_builds_refuse(vau
     images = [history.back_up(vault), history.back_up(vault), history.back_up(vault, limit=0)]
     assert [json.loads(vault.get(manifest_name(image.image)))["format"] for image in images] == [1, 2, 1]
     assert images[1].blocks == []
+
+
+def rewrite_as_released(vault, history, image, has_row_hash):
+    """Stores a manifest with only the fields of 0.1.0, whose first builds hashed all rows instead of each block."""
+    plain = json.loads(vault.get(name := manifest_name(image.image)))
+    del plain["depends_on"]
+    for table in plain["tables"]:
+        del table["is_incremental"]
+        for block in table["blocks"]:
+            del block["first_key"]
+            if has_row_hash:
+                del block["content_hash"]
+        if has_row_hash:
+            rows = history.rows_at(image.log_index)[table["table_id"]]
+            table["row_hash"] = f"{sum_of_digests(list(rows), list(rows.values())) % HASH_MODULUS:064x}"
+    vault.delete(name)
+    vault.put(name, json.dumps(plain).encode())
+
+
+@pytest.mark.parametrize("has_row_hash", [False, True])
+def test_backup_of_a_released_build_is_continued(vault, history, tmp_path, monkeypatch, has_row_hash):
+    monkeypatch.setattr(capture_tables, "BLOCK_BYTES", 500)
+    for name, value in (("RUN_BYTES", 1000), ("MIN_PARALLEL_ROWS", 0), ("_VAULT", None)):
+        monkeypatch.setattr(image_loading, name, value)
+    monkeypatch.setattr("rewinddb.server.jobs.process_pool.ProcessPoolExecutor", ThreadPool)
+    history.change(range(20, 100))
+    rewrite_as_released(vault, history, first := history.back_up(vault), has_row_hash)
+    history.change(range(-10, 120, 7))
+    history.change(range(30, 50), None)
+    second = history.back_up(vault, first=history.last_index)
+    assert second.depends_on == first.image and not any(block.first_key for block in second.ancestors[0].blocks)
+    history.check_restore(vault, history.last_index, workers=2)
+    keys = list(map(primary_key_bytes, range(-20, 130)))
+    assert dict(find_rows(vault, second.tables[0], keys)) == history.rows_at(second.log_index)[BASE]
+    history.check_image(vault, *consolidate(vault, no_progress))
+    assert verify(vault, ROWS, no_progress, tmp_path / "scratch").problems == []
 
 
 def test_each_selection_has_its_own_chain(vault, history):

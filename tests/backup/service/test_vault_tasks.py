@@ -107,7 +107,7 @@ def test_requests_carry_the_fields_of_the_task_and_its_vault(server, tmp_path, v
         ExpireImages(**target, **policy, dry_run=True, running_since_ms=2000),
         DeleteImages(**target, **policy, **images),
         SetHolds(**target, **images, held=False),
-        SyncVault(**target, to=server.vault("far").ref),
+        SyncVault(**target, to=server.vault("far").ref, running_since_ms=2000),
     ]
     assert (verify.depth, verify.part, verify.scratch.parent) == ("rows", (1, 2), server.context.work_dir)
 

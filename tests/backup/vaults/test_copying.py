@@ -49,7 +49,8 @@ def test_missing_objects_are_copied_and_counted(source, target, there, images):
     reported = []
     copied = copy_vault(source, target, lambda *step: reported.append(step))
     assert copied == CopyResult(images, len(lacking), sum(map(len, lacking)))
-    assert reported == [("objects", done + 1, len(lacking)) for done in range(len(lacking))]
+    compared = [("files", 1, 1)] if there == "images/i2/t/0" else []
+    assert reported == [*compared, *(("objects", done + 1, len(lacking)) for done in range(len(lacking)))]
     assert objects(target) == objects(source)
     assert (target.label()["cluster_id"], target.label()["created_ms"]) == (CLUSTER, 1)
 
