@@ -15,6 +15,7 @@ from integration.stateful.rules.clients import ClientRules
 from integration.stateful.rules.compaction import ENVIRONMENT, CompactionRules
 from integration.stateful.rules.constraints import ConstraintRules
 from integration.stateful.rules.erasure import ErasureRules
+from integration.stateful.rules.interruptions import InterruptionRules
 from integration.stateful.rules.restart import RestartRules
 from integration.stateful.rules.restore import RestoreRules
 from integration.stateful.rules.time_travel import TimeTravelRules
@@ -35,8 +36,10 @@ GROUPS = {
     "constraints": ConstraintRules,
     "restart": RestartRules,
     "compaction": CompactionRules,
+    "interruptions": InterruptionRules,
 }
-DEFAULT_GROUPS = tuple(name for name in GROUPS if name != "compaction")
+CRASHING_GROUPS = ("compaction", "interruptions")  # these need a server with ENVIRONMENT
+DEFAULT_GROUPS = tuple(name for name in GROUPS if name not in CRASHING_GROUPS)
 BATCH = 9  # histories per seed and server. Every job reads the whole log, so more would be slower
 STEPS = 12  # per history; a step may be several commands
 
@@ -86,7 +89,8 @@ def run_batch(command, report, batch_seed, names=DEFAULT_GROUPS, shrink=False):
     In a longer run Hypothesis would spend most of its examples on variations of earlier ones. The first few are
     independent of each other, as long as a health check is enabled.
     """
-    machine = _machine_class(report, [RULES[name] for name in RULES if {name, RULES[name].group_name} & set(names)])
+    rules = [RULES[name] for name in RULES if {name, RULES[name].group_name} & set(names)]
+    machine = _machine_class(report, rules)
     options = settings(
         max_examples=BATCH,
         stateful_step_count=STEPS + 1,
@@ -98,7 +102,7 @@ def run_batch(command, report, batch_seed, names=DEFAULT_GROUPS, shrink=False):
         suppress_health_check=[check for check in HealthCheck if check != HealthCheck.large_base_example],
         verbosity=Verbosity.quiet,
     )
-    server = Server(command, ENVIRONMENT if {"compaction", "compact"} & set(names) else {})
+    server = Server(command, ENVIRONMENT if any(one.group_name in CRASHING_GROUPS for one in rules) else {})
     try:
         run_state_machine_as_test(seed(batch_seed)(lambda: machine(server)), settings=options)
     finally:

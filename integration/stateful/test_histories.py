@@ -46,3 +46,11 @@ def test_vaults_agree_with_model_across_compaction_and_its_crashes(monkeypatch):
     report = Report()
     run_batch(COMMAND, report, FIRST_SEED, ("clients", "vaults", "compaction", "restart"))
     assert report.steps["compact"] or IS_EXPLORING
+
+
+def test_vaults_agree_with_model_across_crashes_of_their_jobs(monkeypatch):
+    monkeypatch.setattr(VaultRules, "share", 1.0)
+    monkeypatch.setattr("integration.stateful.runner.BATCH", 9 if IS_EXPLORING else 2)
+    report = Report()
+    run_batch(COMMAND, report, FIRST_SEED, ("clients", "vaults", "interruptions"))
+    assert report.steps["interrupt_jobs"] or IS_EXPLORING

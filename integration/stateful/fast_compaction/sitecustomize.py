@@ -1,7 +1,7 @@
-"""With this directory in PYTHONPATH, a server compacts its vaults within seconds, and its archiver can be crashed.
+"""With this directory in PYTHONPATH, a server compacts its vaults within seconds, and its workers can be crashed.
 
 A file `crash-after` in a vault's directory holds a number. The archiver exits after so many writes and deletions of its
-maintenance thread, and removes the file.
+maintenance thread, and removes the file. With a file `crash-job`, a backup, consolidation or expiry does the same.
 """
 
 import os
@@ -20,15 +20,34 @@ CONSTANTS = {
 }
 
 
+JOB_DIRECTORIES = ("images", "checks", "holds", "expired")
+COUNTING = threading.Lock()  # blocks are uploaded by several threads
+
+
+def crash_file(path, is_deletion):
+    """The file that counts this change of a vault, if it exists."""
+    for vault in Path(path).parents:
+        directory = Path(path).relative_to(vault).parts[0]
+        if threading.current_thread().name.startswith("maintenance"):
+            file = vault / "crash-after"
+        elif directory in JOB_DIRECTORIES or (directory == "log" and is_deletion):
+            file = vault / "crash-job"
+        else:
+            continue
+        if file.exists():
+            return file
+    return None
+
+
 def crashing(change):
     def counted(store, path, *more):
         change(store, path, *more)
-        file = Path(path).parents[1] / "crash-after"
-        if threading.current_thread().name.startswith("maintenance") and file.exists():
-            if (left := int(file.read_text()) - 1) == 0:
-                file.unlink()
-                os._exit(9)
-            file.write_text(str(left))
+        with COUNTING:
+            if file := crash_file(path, change.__name__ == "delete"):
+                if (left := int(file.read_text()) - 1) == 0:
+                    file.unlink()
+                    os._exit(9)
+                file.write_text(str(left))
 
     return counted
 

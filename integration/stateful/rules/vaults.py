@@ -13,12 +13,17 @@ VAULTS = SYSTEM.table("vaults")
 
 @dataclass
 class Backup:
-    """parent: the backup that it depends on. has_job: whether it has a row in `backups`, unlike a consolidated one."""
+    """A base backup in one vault.
+
+    parent: the backup that it depends on. has_job: whether it has a row in `backups`, unlike a consolidated one.
+    is_unreported: the expiry that deleted it crashed, so that its row says `lost` instead of `expired`.
+    """
 
     image: str
     snapshot: Snapshot
     parent: "Backup | None" = None
     has_job: bool = True
+    is_unreported: bool = False
 
     @property
     def chain(self):
@@ -71,10 +76,13 @@ class VaultRules(Machine):
         retentions = [{"retention": retention} for retention in ({"keep_images": 1}, {"keep_images": 2}, None)]
         changes = self.choose([*retentions, {"required": False}, {"required": True}])
         for vault in chosen:
-            self.log(f"set {changes} in {vault.name}")
-            result = self.server.run(VAULTS.get(vault.name).update(changes))
-            require(not result["errors"], "vault-settings", result.get("first_error"))
-            vault.settings |= changes
+            self.set_vault(vault, changes)
+
+    def set_vault(self, vault, changes):
+        self.log(f"set {changes} in {vault.name}")
+        result = self.server.run(VAULTS.get(vault.name).update(changes))
+        require(not result["errors"], "vault-settings", result.get("first_error"))
+        vault.settings |= changes
 
     @step(weight=8, when=has_vaults)
     def back_up(self):
@@ -114,7 +122,7 @@ class VaultRules(Machine):
             own = [image for image in images if image["vault"] == vault.name]
             actual = {image["image"]: (bool(image.get("expired")), bool(image.get("lost"))) for image in own}
             jobs = [backup for backup in (*vault.kept, *vault.expired) if backup.has_job]
-            expected = {backup.image: (backup in vault.expired, False) for backup in jobs}
+            expected = {one.image: (one in vault.expired and not one.is_unreported, one.is_unreported) for one in jobs}
             require_equal(actual, expected, "expiry", f"(expired, lost) in {vault.name}")
             listed = self.server.run(SYSTEM.table("vault_contents").get(vault.name)["images"])
             stored = {image["image"]: (image["depends_on"], image["damage"]) for image in listed}
@@ -130,9 +138,9 @@ class VaultRules(Machine):
         self.restore_copy(vault, snapshot, self.choose_target(snapshot) if later else "latest")
 
     @step(weight=6, when=has_backups)
-    def restore_listed_point(self):
+    def restore_listed_point(self, vault=None):
         """Every listed backup can be restored, also one that remains only as an ancestor, and every listed range."""
-        vault = self.choose(vault for vault in self.vaults if vault.kept)
+        vault = vault or self.choose(vault for vault in self.vaults if vault.kept)
         listing = self.server.run(SYSTEM.table("vault_contents").get(vault.name))
         snapshots = {backup.image: backup.snapshot for backup in vault.kept}
         points = [(image["log_index"], snapshots[image["image"]]) for image in reversed(listing["images"])]
