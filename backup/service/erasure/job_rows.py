@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
+from msgspec import UNSET
+
 from rewinddb.backup.service.erasure.related_tables import PastTable
 from rewinddb.backup.service.restore.request import RESTORES
 from rewinddb.backup.service.undo.request import UNDOS, FieldSample
@@ -37,8 +39,12 @@ def scrub_jobs(catalog: Catalog, erasures: Iterable[tuple[Sequence[PastTable], K
     def scrub_keys(listed: Sequence[Any], tables: Sequence[str]) -> list[Any]:
         return [ERASED if is_erased(key, tables) else key for key in listed]
 
+    def shows_erased(sample: FieldSample) -> bool:
+        """A conflict with a unique index also shows the key and the indexed value of the row that is in the way."""
+        return any(key is not UNSET and is_erased(key, [sample.table]) for key in (sample.key, sample.holder))
+
     def scrub_samples(samples: Sequence[FieldSample]) -> list[FieldSample]:
-        return [sample for sample in samples if not is_erased(sample.key, [sample.table])]
+        return [sample for sample in samples if not shows_erased(sample)]
 
     for undo in UNDOS.all(catalog).values():
         new = replace(undo, returned=scrub_samples(undo.returned), conflicts=scrub_samples(undo.conflicts))
