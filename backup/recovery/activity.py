@@ -26,6 +26,7 @@ from rewinddb.backup.recovery.query_scan import (
 )
 from rewinddb.model.clock_steps import SkewedRange, corrected_ms
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Kind, decode_stored, packed_contents
+from rewinddb.model.erasure import HIDDEN_KEY
 from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import OriginReader
 from rewinddb.os_calls import write_atomically
@@ -131,7 +132,7 @@ def _count_rows(effects: Sequence[Any]) -> tuple[int, int]:
     for effect in effects:
         if effect[0] == PUT_ROW:
             written += 1
-        elif effect[0] == DELETE_ROW:
+        elif effect[0] == DELETE_ROW and effect[2] != HIDDEN_KEY:
             deleted += 1
         elif effect[0] == PUT_ROWS:
             written += len(packed_contents(effect)[0])

@@ -7,9 +7,11 @@ import pytest
 from rewinddb.backup.recovery import activity
 from rewinddb.backup.recovery.activity import MAX_STEPS
 from rewinddb.backup.vaults.access import access_for_url
+from rewinddb.backup.vaults.erasure_list import add_erasures
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import list_segments
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Kind
+from rewinddb.model.erasure import Erasure, KeyDigests
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import WritingQuery
@@ -74,6 +76,17 @@ def test_each_entry_is_counted_once(past):
     assert (second["written"], second["deleted"]) == ([57, 59, 14, 0], [0, 1, 0, 0])
     assert past.ask() == second
     assert past.ask(step_ms=4 * MINUTE)["written"] == [130]
+
+
+def test_writes_to_erased_rows_are_not_counted(past, tmp_path):
+    for number in (1, 1, 1, 2):
+        put(past, number)
+    log_index = past.write((DELETE_ROW, 1, primary_key_bytes(1)))
+    keys = KeyDigests.of("secret", [primary_key_bytes(1)])
+    erasure = Erasure(id="e", name="shop.orders", cluster_id="", log_index=log_index, tables=((1, "t1"),), keys=keys)
+    add_erasures(Vault(f"file://{tmp_path}/vault"), [erasure])
+    reported = past.ask(to_minute=1)
+    assert (reported["written"], reported["deleted"]) == ([1], [1])
 
 
 def test_per_second_counts(past):
