@@ -29,7 +29,8 @@ def read_erasures(vault: Vault) -> list[Erasure]:
     listings = 1
     while True:
         try:
-            return [one for name, _ in vault.names(ERASURES) for one in _decode(vault, name, vault.get_stored(name))]
+            names = vault.names(ERASURES) or vault.names(ERASURES)  # a listing may miss an object and its replacement
+            return [one for name, _ in names for one in _decode(vault, name, vault.get_stored(name))]
         except NotInVault:
             if listings == MAX_LISTINGS:
                 raise

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import random
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -124,6 +126,21 @@ def test_damaged_list_prevents_recovery_until_server_replaces_it(shop: tuple[Vau
             attempt()
     add_erasures(vault, [erasure(98, 1)], is_complete=True)
     assert read_erasures(vault) == [erasure(98, 1)]
+
+
+def test_list_is_found_while_it_is_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    vault, stat = Vault(f"file://{tmp_path}"), os.stat
+    add_erasures(vault, [erasure(98, 1)])
+    [(name, _)] = vault.names(ERASURES)
+
+    def replace_then_stat(path: str, **options: Any) -> os.stat_result:
+        if str(path).endswith(name):  # it has been listed
+            monkeypatch.undo()
+            add_erasures(vault, [erasure(99, 1)])
+        return stat(path, **options)
+
+    monkeypatch.setattr(os, "stat", replace_then_stat)
+    assert sorted(one.log_index for one in read_erasures(vault)) == [98, 99]
 
 
 def test_list_is_rewritten_only_for_new_erasure_or_key(tmp_path: Path) -> None:
