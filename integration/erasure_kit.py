@@ -1,12 +1,14 @@
 """Searches data directories and vaults for bytes, after undoing every encoding that could hide them."""
 
 import os
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from pathlib import Path
 
 import zstandard
 
+from rewinddb.backup.stores.store import PARTIAL_MARKER
 from rewinddb.backup.vaults.sealing import MAGIC, Keyring, unseal
+from rewinddb.model.errors import UnfitArchive
 
 ZSTD_MAGIC = b"\x28\xb5\x2f\xfd"
 LZ4_BLOCK = b"\x04"  # the first byte of a block's trailer in a RocksDB table file
@@ -33,7 +35,9 @@ def _decodings(path, root, keyring):
     raw = path.read_bytes()
     yield from _with_frames(raw)
     if raw.startswith(MAGIC):
-        yield from _with_frames(unseal(str(path.relative_to(root)), raw, keyring or Keyring()))
+        name, is_partial, _ = str(path.relative_to(root)).partition(PARTIAL_MARKER)
+        with suppress(UnfitArchive) if is_partial else nullcontext():  # it may be half written
+            yield from _with_frames(unseal(name, raw, keyring or Keyring()))
     elif path.suffix == ".sst":
         yield from _lz4_blocks(raw)
 
