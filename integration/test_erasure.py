@@ -176,6 +176,42 @@ def test_erasure_fails_until_unreachable_vault_has_the_list(start, config, tmp_p
     assert_clean(run_cli("history", "test.people", KEY, "--vault", (tmp_path / "vault").as_uri()).stdout)
 
 
+def test_branches_and_copies_are_not_forgotten_with_the_history(start, config):
+    server = start(*config)
+    conn = server.connect()
+    create_people(conn)
+    older, migrated = enter(make(conn, "older")), enter(make(conn, "migrated"))
+    r.table_create("new").run(migrated)
+    r.table("new").insert(PEOPLE).run(migrated)
+    r.table_drop("people").run(migrated)
+    r.table("new").config().update({"name": "people"}).run(migrated)
+    done(conn, "restores", to="latest", tables=["test.people"], **{"as": {"test.people": "test.copy"}})
+    done(conn, "restores", to="latest", tables=["test.people"], replace=True)
+
+    assert erase(conn, key="other", purge=True) is None
+    assert PEOPLE["id"].coerce_to("array").run(migrated) == [KEY]
+    [warning] = json.loads(cli(server, "erase", "test.people", KEY, "--json").stdout)["warnings"]
+
+    assert warning.startswith("test.copy may be a copy of test.people")
+    assert [PEOPLE.count().run(one) for one in (conn, older, migrated)] == [0, 0, 0]
+
+
+def test_conflict_with_unique_index_does_not_show_erased_row(conn):
+    r.table_create("people").run(conn)
+    PEOPLE.index_create("mail", unique=True).run(conn)
+    PEOPLE.index_wait().run(conn)
+    PEOPLE.insert({"id": "other", "mail": SECRETS[0]}).run(conn)
+    PEOPLE.get("other").update({"mail": "new"}).run(conn)
+    PEOPLE.insert({"id": [KEY, 1.5], "mail": SECRETS[0]}).run(conn)
+    [conflict] = done(conn, "undos", queries=[versions(conn, key="other")[-1]["query"]])["conflicts"]
+    assert conflict["holder"] == [KEY, 1.5]
+    PEOPLE.set_write_hook(lambda context, old, new: r.error("No writes.")).run(conn)
+
+    assert erase(conn, key=[KEY, 1.5]) is None
+
+    assert_clean([list(SYSTEM.table("undos").run(conn)), list(PEOPLE.run(conn))])
+
+
 def test_requests_are_checked(conn, server):
     create_people(conn)
     SYSTEM.table("users").insert({"id": "anna", "password": False}).run(conn)
@@ -294,7 +330,10 @@ def test_cluster_erases_across_failover_and_purges_every_member(tmp_path):
         leader.kill()
         conn = cluster.leader().connect()
         assert list(PEOPLE.run(conn, at=then)) == [OTHER]
-        assert "unreachable" in erase(conn, purge=True)
+        until(
+            lambda: "unreachable" in (erase(conn, purge=True, dry_run=True) or "")
+        )  # its last report is valid a while
+        assert "Nothing was erased" in erase(conn, purge=True)
         leader.start()
         cluster.wait_for_voters(3)
         until(lambda: vault(conn)["state"] == "ok" and erase(conn, purge=True, dry_run=True) is None)

@@ -40,6 +40,7 @@ class Erasure(Document, frozen=True, kw_only=True):
         name: the table as the user named it, for the audit log.
         cluster_id, log_index: the log entry that deleted the rows.
         tables: (ID, UUID) of each table that it applies to, including dropped ones.
+        replaced: the UUIDs of older tables that restores replaced by the named one, which a branch may still have.
     """
 
     id: str
@@ -48,6 +49,11 @@ class Erasure(Document, frozen=True, kw_only=True):
     log_index: int
     tables: tuple[tuple[int, str], ...]
     keys: KeyDigests
+    replaced: tuple[str, ...] = ()
+
+    @property
+    def uuids(self) -> set[str]:
+        return {*self.replaced, *(uuid for _, uuid in self.tables)}
 
 
 ERASURE_LIST: Final = Collection("erasure_list", Erasure)  # its documents are never changed or deleted

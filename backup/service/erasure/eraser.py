@@ -6,7 +6,7 @@ meanwhile, since it could write versions that it has read before.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager, closing
 from typing import Any, Final, NamedTuple
 
@@ -14,13 +14,20 @@ from twisted.internet.defer import DeferredLock
 
 from rewinddb.backup.recovery.history_source import HistorySource
 from rewinddb.backup.service.erasure.job_rows import scrub_jobs
-from rewinddb.backup.service.erasure.related_tables import FindTables, PastTable, TableGraph, tables_with_uuids
+from rewinddb.backup.service.erasure.related_tables import (
+    FindTables,
+    PastTable,
+    TableGraph,
+    replaced_uuids,
+    tables_with_uuids,
+)
 from rewinddb.backup.service.service import BackupService
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import DELETE_ROW, Effect
 from rewinddb.model.erasure import ERASURE_LIST, Erasure, KeyDigests, keyed_digest
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.origin import WritingQuery
+from rewinddb.model.selection import parse_name
 from rewinddb.server.context import ServerContext
 from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.server.jobs.queue import JobQueue
@@ -38,6 +45,7 @@ class PlannedErasure(NamedTuple):
     keys: KeyDigests
     tables: Sequence[PastTable]
     rows: Sequence[tuple[int, bytes]]
+    replaced: tuple[str, ...]
 
 
 class Eraser:
@@ -114,20 +122,24 @@ class Eraser:
                 graph, errors = await self.read_graph()
                 if errors:
                     raise RewindError(errors[0])
-                planned = await server.fibers.run_task(lambda: self._plan_inherited(graph, missing))
+                planned = await server.fibers.run_task(lambda: self._plan_inherited(graph, missing, erasures))
                 await self.commit(lambda catalog: planned, WritingQuery("", "", INHERITED_QUERY))
 
-    def _plan_inherited(self, graph: TableGraph, erasures: Sequence[Erasure]) -> list[PlannedErasure]:
+    def _plan_inherited(
+        self, graph: TableGraph, missing: Sequence[Erasure], inherited: Sequence[Erasure]
+    ) -> list[PlannedErasure]:
         """Scans each affected table once for the rows, because the list has no keys. Runs in a fiber."""
         catalog, planned = self._server.machine.catalog, []
         graph.add_catalog(catalog, self._server.node.applied_index)
         rows_by_digest: dict[int, dict[str, dict[str, list[tuple[int, bytes]]]]] = {}  # by table ID and secret
-        for erasure in erasures:
-            uuids = {uuid for _, uuid in erasure.tables}
-            related = tables_with_uuids(graph, catalog, uuids, erasure.keys.__contains__)
+        added = _added_uuids(catalog, inherited)
+        for erasure in missing:
+            uuids = erasure.uuids | added.get(erasure.name, set())
+            related = tables_with_uuids(graph, catalog, parse_name(erasure.name), uuids, erasure.keys.__contains__)
             rows: list[tuple[int, bytes]] = []
-            planned.append(PlannedErasure(erasure.id, erasure.name, erasure.keys, related.own + related.copies, rows))
-            for table in planned[-1].tables:
+            tables, replaced = related.own + related.copies, replaced_uuids(catalog, related.own)
+            planned.append(PlannedErasure(erasure.id, erasure.name, erasure.keys, tables, rows, replaced))
+            for table in tables:
                 by_digest = rows_by_digest.setdefault(table.table_id, {}).setdefault(erasure.keys.secret, {})
                 by_digest.update(dict.fromkeys(erasure.keys.digests, rows))
         for table_id in rows_by_digest.keys() & catalog.tables.keys():
@@ -147,12 +159,26 @@ class Eraser:
                 self._server.fibers.maybe_yield()
 
 
+def _added_uuids(catalog: Catalog, inherited: Iterable[Erasure]) -> dict[str, set[str]]:
+    """Returns by name the tables that a branch added to its server's erasures. A purge deletes the history of why."""
+    added: dict[str, set[str]] = {}
+    for erasure in inherited:
+        if (applied := ERASURE_LIST.get(catalog, erasure.id)) is not None:
+            added.setdefault(erasure.name, set()).update({uuid for _, uuid in applied.tables} - erasure.uuids)
+    return added
+
+
 def _effects(catalog: Catalog, planned: Sequence[PlannedErasure], cluster_id: str, log_index: int) -> Iterator[Effect]:
     for one in planned:
         yield from ((DELETE_ROW, *row) for row in one.rows)
-        tables = tuple((table.table_id, table.uuid) for table in one.tables)
         erasure = Erasure(
-            id=one.id, name=one.name, cluster_id=cluster_id, log_index=log_index, tables=tables, keys=one.keys
+            id=one.id,
+            name=one.name,
+            cluster_id=cluster_id,
+            log_index=log_index,
+            tables=tuple((table.table_id, table.uuid) for table in one.tables),
+            keys=one.keys,
+            replaced=one.replaced,
         )
         yield ERASURE_LIST.put(catalog, one.id, erasure)
     yield from scrub_jobs(catalog, [(one.tables, one.keys) for one in planned])

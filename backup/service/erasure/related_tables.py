@@ -28,7 +28,7 @@ from rewinddb.model.errors import BadSetting
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName, parse_name
-from rewinddb.reql.historical_permissions import latest_successor
+from rewinddb.reql.historical_permissions import DROPPED_GRANTS, latest_successor
 from rewinddb.server.jobs.pipe import SimplePipe
 
 
@@ -158,7 +158,7 @@ class RelatedTables(NamedTuple):
     """The tables that hold versions of some rows.
 
     Attributes:
-        namesakes: existing tables that once had the requested name, and are none of the others.
+        namesakes: the other tables that once had the requested name, including dropped ones.
     """
 
     own: list[PastTable]
@@ -172,11 +172,7 @@ def tables_named(
     """Returns the tables related to a name. `graph` must include `catalog`. Raises BadSetting if no table had it."""
     lineages = _lineages(graph, catalog)
     named = [lineage for lineage in lineages if lineage[-1].name == name]
-    others = [
-        lineage[-1]
-        for lineage in lineages
-        if lineage[-1].table_id in catalog.tables and any(name == old for one in lineage for _, old in one.names)
-    ]
+    others = [lineage[-1] for lineage in lineages if any(name == old for one in lineage for _, old in one.names)]
     if not named:
         hint = f"It was renamed to {others[-1].name}." if others else ""
         raise BadSetting(f"There is no table {name}, and none was dropped in the available history.", hint)
@@ -187,12 +183,39 @@ def tables_named(
 
 
 def tables_with_uuids(
-    graph: TableGraph, catalog: Catalog, uuids: Collection[str], has_key: Callable[[bytes], bool]
+    graph: TableGraph, catalog: Catalog, name: TableName, uuids: Collection[str], has_key: Callable[[bytes], bool]
 ) -> RelatedTables:
-    """Like `tables_named`, for the tables of a branch that have the UUIDs of its server's."""
+    """Like `tables_named`, for the tables of a branch that have the UUIDs of its server's.
+
+    A table that was given `name` in the branch, as by a migration, counts too, unless it has another primary key.
+    """
     lineages = _lineages(graph, catalog)
     own = [table for lineage in lineages if any(one.uuid in uuids for one in lineage) for table in lineage]
+    start = min((table.names[0][0] for table in graph.tables.values()), default=0)
+    primary_keys = {table.primary_key for table in own}
+    for lineage in lineages:
+        has_taken_name = lineage[-1].name == name and (start, name) not in lineage[0].names
+        if has_taken_name and lineage[-1].primary_key in primary_keys:
+            own += [table for table in lineage if table not in own]
     return RelatedTables(own, _copies_of(graph, lineages, own, has_key))
+
+
+def replaced_uuids(catalog: Catalog, tables: Iterable[PastTable]) -> tuple[str, ...]:
+    """Returns the UUIDs of other tables that restores replaced by `tables`, also before the available history."""
+    uuids = {table.uuid for table in tables}
+    dropped = catalog.documents(DROPPED_GRANTS.name).keys() - uuids
+    return tuple(sorted(uuid for uuid in dropped if latest_successor(catalog, uuid) in uuids))
+
+
+def older_copies(catalog: Catalog, name: TableName, related: RelatedTables) -> set[TableName]:
+    """Returns the other existing tables that the rows of `restores` report as whole copies of a table.
+
+    Without their history, it is unknown whether these names still mean the same tables.
+    """
+    known = {table.table_id for tables in related for table in tables}
+    jobs = (job for job in RESTORES.all(catalog).values() if job.keys is None and not job.dry_run)
+    targets = filter(None, (_restored_as(job, name) for job in jobs))
+    return {target for target in targets if (table := find_table(catalog, target)) and table.table_id not in known}
 
 
 def _lineages(graph: TableGraph, catalog: Catalog) -> list[list[PastTable]]:

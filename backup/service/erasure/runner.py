@@ -19,7 +19,14 @@ from rewinddb.backup.service.erasure.delivery import ListDelivery
 from rewinddb.backup.service.erasure.eraser import Eraser, PlannedErasure
 from rewinddb.backup.service.erasure.member import MemberErasures, MemberState
 from rewinddb.backup.service.erasure.purge_runner import PurgeRunner
-from rewinddb.backup.service.erasure.related_tables import PastTable, RelatedTables, TableGraph, tables_named
+from rewinddb.backup.service.erasure.related_tables import (
+    PastTable,
+    RelatedTables,
+    TableGraph,
+    older_copies,
+    replaced_uuids,
+    tables_named,
+)
 from rewinddb.backup.service.erasure.request import ERASURES, ErasedTable, ErasureJob, Remainder
 from rewinddb.backup.service.service import BackupService
 from rewinddb.model.catalog import Catalog
@@ -93,7 +100,8 @@ class ErasureRunner:
         earlier = next(iter(ERASURE_LIST.all(catalog).values()), None)
         secret = secrets.token_hex(SECRET_BYTES) if earlier is None else earlier.keys.secret  # one hash per row
         rows = [(table.table_id, key) for table in tables if table.table_id in catalog.tables for key in unique]
-        return PlannedErasure(secrets.token_hex(8), row.table, KeyDigests.of(secret, unique), tables, rows)
+        digests, replaced = KeyDigests.of(secret, unique), replaced_uuids(catalog, related.own)
+        return PlannedErasure(secrets.token_hex(8), row.table, digests, tables, rows, replaced)
 
     def _preview(self, job: Job[ErasureJob], graph: TableGraph, keys: Sequence[bytes]) -> None:
         """Describes in the job's row what it erases. Runs in a fiber."""
@@ -104,7 +112,7 @@ class ErasureRunner:
             raise RewindError(reason)
         present = {
             table.table_id: {key for key in keys if data.get(table.table_id, key) is not None}
-            for table in (*related.own, *related.copies, *related.namesakes)
+            for table in erased
             if table.table_id in data.catalog.tables
         }
 
@@ -115,8 +123,6 @@ class ErasureRunner:
         tables = {
             (one.table, one.is_copy): one for one in sorted(map(describe, erased), key=lambda one: -one.is_dropped)
         }
-        spared = [(table, f"was once named {row.table}") for table in related.namesakes]
-        spared += [(table, f"is a copy of {row.table}") for table in related.copies if table not in erased]
         found = set().union(*(present.get(table.table_id, ()) for table in erased))
         window = self._backups.recovery_window()
         job.row = replace(
@@ -124,7 +130,7 @@ class ErasureRunner:
             rows=sum(table.rows for table in tables.values()),
             tables=sorted(tables.values(), key=lambda table: (table.is_copy, table.table)),
             not_there=[at for at, key in enumerate(keys) if key not in found],
-            warnings=sorted({f"{table.name} {why}, and keeps its rows and their past." for table, why in spared}),
+            warnings=sorted(set(_spared_warnings(row, related, data.catalog))),
             remains=[] if row.purge else list(self._remains()),
             lost_since=self._oldest_time(None if window is None else window.since_ms) if row.purge else None,
         )
@@ -211,6 +217,19 @@ class ErasureRunner:
         if not self._server.replica.catalog_lock.is_locked:  # otherwise a job may be on its way into the catalog
             for job_id in [job_id for job_id in self.keys if job_id not in jobs or jobs[job_id].finished]:
                 del self.keys[job_id]
+
+
+def _spared_warnings(job: ErasureJob, related: RelatedTables, catalog: Catalog) -> Iterator[str]:
+    """Names the tables that may hold the rows, and that the erasure leaves alone."""
+    spared = [(table, f"was once named {job.table}") for table in related.namesakes]
+    spared += [(table, f"is a copy of {job.table}") for table in related.copies if not job.copies]
+    for table, why in spared:
+        if table.table_id in catalog.tables:
+            yield f"{table.name} {why}, and keeps its rows and their past."
+        else:
+            yield f"The dropped table {table.name} {why}, and keeps the past of its rows."
+    for name in older_copies(catalog, parse_name(job.table), related):
+        yield f"{name} may be a copy of {job.table} that was restored earlier, and keeps its rows and their past."
 
 
 def _subject(job: ErasureJob) -> str:

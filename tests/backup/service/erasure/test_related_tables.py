@@ -4,7 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from rewinddb.backup.service.erasure.related_tables import Copy, TableGraph, tables_named, tables_with_uuids
+from rewinddb.backup.service.erasure.related_tables import (
+    Copy,
+    TableGraph,
+    replaced_uuids,
+    tables_named,
+    tables_with_uuids,
+)
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import BadSetting
@@ -45,6 +51,10 @@ class Tables:
         found = tables_named(self.graph, self.catalog, TableName("db", name), {b"erased"}.__contains__)
         return [sorted(table.table_id for table in tables) for tables in found]
 
+    def in_branch(self, name: str, *uuids: str) -> list[int]:
+        found = tables_with_uuids(self.graph, self.catalog, TableName("db", name), uuids, bool)
+        return [table.table_id for table in found.own + found.copies]
+
 
 @pytest.fixture
 def tables() -> Tables:
@@ -63,6 +73,8 @@ def test_table_is_followed_through_restores_and_renames(tables: Tables) -> None:
         tables.related("t")
     tables.create(4, "t")
     assert tables.related("t") == [[4], [], [3]]
+    tables.drop(3)
+    assert tables.related("t") == [[4], [], [3]]
 
 
 def test_dropped_tables_of_the_name_count_if_primary_key_is_the_same(tables: Tables) -> None:
@@ -71,7 +83,7 @@ def test_dropped_tables_of_the_name_count_if_primary_key_is_the_same(tables: Tab
     tables.create(2, "t", primary_key="mail")
     tables.drop(2)
     tables.create(3, "t")
-    assert tables.related("t") == [[1, 3], [], []]
+    assert tables.related("t") == [[1, 3], [], [2]]
 
 
 def test_copies_count_forwards_only(tables: Tables) -> None:
@@ -88,5 +100,22 @@ def test_copies_count_forwards_only(tables: Tables) -> None:
 def test_branch_matches_tables_by_uuid(tables: Tables) -> None:
     tables.replace(1, 2)
     tables.create(3, "other")
-    own, copies, _ = tables_with_uuids(tables.graph, tables.catalog, {"u1", "the server's table 3"}, bool)
-    assert ([table.table_id for table in own], copies) == ([1, 2], [])
+    assert tables.in_branch("t", "u1", "the server's table 3") == [1, 2]
+
+
+def test_branch_matches_by_name_only_tables_that_it_gave_the_name(tables: Tables) -> None:
+    assert tables.in_branch("t", "a later table of the server") == []
+    tables.drop(1)
+    tables.create(2, "t", primary_key="mail")
+    assert tables.in_branch("t", "u1") == [1]
+    tables.drop(2)
+    tables.create(3, "new")
+    tables.rename(3, "t")
+    assert tables.in_branch("t", "u1") == [1, 3]
+
+
+def test_replaced_tables_are_known_without_their_history(tables: Tables) -> None:
+    tables.create(2, "other")
+    for old_id, new_id in ((1, 3), (3, 4), (2, 5)):
+        tables.replace(old_id, new_id)
+    assert replaced_uuids(tables.catalog, [tables.graph.tables[4]]) == ("u1", "u3")
