@@ -29,6 +29,7 @@ from rewinddb.backup.vaults.key_filters import KeyFilter
 from rewinddb.backup.vaults.row_filter import MAX_HASHES, RowFilter
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.clock_steps import SkewedRange
+from rewinddb.model.constraints import EXPIRY_USER
 from rewinddb.model.effect import PUT_ROWS, Effect
 from rewinddb.model.erasure import HIDDEN_KEY
 from rewinddb.model.errors import BadSetting, RewindError
@@ -132,6 +133,7 @@ class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
         unattributed: the IDs of writes that have no recorded origin.
         has_units: whether some of the writes belong to atomic queries.
         is_widened: whether the limits of an ID were ignored, because they divide an atomic query.
+        expired_tables: the IDs of the `tables` in which some of the writes are deletions by row expiry.
     """
 
     log_index: int
@@ -142,6 +144,7 @@ class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
     unattributed: list[str]
     has_units: bool = False
     is_widened: bool = False
+    expired_tables: list[int] = []
 
 
 @dataclass(slots=True)
@@ -170,6 +173,7 @@ class UndoTargets:
         self.positions = SpilledNumbers(scratch)
         self.units: dict[int, str] = {}  # position -> query ID, for the writes of atomic queries
         self._is_widened = False
+        self._expired_tables: set[int] = set()
         self.touched = TouchedKeys()
         self.tables: dict[int, WrittenTable] = {}
         self.lineage = TableLineage()
@@ -227,6 +231,7 @@ class UndoTargets:
             unattributed=[summary.query for summary in summaries if summary.origin == UNKNOWN][:MAX_LISTED],
             has_units=bool(self.units),
             is_widened=self._is_widened,
+            expired_tables=sorted(self._expired_tables),
         )
 
     def _match_entry(self, entry: ScannedEntry, catalog: Catalog) -> None:
@@ -255,6 +260,8 @@ class UndoTargets:
                     targeted.update(new)
             self.positions.extend(sorted(targeted))
             self._touch(targeted.values(), catalog, part.query)
+            if targeted and part.origin.user == EXPIRY_USER:
+                self._expired_tables.update(effect[1] for effect in targeted.values())
 
     def _whole_unit(
         self, query: QueryId, rows: list[tuple[int, Effect]], selected: int, catalog: Catalog

@@ -29,8 +29,9 @@ from rewinddb.backup.service.undo.conflict_files import ConflictFile, ConflictFi
 from rewinddb.backup.service.undo.request import UndoJob, check_table_permissions, undo_text
 from rewinddb.backup.service.undo.writing import RowUndo, UndoInput, current_table, current_tables
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.constraints import EXPIRY_USER, RESUME_HINT, constraints_of, expiring_notice, qualified_name
-from rewinddb.model.errors import BadSetting, RewindError
+from rewinddb.model.constraints import RESUME_HINT, constraints_of, expiring_notice, qualified_name
+from rewinddb.model.errors import BadSetting, ReqlOpFailedError, RewindError
+from rewinddb.model.features import ATOMIC_QUERIES
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import QueryId, WritingQuery
@@ -139,15 +140,15 @@ class UndoRunner:
             warnings = list(map(_unattributed_warning, found.unattributed))
             if found.is_widened:
                 warnings.append(WIDENED_WARNING)
-            pauses_expiry = _reverts_expiry(row, found)
-            warnings += _expiry_warnings(row, found, ports.data.catalog, pauses_expiry)
+            expired = _expired_tables(row, found)
+            warnings += _expiry_warnings(row, found, ports.data.catalog, expired)
             job.row = replace(job.row, taken_back=found.queries, more_queries=found.more_queries, warnings=warnings)
             if found.changes:
                 with closing(ConcurrentWrites(ports.data, found.log_index, scratch / "later-writes")) as later:
                     undo = (AtomicUndo if _is_atomic(row, found, ports.data) else RowUndo)(
                         ports.data,
                         ports.fibers,
-                        source=UndoInput(receiver.next_chunk, found.tables, request.successors, later, pauses_expiry),
+                        source=UndoInput(receiver.next_chunk, found.tables, request.successors, later, expired),
                         job=job,
                         query=WritingQuery(row.requested_by, row.requested_from, undo_text(row, found.queries)),
                         check=check,
@@ -165,17 +166,27 @@ def _is_atomic(row: UndoJob, found: TargetsFound, data: PipelinedData) -> bool:
     if row.atomic or found.has_units:
         return True
     is_small = row.atomic is None and found.changes <= min(SMALL_UNDO_ROWS, data.transactions.limits.rows)
-    return is_small and any(constraints_of(one).unique for one in current_tables(data.catalog, found.tables.values()))
+    tables = current_tables(data.catalog, found.tables.values())
+    if not is_small or not any(constraints_of(one).unique for one in tables):
+        return False
+    try:
+        data.require_feature(ATOMIC_QUERIES)
+    except ReqlOpFailedError:
+        return False  # batches observe unique indexes too, and report such rows as conflicts
+    return True
 
 
-def _reverts_expiry(row: UndoJob, found: TargetsFound) -> bool:
-    return row.into is None and row.requested_by == ADMIN and any(one.user == EXPIRY_USER for one in found.queries)
+def _expired_tables(row: UndoJob, found: TargetsFound) -> list[WrittenTable]:
+    """Returns the tables whose expiry the undo pauses."""
+    may_pause = row.into is None and row.requested_by == ADMIN
+    return [found.tables[table_id] for table_id in found.expired_tables] if may_pause else []
 
 
-def _expiry_warnings(row: UndoJob, found: TargetsFound, catalog: Catalog, pauses_expiry: bool) -> Iterator[str]:
+def _expiry_warnings(row: UndoJob, found: TargetsFound, catalog: Catalog, expired: list[WrittenTable]) -> Iterator[str]:
+    paused = {table.table_id for table in current_tables(catalog, expired)}
     for table in current_tables(catalog, found.tables.values()) if row.into is None else ():
         constraints, name = constraints_of(table), qualified_name(catalog, table)
-        if pauses_expiry and constraints.expiry is not None:
+        if table.table_id in paused and constraints.expiry is not None:
             yield f"The undo pauses row expiry of {name}, which would delete the rows again. {RESUME_HINT}"
         elif constraints.is_expiring:
             yield expiring_notice(name)

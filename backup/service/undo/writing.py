@@ -9,7 +9,7 @@ Write hooks do not run, since they would alter the old values; `check_table_perm
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, NamedTuple
@@ -63,14 +63,14 @@ class UndoInput:
         take: waits for the next row histories; returns None at the end.
         tables: those that the queries wrote to, by ID.
         successors: the current table ID for each of their UUIDs, as of when the log was read.
-        pauses_expiry: whether it reverts an expiry, which would otherwise delete the rows again.
+        expired: the tables whose expiry it reverts and must pause, since that would delete the rows again.
     """
 
     take: Callable[[], ReceivedChunk | None]
     tables: Mapping[int, WrittenTable]
     successors: Mapping[str, int]
     later: ConcurrentWrites
-    pauses_expiry: bool = False
+    expired: Sequence[WrittenTable] = ()
 
 
 class UndoneTable(NamedTuple):
@@ -191,8 +191,7 @@ class RowUndo:
         self._job.row = replace(self._job.row, opened=opened)
         if self._job.row.into is not None:  # an erasure follows such copies
             self._job.row = replace(self._job.row, into_from=next(iter(self._source.tables.values())).uuid)
-        if self._source.pauses_expiry:
-            made += pause_effects(current_tables(catalog, self._source.tables.values()))
+        made += pause_effects(current_tables(catalog, self._source.expired))
         return [UNDOS.put(catalog, self._job.id, self._job.row), *made], None
 
     def _make_into(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], list[str]]:
