@@ -509,6 +509,7 @@ class Assembly:
         yield from [*self.space.issues()] or disk_issues(self.context.cluster)
         yield from certificate_issues()
         yield from self.cluster_service.issues()
+        yield from self._feature_gate.leader_issues(self.node.leader_id)
 
     def _create_periodic_tasks(self) -> LoopingCall:
         return PeriodicTasks(

@@ -44,13 +44,26 @@ class FeatureGate:
 
     def issues(self, catalog: Catalog, form: str) -> Iterator[Issue]:
         """Reports members that were downgraded while a feature is in use. Unlike a join, that cannot be refused."""
-        for feature in () if self._settings.allow_with_older_members else features_in_use(self._catalog):
+        for feature in self._required_features():
             if names := self._members_without(feature):
                 text = (
                     f"The cluster uses {feature}, which these members would ignore as the leader, because their "
                     f"version is older: {', '.join(names)}. Upgrade or remove them."
                 )
                 yield Issue("older_members", feature, True, text, {"feature": feature, "servers": names})
+
+    def leader_issues(self, leader_id: int | None) -> Iterator[Issue]:
+        """Reports a downgraded leader. It answers `current_issues` without `issues`, but lists those of followers."""
+        leader = read_members(self._catalog, self._cluster_id).get(leader_id or 0)
+        if leader is None or leader_id == self._member_id:
+            return
+        for feature in self._required_features():
+            if feature not in leader.features:
+                text = f"The leader {leader.name} ignores {feature}, because its version is older. Upgrade or stop it."
+                yield Issue("older_members", feature, True, text, {"feature": feature, "servers": [leader.name]})
+
+    def _required_features(self) -> list[str]:
+        return [] if self._settings.allow_with_older_members else features_in_use(self._catalog)
 
     def _members_without(self, feature: str) -> list[str]:
         """Ignores this member, whose document is outdated for a moment after an upgrade."""
