@@ -16,11 +16,11 @@ CUT_OVERS = SYSTEM.table("cut_overs")
 class Front(ServerProcess):
     """A server that proxies a source. It can be restarted on the same port."""
 
-    def __init__(self, directory, source, port=0, **options):
+    def __init__(self, directory, source, port=0, settings="", **options):
         directory.mkdir(exist_ok=True)
-        settings = directory / "settings.yaml"
-        settings.write_text(f"driver: {{upstream: {{servers: '127.0.0.1:{source.port}'}}}}\n")
-        super().__init__(directory / "data", "--config", str(settings), "--driver-port", str(port), **options)
+        file = directory / "settings.yaml"
+        file.write_text(f"driver: {{upstream: {{servers: '127.0.0.1:{source.port}'}}}}\n{settings}")
+        super().__init__(directory / "data", "--config", str(file), "--driver-port", str(port), **options)
 
 
 def prepared(conn, source, directory, *tables):

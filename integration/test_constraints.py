@@ -13,8 +13,11 @@ from rethinkdb import errors, r
 from integration.backup_kit import SYSTEM, add_vault, done, job, moment, shipped, until
 from integration.cli import run_cli
 from integration.cluster_kit import Cluster, Member, wait_until
+from integration.cutover_kit import Front, compare, cut_over, make_shop, prepared
+from integration.replication_kit import SHOP, source  # noqa: F401 - a fixture
 from integration.test_atomic import clients, fail_over_twice, run
 from rewinddb.app.server_process import StartupFailed
+from rewinddb.backup.recovery.undo_targets import MAX_LISTED
 
 T, CLOCK = r.table("t"), r.table("clock")
 PAST, FUTURE = r.epoch_time(1), r.epoch_time(1 << 33)
@@ -67,6 +70,21 @@ def test_expiry_is_in_feeds_and_writes_and_its_undo_pauses_it(conn, cli):
     let_expiry_run(conn)
     assert (keys(conn), constraints(conn)) == ([1, 2], PAUSED)
     assert SYSTEM.table("current_issues").filter({"type": "expiry_paused"}).count().run(conn) == 1
+
+
+def test_undo_of_many_queries_pauses_exactly_the_expiry_that_it_reverts(conn):
+    other = r.table("other")
+    create(conn)
+    create(conn, other, "other")
+    since = moment(conn)
+    for key in range(MAX_LISTED):
+        other.insert({"id": key}).run(conn)
+    T.insert({"id": 1, "at": PAST}).run(conn)
+    until(lambda: T.is_empty().run(conn))
+    lines = SYSTEM.table("writes").get([since, "latest", {"each": True}])["writes"].run(conn)
+    queries = [line["query"] for line in lines if "other" in line["text"] or line["user"] == "(expiry)"]
+    assert done(conn, "undos", queries=queries)["more_queries"] == 1
+    assert (keys(conn), constraints(conn), constraints(conn, other)) == ([1], PAUSED, RUNNING)
 
 
 @pytest.mark.parametrize("atomic", [False, True])
@@ -204,8 +222,12 @@ def test_keys_stay_unique_and_rows_expire_across_failovers(tmp_path):
         wait_until(lambda: run(cluster, big.insert(rows, conflict="replace")), "its rows")
         leader = cluster.leader()
         with leader.connect() as conn:
-            big.index_create("u", unique=True).run(conn, noreply=True)
-            until(lambda: big.index_list().run(conn))
+
+            def request_index():  # repeated, since an election would fail it unnoticed
+                big.index_create("u", unique=True).run(conn, noreply=True)
+                return big.index_list().run(conn)
+
+            wait_until(request_index, "the index")
             leader.kill()
         wait_until(lambda: run(cluster, big.index_status("u")[0]["ready"]), "the new leader to complete the build")
         assert wait_until(lambda: run(cluster, big.insert({"u": 7})), "a write")["errors"] == 1
@@ -218,3 +240,69 @@ def test_older_server_cannot_join_once_a_table_has_a_unique_index(tmp_path):
         with pytest.raises(StartupFailed, match="The cluster uses unique indexes"):
             Member(cluster, "old").start("--join", cluster.invite(), command=(sys.executable, "-c", OLDER_SERVER))
         assert len(cluster.rows()) == 1
+
+
+@pytest.mark.extended
+def test_downgraded_member_is_an_issue_in_either_role_and_does_not_prevent_an_undo(tmp_path):
+    issues = SYSTEM.table("current_issues").filter({"type": "older_members"})["info"].pluck("feature", "servers")
+    with closing(Cluster(tmp_path, "--readers", "0", is_proxied=False).grow(2)) as cluster:
+        run(cluster, r.expr([r.table_create("t"), T.index_create("u", unique=True)]))
+        current, older = cluster.members
+        older.kill()
+        older.start(command=(sys.executable, "-c", OLDER_SERVER))
+
+        def is_reported_under(leader):
+            run(cluster, SYSTEM.table("members").get(leader.id).update({"is_leader": True}))
+            expected = [{"feature": "unique indexes", "servers": [older.name]}]
+            return cluster.leader() is leader and run(cluster, issues.distinct()) == expected
+
+        wait_until(lambda: is_reported_under(older), "the issue while the older member leads")
+        wait_until(lambda: is_reported_under(current), "the issue while it follows")
+        with current.connect() as conn:
+            T.insert({"id": 1}).run(conn)
+            assert done(conn, "undos", user="admin", since="-1h")["deleted"] == 1
+
+        older.kill()
+        older.start()
+        wait_until(lambda: run(cluster, issues.is_empty()), "the end of the issue")
+
+
+def test_both_are_refused_until_a_cutover_is_finished(source, tmp_path):  # noqa: F811
+    rows, expiry = SHOP.table("rows"), {"expiry": {"index": "at"}}
+    with source.connect() as there, Front(tmp_path / "front", source) as front, front.connect() as conn:
+        make_shop(there)
+        rows.index_create("at").run(there)
+        prepared(conn, source, tmp_path, "shop.rows", "shop.counters")
+        cut_over(conn)
+        with pytest.raises(errors.ReqlOpFailedError, match="cutover --finish"):
+            rows.index_create("u", unique=True).run(conn)
+        for change in ({"unique_indexes": ["at"]}, expiry):
+            assert "cutover --finish" in rows.config().update(change).run(conn)["first_error"]
+        assert (rows.index_list().run(conn), constraints(conn, rows)) == (["at"], {})
+
+        cut_over(conn, action="finish")
+        rows.index_create("u", unique=True).run(conn)
+        assert rows.config().update(expiry).run(conn)["replaced"] == 1
+        assert rows.insert([{"id": 1, "u": 1}, {"id": 2, "u": 1}, {"id": 3, "at": PAST}]).run(conn)["errors"] == 1
+        until(lambda: keys(conn, rows) == [1])
+
+
+@pytest.mark.extended
+def test_rollback_lifts_both_after_the_setting_allowed_them(source, tmp_path):  # noqa: F811
+    rows, settings = SHOP.table("rows"), "features: {allow_during_cutover: true}\n"
+    with source.connect() as there, Front(tmp_path / "front", source, settings=settings) as front:
+        conn = front.connect()
+        make_shop(there)
+        prepared(conn, source, tmp_path, "shop.rows", "shop.counters")
+        cut_over(conn)
+        r.expr([rows.index_create("u", unique=True), rows.index_create("at")]).run(conn)
+        assert rows.config().update(RUNNING).run(conn)["replaced"] == 1
+        assert rows.insert([{"id": 1, "u": 1}, {"id": 2, "u": 1}, {"id": 3, "at": PAST}]).run(conn)["errors"] == 1
+        until(lambda: keys(conn, rows) == [1])
+
+        cut_over(conn, action="cut_back")
+        assert (keys(there, rows), sorted(rows.index_list().run(there))) == ([1], ["at", "u"])
+        assert rows.insert({"id": 4, "u": 1, "at": PAST}).run(there)["inserted"] == 1
+        compare(conn, "shop.rows", "shop.counters")
+        cut_over(conn)
+        assert (keys(conn, rows), constraints(conn, rows)) == ([1, 4], {})

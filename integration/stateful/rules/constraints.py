@@ -1,10 +1,11 @@
-"""A table with a unique index and row expiry, under writes, undos, restores and restarts."""
+"""A table with a unique index and row expiry, under writes, undos, restores, branches and restarts."""
 
 from itertools import combinations
 
 from rethinkdb import r
 from rethinkdb.errors import ReqlOpFailedError
 
+from integration import DEADLINE_S
 from integration.stateful.machine import Machine, by_key, reql_table, step, time_text
 from integration.stateful.oracle import Table, require, require_equal
 from integration.stateful.server import SYSTEM, JobFailed
@@ -24,6 +25,7 @@ class ConstraintRules(Machine):
     table = None
     is_unique = True
     is_paused = False
+    has_branched = False
 
     def begin_constraints(self):
         if self.table is None:
@@ -136,10 +138,24 @@ class ConstraintRules(Machine):
     @step(when=lambda self: self.table is not None)
     def restore_constrained_table(self):
         target, rows, self.is_unique = self.choose(self.pasts)
+        if not self.has_branched:  # once, since it starts a server
+            self.has_branched = True
+            self.check_constrained_branch(target, rows)
         self.log(f"restore a.c in place to {target}")
         self.server.job("restores", {"table": self.table.full_name, "to": target, "replace": True})
         self.is_paused = True
         self.settle(rows)
+
+    def check_constrained_branch(self, target, rows):
+        self.log(f"write a.c in a branch at {target}")
+        name, new = f"{self.prefix}_constrained", {"id": -1, "u": 0, "at": FUTURE}
+        port = self.server.run(r.branch_create(name, at=target))["port"]
+        with r.connect("127.0.0.1", port, timeout=DEADLINE_S) as branch:
+            require_equal(by_key(self.rows.run(branch)), rows, "branch-wrong-rows", "a.c in the branch")
+            require(self.rows.config()["expiry"]["paused"].run(branch), "expiry", "it runs in the branch")
+            errors = self.rows.insert(new).run(branch)["errors"]
+            require_equal(errors, int(not self.allows(rows | by_key([new]))), "unique", "rows refused in the branch")
+        self.server.run(SYSTEM.table("branches").get(name).delete())
 
     @step(when=lambda self: self.table is not None)
     def restore_constrained_rows(self):
