@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import json
-import os
 import resource
 import subprocess
 import sys
 import time
-from pathlib import Path
+from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 import click
+import psutil
 
 from rewinddb.app.server_process import ServerProcess
 
@@ -33,10 +33,13 @@ class Timing(NamedTuple):
 
 
 def cpu_seconds(server: ServerProcess) -> float:
-    """Returns the CPU time of the server, its terminated children and all commands run so far."""
-    fields = Path(f"/proc/{server.pid}/stat").read_text().rpartition(")")[2].split()
+    """Returns the CPU time of the server, its running and ended descendants, and all commands run so far."""
     commands = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK") + commands.ru_utime + commands.ru_stime
+    total, root = commands.ru_utime + commands.ru_stime, psutil.Process(server.pid)
+    for process in (root, *root.children(recursive=True)):
+        with suppress(psutil.NoSuchProcess):
+            total += sum(process.cpu_times()[:4])
+    return total
 
 
 def run_timed(server: ServerProcess, *command: str) -> tuple[Timing, str]:
