@@ -21,7 +21,7 @@ BUCKET = "backups"
 @pytest.fixture(scope="module")
 def s3():
     """Starts an S3 server and returns its options."""
-    server = ThreadedMotoServer(port=0)
+    server = ThreadedMotoServer("127.0.0.1", 0)
     server.start()
     host, port = server.get_host_and_port()
     options = {"key": "hunter-key", "secret": "hunter-secret", "endpoint_url": f"http://{host}:{port}"}
