@@ -191,7 +191,7 @@ class Assembly:
             self.settings.logging.audit_file,
             catalog=lambda: self.machine.catalog,
             cluster_id=self.directory.identity.cluster_id,
-            server=lambda: self.system_tables.site.name,
+            server=lambda: self.system_tables.server_info.name,
             soon=self._loop.call_soon,
         )
 
@@ -302,14 +302,14 @@ class Assembly:
             world=world,
             replica=self.replica,
             fibers=self.fibers,
-            server_info=lambda: self.system_tables.site,
+            server_info=lambda: self.system_tables.server_info,
             propose=self.propose,
             query_count=lambda: self.clients.queries_total,
         )
         self.system_tables.add(views_table(self.views), *self.cluster_service.tables())
         self.drivers = DriverService(
             settings,
-            site=lambda: self.system_tables.site,
+            server_info=lambda: self.system_tables.server_info,
             login_secret=self.directory.identity.login_secret,
             evaluator=self.evaluator,
             feeds=self.feeds,
@@ -322,7 +322,7 @@ class Assembly:
             auth_servers=SourceLogins(lambda: self.machine.catalog),
         )
         self.clients: Clients = self.drivers.clients
-        self.recent_log = RecentLog(started_s=self.system_tables.site.started)
+        self.recent_log = RecentLog(started_s=self.system_tables.server_info.started)
         self.recent_log.attach()
         self.readers = None if scans is None else self._create_readers(scans)
 
@@ -390,7 +390,7 @@ class Assembly:
             self.settings,
             self.memory_plan,
             self.directory,
-            site=lambda: self.system_tables.site,
+            server_info=lambda: self.system_tables.server_info,
             make_forwarder=forwarder_factory(self.evaluator, self.fibers),
             make_peer=scans.peer,
         )

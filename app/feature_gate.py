@@ -42,7 +42,7 @@ class FeatureGate:
             )
         self._allowed_at[feature] = self._catalog.revision
 
-    def issues(self, catalog: Catalog, form: str) -> Iterator[Issue]:
+    def issues(self, catalog: Catalog, identifier_format: str) -> Iterator[Issue]:
         """Reports members that were downgraded while a feature is in use. Unlike a join, that cannot be refused."""
         for feature in self._required_features():
             if names := self._members_without(feature):

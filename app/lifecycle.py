@@ -48,7 +48,9 @@ class Lifecycle:
         server = self._server
         file = server.settings.admin.reset_password_file
         new_password = read_password_file(file, "reset_password_file") if file else ""
-        server.system_tables.site = replace(server.system_tables.site, cluster_port=server.cluster_service.listen())
+        server.system_tables.server_info = replace(
+            server.system_tables.server_info, cluster_port=server.cluster_service.listen()
+        )
         if server.web is not None:  # it serves only health probes until startup is complete
             await self._start_web(server.web)
         await server.cluster_service.wait_for_data_loss_check()
@@ -73,7 +75,7 @@ class Lifecycle:
             await server.listener.start()
         except OSError as error:
             raise cannot_listen("drivers", "driver", driver.address, driver.port, error) from error
-        server.system_tables.site = replace(server.system_tables.site, driver_port=server.listener.port)
+        server.system_tables.server_info = replace(server.system_tables.server_info, driver_port=server.listener.port)
         server.cluster_service.announce_ready()
         if new_password:
             await reset_password(new_password, server.evaluator, server.fibers, server.reactor)
@@ -132,7 +134,7 @@ class Lifecycle:
         yield f"Listening for client driver connections on port {server.listener.port}"
         if server.web is not None:
             yield f"Listening for administrative HTTP connections on port {server.web.port}"
-        yield f'Server ready, "{server.system_tables.site.name}" {server.directory.identity.server_id}'
+        yield f'Server ready, "{server.system_tables.server_info.name}" {server.directory.identity.server_id}'
 
     def note(self, line: str) -> None:
         """Adds a printed line to the system table `logs`."""
@@ -225,7 +227,7 @@ class Lifecycle:
         except CannotListenError as error:
             reason, advice = error.socketError, " set http.enabled to false,"
             raise cannot_listen("HTTP", "http", http.address, http.port, reason, advice) from error
-        server.system_tables.site = replace(server.system_tables.site, http_port=web.port)
+        server.system_tables.server_info = replace(server.system_tables.server_info, http_port=web.port)
 
 
 async def reset_password(password: str, evaluator: Evaluator, fibers: FiberPool, reactor: IReactorTime) -> None:

@@ -450,7 +450,7 @@ def create_branch_service(
         now_ms=now_ms,
     )
     branches = BranchService(context.settings, directory.path, host, builder)
-    context.issues.add(lambda catalog, form: branch_issues(branches))
+    context.issues.add(lambda catalog, identifier_format: branch_issues(branches))
     return branches
 
 

@@ -16,11 +16,12 @@ from rewinddb.branches.initialization import has_passwords
 from rewinddb.branches.record import BranchRequest
 from rewinddb.branches.request import BRANCHES, EXPIRES, lifetime_ms, parse_request
 from rewinddb.branches.service import BranchService
+from rewinddb.model.documents import to_datum
 from rewinddb.model.errors import ReqlOpFailedError, RewindError
 from rewinddb.reql.env import Env
 from rewinddb.reql.responses import DoneCallback, Interrupted
 from rewinddb.server.context import ServerContext
-from rewinddb.server.jobs.documents import time_at, to_datum
+from rewinddb.server.jobs.documents import time_at
 from rewinddb.server.system_tables import Row, RowChange, SystemTable
 from rewinddb.server.system_tables.row_parser import refuse
 
@@ -34,7 +35,7 @@ def branches_table(branches: BranchService, context: ServerContext) -> SystemTab
     now_ms, keep_ms = context.log_time.now_ms, context.settings.branches.keep_ms
     is_proxy = bool(context.settings.driver.upstream.servers)
 
-    def rows(env: Env, form: str) -> Iterator[Row]:
+    def rows(env: Env, identifier_format: str) -> Iterator[Row]:
         made = {branch.record.name: _row(branch) for branch in branches}
         for request in branches.creating:
             made.setdefault(request.name, {"name": request.name, "state": CREATING, **_request_fields(request)})

@@ -16,10 +16,10 @@ from rewinddb.cli.click_classes import SectionedCommand
 from rewinddb.cli.options import DIRECTORY, RECOVERY_TARGETS, client_options, pop_connection_params
 from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, EXIT_OK, Output, parse_key, string_key_hint, truncate
 from rewinddb.cli.vault_arguments import OpenedVault, VaultArguments, now_ms, parse_target_in_vault, vault_options
+from rewinddb.model.documents import to_datum
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import plural
 from rewinddb.model.selection import parse_name
-from rewinddb.server.jobs.documents import to_datum
 from rewinddb.server.jobs.pipe import NullPipe
 
 MAX_ROW_CHARACTERS: Final = 200

@@ -7,7 +7,7 @@ from time import monotonic
 from rethinkdb import r
 
 from integration.backup_kit import SYSTEM, add_vault, done, until
-from integration.replication_kit import SHOP, follow, in_step
+from integration.replication_kit import SHOP, follow, in_sync
 from rewinddb.app.server_process import ServerProcess
 
 CUT_OVERS = SYSTEM.table("cut_overs")
@@ -26,7 +26,7 @@ class Front(ServerProcess):
 def prepared(conn, source, directory, *tables):
     """Meets the preconditions of a cutover: replicates, compares and takes a backup."""
     follow(conn, source, full_speed=True)
-    in_step(conn, *tables)
+    in_sync(conn, *tables)
     add_vault(conn, f"file://{directory}/vault")
     done(conn)
     compare(conn, *tables)
@@ -34,7 +34,7 @@ def prepared(conn, source, directory, *tables):
 
 def compare(conn, *tables):
     """Compares the replicated tables with the source, and asserts that they are equal."""
-    in_step(conn, *tables)
+    in_sync(conn, *tables)
     source = SYSTEM.table("sources").get("main")
     source.update({"compare": ["*"]}).run(conn)
     until(lambda: source["compare"].run(conn) is None)

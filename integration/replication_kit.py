@@ -71,7 +71,7 @@ def tables(conn):
     return {table["table"]: table for table in status(conn)["tables"]}
 
 
-def in_step(conn, *names):
+def in_sync(conn, *names):
     """Waits until exactly these tables are replicated and in sync."""
     until(lambda: (row := status(conn))["in_step"] and {table["table"] for table in row["tables"]} == set(names))
 

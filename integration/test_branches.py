@@ -20,7 +20,7 @@ from integration.backup_kit import SYSTEM, moment, until
 from integration.backup_kit import vault as vault_of
 from integration.branch_kit import BRANCHES, enter, make
 from integration.cluster_kit import LONG_ELECTION_MS, Cluster
-from integration.replication_kit import follow, in_step
+from integration.replication_kit import follow, in_sync
 from integration.small_disk import SmallDisk
 from rewinddb.app.server_process import COMMAND
 from tests.storage.table_files import traces_of
@@ -436,7 +436,7 @@ def test_replicated_table_is_writable_in_branch(serve, source, there):
     r.db("shop").table("orders").insert({"id": 1}).run(there)
     conn = serve().connect()
     follow(conn, source)
-    in_step(conn, "shop.orders")
+    in_sync(conn, "shop.orders")
     inside = enter(make(conn, "staging"))
     assert r.db("shop").table("orders").update({"paid": True}).run(inside)["replaced"] == 1
     r.db("shop").table("orders").insert({"id": 2}).run(there)

@@ -2,7 +2,7 @@
 
 from integration.backup_kit import SYSTEM, until
 from integration.console_kit import now
-from integration.replication_kit import SHOP, follow, in_step, status
+from integration.replication_kit import SHOP, follow, in_sync, status
 
 
 def test_replication_is_started_and_stopped(source, there, conn, page):
@@ -25,7 +25,7 @@ def test_past_views_warn_about_replication_gaps(source, there, conn, page):
     SHOP.table_create("users").run(there)
     users.insert({"id": 1, "name": "Jo"}).run(there)
     follow(conn, source)
-    in_step(conn, "shop.users")
+    in_sync(conn, "shop.users")
     gaps = SYSTEM.table("differences").get(["-1h", "latest", ["shop.users"]])["not_in_step"]
     until(lambda: gaps[0]["until"].run(conn))
     source.kill()
@@ -35,7 +35,7 @@ def test_past_views_warn_about_replication_gaps(source, there, conn, page):
     with source.connect() as again:
         users.wait().run(again)
         users.get(1).update({"name": "Joan"}).run(again)
-    in_step(conn, "shop.users")
+    in_sync(conn, "shop.users")
     until(lambda: gaps[-1]["until"].run(conn) and gaps.count().run(conn) == 2)
 
     browser = page(f"data/shop/users?at={timestamp}")

@@ -7,7 +7,7 @@ import pytest
 from integration.backup_kit import add_vault
 from integration.cli import run_cli
 from integration.cutover_kit import Front, compare, make_shop
-from integration.replication_kit import SHOP, in_step
+from integration.replication_kit import SHOP, in_sync
 
 TABLES = ("shop.rows", "shop.counters")
 SPELLINGS = {
@@ -29,7 +29,7 @@ def test_cutover_rollback_and_finish(source, tmp_path, spelling):
 
         make_shop(there)
         command(f"{replicate} rethinkdb://admin@127.0.0.1:{source.port} --full-speed")
-        in_step(conn, *TABLES)
+        in_sync(conn, *TABLES)
         assert all(table in command(f"{replicate} --status") for table in TABLES)
 
         # There is no backup and no comparison yet, which even --yes does not override.

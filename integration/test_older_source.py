@@ -9,7 +9,7 @@ from rethinkdb import r
 from rethinkdb.errors import ReqlServerCompileError
 
 from integration.backup_kit import SYSTEM, until
-from integration.replication_kit import SHOP, Rewind, follow, in_step, odd_documents, rewinddb, rows, same, status
+from integration.replication_kit import SHOP, Rewind, follow, in_sync, odd_documents, rewinddb, rows, same, status
 from rewinddb.app.server_process import ServerProcess
 from rewinddb.model.rethinkdb.function_blob import decode_index_function
 
@@ -53,7 +53,7 @@ def test_tables_indexes_and_users_are_replicated(source, full, conn, server):
     SYSTEM.table("users").insert({"id": "bob", "password": "there"}).run(full)
     USERS.grant("bob", {"read": True}).run(full)
     follow(conn, source)
-    in_step(conn, "shop.users")
+    in_sync(conn, "shop.users")
     assert same(full, conn, USERS)
     assert functions(conn) == functions(full)
     USERS.get(20).update({"n": None}).run(full)
@@ -72,7 +72,7 @@ def test_non_admin_user_gets_a_hint(source, full, conn):
 
 def test_restore_into_keeps_indexes_and_omits_hooks(source, full, conn, server):
     follow(conn, source)
-    in_step(conn, "shop.users")
+    in_sync(conn, "shop.users")
     before, indexes = rows(full, USERS), functions(full)
     SYSTEM.table("sources").delete().run(conn)
     USERS.set_write_hook(lambda context, old, new: new).run(conn)

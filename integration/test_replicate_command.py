@@ -6,7 +6,7 @@ import pytest
 from rethinkdb import r
 
 from integration.backup_kit import until
-from integration.replication_kit import SHOP, in_step, rewinddb, status, tables
+from integration.replication_kit import SHOP, in_sync, rewinddb, status, tables
 
 
 @pytest.fixture
@@ -32,15 +32,15 @@ def test_typo_in_name_or_url_changes_nothing(command, conn):
     assert "need its URL" in command("--status", "--max-rate", "5", url=None, code=2)
     assert status(conn) is None
     command("-e", "shop.users")
-    in_step(conn, "shop.users")
+    in_sync(conn, "shop.users")
     assert "password file" in command("--source-password-file", "/nowhere", code=1)
     assert "Did you mean" in command("-e", "shop.order", code=1)
-    in_step(conn, "shop.users")
+    in_sync(conn, "shop.users")
 
 
 def test_second_invocation_reports_and_changes_the_source(command, source, conn, there):
     command("-e", "shop.users")
-    in_step(conn, "shop.users")
+    in_sync(conn, "shop.users")
     assert "as before: 1 table" in command()
     other = f"rethinkdb://localhost:{source.port}"
     assert "--new-address" in command(url=other, code=1)
@@ -49,38 +49,38 @@ def test_second_invocation_reports_and_changes_the_source(command, source, conn,
     assert (shown["url"], shown["max_bytes_per_second"], shown["only"]) == (other, 500_000, ["shop.users"])
 
     command("-e", "shop.orders", url=other)
-    in_step(conn, "shop.orders")
+    in_sync(conn, "shop.orders")
     assert SHOP.table("users").insert({"id": "own"}).run(conn)["inserted"] == 1, "it is no copy any more"
     command("-e", "shop", url=other)
     assert tables(conn)["shop.users"]["state"] == "not followed"
     assert "--replace" in tables(conn)["shop.users"]["error"]
     command("--replace", url=other)
-    in_step(conn, "shop.orders", "shop.users")
+    in_sync(conn, "shop.orders", "shop.users")
     assert SHOP.table("users")["id"].coerce_to("array").run(conn) == ["users"]
 
 
 def test_renamed_table_stays_replicated(command, conn, there):
     command("-e", "shop.users")
-    in_step(conn, "shop.users")
+    in_sync(conn, "shop.users")
     SHOP.table("users").config().update({"name": "people"}).run(there)
     expected_states = {"shop.people": "in step", "shop.users": "not at the source"}
     until(lambda: {name: table["state"] for name, table in tables(conn).items()} == expected_states)
     SHOP.table("people").insert({"id": 2}).run(there)
     until(lambda: SHOP.table("people").count().run(conn) == 2)
     command("-e", "shop.people")
-    in_step(conn, "shop.people")
+    in_sync(conn, "shop.people")
 
 
 def test_replication_resumes_with_replace_after_stop(command, conn, there):
     command()
-    in_step(conn, "shop.orders", "shop.users")
+    in_sync(conn, "shop.orders", "shop.users")
     assert "--replace" in command("--stop", url=None)
     users = SHOP.table("users")
     before = users.info()["id"].run(conn)
     users.insert({"id": "own"}).run(conn)
     users.insert({"id": "new"}).run(there)
     command("--replace")
-    in_step(conn, "shop.orders", "shop.users")
+    in_sync(conn, "shop.orders", "shop.users")
     assert sorted(users["id"].run(conn)) == ["new", "users"]
     assert users.info()["id"].run(conn) == before
     assert r.db("rethinkdb").table("sources").get("main")["replace"].run(conn) is False

@@ -13,7 +13,7 @@ from rethinkdb.errors import ReqlAuthError, ReqlDriverError, ReqlError, ReqlPerm
 from integration import DEADLINE_S
 from integration.backup_kit import SYSTEM, add_vault, done, shipped, until
 from integration.cluster_kit import LONG_ELECTION_MS, Cluster, wait_until
-from integration.replication_kit import SHOP, Rewind, follow, in_step, odd_documents, rewinddb, same, status, tables
+from integration.replication_kit import SHOP, Rewind, follow, in_sync, odd_documents, rewinddb, same, status, tables
 
 
 def test_rows_and_schema_stay_in_sync_under_writes(source, there, conn):
@@ -48,7 +48,7 @@ def test_rows_and_schema_stay_in_sync_under_writes(source, there, conn):
         for writer in writers:
             writer.join()
     until(lambda: same(there, conn, SHOP.table("orders")))
-    in_step(conn, "shop.odd", "shop.orders")
+    in_sync(conn, "shop.odd", "shop.orders")
     assert same(there, conn, SHOP.table("odd"))
     orders = SHOP.table("orders")
     for side in (there, conn):
@@ -67,7 +67,7 @@ def test_replicated_table_is_read_only_until_stopped(source, there, conn):
     SHOP.table_create("users").run(there)
     SHOP.table("users").insert({"id": 1}).run(there)
     follow(conn, source)
-    in_step(conn, "shop.users")
+    in_sync(conn, "shop.users")
     users = SHOP.table("users")
     refused = [
         users.insert({"id": 2}),
@@ -93,7 +93,7 @@ def test_resync_writes_only_differences(source, there, conn):
     SHOP.table_create("users").run(there)
     SHOP.table("users").insert(r.range(3000).map(lambda at: {"id": at, "n": 0})).run(there)
     follow(conn, source)
-    in_step(conn, "shop.users")
+    in_sync(conn, "shop.users")
     with SHOP.table("users").changes().run(conn) as reported:
         source.kill()
         until(lambda: not status(conn)["in_step"])
@@ -107,7 +107,7 @@ def test_resync_writes_only_differences(source, there, conn):
             SHOP.table("users").get(8).delete().run(again)
             SHOP.table("users").insert({"id": "new"}).run(again)
             until(lambda: same(again, conn, SHOP.table("users")))
-        in_step(conn, "shop.users")
+        in_sync(conn, "shop.users")
         assert status(conn)["error"] is None
         changes = [reported.next(wait=DEADLINE_S) for _ in range(3)]
         with suppress(ReqlDriverError):
@@ -122,11 +122,11 @@ def test_tables_are_renamed_dropped_and_recreated(source, there, impatient):
         SHOP.table_create(name).run(there)
         SHOP.table(name).insert({"id": name}).run(there)
     follow(conn, source)
-    in_step(conn, "shop.one", "shop.two", "shop.gone")
+    in_sync(conn, "shop.one", "shop.two", "shop.gone")
     SHOP.table("one").config().update({"name": "three"}).run(there)
     SHOP.table("two").index_create("a").run(there)
     SHOP.table_drop("gone").run(there)
-    in_step(conn, "shop.three", "shop.two")
+    in_sync(conn, "shop.three", "shop.two")
     until(lambda: SHOP.table("two").index_list().run(conn) == ["a"])
     SHOP.table_drop("two").run(there)
     SHOP.table_create("two").run(there)
@@ -134,7 +134,7 @@ def test_tables_are_renamed_dropped_and_recreated(source, there, impatient):
     until(lambda: SHOP.table("two")["id"].coerce_to("array").run(conn) == ["another"])
     assert SHOP.table("three")["id"].coerce_to("array").run(conn) == ["one"]
     r.db("shop").config().update({"name": "store"}).run(there)
-    in_step(conn, "store.three", "store.two")
+    in_sync(conn, "store.three", "store.two")
     assert r.db_list().run(conn) == r.db_list().run(there)
 
 
@@ -145,7 +145,7 @@ def test_different_cluster_at_same_address_leaves_replica_intact(tmp_path, conn)
         SHOP.table_create("users").run(there)
         SHOP.table("users").insert({"id": 1}).run(there)
     follow(conn, source)
-    in_step(conn, "shop.users")
+    in_sync(conn, "shop.users")
     source.kill()
     source.folder = tmp_path / "new"
     source.start()
@@ -171,7 +171,7 @@ def test_initial_scan_resumes_after_restart(source, there, start, tmp_path):
         assert 4000 < count.run(conn) < 20_000
         with pytest.raises(ReqlError, match="live copy"):
             SHOP.table("users").delete().run(conn)
-        in_step(conn, "shop.users")
+        in_sync(conn, "shop.users")
         assert same(there, conn, SHOP.table("users"))
 
 
@@ -191,7 +191,7 @@ def test_busy_source_is_throttled(source, there, conn):
         follow(conn, source, max_bytes_per_second=100_000)
         until(lambda: status(conn)["held_back"])
         SYSTEM.table("sources").get("main").update({"full_speed": True, "max_bytes_per_second": 0}).run(conn)
-        in_step(conn, "shop.users")
+        in_sync(conn, "shop.users")
         assert status(conn)["full_speed"]
         assert same(there, conn, SHOP.table("users"))
     finally:
@@ -209,7 +209,7 @@ def test_problems_are_reported(source, there, conn, tmp_path):
     assert "another table `users`" in tables(conn)["shop.users"]["error"]
     assert not status(conn)["in_step"]
     SHOP.table("users").config().update({"name": "own"}).run(conn)
-    in_step(conn, "shop.users")
+    in_sync(conn, "shop.users")
     SYSTEM.table("sources").delete().run(conn)
 
     password = tmp_path / "password"
@@ -235,7 +235,7 @@ def test_users_are_replicated_without_passwords(source, there, impatient):
     r.db_create("own").run(conn)
     r.db("own").table_create("private").run(conn)
     follow(conn, source)
-    in_step(conn, "shop.open", "shop.secret")
+    in_sync(conn, "shop.open", "shop.secret")
     assert status(conn)["users_without_password"] == ["bob", "nobody"]
     for password in ("", "wrong"):
         with pytest.raises(ReqlAuthError, match="Wrong password"):
@@ -277,7 +277,7 @@ def test_next_leader_resumes_and_all_members_reject_writes(source, there, tmp_pa
         old = cluster.leader()
         with old.connect() as conn:
             follow(conn, source)
-            in_step(conn, "shop.users")
+            in_sync(conn, "shop.users")
         old.kill()
         SHOP.table("users").insert({"id": 2}).run(there)
         left = wait_until(lambda: [member for member in cluster.members if member is not old], "members that are left")
@@ -286,7 +286,7 @@ def test_next_leader_resumes_and_all_members_reject_writes(source, there, tmp_pa
                 wait_until(lambda conn=conn: SHOP.table("users").count().run(conn) == 2, "the new row")
                 with pytest.raises(ReqlError, match="live copy"):
                     SHOP.table("users").insert({"id": 3}).run(conn)
-                in_step(conn, "shop.users")
+                in_sync(conn, "shop.users")
         source.kill()
         for member in left:
             with member.connect() as conn:
@@ -305,7 +305,7 @@ def test_replica_has_history_and_restored_server_does_not_replicate(source, ther
     with copy.connect() as conn:
         add_vault(conn, vault)
         follow(conn, source)
-        in_step(conn, "shop.users")
+        in_sync(conn, "shop.users")
         done(conn)
         users.get(1).update({"name": "new"}).run(there)
         until(lambda: users.get(1)["name"].run(conn) == "new")
@@ -334,7 +334,7 @@ def test_comparison_under_concurrent_writes(source, there, conn, server):
     busy = SHOP.table("busy")
     busy.insert(r.range(5000).map(lambda at: {"id": at, "n": 0})).run(there)
     follow(conn, source)
-    in_step(conn, "shop.busy", "shop.odd")
+    in_sync(conn, "shop.busy", "shop.odd")
     stopped, written = threading.Event(), [0, 0]
 
     def write(seed):

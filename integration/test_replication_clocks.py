@@ -10,7 +10,7 @@ from rethinkdb import r
 from integration.backup_kit import SYSTEM, add_vault, done, shipped, until
 from integration.console_kit import now
 from integration.own_clock import OwnClock
-from integration.replication_kit import SHOP, Rewind, follow, in_step, rewinddb, same, status, tables
+from integration.replication_kit import SHOP, Rewind, follow, in_sync, rewinddb, same, status, tables
 
 HOUR_S = 3600
 USERS = SHOP.table("users")
@@ -43,7 +43,7 @@ def test_replica_uses_its_own_clock(start, tmp_path, behind_s):
             assert wrong_s == pytest.approx(-behind_s, abs=HOUR_S / 10)
             began = now()
             follow(conn, source)
-            in_step(conn, "shop.users")
+            in_sync(conn, "shop.users")
             done(conn)
             time.sleep(1.1)  # recovery targets may be rounded to seconds
             moment = now()
@@ -68,7 +68,7 @@ def test_replica_uses_its_own_clock(start, tmp_path, behind_s):
             broken = now()
             time.sleep(1.1)
             source.start()
-            in_step(conn, "shop.users")
+            in_sync(conn, "shop.users")
             gaps = SYSTEM.table("differences").get(["-1h", "latest", ["shop.users"]])["not_in_step"]
             until(lambda: gaps.count().run(conn) == 2 and gaps[-1]["until"].run(conn))
             shipped(conn)

@@ -4,7 +4,7 @@ import pytest
 from rethinkdb import r
 
 from integration.backup_kit import SYSTEM, until
-from integration.replication_kit import SHOP, follow, in_step, same, status, tables
+from integration.replication_kit import SHOP, follow, in_sync, same, status, tables
 from integration.small_disk import SmallDisk
 from rewinddb.app.server_process import COMMAND
 from rewinddb.migration.replication.worker.outbox import MAX_DOCUMENT_BYTES
@@ -26,7 +26,7 @@ def test_source_with_tls(start, conn, tmp_path):
             assert why in until(lambda: status(conn)["error"])
             SYSTEM.table("sources").delete().run(conn)
         follow(conn, source, tls_ca_file=str(certificate_file))
-        in_step(conn, "shop.users")
+        in_sync(conn, "shop.users")
         assert same(there, conn, SHOP.table("users"))
 
 
@@ -56,14 +56,14 @@ def test_oversized_document_is_reported(start, impatient, tmp_path, is_there_bef
             SHOP.table("large").insert(huge).run(there)
         follow(conn, source)
         if not is_there_before:
-            in_step(conn, "shop.large", "shop.others")
+            in_sync(conn, "shop.large", "shop.others")
             SHOP.table("large").insert(huge).run(there)
         error = until(lambda: tables(conn).get("shop.large", {}).get("error"))
         assert '"huge"' in error and "16,777,216" in error
         assert tables(conn)["shop.large"]["state"] == "catching up"
         until(lambda: tables(conn)["shop.others"]["state"] == "in step")
         SHOP.table("large").get("huge").delete().run(there)
-        in_step(conn, "shop.large", "shop.others")
+        in_sync(conn, "shop.large", "shop.others")
         assert same(there, conn, SHOP.table("large"))
 
 
@@ -87,7 +87,7 @@ def test_unreadable_table_is_reported(start, impatient, tmp_path):
         assert "`admin`" in until(lambda: status(conn)["users_error"])
         until(lambda: {"source_users", "source_table"} <= set(SYSTEM.table("current_issues")["type"].run(conn)))
         SHOP.table("secret").grant("copier", {"read": True}).run(there)
-        in_step(conn, "shop.open", "shop.secret")
+        in_sync(conn, "shop.open", "shop.secret")
 
 
 def test_full_local_disk_is_reported(start, tmp_path):
@@ -102,7 +102,7 @@ def test_full_local_disk_is_reported(start, tmp_path):
             r.db_create("shop").run(there)
             SHOP.table_create("users").run(there)
             follow(conn, source)
-            in_step(conn, "shop.users")
+            in_sync(conn, "shop.users")
             disk.fill(leave_bytes=3_000_000)
             until(lambda: list(SYSTEM.table("current_issues").filter({"type": "disk_full"}).run(conn)))
             rows = r.range(3000).map(lambda at: {"id": at, "text": r.random(1e9).coerce_to("string").add("x" * 500)})
@@ -110,7 +110,7 @@ def test_full_local_disk_is_reported(start, tmp_path):
             assert "disk" in until(lambda: status(conn)["error"])
             assert not status(conn)["in_step"]
             disk.free()
-            in_step(conn, "shop.users")
+            in_sync(conn, "shop.users")
             assert same(there, conn, SHOP.table("users"))
     finally:
         disk.close()
@@ -125,4 +125,4 @@ def test_more_tables_than_initial_file_limit(start, tmp_path):
         for name in names:
             SHOP.table_create(name).run(there)
         follow(conn, source)
-        in_step(conn, *(f"shop.{name}" for name in names))
+        in_sync(conn, *(f"shop.{name}" for name in names))

@@ -7,7 +7,7 @@ import pytest
 from rethinkdb import r
 
 from integration.backup_kit import SYSTEM, add_vault, done, shipped, until
-from integration.replication_kit import SHOP, follow, in_step, rewinddb, status
+from integration.replication_kit import SHOP, follow, in_sync, rewinddb, status
 
 
 @pytest.fixture
@@ -23,7 +23,7 @@ def test_source_outage_is_reported_by_every_read_of_the_past(source, there, conn
     vault = (tmp_path / "vault").as_uri()
     add_vault(conn, vault)
     follow(conn, source)
-    in_step(conn, "shop.users")
+    in_sync(conn, "shop.users")
     states = SYSTEM.table("differences").get(["-1h", "latest", ["shop.users"]])
     until(lambda: states["not_in_step"][0]["until"].run(conn))
     done(conn)
@@ -39,7 +39,7 @@ def test_source_outage_is_reported_by_every_read_of_the_past(source, there, conn
     with source.connect() as again:
         users.wait().run(again)
         users.get(1).update({"n": 1}).run(again)
-    in_step(conn, "shop.users")
+    in_sync(conn, "shop.users")
     until(lambda: states["not_in_step"].count().run(conn) == 2 and states["not_in_step"][1]["until"].run(conn))
     shipped(conn)
 
@@ -69,7 +69,7 @@ def test_replica_outage_is_reported(source, there, start, tmp_path):
     with copy.connect() as conn:
         add_vault(conn, vault)
         follow(conn, source)
-        in_step(conn, "shop.users")
+        in_sync(conn, "shop.users")
         done(conn)
         states = SYSTEM.table("differences").get(["-1h", "latest", ["shop.users"]])
         until(lambda: states["not_in_step"][0]["until"].run(conn))
@@ -81,7 +81,7 @@ def test_replica_outage_is_reported(source, there, start, tmp_path):
     time.sleep(1.1)
     copy = start(data_dir=tmp_path / "copy")
     with copy.connect() as conn:
-        in_step(conn, "shop.users")
+        in_sync(conn, "shop.users")
         until(lambda: states["not_in_step"].count().run(conn) == 2 and states["not_in_step"][1]["until"].run(conn))
         shipped(conn)
         gap = SHOP.table("users").info().run(conn, at=down)["not_in_step"]

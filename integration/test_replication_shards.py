@@ -5,7 +5,7 @@ import threading
 from rethinkdb import r
 
 from integration.backup_kit import SYSTEM, until
-from integration.replication_kit import SHOP, in_step, rewinddb, same, status
+from integration.replication_kit import SHOP, in_sync, rewinddb, same, status
 from integration.rethinkdb_process import RethinkDB
 from integration.test_replication_stress import COUNTED, DELETED, KEYS, WRITERS, write
 
@@ -24,7 +24,7 @@ def test_sharded_table_with_moving_primaries(conn, server, tmp_path):
             COUNTED.insert(r.range(KEYS).map(lambda at: {"id": at, "n": 0})).run(there)
             address = ",".join(f"127.0.0.1:{each.port}" for each in servers)
             SYSTEM.table("sources").insert({"id": "main", "url": f"rethinkdb://{address}"}).run(conn)
-            in_step(conn, "shop.counted", "shop.deleted")
+            in_sync(conn, "shop.counted", "shop.deleted")
             writers += [threading.Thread(target=write, args=(first, seed, is_over, [])) for seed in range(WRITERS)]
             for writer in writers:
                 writer.start()

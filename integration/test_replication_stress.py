@@ -14,7 +14,7 @@ from rethinkdb import r
 from rethinkdb.errors import ReqlError
 
 from integration.backup_kit import until
-from integration.replication_kit import SHOP, follow, in_step, rewinddb, same, status
+from integration.replication_kit import SHOP, follow, in_sync, rewinddb, same, status
 
 KEYS = 300
 WRITERS = 3
@@ -137,7 +137,7 @@ def test_replica_converges_with_versions_in_order(source, start, tmp_path):
     ]
     with copy.connect() as conn, copy.connect() as listening:
         follow(conn, wire)
-        in_step(conn, "shop.counted", "shop.deleted")
+        in_sync(conn, "shop.counted", "shop.deleted")
         threading.Thread(target=listen, args=(listening, numbers), daemon=True).start()
         for writer in writers:
             writer.start()

@@ -9,7 +9,7 @@ from rethinkdb import r
 
 from integration import DEADLINE_S, backup_kit
 from integration.backup_kit import add_vault, done, shipped, until
-from integration.replication_kit import SHOP, follow, in_step, odd_documents, rewinddb, rows
+from integration.replication_kit import SHOP, follow, in_sync, odd_documents, rewinddb, rows
 
 USERS = SHOP.table("users")
 
@@ -38,7 +38,7 @@ def moment(source, there, conn, tmp_path):
     USERS.insert(r.range(4500).map(lambda at: {"id": at.add(10), "n": at}), ignore_write_hook=True).run(there)
     add_vault(conn, (tmp_path / "vault").as_uri())
     follow(conn, source)
-    in_step(conn, "shop.users")
+    in_sync(conn, "shop.users")
     done(conn)
     return backup_kit.moment(conn)
 
@@ -63,7 +63,7 @@ def test_differing_rows_are_counted_and_written(source, there, conn, server, mom
     assert "100 rows inserted, 1 changed, 2 deleted" in restore(*flags, "-i", "shop.users", "--replace")
     assert rows(there, USERS) == before
     assert "0 rows would be inserted, 0 changed, 0 deleted" in restore(*flags, "--dry-run")
-    in_step(conn, "shop.users")
+    in_sync(conn, "shop.users")
     until(lambda: rows(conn, USERS) == before)
 
 

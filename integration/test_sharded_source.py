@@ -5,7 +5,7 @@ from contextlib import ExitStack
 from rethinkdb import r
 
 from integration.backup_kit import add_vault, done, moment, shipped, until
-from integration.replication_kit import in_step, rewinddb, rows, same
+from integration.replication_kit import in_sync, rewinddb, rows, same
 from integration.rethinkdb_process import RethinkDB
 
 TABLES = {"shop": r.db("shop").table("items"), "logs": r.db("logs").table("items")}
@@ -34,7 +34,7 @@ def test_each_server_backs_up_and_restores_its_part(start, tmp_path):
             conns[database] = conn = stack.enter_context(server.connect())
             add_vault(conn, f"file://{tmp_path}/{database}-vault")
             rewinddb("replicate", f"rethinkdb://admin@{cluster}", "-e", database, "-c", f"127.0.0.1:{server.port}")
-            in_step(conn, f"{database}.items")
+            in_sync(conn, f"{database}.items")
             done(conn)
 
         # Either port serves all tables, including those that its server does not replicate.

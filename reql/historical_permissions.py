@@ -21,8 +21,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Collection, Document, replace
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.scratch_databases import SCRATCH_UUID
-from rewinddb.model.users import HISTORY, SYSTEM_DB_UUID, USERS, Scope, UserGrants
-from rewinddb.model.users import current_grants as current_grants
+from rewinddb.model.users import HISTORY, SYSTEM_DB_UUID, USERS, Scope, UserGrants, current_grants
 from rewinddb.reql.permissions import ADMIN, Permissions
 
 MAX_EVICTABLE_RECORDS: Final = 1000  # records kept that have no denial or successor; evicting one grants nothing

@@ -15,7 +15,6 @@ from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError
 from rewinddb.model.features import HISTORY_PERMISSION
 from rewinddb.model.users import HISTORY, USERS, Scope, current_grants
-from rewinddb.model.users import SYSTEM_DB_UUID as SYSTEM_DB_UUID
 
 ADMIN: Final = "admin"
 SYSTEM_DB: Final = "rethinkdb"

@@ -35,6 +35,7 @@ from rewinddb.consensus.messages import (
 )
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.constraints import pause_effects
+from rewinddb.model.documents import put_effect, replace, to_datum
 from rewinddb.model.effect import Effect, Kind, time_of
 from rewinddb.model.formatting import format_time
 from rewinddb.model.scratch_databases import scratch_databases
@@ -44,7 +45,6 @@ from rewinddb.server.cluster.members import delete_foreign_members
 from rewinddb.server.cluster.new_log import CLUSTER_LOCAL_COLLECTIONS
 from rewinddb.server.cluster.snapshot_files import installed_snapshot
 from rewinddb.server.host.data_directory import DataDirectory
-from rewinddb.server.jobs.documents import put_effect, replace, to_datum
 from rewinddb.server.system_tables.db_config import drop_effects
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings

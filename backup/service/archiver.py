@@ -33,8 +33,9 @@ from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import EntryKind
 from rewinddb.consensus.node import Node
 from rewinddb.model.backoff import Backoff
+from rewinddb.model.documents import replace
 from rewinddb.model.effect import time_of
-from rewinddb.server.jobs.documents import ignore_logged_failure, replace
+from rewinddb.server.jobs.documents import ignore_logged_failure
 from rewinddb.server.jobs.supervisor import Supervisor
 from rewinddb.wal.log_tail import Known
 

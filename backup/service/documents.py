@@ -19,9 +19,10 @@ from rewinddb.backup.vaults.retention import POLICY_FIELDS, parse_policy
 from rewinddb.backup.vaults.sealing import DEFAULT_LEVEL
 from rewinddb.backup.vaults.vault import Label, check_new_url
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import Collection, Document, replace
 from rewinddb.model.errors import RewindError
 from rewinddb.model.suggestions import did_you_mean
-from rewinddb.server.jobs.documents import Collection, Document, Timestamp, replace
+from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.jobs.queue import JobDocument
 from rewinddb.server.system_tables.row_parser import RowParser, checked, refuse
 

@@ -33,17 +33,16 @@ from rewinddb.backup.service.table_successors import successors, uuids_named
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog_changes import DATABASE, DROPPED, INDEX, TABLE
+from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.errors import ReqlOpFailedError, RewindError
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.rethinkdb.function_blob import from_func_term
 from rewinddb.model.rethinkdb.pretty_query import index_query
 from rewinddb.model.selection import parse_name
-from rewinddb.model.users import HISTORY
+from rewinddb.model.users import HISTORY, current_grants
 from rewinddb.reql.env import Env
-from rewinddb.reql.historical_permissions import current_grants
 from rewinddb.reql.terms.indexes import TERM_NAMES
-from rewinddb.server.jobs.documents import replace, to_datum
 from rewinddb.server.system_tables import SystemTable
 from rewinddb.server.system_tables.row_parser import RowParser
 from rewinddb.server.system_tables.server_info import Row
@@ -103,14 +102,14 @@ def history_tables(reader: HistoryReader) -> list[SystemTable]:
 def computed_table(name: str, compute: Callable[[Env, Any], object], is_open: bool = False) -> SystemTable:
     """Builds a table whose rows `compute` derives from their key. Only `admin` may read it, unless it `is_open`."""
 
-    def row(env: Env, key: Any, form: str) -> Row | None:
+    def row(env: Env, key: Any, identifier_format: str) -> Row | None:
         try:
             result = compute(env, key)
         except RewindError as error:
             raise ReqlOpFailedError(str(error)) from error
         return None if result is None else {"id": key, **to_datum(result)}
 
-    return SystemTable(name, lambda env, form: (), row=row, admin_only=not is_open, is_open=is_open)
+    return SystemTable(name, lambda env, identifier_format: (), row=row, admin_only=not is_open, is_open=is_open)
 
 
 # -- parsing keys; all raise ReqlError or BadSetting

@@ -13,9 +13,10 @@ from rewinddb.backup.service.documents import BACKUPS, TASKS, VAULTS, TaskJob, V
 from rewinddb.backup.service.vault_inventory import MAX_AHEAD_S, VaultInventory
 from rewinddb.backup.vaults.access import find_secret
 from rewinddb.backup.vaults.vault import parse_other_owner
+from rewinddb.model.documents import Row
 from rewinddb.model.formatting import format_duration, format_size
 from rewinddb.model.issue import Issue
-from rewinddb.server.jobs.documents import Row, SystemDocuments
+from rewinddb.server.jobs.documents import SystemDocuments
 from rewinddb.server.jobs.queue import FAILED, JobT
 
 RETAINED_LOG_WARNING_RATIO: Final = 0.25  # fraction of the log retention limit at which an issue is raised

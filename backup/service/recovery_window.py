@@ -89,7 +89,7 @@ def recovery_window_issues(window: RecoveryWindow, now_ms: int, desired_ms: int)
 def restorable_table(window: Callable[[], RecoveryWindow | None], now_ms: Callable[[], int]) -> SystemTable:
     """Builds `rethinkdb.restorable`: the overall recovery window, and the tables with a shorter one."""
 
-    def rows(env: Env, form: str) -> Iterator[Row]:
+    def rows(env: Env, identifier_format: str) -> Iterator[Row]:
         known = window()
         if known is None:
             return  # there is no leader

@@ -24,10 +24,11 @@ from rewinddb.backup.service.documents import (
     vault_names,
 )
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import Row, replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_time
-from rewinddb.server.jobs.documents import Row, SystemDocuments, Timestamp, replace, time_at
+from rewinddb.server.jobs.documents import SystemDocuments, Timestamp, time_at
 from rewinddb.server.jobs.queue import ACTIVE, JobDocument
 
 SCHEDULER: Final = "schedule"  # `requested_by` of scheduled jobs

@@ -42,12 +42,12 @@ from rewinddb.backup.service.undo.undo_runner import UndoRunner, describe_undo
 from rewinddb.backup.service.vault_checks import VaultChecks
 from rewinddb.backup.service.vault_inventory import VaultInventory, listing_interval_s
 from rewinddb.backup.service.vault_tasks import VaultTaskRunner, describe_task
+from rewinddb.model.documents import Row
 from rewinddb.model.issue import Issue
 from rewinddb.server import VERSION
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.shared_status import SharedStatus
 from rewinddb.server.context import ServerContext
-from rewinddb.server.jobs.documents import Row
 from rewinddb.server.jobs.queue import Job, JobQueue
 from rewinddb.server.jobs.sleeper import Sleeper
 from rewinddb.storage.compactions import COMPACTIONS

@@ -17,5 +17,5 @@ def create_backup_service(
     service = BackupService(server, checkpoints=checkpoints, log_limit=log_limit)
     service.connect(server.cluster, server.shared_status)
     server.system_tables.add(*backup_tables(service, server.settings.backup.enabled))
-    server.issues.add(lambda catalog, form: service.issues())
+    server.issues.add(lambda catalog, identifier_format: service.issues())
     return service

@@ -33,9 +33,10 @@ from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.service.undo.request import undos_table
 from rewinddb.backup.vaults.access import ACCESS_FIELDS, FILE_FIELDS, check_no_secrets
 from rewinddb.backup.vaults.locations import directory_creation_error, location_conflict
+from rewinddb.model.documents import Row, replace
 from rewinddb.reql.env import Env
 from rewinddb.reql.responses import WaitTimeout
-from rewinddb.server.jobs.documents import EVENT_LOG, Row, Timestamp, replace
+from rewinddb.server.jobs.documents import EVENT_LOG, Timestamp
 from rewinddb.server.jobs.table import job_table
 from rewinddb.server.system_tables import RowChange, SystemTable
 from rewinddb.server.system_tables.row_parser import checked, refuse
@@ -58,7 +59,7 @@ def backup_tables(service: BackupService, is_enabled: bool = True) -> list[Syste
     def task(change: RowChange) -> tuple[TaskJob, bool]:
         return parse_task(change.key, _new(change), change.catalog, documents.now_ms(), change.env.user)
 
-    def backup_rows(env: Env, form: str) -> Iterator[Row]:
+    def backup_rows(env: Env, identifier_format: str) -> Iterator[Row]:
         return service.inventory.mark_lost(service.backup_queue.rows())
 
     def vault_rows() -> Iterator[Row]:
@@ -77,12 +78,16 @@ def backup_tables(service: BackupService, is_enabled: bool = True) -> list[Syste
         _table(
             SCHEDULES.name, service.scheduler.rows, partial(_write_schedule, service) if is_enabled else _reject_write
         ),
-        SystemTable(EVENT_LOG, lambda env, form: documents.catalog().documents(EVENT_LOG).values(), admin_only=False),
+        SystemTable(
+            EVENT_LOG,
+            lambda env, identifier_format: documents.catalog().documents(EVENT_LOG).values(),
+            admin_only=False,
+        ),
     ]
 
 
 def _table(name: str, rows: Callable[[], Iterable[Row]], write: Callable[[RowChange], Row | None]) -> SystemTable:
-    return SystemTable(name, lambda env, form: rows(), write=write, changes_catalog=True)
+    return SystemTable(name, lambda env, identifier_format: rows(), write=write, changes_catalog=True)
 
 
 def _reject_write(change: RowChange) -> Row | None:

@@ -10,7 +10,8 @@ from typing import Final, NamedTuple
 
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, BackupJob, StoredImage, VaultDocument
 from rewinddb.backup.vaults.inventory import VaultListing
-from rewinddb.server.jobs.documents import Row, SystemDocuments, time_at, to_datum
+from rewinddb.model.documents import Row, to_datum
+from rewinddb.server.jobs.documents import SystemDocuments, time_at
 
 MAX_AHEAD_S: Final = 86_400.0  # a later date comes from a wrong clock
 LIST_INTERVAL_S: Final = 900.0

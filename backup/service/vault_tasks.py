@@ -38,9 +38,10 @@ from rewinddb.backup.vaults.inventory import VaultListing
 from rewinddb.backup.vaults.manifest import ImageSummary
 from rewinddb.backup.vaults.retention import parse_policy
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
-from rewinddb.server.jobs.documents import LogEvent, ignore_logged_failure, replace, to_datum
+from rewinddb.server.jobs.documents import LogEvent, ignore_logged_failure
 from rewinddb.server.jobs.launcher import Worker, WorkerFailed, kill_stalled
 from rewinddb.server.jobs.messages import Progress, ResultT, SimpleRequest
 from rewinddb.server.jobs.queue import RUNNING, SUCCESSFUL, Job

@@ -15,9 +15,9 @@ from rewinddb.migration.replication.logins import delegated_users
 from rewinddb.migration.replication.status import IN_SYNC, SourceStatus
 from rewinddb.migration.replication.worker.address import parse_address
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import Document
 from rewinddb.reql.permissions import ADMIN, LOCAL, SYSTEM_DB
 from rewinddb.server.cluster import members
-from rewinddb.server.jobs.documents import Document
 
 DAY_S: Final = 86_400
 MAX_LISTED_NAMES: Final = 10

@@ -9,8 +9,8 @@ from rewinddb.dump.stored_functions import hook_blob, index_blob
 from rewinddb.migration.cutover.worker.inventory import EVERYTHING, Grants, IndexEntry, Inventory, TableEntry, UserEntry
 from rewinddb.migration.upstream.local_queries import RETHINKDB_SYSTEM_TABLES
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.users import User, UserGrants
-from rewinddb.reql.permissions import SYSTEM_DB, SYSTEM_DB_UUID
+from rewinddb.model.users import SYSTEM_DB_UUID, User, UserGrants
+from rewinddb.reql.permissions import SYSTEM_DB
 from rewinddb.server.system_tables.table import system_table_uuid
 
 SHARED_SYSTEM_NAMES: Final = {

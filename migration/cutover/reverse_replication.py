@@ -32,11 +32,12 @@ from rewinddb.migration.replication.ownership import (
 from rewinddb.migration.replication.source_requests import SourceRequests
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
 from rewinddb.model.users import USERS
 from rewinddb.proxy.auth import Credential
-from rewinddb.server.jobs.documents import SystemDocuments, replace
+from rewinddb.server.jobs.documents import SystemDocuments
 from rewinddb.server.jobs.launcher import WorkerLauncher
 from rewinddb.server.jobs.supervisor import Supervisor
 from rewinddb.wal.log_tail import Known

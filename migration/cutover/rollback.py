@@ -49,12 +49,12 @@ from rewinddb.migration.replication.ownership import (
 from rewinddb.migration.replication.schema import function_digest
 from rewinddb.migration.replication.users import locked_user
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.scratch_databases import scratch_databases
 from rewinddb.model.users import USERS
 from rewinddb.reql.permissions import ADMIN
-from rewinddb.server.jobs.documents import replace
 from rewinddb.server.jobs.queue import Job
 
 MAX_LAG_ENTRIES: Final = 20_000  # a few seconds of work

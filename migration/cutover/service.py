@@ -44,13 +44,14 @@ from rewinddb.migration.upstream.local_queries import LocalQueryFilter
 from rewinddb.migration.upstream.relayed_connection import RelayedConnection, relayed_connections
 from rewinddb.migration.upstream.servers import UpstreamServers, parse_servers
 from rewinddb.migration.upstream.switch import UpstreamSwitch
+from rewinddb.model.documents import replace
 from rewinddb.model.errors import RewindError
 from rewinddb.os_calls import monotonic_seconds
 from rewinddb.proxy.connection import Connection
 from rewinddb.reql.permissions import ADMIN
 from rewinddb.server.cluster.members import Member
 from rewinddb.server.context import ServerContext
-from rewinddb.server.jobs.documents import LogEvent, Timestamp, replace
+from rewinddb.server.jobs.documents import LogEvent, Timestamp
 from rewinddb.server.jobs.queue import SUCCESSFUL, Job, JobQueue
 from rewinddb.server.jobs.table import job_table
 from rewinddb.server.system_tables import RowChange
@@ -87,7 +88,7 @@ class CutoverService:
             seconds=monotonic_seconds,
             now_ms=server.log_time.now_ms,
             applied_index=lambda: server.node.applied_index,
-            address=lambda: f"{system.site.hostname}:{system.site.driver_port}",
+            address=lambda: f"{system.server_info.hostname}:{system.server_info.driver_port}",
             server_count=lambda: len(self._members()),
             system_tables=system.all_names,
         )
@@ -233,8 +234,13 @@ def _create_switch(server: ServerContext) -> UpstreamSwitch | None:
         return None
 
     def address() -> ProxyAddress:
-        site = system.site
-        return ProxyAddress(site.hostname, site.addresses or (site.hostname,), site.driver_port, site.cluster_port)
+        server_info = system.server_info
+        return ProxyAddress(
+            server_info.hostname,
+            server_info.addresses or (server_info.hostname,),
+            server_info.driver_port,
+            server_info.cluster_port,
+        )
 
     return UpstreamSwitch(
         UpstreamServers(addresses, upstream.ca_file),

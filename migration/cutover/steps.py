@@ -36,12 +36,12 @@ from rewinddb.migration.replication.ownership import (
 from rewinddb.migration.replication.replicator import ReplicaData
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
+from rewinddb.model.documents import Collection as DocumentCollection
+from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.origin import WritingQuery
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.server.jobs.documents import Collection as DocumentCollection
-from rewinddb.server.jobs.documents import replace
 from rewinddb.server.jobs.queue import SUCCESSFUL, Job, JobDocument
 
 MAX_PAUSE_MS: Final = 10_000  # the default and the limit: an attempt that holds clients for longer is aborted

@@ -22,10 +22,11 @@ from rewinddb.migration.replication.replicated_table import ComparisonResult, Re
 from rewinddb.migration.replication.replicator import Replicator
 from rewinddb.migration.replication.status import LastComparison
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.selection import Selection
-from rewinddb.server.jobs.documents import SystemDocuments, Timestamp, replace
+from rewinddb.server.jobs.documents import SystemDocuments, Timestamp
 
 ALL: Final = "*"
 MAX_STORED_KEYS: Final = 100

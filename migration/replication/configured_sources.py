@@ -12,9 +12,9 @@ from msgspec.structs import asdict
 from rewinddb.conf.settings import Source
 from rewinddb.migration.replication.documents import SourceDocument, SourceSettings
 from rewinddb.migration.replication.worker.address import parse_address
+from rewinddb.model.documents import replace
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.selection import Selection
-from rewinddb.server.jobs.documents import replace
 
 
 def configured_sources(sources: Iterable[Source]) -> list[SourceSettings]:

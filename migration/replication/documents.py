@@ -8,8 +8,9 @@ from msgspec import UNSET, UnsetType
 
 from rewinddb.backup.vaults.replication_gaps import COPY_STATES
 from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.documents import Collection, Document, Number
 from rewinddb.model.effect import Effect
-from rewinddb.server.jobs.documents import Collection, Document, Number, Timestamp
+from rewinddb.server.jobs.documents import Timestamp
 
 
 class SourceSettings(Document, frozen=True, kw_only=True):

@@ -24,12 +24,12 @@ from rewinddb.migration.replication.documents import (
 from rewinddb.migration.replication.worker.messages import SourceCatalog, TableSchema
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.constraints import NO_CONSTRAINTS
+from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.rethinkdb import function_blob
 from rewinddb.model.selection import NAME
 from rewinddb.reql.index_functions import compile_function
-from rewinddb.server.jobs.documents import replace
 
 
 class SourceIdentityChanged(RewindError):

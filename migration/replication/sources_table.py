@@ -19,8 +19,9 @@ from rewinddb.migration.replication.documents import (
 from rewinddb.migration.replication.ownership import is_owner, replaced_source
 from rewinddb.migration.replication.status import SourceStatus, source_row
 from rewinddb.migration.replication.worker.address import EXAMPLE, parse_address
+from rewinddb.model.documents import Row, replace
 from rewinddb.model.selection import Selection
-from rewinddb.server.jobs.documents import Row, Timestamp, replace
+from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.system_tables import RowChange, SystemTable
 from rewinddb.server.system_tables.row_parser import RowParser, checked, refuse
 
@@ -55,7 +56,7 @@ def sources_table(statuses: Callable[[], Iterable[SourceStatus]], now_ms: Callab
         change.effects.append(SOURCES.put(catalog, change.key, source))
         return source_row(source)
 
-    def rows(env: object, form: object) -> list[Row]:
+    def rows(env: object, identifier_format: object) -> list[Row]:
         return [status.as_row() for status in statuses()]
 
     return SystemTable(SOURCES.name, rows, write=write, changes_catalog=True)

@@ -8,8 +8,9 @@ from typing import Final
 from msgspec import UNSET, Struct, UnsetType
 
 from rewinddb.migration.replication.documents import ComparisonOutcome, SourceDocument
+from rewinddb.model.documents import Number, Row, to_datum
 from rewinddb.model.issue import Issue
-from rewinddb.server.jobs.documents import Number, Row, Timestamp, to_datum
+from rewinddb.server.jobs.documents import Timestamp
 
 # States of a source
 CONNECTING: Final = "connecting"

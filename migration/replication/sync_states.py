@@ -21,8 +21,9 @@ from rewinddb.migration.replication.documents import (
 )
 from rewinddb.migration.replication.replicated_table import ReplicatedTable
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import Number
 from rewinddb.model.effect import Effect
-from rewinddb.server.jobs.documents import Number, SystemDocuments
+from rewinddb.server.jobs.documents import SystemDocuments
 
 HEARTBEAT_INTERVAL_MS: Final = 60_000
 

@@ -10,19 +10,12 @@ from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.users import USERS
+from rewinddb.model.users import SYSTEM_DB_UUID, USERS
 from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
 from rewinddb.reql.layouts import LAYOUT_OPTARGS, check_name, parse_layout
 from rewinddb.reql.nodes import convert_argument
-from rewinddb.reql.permissions import (
-    ADMIN,
-    SYSTEM_DB,
-    SYSTEM_DB_UUID,
-    apply_grant,
-    require_config,
-    require_config_of_all,
-)
+from rewinddb.reql.permissions import ADMIN, SYSTEM_DB, apply_grant, require_config, require_config_of_all
 from rewinddb.reql.registry import NEVER, term, unevaluated
 from rewinddb.reql.terms.select import default_db, find_table
 from rewinddb.reql.terms.writes import as_durability

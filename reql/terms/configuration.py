@@ -12,11 +12,12 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import NO_LEADER, ReqlOpFailedError
+from rewinddb.model.users import SYSTEM_DB_UUID
 from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
 from rewinddb.reql.layouts import LAYOUT_OPTARGS, Layout, parse_layout
 from rewinddb.reql.nodes import convert_argument
-from rewinddb.reql.permissions import SYSTEM_DB, SYSTEM_DB_UUID, require_config, require_config_of_all
+from rewinddb.reql.permissions import SYSTEM_DB, require_config, require_config_of_all
 from rewinddb.reql.registry import NEVER, fail, term
 from rewinddb.reql.stored_tables import StoredTable
 from rewinddb.reql.terms.for_each import merge_stats

@@ -9,13 +9,14 @@ from typing import Any, Final
 from rewinddb.model import datum as d
 from rewinddb.model.errors import THE_TERM, Path, ReqlError, ReqlOpFailedError, ReqlQueryLogicError
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.users import SYSTEM_DB_UUID
 from rewinddb.reql.call_runners import call_runner
 from rewinddb.reql.compiler import Compiler
 from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
 from rewinddb.reql.layouts import check_name
 from rewinddb.reql.nodes import Node, convert_argument, convert_at_path
-from rewinddb.reql.permissions import SYSTEM_DB, SYSTEM_DB_UUID
+from rewinddb.reql.permissions import SYSTEM_DB
 from rewinddb.reql.registry import (
     NEVER,
     TERMS,

@@ -6,8 +6,8 @@ from typing import Any, Final
 
 from msgspec import field
 
+from rewinddb.model.documents import Collection, Document
 from rewinddb.server.alerts import TARGETS_TABLE
-from rewinddb.server.jobs.documents import Collection, Document
 
 
 class AlertTarget(Document, frozen=True, kw_only=True):

@@ -18,6 +18,7 @@ from twisted.python.failure import Failure
 
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.clocks import MonotonicClock
+from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.errors import RewindError
 from rewinddb.model.issue import Issue
 from rewinddb.server.alerts.delivery import DeliveryFailed
@@ -33,7 +34,7 @@ from rewinddb.server.alerts.state import (
     undelivered,
     with_delivery,
 )
-from rewinddb.server.jobs.documents import SystemDocuments, replace, time_at, to_datum
+from rewinddb.server.jobs.documents import SystemDocuments, time_at
 from rewinddb.server.system_tables import Row
 
 log = logging.getLogger("rewinddb.server")

@@ -18,9 +18,9 @@ from typing import Final
 
 from msgspec.structs import asdict
 
+from rewinddb.model.documents import replace
 from rewinddb.model.issue import Issue
 from rewinddb.server.alerts.documents import Alert, Notification
-from rewinddb.server.jobs.documents import replace
 
 MAX_RESOLVE_DELAY_S: Final = 3600.0
 FLAP_WINDOW_MS: Final = 3_600_000

@@ -14,6 +14,7 @@ from email.utils import parseaddr
 from typing import Any, Final
 from urllib.parse import SplitResult, urlsplit
 
+from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.errors import ReqlOpFailedError, RewindError
 from rewinddb.server.alerts.delivery import NO_PROXY, SMTP_PORTS
 from rewinddb.server.alerts.documents import ALERTS, TARGETS, AlertTarget
@@ -28,7 +29,6 @@ from rewinddb.server.alerts.messages import (
 )
 from rewinddb.server.alerts.service import AlertService
 from rewinddb.server.alerts.state import without_target
-from rewinddb.server.jobs.documents import replace, to_datum
 from rewinddb.server.system_tables import Row, RowChange, SystemTable
 from rewinddb.server.system_tables.row_parser import RowParser, refuse
 
@@ -70,7 +70,12 @@ def targets_table(alerts: AlertService) -> SystemTable:
         return dict(to_datum(target))
 
     return SystemTable(
-        TARGETS.name, lambda env, form: alerts.rows(), write=write, key="name", changes_catalog=True, admin_only=True
+        TARGETS.name,
+        lambda env, identifier_format: alerts.rows(),
+        write=write,
+        key="name",
+        changes_catalog=True,
+        admin_only=True,
     )
 
 

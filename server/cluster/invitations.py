@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from rewinddb.consensus.handshake import KEY_BYTES
+from rewinddb.model.documents import Collection, Document
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.reql.env import Env
 from rewinddb.server.cluster.cluster import Cluster
@@ -23,7 +24,7 @@ from rewinddb.server.cluster.join_protocol import (
     invitation_key,
 )
 from rewinddb.server.cluster.members import INVITATIONS, read_members
-from rewinddb.server.jobs.documents import Collection, Document, time_at
+from rewinddb.server.jobs.documents import time_at
 from rewinddb.server.system_tables import Row, RowChange, SystemTable
 
 MAX_HOURS: Final = 24 * 30
@@ -68,7 +69,7 @@ def invitations_table(cluster: Cluster, has_port: bool = True) -> SystemTable:
     `has_port` says whether the cluster port is enabled.
     """
 
-    def rows(env: Env, form: str) -> Iterator[Row]:
+    def rows(env: Env, identifier_format: str) -> Iterator[Row]:
         return (_row(*item) for item in STORED_INVITATIONS.all(env.data.catalog).items())
 
     def write(change: RowChange) -> Row | None:

@@ -51,7 +51,7 @@ OPERATOR_FIELDS: Final = frozenset({"wanted", "is_leader"})
 def members_table(cluster: Cluster, allows_older_members: bool = False) -> SystemTable:
     """Returns `rethinkdb.members`. RethinkDB has no such table, so it is usable but not listed."""
 
-    def rows(env: Env, form: str) -> Iterator[Row]:
+    def rows(env: Env, identifier_format: str) -> Iterator[Row]:
         for member in read_members(env.data.catalog, cluster.cluster_id).values():
             if not member.is_removed or role_of(member.member_id, cluster.conf):
                 yield _member_row(cluster, member)

@@ -135,7 +135,7 @@ class RowExpiry:
         return effects, True
 
 
-def paused_issues(catalog: Catalog, form: str) -> Iterator[Issue]:
+def paused_issues(catalog: Catalog, identifier_format: str) -> Iterator[Issue]:
     """Reports paused expiry, which an unattended restore would otherwise leave unnoticed."""
     expiries = ((table, constraints_of(table).expiry) for table in catalog.tables.values())
     names = sorted(qualified_name(catalog, table) for table, expiry in expiries if expiry and expiry.paused)

@@ -174,4 +174,4 @@ def views_table(views: Views) -> SystemTable:
             views.open(change.key, change.env.user)
         return change.new
 
-    return SystemTable("views", lambda env, form: views.rows(), write=write)
+    return SystemTable("views", lambda env, identifier_format: views.rows(), write=write)

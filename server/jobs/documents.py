@@ -15,15 +15,16 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.python.failure import Failure
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.documents import Collection as Collection
-from rewinddb.model.documents import Document as Document
-from rewinddb.model.documents import DocumentT
-from rewinddb.model.documents import Number as Number
-from rewinddb.model.documents import Row as Row
-from rewinddb.model.documents import delete_effect as delete_effect
-from rewinddb.model.documents import put_effect as put_effect
-from rewinddb.model.documents import replace as replace
-from rewinddb.model.documents import to_datum as to_datum
+from rewinddb.model.documents import (
+    Collection,
+    Document,
+    DocumentT,
+    Number,
+    Row,
+    delete_effect,
+    put_effect,
+    to_datum,
+)
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
 from rewinddb.model.pseudo_time import make_time

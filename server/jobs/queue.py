@@ -18,18 +18,10 @@ from twisted.python.failure import Failure
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
+from rewinddb.model.documents import Collection, Document, Number, Row, replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
-from rewinddb.server.jobs.documents import (
-    Collection,
-    Document,
-    LogEvent,
-    Number,
-    Row,
-    SystemDocuments,
-    Timestamp,
-    replace,
-)
+from rewinddb.server.jobs.documents import LogEvent, SystemDocuments, Timestamp
 
 log = logging.getLogger("rewinddb.backup")
 

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from rewinddb.model.documents import Row, to_datum
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.server.jobs.documents import Row, to_datum
 from rewinddb.server.jobs.queue import ACTIVE, FAILED, JobDeleted, JobQueue, JobT
 from rewinddb.server.system_tables import RowChange, SystemTable
 from rewinddb.server.system_tables.table import ListRows
@@ -72,5 +72,5 @@ def job_table(
 
         change.after = after
 
-    shown: ListRows = rows or (lambda env, form: queue.rows())
+    shown: ListRows = rows or (lambda env, identifier_format: queue.rows())
     return SystemTable(collection.name, shown, write=write, changes_catalog=True, is_open=is_open)

@@ -37,8 +37,8 @@ def connections_table(
     """
     offset_s = wall_s() - seconds()  # measured once, so that `time_connected` is stable
 
-    def rows(env: Env, form: str) -> Iterator[Row]:
-        server = system.own(env.data.catalog).identifier(form)
+    def rows(env: Env, identifier_format: str) -> Iterator[Row]:
+        server = system.own(env.data.catalog).identifier(identifier_format)
         for process in processes:
             for connection in process.connections():
                 if env.permissions is None or connection.user == env.user:

@@ -31,16 +31,16 @@ class IssueRegistry:
     def add(self, find: FindIssues) -> None:
         self._finders.append(find)
 
-    def current(self, catalog: Catalog, form: str = "name") -> Iterator[Issue]:
+    def current(self, catalog: Catalog, identifier_format: str = "name") -> Iterator[Issue]:
         """All current issues."""
         for find in self._finders:
-            yield from find(catalog, form)
+            yield from find(catalog, identifier_format)
 
     def definition(self) -> SystemTable:
         return SystemTable("current_issues", self._rows, is_listed=True)
 
-    def _rows(self, env: Env, form: str) -> Iterator[Row]:
-        for issue in self.current(env.data.catalog, form):
+    def _rows(self, env: Env, identifier_format: str) -> Iterator[Row]:
+        for issue in self.current(env.data.catalog, identifier_format):
             yield {
                 "critical": issue.is_critical,
                 "description": issue.description,
@@ -53,7 +53,7 @@ class IssueRegistry:
 def log_write_issues(system: SystemTables, write_errors: Callable[[], Mapping[str, str]]) -> FindIssues:
     """Finds `log_write_error` issues. `write_errors` returns the error messages by server ID."""
 
-    def find(catalog: Catalog, form: str) -> Iterator[Issue]:
+    def find(catalog: Catalog, identifier_format: str) -> Iterator[Issue]:
         errors = write_errors()
         for message in sorted(set(errors.values())):
             servers = [server for server in system.all_servers(catalog) if errors.get(server.server_id) == message]
@@ -65,7 +65,7 @@ def log_write_issues(system: SystemTables, write_errors: Callable[[], Mapping[st
                 f"{', '.join(server.name for server in servers)}.\n\nThe error message reported is: {message}\n\n"
                 "Please fix the problem that is preventing the server from writing to their log file. This issue will "
                 "go away the next time the server successfully writes to the log file.",
-                {"message": message, "servers": [server.identifier(form) for server in servers]},
+                {"message": message, "servers": [server.identifier(identifier_format) for server in servers]},
             )
 
     return find
@@ -74,7 +74,7 @@ def log_write_issues(system: SystemTables, write_errors: Callable[[], Mapping[st
 def cluster_issues(system: SystemTables) -> FindIssues:
     """Finds the issue of a cluster without a leader."""
 
-    def find(catalog: Catalog, form: str) -> Iterator[Issue]:
+    def find(catalog: Catalog, identifier_format: str) -> Iterator[Issue]:
         servers = system.all_servers(catalog)
         if has_leader(servers):
             return
@@ -82,7 +82,9 @@ def cluster_issues(system: SystemTables) -> FindIssues:
         text = "The cluster has no leader: writes fail, and reads may be outdated."
         if missing:
             text += f" A majority of its voters is needed. Unreachable: {', '.join(server.name for server in missing)}."
-        yield Issue(LEADERLESS, "", True, text, {"not_reached": [server.identifier(form) for server in missing]})
+        yield Issue(
+            LEADERLESS, "", True, text, {"not_reached": [server.identifier(identifier_format) for server in missing]}
+        )
 
     return find
 
@@ -90,7 +92,7 @@ def cluster_issues(system: SystemTables) -> FindIssues:
 def table_availability_issues(system: SystemTables) -> FindIssues:
     """Finds an issue for each table while servers are unreachable or there is no leader (issues/table.cc)."""
 
-    def find(catalog: Catalog, form: str) -> Iterator[Issue]:
+    def find(catalog: Catalog, identifier_format: str) -> Iterator[Issue]:
         servers = system.all_servers(catalog)
         is_available = has_leader(servers)
         if is_available and all(server.is_reachable for server in servers):
@@ -113,9 +115,9 @@ def table_availability_issues(system: SystemTables) -> FindIssues:
                 not is_available,
                 f"Table `{name}` is available for {availability}.\nThe servers that are not ready are:{not_ready}",
                 {
-                    "db": database_identifier(catalog, table, form),
-                    "table": table.uuid if form == "uuid" else table.name,
-                    **table_availability(servers, table, form),
+                    "db": database_identifier(catalog, table, identifier_format),
+                    "table": table.uuid if identifier_format == "uuid" else table.name,
+                    **table_availability(servers, table, identifier_format),
                 },
             )
 

@@ -65,24 +65,24 @@ class JobsTable:
         """Records the start time of a secondary index build."""
         self._building_since[index_id] = self._seconds()
 
-    def _rows(self, env: Env, form: str) -> Iterator[Row]:
-        servers = [self._system.own(env.data.catalog).identifier(form)]
+    def _rows(self, env: Env, identifier_format: str) -> Iterator[Row]:
+        servers = [self._system.own(env.data.catalog).identifier(identifier_format)]
         for queries in self._queries:
             for query in queries.running():
                 if _may_see(env, query):
                     yield {**_query_row(query), "servers": servers}
         if env.permissions is None:
-            yield from self._index_builds(env, form, servers)
+            yield from self._index_builds(env, identifier_format, servers)
             if self._sizes().get("running_compactions"):
                 yield {
                     "duration_sec": None,
-                    "id": ["disk_compaction", str(uuid5(COMPACTION_JOB_NAMESPACE, self._system.site.server_id))],
+                    "id": ["disk_compaction", str(uuid5(COMPACTION_JOB_NAMESPACE, self._system.server_info.server_id))],
                     "info": {},
                     "servers": servers,
                     "type": "disk_compaction",
                 }
 
-    def _index_builds(self, env: Env, form: str, servers: list[str]) -> Iterator[Row]:
+    def _index_builds(self, env: Env, identifier_format: str, servers: list[str]) -> Iterator[Row]:
         now_s = self._seconds()
         building = set()
         for table in env.data.catalog.tables.values():
@@ -94,10 +94,10 @@ class JobsTable:
                     "duration_sec": now_s - self._building_since.get(index.index_id, self._started_s),
                     "id": ["index_construction", str(uuid5(INDEX_JOB_NAMESPACE, table.uuid + index.name))],
                     "info": {
-                        "db": database_identifier(env.data.catalog, table, form),
+                        "db": database_identifier(env.data.catalog, table, identifier_format),
                         "index": index.name,
                         "progress": env.data.index_progress(index.index_id),
-                        "table": table.uuid if form == "uuid" else table.name,
+                        "table": table.uuid if identifier_format == "uuid" else table.name,
                     },
                     "servers": servers,
                     "type": "index_construction",

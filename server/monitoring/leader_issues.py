@@ -20,7 +20,7 @@ def share_leader_issues(
 ) -> FindIssues:
     """Finds the leader's issues. `found` returns this member's own, used on the leader or if none were received."""
 
-    def find(catalog: Catalog, form: str) -> Iterator[Issue]:
+    def find(catalog: Catalog, identifier_format: str) -> Iterator[Issue]:
         leader = cluster.leader_id
         received = None if leader is None or leader == cluster.member_id else shared_status.of(leader, subject)
         yield from found() if received is None else (Issue(*fields) for fields in received)

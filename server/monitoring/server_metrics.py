@@ -17,10 +17,10 @@ from prometheus_client.registry import Collector
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.issue import Issue
-from rewinddb.model.users import current_grants
+from rewinddb.model.users import SYSTEM_DB_UUID, current_grants
 from rewinddb.proxy.metrics import ClientsCollector
 from rewinddb.proxy.pages import HttpContent
-from rewinddb.reql.permissions import ADMIN, SYSTEM_DB, SYSTEM_DB_UUID
+from rewinddb.reql.permissions import ADMIN, SYSTEM_DB
 from rewinddb.server import VERSION
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.health import UNREACHABLE
@@ -37,7 +37,7 @@ def monitoring_pages(context: ServerContext, *collectors: Collector) -> HttpCont
     health = HealthCollector(context.cluster, lambda: context.issues.current(catalog), context.directory.path)
     for collector in (*collectors, health, ClientsCollector(context.clients), ServerCollector(context)):
         registry.register(collector)
-    return HttpContent(context.system_tables.site.name, registry, partial(_may_read, catalog))
+    return HttpContent(context.system_tables.server_info.name, registry, partial(_may_read, catalog))
 
 
 def _may_read(catalog: Catalog, user: str, database: str, table: str) -> bool:

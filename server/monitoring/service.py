@@ -67,7 +67,7 @@ def add_monitoring(
     issues.add(log_write_issues(system, lambda: _write_errors(cluster, shared_status, recent_log)))
     issues.add(cluster_issues(system))
     issues.add(table_availability_issues(system))
-    issues.add(lambda catalog, form: _issues_of_servers(cluster, shared_status, local_issues))
+    issues.add(lambda catalog, identifier_format: _issues_of_servers(cluster, shared_status, local_issues))
     shared_status.publish(LOCAL_ISSUES, lambda: msgspec.to_builtins(list(local_issues())))
     shared_status.publish(WRITE_ERROR, lambda: recent_log.write_error)
     stats = StatsTable(
@@ -94,13 +94,13 @@ def processes_table(
 ) -> SystemTable:
     """The unlisted table of each server's main process and readers. `own` returns the rows of this server."""
 
-    def rows(env: Env, form: str) -> Iterator[Row]:
-        me = system.site.server_id
+    def rows(env: Env, identifier_format: str) -> Iterator[Row]:
+        me = system.server_info.server_id
         servers = {server.server_id: server for server in system.all_servers(env.data.catalog) if server.is_reachable}
         results = {**call_members(env, PROCESSES, "", servers.keys() - {me}), me: own()}
         for server_id, processes in results.items():
             for process in processes:
-                name = servers[server_id].identifier(form)
+                name = servers[server_id].identifier(identifier_format)
                 yield {"id": [server_id, process["pid"]], "server": name, **process}
 
     return SystemTable(PROCESSES, rows, write=refuse_writes(PROCESSES, "system table"))

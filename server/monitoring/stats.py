@@ -122,23 +122,23 @@ class StatsTable:
     def _collect(self, env: Env, about: str, servers: Iterable[ClusterServer]) -> StatsByServer:
         """Collects the statistics of those `servers` that reply."""
         ids = {server.server_id for server in servers}
-        own = self._system.site.server_id
+        own = self._system.server_info.server_id
         results = dict(self._call_members(env, STATS, about, ids - {own}))
         return {**results, own: self.metrics(about)} if own in ids else results
 
-    def _rows(self, env: Env, form: str) -> Iterator[Row]:
+    def _rows(self, env: Env, identifier_format: str) -> Iterator[Row]:
         catalog = env.data.catalog
         servers = [server for server in self._system.all_servers(catalog) if server.is_reachable]
         results = self._collect(env, EVERYTHING, servers)
         yield _cluster_row(results)
         for server in servers:
-            yield _server_row(results, server, form)
+            yield _server_row(results, server, identifier_format)
         for table in catalog.tables.values():
-            yield _table_row(results, catalog, table, form)
+            yield _table_row(results, catalog, table, identifier_format)
             for server in servers:
-                yield _table_on_server_row(results, catalog, table, server, form)
+                yield _table_on_server_row(results, catalog, table, server, identifier_format)
 
-    def _row(self, env: Env, key: Any, form: str) -> Row | None:
+    def _row(self, env: Env, key: Any, identifier_format: str) -> Row | None:
         if key.__class__ is not list or not key:
             return None
         kind, *ids = key
@@ -152,18 +152,20 @@ class StatsTable:
             return _history_row(self._collect(env, HISTORY, servers.values()))
         if kind == SERVER and len(ids) == 1 and ids[0] in servers:
             server = servers[ids[0]]
-            return _server_row(self._collect(env, SERVER, [server]), server, form)
+            return _server_row(self._collect(env, SERVER, [server]), server, identifier_format)
         if kind == REACTOR and len(ids) == 1 and ids[0] in servers:
             server = servers[ids[0]]
-            return _reactor_row(self._collect(env, REACTOR, [server]), server, form)
+            return _reactor_row(self._collect(env, REACTOR, [server]), server, identifier_format)
         table = catalog.tables_by_uuid.get(ids[0]) if ids else None
         if table is None:
             return None
         if kind == "table" and len(ids) == 1:
-            return _table_row(self._collect(env, table.uuid, servers.values()), catalog, table, form)
+            return _table_row(self._collect(env, table.uuid, servers.values()), catalog, table, identifier_format)
         if kind == "table_server" and len(ids) == 2 and ids[1] in servers:
             server = servers[ids[1]]
-            return _table_on_server_row(self._collect(env, table.uuid, [server]), catalog, table, server, form)
+            return _table_on_server_row(
+                self._collect(env, table.uuid, [server]), catalog, table, server, identifier_format
+            )
         return None
 
 
@@ -178,35 +180,35 @@ def _history_row(results: StatsByServer) -> Row:
     return {"id": [HISTORY], "interval_s": INTERVAL_S, **sums}
 
 
-def _server_row(results: StatsByServer, server: ClusterServer, form: str) -> Row:
-    row = {"id": [SERVER, server.server_id], "server": server.identifier(form)}
+def _server_row(results: StatsByServer, server: ClusterServer, identifier_format: str) -> Row:
+    row = {"id": [SERVER, server.server_id], "server": server.identifier(identifier_format)}
     engine = results.get(server.server_id, {}).get(SERVER)
     return {**row, "error": TIMEOUT_MESSAGE} if engine is None else {**row, "query_engine": engine}
 
 
-def _reactor_row(results: StatsByServer, server: ClusterServer, form: str) -> Row:
-    row = {"id": [REACTOR, server.server_id], "server": server.identifier(form)}
+def _reactor_row(results: StatsByServer, server: ClusterServer, identifier_format: str) -> Row:
+    row = {"id": [REACTOR, server.server_id], "server": server.identifier(identifier_format)}
     return {**row, **results.get(server.server_id, {}).get(REACTOR, {"error": TIMEOUT_MESSAGE})}
 
 
-def _table_row(results: StatsByServer, catalog: Catalog, table: Table, form: str) -> Row:
+def _table_row(results: StatsByServer, catalog: Catalog, table: Table, identifier_format: str) -> Row:
     engines = [metrics[table.uuid]["query_engine"] for metrics in results.values() if table.uuid in metrics]
     return {
-        "db": database_identifier(catalog, table, form),
+        "db": database_identifier(catalog, table, identifier_format),
         "id": ["table", table.uuid],
         "query_engine": _sums(engines, _TABLE_FIELDS),
-        "table": table.uuid if form == "uuid" else table.name,
+        "table": table.uuid if identifier_format == "uuid" else table.name,
     }
 
 
 def _table_on_server_row(
-    results: StatsByServer, catalog: Catalog, table: Table, server: ClusterServer, form: str
+    results: StatsByServer, catalog: Catalog, table: Table, server: ClusterServer, identifier_format: str
 ) -> Row:
     return {
-        "db": database_identifier(catalog, table, form),
+        "db": database_identifier(catalog, table, identifier_format),
         "id": ["table_server", table.uuid, server.server_id],
-        "server": server.identifier(form),
-        "table": table.uuid if form == "uuid" else table.name,
+        "server": server.identifier(identifier_format),
+        "table": table.uuid if identifier_format == "uuid" else table.name,
         **results.get(server.server_id, {}).get(table.uuid, {"error": TIMEOUT_MESSAGE}),
     }
 

@@ -66,7 +66,7 @@ class DriverService:
     """The driver connections of one process and their housekeeping.
 
     Args:
-        site: Returns this server's `ServerInfo`.
+        server_info: Returns this server's `ServerInfo`.
         catalog: The catalog as applied in this process.
         latest_catalog: Returns the same catalog, brought up to date for a login.
         others: The connections of the other processes.
@@ -77,7 +77,7 @@ class DriverService:
         self,
         settings: Settings,
         *,
-        site: Callable[[], ServerInfo],
+        server_info: Callable[[], ServerInfo],
         login_secret: str,
         evaluator: Evaluator,
         feeds: FeedHub,
@@ -90,7 +90,7 @@ class DriverService:
         feed_target: Callable[[], SendConnection | None] | None = None,
         auth_servers: AuthServers = NO_AUTH_SERVERS,
     ) -> None:
-        self._site = site
+        self._site = server_info
         self._feeds = feeds
         self._catalog = catalog
         self.clients = Clients(
@@ -100,8 +100,8 @@ class DriverService:
             ),
             fibers,
             timers,
-            site().server_id,
-            site().name,
+            server_info().server_id,
+            server_info().name,
             limits_of(settings),
             server_version=RETHINKDB_VERSION,
             waited_s=cpu_wait_s,
@@ -153,5 +153,5 @@ class DriverService:
 
     def update_server_name(self) -> None:
         """Updates the server name reported to drivers."""
-        site = self._site()
-        self.clients.set_server(site.server_id, configured_server(site, self._catalog).name)
+        server_info = self._site()
+        self.clients.set_server(server_info.server_id, configured_server(server_info, self._catalog).name)

@@ -30,7 +30,7 @@ class ReaderSetup(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         settings: The server's settings, as nested mappings.
-        site: The server's identity.
+        server_info: The server's identity.
         lineage: The ID of the history that its log belongs to.
         rows: The directory of the initial checkpoint.
         log: The directory of the server's WAL.
@@ -40,7 +40,7 @@ class ReaderSetup(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     settings: dict[str, Any]
-    site: ServerInfo
+    server_info: ServerInfo
     lineage: str
     login_secret: str
     rows: str

@@ -59,14 +59,14 @@ class ReaderSetupFactory:
         settings: Settings,
         memory: MemoryPlan,
         data_directory: DataDirectory,
-        site: Callable[[], ServerInfo],
+        server_info: Callable[[], ServerInfo],
         make_forwarder: ForwarderFactory,
         make_peer: Callable[[ReaderChannel], ScanPeer],
     ) -> None:
         self._settings: dict[str, Any] = msgspec.to_builtins(settings)
         self._memory = memory
         self._data_directory = data_directory
-        self._site = site
+        self._site = server_info
         self.lock = data_directory.lock  # descriptor of the data directory's lock
         self.make_forwarder = make_forwarder
         self.make_peer = make_peer
@@ -76,7 +76,7 @@ class ReaderSetupFactory:
         identity = self._data_directory.identity
         return ReaderSetup(
             settings=self._settings,
-            site=self._site(),
+            server_info=self._site(),
             lineage=identity.cluster_id,
             login_secret=identity.login_secret,
             rows=str(rows),

@@ -40,11 +40,11 @@ class SystemTables:
 
     def __init__(
         self,
-        site: ServerInfo,
+        server_info: ServerInfo,
         make_credential: MakeCredential = derive_inline,
         list_servers: ListServers = single_server,
     ) -> None:
-        self._registry = registry = ServerRegistry(site, list_servers)
+        self._registry = registry = ServerRegistry(server_info, list_servers)
         self._tables: dict[str, SystemTable] = {}
         self._names: dict[str, str] = {}  # by UUID
         self._make_credential = make_credential
@@ -69,13 +69,13 @@ class SystemTables:
         return credential
 
     @property
-    def site(self) -> ServerInfo:
+    def server_info(self) -> ServerInfo:
         """This server's `ServerInfo`, which is replaced once its ports are known."""
-        return self._registry.site
+        return self._registry.server_info
 
-    @site.setter
-    def site(self, site: ServerInfo) -> None:
-        self._registry.site = site
+    @server_info.setter
+    def server_info(self, server_info: ServerInfo) -> None:
+        self._registry.server_info = server_info
 
     def add(self, *tables: SystemTable) -> None:
         """Registers tables."""
@@ -139,7 +139,7 @@ def scratch_table() -> SystemTable:
     """`_debug_scratch`, an in-memory table that accepts any row, for testing system tables."""
     stored: dict[bytes, Row] = {}
 
-    def rows(env: Env, form: str) -> Iterable[Row]:
+    def rows(env: Env, identifier_format: str) -> Iterable[Row]:
         return stored.values()
 
     def write(change: RowChange) -> Row | None:

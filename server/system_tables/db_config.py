@@ -21,11 +21,11 @@ def db_config_row(database: Database) -> Row:
     return {"id": database.uuid, "name": database.name}
 
 
-def _rows(env: Env, form: str) -> Iterator[Row]:
+def _rows(env: Env, identifier_format: str) -> Iterator[Row]:
     return map(db_config_row, env.data.catalog.databases.values())
 
 
-def _row(env: Env, key: Any, form: str) -> Row | None:
+def _row(env: Env, key: Any, identifier_format: str) -> Row | None:
     database = env.data.catalog.databases_by_uuid.get(key) if key.__class__ is str else None
     return None if database is None else db_config_row(database)
 

@@ -92,9 +92,9 @@ def set_of(value: Any, read: Callable[[Any], T]) -> set[T]:
     return out
 
 
-def database(value: Any, catalog: Catalog, form: str) -> Database:
-    """A database by name, or by UUID if `form` says so."""
-    if form == "uuid":
+def database(value: Any, catalog: Catalog, identifier_format: str) -> Database:
+    """A database by name, or by UUID if `identifier_format` says so."""
+    if identifier_format == "uuid":
         found = catalog.databases_by_uuid.get(uuid(value))
         if found is None:
             raise ReqlOpFailedError(f"There is no database with UUID `{value}`.")

@@ -13,17 +13,9 @@ from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.users import USERS, Scope, Target, UserGrants
+from rewinddb.model.users import SYSTEM_DB_UUID, USERS, Scope, Target, UserGrants
 from rewinddb.reql.env import Env
-from rewinddb.reql.permissions import (
-    ADMIN,
-    GLOBAL,
-    LOCAL,
-    SYSTEM_DB,
-    SYSTEM_DB_UUID,
-    apply_grant,
-    reject_unexpected_keys,
-)
+from rewinddb.reql.permissions import ADMIN, GLOBAL, LOCAL, SYSTEM_DB, apply_grant, reject_unexpected_keys
 from rewinddb.server.system_tables import fields
 from rewinddb.server.system_tables.server_info import Row
 from rewinddb.server.system_tables.table import RowChange, SystemTable
@@ -35,22 +27,22 @@ SystemTableName = Callable[[str], str | None]
 def permissions_table(name_of: SystemTableName) -> SystemTable:
     """`name_of` resolves grants on system tables, which are not in the catalog."""
 
-    def rows(env: Env, form: str) -> Iterator[Row]:
-        return _rows(_IdentifierFormatter(env.data.catalog, name_of, form))
+    def rows(env: Env, identifier_format: str) -> Iterator[Row]:
+        return _rows(_IdentifierFormatter(env.data.catalog, name_of, identifier_format))
 
     def write(change: RowChange) -> Row | None:
-        return _write(change, _IdentifierFormatter(change.catalog, name_of, change.form))
+        return _write(change, _IdentifierFormatter(change.catalog, name_of, change.identifier_format))
 
     return SystemTable("permissions", rows, write=write, is_listed=True, changes_catalog=True)
 
 
 @dataclass(frozen=True, slots=True)
 class _IdentifierFormatter:
-    """Formats database and table identifiers for rows. `form` is "name" or "uuid"."""
+    """Formats database and table identifiers for rows. `identifier_format` is "name" or "uuid"."""
 
     catalog: Catalog
     name_of: SystemTableName
-    form: str
+    identifier_format: str
 
     def database_of(self, table: str) -> str | None:
         """The UUID of a table's database; None if there is no such table."""
@@ -60,7 +52,7 @@ class _IdentifierFormatter:
         return None if self.name_of(table) is None else SYSTEM_DB_UUID
 
     def database(self, uuid: str) -> str:
-        if self.form == "uuid":
+        if self.identifier_format == "uuid":
             return uuid
         if uuid == SYSTEM_DB_UUID:
             return SYSTEM_DB
@@ -68,7 +60,7 @@ class _IdentifierFormatter:
         return "__deleted_database__" if database is None else database.name
 
     def table(self, uuid: str) -> str:
-        if self.form == "uuid":
+        if self.identifier_format == "uuid":
             return uuid
         return self.name_of(uuid) or self.catalog.tables_by_uuid[uuid].name
 
@@ -160,6 +152,6 @@ def _check_names(new: Row, names: _IdentifierFormatter, user: str, target: Targe
             continue
         given = new[name]
         if name != "user":
-            given = fields.uuid(given) if names.form == "uuid" else fields.name(given, f"{name} name")
+            given = fields.uuid(given) if names.identifier_format == "uuid" else fields.name(given, f"{name} name")
         if given != expected:
             raise ReqlOpFailedError(f"The key `{name}` does not match the primary key.")

@@ -59,7 +59,7 @@ class ClusterServer:
         connected_to: The IDs of the servers that it is connected to.
     """
 
-    site: ServerInfo
+    server_info: ServerInfo
     tags: tuple[str, ...]
     cache_size_mb: CacheSize
     is_voter: bool = True
@@ -69,55 +69,55 @@ class ClusterServer:
 
     @property
     def server_id(self) -> str:
-        return self.site.server_id
+        return self.server_info.server_id
 
     @property
     def name(self) -> str:
-        return self.site.name
+        return self.server_info.name
 
     @property
     def tagged(self) -> TaggedServer:
         return TaggedServer(self.name, frozenset(self.tags))
 
-    def identifier(self, form: str) -> str:
-        """By name, or by UUID if `form` says so."""
-        return self.server_id if form == "uuid" else self.name
+    def identifier(self, identifier_format: str) -> str:
+        """By name, or by UUID if `identifier_format` says so."""
+        return self.server_id if identifier_format == "uuid" else self.name
 
 
-def configured_server(site: ServerInfo, catalog: Catalog, **status: Any) -> ClusterServer:
+def configured_server(server_info: ServerInfo, catalog: Catalog, **status: Any) -> ClusterServer:
     """A server with its current configuration. `status` supplies further `ClusterServer` fields."""
-    config = SERVERS.get(catalog, site.server_id) or ServerConfig(name=site.name)
-    site = site if config.name == site.name else replace(site, name=config.name)
-    return ClusterServer(site, config.tags, config.cache_size_mb, **status)
+    config = SERVERS.get(catalog, server_info.server_id) or ServerConfig(name=server_info.name)
+    server_info = server_info if config.name == server_info.name else replace(server_info, name=config.name)
+    return ClusterServer(server_info, config.tags, config.cache_size_mb, **status)
 
 
 ListServers = Callable[[ServerInfo, Catalog], list[ClusterServer]]
-"""(this server's site, catalog) -> all servers of the cluster, by id."""
+"""(this server's info, catalog) -> all servers of the cluster, by id."""
 
 
-def single_server(site: ServerInfo, catalog: Catalog) -> list[ClusterServer]:
+def single_server(server_info: ServerInfo, catalog: Catalog) -> list[ClusterServer]:
     """The servers of a cluster of one."""
-    return [configured_server(site, catalog)]
+    return [configured_server(server_info, catalog)]
 
 
-def database_identifier(catalog: Catalog, table: Table, form: str) -> str:
-    """A table's database by name, or by UUID if `form` says so."""
-    return table.database if form == "uuid" else catalog.databases_by_uuid[table.database].name
+def database_identifier(catalog: Catalog, table: Table, identifier_format: str) -> str:
+    """A table's database by name, or by UUID if `identifier_format` says so."""
+    return table.database if identifier_format == "uuid" else catalog.databases_by_uuid[table.database].name
 
 
 @dataclass(slots=True)
 class ServerRegistry:
-    """One per server. `site` is replaced once the ports are known; `list_servers` lists all servers.
+    """One per server. `server_info` is replaced once the ports are known; `list_servers` lists all servers.
 
     Every server holds a replica of every table, with the same role that it has in the cluster.
     """
 
-    site: ServerInfo
+    server_info: ServerInfo
     list_servers: ListServers = single_server
 
     def servers(self, catalog: Catalog) -> list[ClusterServer]:
         """All servers of the cluster, by id."""
-        return self.list_servers(self.site, catalog)
+        return self.list_servers(self.server_info, catalog)
 
     def reachable(self, catalog: Catalog) -> list[ClusterServer]:
         """The reachable servers."""
@@ -125,4 +125,4 @@ class ServerRegistry:
 
     def own(self, catalog: Catalog) -> ClusterServer:
         """This server."""
-        return configured_server(self.site, catalog)
+        return configured_server(self.server_info, catalog)

@@ -49,7 +49,7 @@ def server_config_row(server: ClusterServer) -> Row:
 
 
 def server_config_table(registry: ServerRegistry) -> SystemTable:
-    def rows(env: Env, form: str) -> Iterator[Row]:
+    def rows(env: Env, identifier_format: str) -> Iterator[Row]:
         return map(server_config_row, registry.reachable(env.data.catalog))
 
     def write(change: RowChange) -> Row | None:
@@ -114,44 +114,46 @@ def _check_collision(servers: list[ClusterServer], server_id: str, old: str, new
 
 
 def server_status_table(registry: ServerRegistry) -> SystemTable:
-    def rows(env: Env, form: str) -> Iterator[Row]:
+    def rows(env: Env, identifier_format: str) -> Iterator[Row]:
         servers = registry.servers(env.data.catalog)
-        return (_server_status_row(server, servers, form) for server in servers if server.is_reachable)
+        return (_server_status_row(server, servers, identifier_format) for server in servers if server.is_reachable)
 
     return SystemTable("server_status", rows, is_listed=True)
 
 
-def _canonical_addresses(site: ServerInfo) -> list[Row]:
-    advertised = ((host, port or site.cluster_port) for host, port in site.advertised)
-    found = dict.fromkeys([*advertised, *((host, site.cluster_port) for host in site.addresses)])
-    return [{"host": host, "port": port} for host, port in found or [(site.hostname, site.cluster_port)]]
+def _canonical_addresses(server_info: ServerInfo) -> list[Row]:
+    advertised = ((host, port or server_info.cluster_port) for host, port in server_info.advertised)
+    found = dict.fromkeys([*advertised, *((host, server_info.cluster_port) for host in server_info.addresses)])
+    return [{"host": host, "port": port} for host, port in found or [(server_info.hostname, server_info.cluster_port)]]
 
 
-def _server_status_row(server: ClusterServer, servers: list[ClusterServer], form: str) -> Row:
-    site = server.site
+def _server_status_row(server: ClusterServer, servers: list[ClusterServer], identifier_format: str) -> Row:
+    server_info = server.server_info
     network = {
-        "canonical_addresses": _canonical_addresses(site),
-        "cluster_port": site.cluster_port,
+        "canonical_addresses": _canonical_addresses(server_info),
+        "cluster_port": server_info.cluster_port,
         "connected_to": {
-            other.identifier(form): other.server_id in server.connected_to for other in servers if other is not server
+            other.identifier(identifier_format): other.server_id in server.connected_to
+            for other in servers
+            if other is not server
         },
-        "hostname": site.hostname,
-        "http_admin_port": site.http_port or "<no http admin>",
-        "reql_port": site.driver_port,
-        "time_connected": make_time(site.started),
+        "hostname": server_info.hostname,
+        "http_admin_port": server_info.http_port or "<no http admin>",
+        "reql_port": server_info.driver_port,
+        "time_connected": make_time(server_info.started),
     }
     process = {
-        "argv": list(site.argv),
-        "cache_size_mb": site.cache_mb,
-        "pid": site.pid,
-        "time_started": make_time(site.started),
-        "version": site.version,
+        "argv": list(server_info.argv),
+        "cache_size_mb": server_info.cache_mb,
+        "pid": server_info.pid,
+        "time_started": make_time(server_info.started),
+        "version": server_info.version,
     }
-    return {"id": site.server_id, "name": site.name, "network": network, "process": process}
+    return {"id": server_info.server_id, "name": server_info.name, "network": network, "process": process}
 
 
 def cluster_config_table() -> SystemTable:
-    def rows(env: Env, form: str) -> list[Row]:
+    def rows(env: Env, identifier_format: str) -> list[Row]:
         changed = CLUSTER_CONFIG.get(env.data.catalog, "heartbeat")
         seconds = HEARTBEAT_S if changed is None else changed.heartbeat_timeout_secs
         return [{"heartbeat_timeout_secs": seconds, "id": "heartbeat"}]

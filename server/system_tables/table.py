@@ -19,8 +19,9 @@ from rewinddb.model import order
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.users import SYSTEM_DB_UUID
 from rewinddb.reql.env import Env
-from rewinddb.reql.permissions import ADMIN, SYSTEM_DB, SYSTEM_DB_UUID
+from rewinddb.reql.permissions import ADMIN, SYSTEM_DB
 from rewinddb.reql.stored_tables import SystemTableRows
 from rewinddb.server.system_tables.server_info import Row
 
@@ -34,7 +35,7 @@ class RowChange:
     Attributes:
         old, new: The current and the requested row; None for an absent row.
         is_key_generated: The insert generated the primary key.
-        form: The identifier format, "name" or "uuid".
+        identifier_format: "name" or "uuid".
         catalog: The latest catalog, which cannot change during the write.
         unused: Allocates a table or index ID.
         effects: The table's `write` appends its catalog effects here.
@@ -47,7 +48,7 @@ class RowChange:
     old: Row | None
     new: Row | None
     is_key_generated: bool
-    form: str
+    identifier_format: str
     catalog: Catalog
     unused: Callable[[], int]
     effects: list[Effect] = field(default_factory=list)
@@ -125,7 +126,7 @@ class SystemTableSource:
         self.primary_key = definition.key
         self.is_append_only = definition.is_append_only
         self.reflects_catalog = definition.changes_catalog
-        self._form = identifier_format
+        self._identifier_format = identifier_format
 
     # -- reads
 
@@ -146,13 +147,17 @@ class SystemTableSource:
         env.prepare_read()
         find = self.definition.row
         if find is not None:
-            return find(env, key, self._form)
+            return find(env, key, self._identifier_format)
         name = self.primary_key
-        return next((row for row in self.definition.rows(env, self._form) if order.equal(row[name], key)), None)
+        return next(
+            (row for row in self.definition.rows(env, self._identifier_format) if order.equal(row[name], key)), None
+        )
 
     def _all(self, env: Env) -> list[Row]:
         env.prepare_read()
-        return sorted(self.definition.rows(env, self._form), key=lambda row: order.sort_key(row[self.primary_key]))
+        return sorted(
+            self.definition.rows(env, self._identifier_format), key=lambda row: order.sort_key(row[self.primary_key])
+        )
 
     def get(self, env: Env, key: Any) -> bytes | None:
         self.require(env, "read")

@@ -26,9 +26,11 @@ from rewinddb.server.system_tables.table_constraints import change_constraints, 
 WRONG_FORMAT = "The change you're trying to make to `rethinkdb.table_config` has the wrong format. "
 
 
-def table_config_row(registry: ServerRegistry, catalog: Catalog, table: Table, form: str = "name") -> Row:
+def table_config_row(registry: ServerRegistry, catalog: Catalog, table: Table, identifier_format: str = "name") -> Row:
     """A row of `table_config`, which is also the result of `config`."""
-    return _config_row(_shard_config(registry, catalog, form), catalog, table, table.options, form)
+    return _config_row(
+        _shard_config(registry, catalog, identifier_format), catalog, table, table.options, identifier_format
+    )
 
 
 def planned_row(registry: ServerRegistry, catalog: Catalog, table: Table, shards: int) -> Row:
@@ -38,20 +40,20 @@ def planned_row(registry: ServerRegistry, catalog: Catalog, table: Table, shards
     )
 
 
-def _shard_config(registry: ServerRegistry, catalog: Catalog, form: str) -> Row:
+def _shard_config(registry: ServerRegistry, catalog: Catalog, identifier_format: str) -> Row:
     """The replica placement, which is the same for every shard of every table."""
     servers = registry.servers(catalog)
     leader = next((server for server in servers if server.is_leader), None) or registry.own(catalog)
     return {
-        "nonvoting_replicas": [server.identifier(form) for server in servers if not server.is_voter],
-        "primary_replica": leader.identifier(form),
-        "replicas": [server.identifier(form) for server in servers],
+        "nonvoting_replicas": [server.identifier(identifier_format) for server in servers if not server.is_voter],
+        "primary_replica": leader.identifier(identifier_format),
+        "replicas": [server.identifier(identifier_format) for server in servers],
     }
 
 
-def _config_row(shard: Row, catalog: Catalog, table: Table, options: dict[str, Any], form: str) -> Row:
+def _config_row(shard: Row, catalog: Catalog, table: Table, options: dict[str, Any], identifier_format: str) -> Row:
     return {
-        "db": database_identifier(catalog, table, form),
+        "db": database_identifier(catalog, table, identifier_format),
         "durability": options.get("durability", "hard"),
         "id": table.uuid,
         "indexes": sorted(table.indexes),
@@ -86,14 +88,16 @@ class TableConfigTable:
     def definition(self) -> SystemTable:
         return SystemTable("table_config", self._rows, self._row, self._write, is_listed=True, changes_catalog=True)
 
-    def _rows(self, env: Env, form: str) -> Iterator[Row]:
+    def _rows(self, env: Env, identifier_format: str) -> Iterator[Row]:
         catalog = env.data.catalog
-        shard = _shard_config(self._registry, catalog, form)
-        return (_config_row(shard, catalog, table, table.options, form) for table in catalog.tables.values())
+        shard = _shard_config(self._registry, catalog, identifier_format)
+        return (
+            _config_row(shard, catalog, table, table.options, identifier_format) for table in catalog.tables.values()
+        )
 
-    def _row(self, env: Env, key: Any, form: str) -> Row | None:
+    def _row(self, env: Env, key: Any, identifier_format: str) -> Row | None:
         table = env.data.catalog.tables_by_uuid.get(key) if key.__class__ is str else None
-        return None if table is None else table_config_row(self._registry, env.data.catalog, table, form)
+        return None if table is None else table_config_row(self._registry, env.data.catalog, table, identifier_format)
 
     def _write(self, change: RowChange) -> Row | None:
         table = change.catalog.tables_by_uuid.get(change.key) if change.key.__class__ is str else None
@@ -144,7 +148,7 @@ class TableConfigTable:
         change.effects.append(
             (int(Kind.CREATE_TABLE), table.table_id, table.uuid, database.uuid, table.name, table.primary_key, options)
         )
-        return table_config_row(self._registry, change.catalog, table, change.form)
+        return table_config_row(self._registry, change.catalog, table, change.identifier_format)
 
     def _read(self, change: RowChange, table: Table | None) -> RequestedConfig:
         assert change.new is not None
@@ -155,7 +159,9 @@ class TableConfigTable:
         given = row.require("name")
         with fields.error_prefix("In `name`: "):
             name = fields.name(given, "table name")
-        config = RequestedConfig(name, fields.database(row.require("db"), change.catalog, change.form).uuid)
+        config = RequestedConfig(
+            name, fields.database(row.require("db"), change.catalog, change.identifier_format).uuid
+        )
         given = row.require("id")
         with fields.error_prefix("In `id`: "):
             fields.uuid(given)
@@ -179,7 +185,7 @@ class TableConfigTable:
 
     def _shards(self, given: Any, change: RowChange) -> int:
         servers = self._registry.servers(change.catalog)
-        shards = fields.array_of(given, lambda shard: _check_shard(shard, servers, change.form))
+        shards = fields.array_of(given, lambda shard: _check_shard(shard, servers, change.identifier_format))
         if not shards:
             raise ReqlOpFailedError("You must specify at least one shard.")
         if len(shards) > MAX_SHARDS:
@@ -221,25 +227,25 @@ def _check_write_hook(row: fields.FieldReader, table: Table | None) -> None:
         )
 
 
-def _check_shard(shard: Any, servers: list[ClusterServer], form: str) -> None:
+def _check_shard(shard: Any, servers: list[ClusterServer], identifier_format: str) -> None:
     row = fields.FieldReader(shard)
     given = row.require("replicas")
     with fields.error_prefix("In `replicas`: "):
-        replicas = _server_set(given, servers, form)
+        replicas = _server_set(given, servers, identifier_format)
     if not replicas:
         raise ReqlOpFailedError("You must specify at least one replica for each shard.")
     nonvoting: set[str] = set()
     if "nonvoting_replicas" in row:
         given = row.require("nonvoting_replicas")
         with fields.error_prefix("In `nonvoting_replicas`: "):
-            nonvoting = _server_set(given, servers, form)
+            nonvoting = _server_set(given, servers, identifier_format)
         if not nonvoting <= replicas:
             raise ReqlOpFailedError(
                 "Every server listed in the `nonvoting_replicas` field must also appear in `replicas`."
             )
     given = row.require("primary_replica")
     with fields.error_prefix("In `primary_replica`: "):
-        primary = _server(given, servers, form)
+        primary = _server(given, servers, identifier_format)
     if primary.server_id not in replicas:
         raise ReqlOpFailedError(
             f"The server listed in the `primary_replica` field (`{primary.name}`) must also appear in `replicas`."
@@ -249,17 +255,17 @@ def _check_shard(shard: Any, servers: list[ClusterServer], form: str) -> None:
     row.end()
 
 
-def _server_set(given: Any, servers: list[ClusterServer], form: str) -> set[str]:
+def _server_set(given: Any, servers: list[ClusterServer], identifier_format: str) -> set[str]:
     out = set()
-    for server in fields.array_of(given, lambda item: _server(item, servers, form)):
+    for server in fields.array_of(given, lambda item: _server(item, servers, identifier_format)):
         if server.server_id in out:
             raise ReqlOpFailedError(f"Server `{server.name}` is listed more than once.")
         out.add(server.server_id)
     return out
 
 
-def _server(given: Any, servers: list[ClusterServer], form: str) -> ClusterServer:
-    if form == "uuid":
+def _server(given: Any, servers: list[ClusterServer], identifier_format: str) -> ClusterServer:
+    if identifier_format == "uuid":
         server_id = fields.uuid(given, "server ID")
         found = next((server for server in servers if server.server_id == server_id), None)
         if found is None:

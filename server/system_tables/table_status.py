@@ -19,26 +19,26 @@ def has_leader(servers: list[ClusterServer]) -> bool:
     return any(server.is_leader for server in servers)
 
 
-def table_status_row(registry: ServerRegistry, catalog: Catalog, table: Table, form: str = "name") -> Row:
+def table_status_row(registry: ServerRegistry, catalog: Catalog, table: Table, identifier_format: str = "name") -> Row:
     """A row of `table_status`, which is also the result of `status`."""
-    return _status_row(registry.servers(catalog), catalog, table, form)
+    return _status_row(registry.servers(catalog), catalog, table, identifier_format)
 
 
-def _status_row(servers: list[ClusterServer], catalog: Catalog, table: Table, form: str) -> Row:
+def _status_row(servers: list[ClusterServer], catalog: Catalog, table: Table, identifier_format: str) -> Row:
     return {
-        "db": database_identifier(catalog, table, form),
+        "db": database_identifier(catalog, table, identifier_format),
         "id": table.uuid,
         "name": table.name,
-        **table_availability(servers, table, form),
+        **table_availability(servers, table, identifier_format),
     }
 
 
-def table_availability(servers: list[ClusterServer], table: Table, form: str) -> Row:
+def table_availability(servers: list[ClusterServer], table: Table, identifier_format: str) -> Row:
     """A table's replica states and availability."""
-    leaders = [server.identifier(form) for server in servers if server.is_leader]
+    leaders = [server.identifier(identifier_format) for server in servers if server.is_leader]
     reached = "ready" if leaders else "waiting_for_primary"
     replicas = [
-        {"server": server.identifier(form), "state": reached if server.is_reachable else "disconnected"}
+        {"server": server.identifier(identifier_format), "state": reached if server.is_reachable else "disconnected"}
         for server in servers
     ]
     shard = {"primary_replicas": leaders, "replicas": replicas}
@@ -55,13 +55,13 @@ def table_availability(servers: list[ClusterServer], table: Table, form: str) ->
 
 
 def table_status_table(registry: ServerRegistry) -> SystemTable:
-    def rows(env: Env, form: str) -> Iterator[Row]:
+    def rows(env: Env, identifier_format: str) -> Iterator[Row]:
         catalog = env.data.catalog
         servers = registry.servers(catalog)
-        return (_status_row(servers, catalog, table, form) for table in catalog.tables.values())
+        return (_status_row(servers, catalog, table, identifier_format) for table in catalog.tables.values())
 
-    def row(env: Env, key: Any, form: str) -> Row | None:
+    def row(env: Env, key: Any, identifier_format: str) -> Row | None:
         table = env.data.catalog.tables_by_uuid.get(key) if key.__class__ is str else None
-        return None if table is None else table_status_row(registry, env.data.catalog, table, form)
+        return None if table is None else table_status_row(registry, env.data.catalog, table, identifier_format)
 
     return SystemTable("table_status", rows, row, is_listed=True)

@@ -46,10 +46,10 @@ def derive_in_thread(env: Env, password: str, iterations: int | None) -> Credent
 
 
 def users_table(make: MakeCredential) -> SystemTable:
-    def rows(env: Env, form: str) -> Iterator[Row]:
+    def rows(env: Env, identifier_format: str) -> Iterator[Row]:
         return (_user_row(name, document) for name, document in USERS.all(env.data.catalog).items())
 
-    def row(env: Env, key: Any, form: str) -> Row | None:
+    def row(env: Env, key: Any, identifier_format: str) -> Row | None:
         document = USERS.get(env.data.catalog, key) if key.__class__ is str else None
         return None if document is None else _user_row(key, document)
 
@@ -164,7 +164,7 @@ def credentials_table() -> SystemTable:
     passwords (see Credential). These can verify a password but cannot be used to log in.
     """
 
-    def rows(env: Env, form: str) -> Iterator[Row]:
+    def rows(env: Env, identifier_format: str) -> Iterator[Row]:
         for name, document in USERS.all(env.data.catalog).items():
             if document.has_password:
                 yield {"id": name, **to_datum(Credential.from_document(document).to_document())}

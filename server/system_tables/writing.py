@@ -32,11 +32,11 @@ class SystemTableWriter:
 
     is_full: Final = False
 
-    def __init__(self, env: Env, stats: WriteStats, source: SystemTableSource, form: str) -> None:
+    def __init__(self, env: Env, stats: WriteStats, source: SystemTableSource, identifier_format: str) -> None:
         self._env = env
         self._stats = stats
         self._source = source
-        self._form = form
+        self._identifier_format = identifier_format
         self._write = source.definition.write or refuse_writes(source.name)
 
     def require_permission(self) -> None:
@@ -115,7 +115,9 @@ class _RowWrite:
         self.new = new = self._decide(old)
         if new is not None:
             check_row(source.primary_key, self._key, old, new)
-        self.change = change = RowChange(env, self._datum, old, new, self._key_is_made, writer._form, catalog, unused)
+        self.change = change = RowChange(
+            env, self._datum, old, new, self._key_is_made, writer._identifier_format, catalog, unused
+        )
         self.result = writer._write(change)
         return change.effects, None
 
@@ -124,7 +126,7 @@ class WritableSystemTableSource(SystemTableSource):
     """A system table source that also supports writes."""
 
     def writer(self, env: Env, stats: WriteStats) -> SystemTableWriter:
-        return SystemTableWriter(env, stats, self, self._form)
+        return SystemTableWriter(env, stats, self, self._identifier_format)
 
 
 def _outcome(old: Any, new: Any) -> str:

@@ -6,7 +6,8 @@ import pytest
 
 from rewinddb.backup.service.undo.request import UndoJob
 from rewinddb.cli.undo import format_undo
-from rewinddb.server.jobs.documents import Timestamp, to_datum
+from rewinddb.model.documents import to_datum
+from rewinddb.server.jobs.documents import Timestamp
 
 QUERY = {
     "query": "56",

@@ -104,7 +104,7 @@ class FakeServer(SmallWorld):
     def __init__(self, version="rethinkdb 2.4.4", has_views=True):
         super().__init__()
         self.views = Views(self.machine.store.view, self.now_s, self.now_s)
-        self.system = SystemTables(replace(self.system.site, version=version))
+        self.system = SystemTables(replace(self.system.server_info, version=version))
         if has_views:
             self.system.add(views_table(self.views))
         self.before = lambda recorded: None

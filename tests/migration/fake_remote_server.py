@@ -70,7 +70,7 @@ class FakeRemoteServer(SmallWorld):
 
     def __init__(self, version: str = "2.4.4") -> None:
         super().__init__()
-        self.system.site = replace(self.system.site, version=f"rethinkdb {version}")
+        self.system.server_info = replace(self.system.server_info, version=f"rethinkdb {version}")
         self._lock = threading.RLock()
         self.connections: list[Connection] = []
         self.queries: list[Any] = []

@@ -117,11 +117,13 @@ class SmallWorld:
         self.log = log = log or InstantLog(self.machine)
         self.fibers = fibers or InstantFibers()
         self.data = Replica(log, self.machine.store, log.pending, self.fibers, now_ms)
-        site = ServerInfo("51000000-0000-4000-8000-000000000000", "small", "host", "rethinkdb 2.4.4", 1, (), 0.0, 0.0)
-        self.system = SystemTables(site)
+        server_info = ServerInfo(
+            "51000000-0000-4000-8000-000000000000", "small", "host", "rethinkdb 2.4.4", 1, (), 0.0, 0.0
+        )
+        self.system = SystemTables(server_info)
         self.system.add(views_table(Views(self.machine.store.view, self.now_s, self.now_s)))
         self.traffic = TrafficTotals(self.now_s, lambda: (0, 0)).traffic
-        self.server_name, self.server_uuid = site.name, site.server_id
+        self.server_name, self.server_uuid = server_info.name, server_info.server_id
         self.lineage = "00"
         self.array_limit, self.durability = 100_000, "hard"
         self.permissions = PermissionsCache(self)

@@ -11,7 +11,7 @@ from rewinddb.model.constraints import features_in_use
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError
 from rewinddb.model.features import HISTORY_PERMISSION
-from rewinddb.model.users import current_grants
+from rewinddb.model.users import SYSTEM_DB_UUID, current_grants
 from rewinddb.reql.historical_permissions import (
     DROPPED_GRANTS,
     MAX_EVICTABLE_RECORDS,
@@ -23,7 +23,6 @@ from rewinddb.reql.historical_permissions import (
     restored_scope,
     successor_effect,
 )
-from rewinddb.reql.permissions import SYSTEM_DB_UUID
 from rewinddb.server.data.views import ViewData
 from rewinddb.server.system_tables.table import system_table_uuid
 from tests.reql.conftest import SmallWorld

@@ -16,9 +16,9 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError
 from rewinddb.model.scratch_databases import SCRATCH_UUID
-from rewinddb.model.users import UserGrants, current_grants
+from rewinddb.model.users import SYSTEM_DB_UUID, UserGrants, current_grants
 from rewinddb.reql.feeds.hub import FeedHub
-from rewinddb.reql.permissions import MAX_CACHED_USERS, SYSTEM_DB_UUID, affects_permissions, apply_grant
+from rewinddb.reql.permissions import MAX_CACHED_USERS, affects_permissions, apply_grant
 from rewinddb.reql.responses import PARTIAL
 from tests.reql.conftest import SmallWorld
 from tests.user_documents import user_effect

@@ -18,8 +18,9 @@ from rewinddb.backup.service.images.local_capture import POLL_INTERVAL_S, Server
 from rewinddb.backup.service.images.messages import ImageDestination, ImageOutcome, ImageSpec
 from rewinddb.backup.vaults.manifest import FULL, INCREMENTAL, image_name
 from rewinddb.backup.vaults.vault import Label
+from rewinddb.model.documents import replace
 from rewinddb.model.errors import RewindError
-from rewinddb.server.jobs.documents import LogEvent, ignore_logged_failure, replace
+from rewinddb.server.jobs.documents import LogEvent, ignore_logged_failure
 from rewinddb.server.jobs.queue import SUCCESSFUL, Job
 
 log = logging.getLogger("rewinddb.backup")

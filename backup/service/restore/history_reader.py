@@ -24,10 +24,11 @@ from rewinddb.backup.vaults.inventory import VaultListing
 from rewinddb.backup.vaults.plan import LogEndsEarly, NoBaseImage
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.model.clock_steps import CLOCK_STEPS, ClockStep, parse_steps
+from rewinddb.model.documents import replace
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_time
-from rewinddb.server.jobs.documents import SystemDocuments, replace
+from rewinddb.server.jobs.documents import SystemDocuments
 from rewinddb.server.jobs.launcher import WorkerFailed, WorkerLauncher
 from rewinddb.server.jobs.sleeper import Sleeper
 

@@ -20,18 +20,14 @@ from rewinddb.backup.vaults.replication_gaps import GapReport
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.datum_types import TIME
+from rewinddb.model.documents import Collection, Document, Row
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_time, plural
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.selection import NAME, SYSTEM_DATABASE, Renames, TableName, parse_name
 from rewinddb.model.suggestions import did_you_mean
 from rewinddb.reql.permissions import ADMIN
-from rewinddb.server.jobs.documents import (
-    Collection,
-    Document,
-    Row,
-    Timestamp,
-)
+from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.jobs.queue import JobDocument, JobQueue
 from rewinddb.server.jobs.table import job_table
 from rewinddb.server.system_tables import RowChange, SystemTable

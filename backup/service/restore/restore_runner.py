@@ -47,6 +47,7 @@ from rewinddb.backup.service.restore.writing import (
 from rewinddb.backup.vaults.access import parse_access
 from rewinddb.backup.vaults.plan import LATEST
 from rewinddb.model.catalog import Catalog, Database
+from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.formatting import format_time
@@ -54,7 +55,7 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.scratch_databases import scratch_databases
 from rewinddb.reql.env import RowReader
-from rewinddb.server.jobs.documents import LogEvent, SystemDocuments, replace
+from rewinddb.server.jobs.documents import LogEvent, SystemDocuments
 from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.server.jobs.messages import Event, Progress
 from rewinddb.server.jobs.queue import SUCCESSFUL, Job

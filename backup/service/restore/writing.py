@@ -20,6 +20,7 @@ from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore, 
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.constraints import NO_CONSTRAINTS, Constraints, constraints_of, expiring_notice, paused_notice
+from rewinddb.model.documents import replace
 from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Effect, Kind, with_rows
 from rewinddb.model.errors import BadSetting, Overloaded, ReqlError, RewindError
 from rewinddb.model.features import UNIQUE_INDEXES
@@ -31,7 +32,6 @@ from rewinddb.reql.historical_permissions import HistoricalTable
 from rewinddb.reql.layouts import table_options
 from rewinddb.reql.responses import Fibers, WaitTimeout
 from rewinddb.server.data.transactions import Transactions
-from rewinddb.server.jobs.documents import replace
 from rewinddb.server.jobs.queue import Job
 from rewinddb.server.system_tables.db_config import drop_effects
 

@@ -288,8 +288,8 @@ def create_time_travel(context: ServerContext, *, history: HistoryReader) -> Tim
         now_ms=context.log_time.now_ms,
     )
 
-    def row(env: Env, key: Any, form: str) -> Row:
+    def row(env: Env, key: Any, identifier_format: str) -> Row:
         return {"id": key, "log_index": cache.data(env, key).applied_index}
 
-    context.system_tables.add(SystemTable("recovery_targets", lambda env, form: (), row=row, is_open=True))
+    context.system_tables.add(SystemTable("recovery_targets", lambda env, identifier_format: (), row=row, is_open=True))
     return cache

@@ -14,12 +14,12 @@ from rewinddb.backup.recovery.undo_targets import too_large_for_one_entry
 from rewinddb.backup.service.restore.writing import ReceivedChunk
 from rewinddb.backup.service.undo.totals import duplicate_sample
 from rewinddb.backup.service.undo.writing import RowUndo, UndoBatch, UndoneTable
+from rewinddb.model.documents import replace
 from rewinddb.model.errors import Overloaded
 from rewinddb.model.origin import QueryId
 from rewinddb.model.undo_rules import RowHistory, UndoResult
 from rewinddb.model.undo_units import undo_units, units_of
 from rewinddb.reql.env import Data
-from rewinddb.server.jobs.documents import replace
 
 HISTORY_FACTOR: Final = 4  # a history holds a row before the query, after it and now, and what others changed
 MAX_LISTED: Final = 50  # queries in `kept`

@@ -88,7 +88,7 @@ class ConflictFiles:
     def table(self) -> SystemTable:
         """Builds `undo_conflicts`."""
 
-        def row(env: Env, key: Any, form: str) -> Row | None:
+        def row(env: Env, key: Any, identifier_format: str) -> Row | None:
             if not isinstance(key, list) or list(map(type, key)) != [str, int] or key[1] < 0:
                 raise ReqlOpFailedError("A row of `undo_conflicts` is read with get([undo id, offset]), from offset 0.")
             file = self._complete.get(key[0])
@@ -104,7 +104,7 @@ class ConflictFiles:
             except ValueError as error:
                 raise ReqlOpFailedError(f"No conflict begins at offset {key[1]}; use `next` of a page.") from error
 
-        return SystemTable("undo_conflicts", lambda env, form: (), row=row, is_open=True)
+        return SystemTable("undo_conflicts", lambda env, identifier_format: (), row=row, is_open=True)
 
 
 def _require_read(env: Env, table_uuids: Iterable[str]) -> None:

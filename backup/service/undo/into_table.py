@@ -19,7 +19,8 @@ from rewinddb.model.constraints import NO_CONSTRAINTS, constraints_of
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.selection import parse_name
-from rewinddb.reql.historical_permissions import HistoricalTable, current_grants
+from rewinddb.model.users import current_grants
+from rewinddb.reql.historical_permissions import HistoricalTable
 from rewinddb.reql.layouts import table_options
 from rewinddb.reql.permissions import ADMIN
 

@@ -18,22 +18,16 @@ from rewinddb.backup.vaults.recovery_target import check_time_range, parse_recov
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.datum_types import TIME
+from rewinddb.model.documents import Collection, Document, Row, replace
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import QueryId
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName, parse_name
 from rewinddb.model.undo_rules import EVERYTHING
-from rewinddb.model.users import HISTORY
+from rewinddb.model.users import HISTORY, current_grants
 from rewinddb.reql.env import Env
-from rewinddb.reql.historical_permissions import current_grants
 from rewinddb.reql.permissions import ADMIN
-from rewinddb.server.jobs.documents import (
-    Collection,
-    Document,
-    Row,
-    Timestamp,
-    replace,
-)
+from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.jobs.queue import ACTIVE, JobDocument, JobQueue
 from rewinddb.server.jobs.table import job_table
 from rewinddb.server.system_tables import RowChange, SystemTable
@@ -136,7 +130,7 @@ def undos_table(queue: JobQueue[UndoJob]) -> SystemTable:
             job = restrict_to_user(job, UNDOS.all(change.catalog).values())
         return job, waits
 
-    def rows(env: Env, form: str) -> Iterator[Row]:
+    def rows(env: Env, identifier_format: str) -> Iterator[Row]:
         for job in queue.jobs():
             if env.permissions is None or job.requested_by == env.user:
                 yield UNDOS.row(queue.documents.catalog(), job.id, _redact(job, env))

@@ -16,11 +16,11 @@ from msgspec import UNSET
 from rewinddb.backup.recovery.diff import changed_fields
 from rewinddb.backup.service.undo.request import FieldSample, UndoJob
 from rewinddb.model import datum as d
+from rewinddb.model.documents import replace
 from rewinddb.model.field_changes import MISSING
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.undo_rules import FieldConflict
 from rewinddb.reql.unique import Duplicate
-from rewinddb.server.jobs.documents import replace
 
 MAX_RETURNED: Final = 100  # values that a dry run lists; all are counted
 MAX_CONFLICTS: Final = 50  # conflicts listed; all are counted

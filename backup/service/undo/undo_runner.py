@@ -30,6 +30,7 @@ from rewinddb.backup.service.undo.request import UndoJob, check_table_permission
 from rewinddb.backup.service.undo.writing import RowUndo, UndoInput, current_table, current_tables
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.constraints import RESUME_HINT, constraints_of, expiring_notice, qualified_name
+from rewinddb.model.documents import replace
 from rewinddb.model.errors import BadSetting, ReqlOpFailedError, RewindError
 from rewinddb.model.features import ATOMIC_QUERIES
 from rewinddb.model.formatting import format_time
@@ -37,7 +38,7 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import QueryId, WritingQuery
 from rewinddb.model.selection import TableName, parse_name
 from rewinddb.reql.permissions import ADMIN
-from rewinddb.server.jobs.documents import LogEvent, Timestamp, replace
+from rewinddb.server.jobs.documents import LogEvent, Timestamp
 from rewinddb.server.jobs.messages import Progress
 from rewinddb.server.jobs.queue import SUCCESSFUL, Job
 

@@ -27,6 +27,7 @@ from rewinddb.backup.service.undo.request import UNDOS, FieldSample, UndoJob
 from rewinddb.backup.service.undo.totals import UndoTotals, conflict_sample, duplicate_sample
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.constraints import pause_effects
+from rewinddb.model.documents import replace
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
 from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.model.origin import QueryId, WritingQuery
@@ -34,7 +35,6 @@ from rewinddb.model.undo_rules import Reverted, RowHistory, UndoResult, undo_row
 from rewinddb.reql.env import Data
 from rewinddb.reql.responses import Fibers, WaitTimeout
 from rewinddb.reql.unique import UniqueGuard
-from rewinddb.server.jobs.documents import replace
 from rewinddb.server.jobs.queue import Job
 
 MAX_ROWS: Final = 500  # in one log entry

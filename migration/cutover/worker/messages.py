@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from rewinddb.migration.cutover.worker.inventory import Inventory
 from rewinddb.migration.cutover.worker.layouts import Layout
-from rewinddb.server.jobs.documents import Document
+from rewinddb.model.documents import Document
 from rewinddb.server.jobs.messages import Command, Event, WorkerRequest
 from rewinddb.wal.log_tail import Known
 

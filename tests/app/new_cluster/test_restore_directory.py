@@ -13,13 +13,13 @@ from rewinddb.backup.vaults.plan import NoBaseImage
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.consensus.logstore import LogStore
+from rewinddb.model.documents import to_datum
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import BadSetting, DiskFull, FolderInUse, UnfitArchive
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
 from rewinddb.server.alerts.documents import ALERTS, TARGETS
 from rewinddb.server.alerts.targets_table import parse_target
 from rewinddb.server.host.data_directory import DataDirectory
-from rewinddb.server.jobs.documents import to_datum
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from tests.backup.service.fake_server import SYSTEM, FakeServer
 

@@ -119,7 +119,7 @@ class FakeMember(FakeServer):
         self.shared_status = SharedStatus(self.cluster, self.clock.seconds)
         self.service.connect(self.cluster, self.shared_status)
         self.issues = IssueRegistry()
-        self.issues.add(lambda catalog, form: self.service.issues())
+        self.issues.add(lambda catalog, identifier_format: self.service.issues())
         context = SimpleNamespace(
             settings=Settings(),
             directory=folder,

@@ -9,7 +9,8 @@ from twisted.internet.task import Clock
 from rewinddb.backup.service.context import BackupContext
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, BackupJob, StoredImage, VaultDocument
 from rewinddb.backup.vaults.inventory import ListedImage, VaultListing
-from rewinddb.server.jobs.documents import Timestamp, replace
+from rewinddb.model.documents import replace
+from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.server.jobs.queue import SUCCESSFUL, Job
 from rewinddb.server.jobs.sleeper import Sleeper

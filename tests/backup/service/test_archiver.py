@@ -29,7 +29,8 @@ from rewinddb.backup.vault_requests import (
     LogEnd,
     SegmentArchived,
 )
-from rewinddb.server.jobs.documents import Timestamp, replace
+from rewinddb.model.documents import replace
+from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.wal.log_tail import Known
 from tests.backup.service.kit import ScriptedServer
 

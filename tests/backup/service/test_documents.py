@@ -4,9 +4,10 @@ import pytest
 
 from rewinddb.backup.service.documents import VAULTS, parse_backup, parse_schedule, parse_task, parse_vault
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import to_datum
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.server.jobs.documents import time_at, to_datum
+from rewinddb.server.jobs.documents import time_at
 
 NOW_MS = 86_400_000
 CRON = {"cron": "0 3 * * *"}

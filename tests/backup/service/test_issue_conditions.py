@@ -10,7 +10,8 @@ from rewinddb.backup.service.issues import BackupIssues
 from rewinddb.backup.service.vault_inventory import VaultInventory
 from rewinddb.backup.vaults.inventory import ListedLog, VaultListing
 from rewinddb.backup.vaults.plan import RestorableRange
-from rewinddb.server.jobs.documents import Timestamp, replace
+from rewinddb.model.documents import replace
+from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.jobs.queue import FAILED, QUEUED, RUNNING, SUCCESSFUL
 from tests.backup.service.kit import ScriptedServer, backup_job, listing
 

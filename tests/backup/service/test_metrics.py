@@ -8,7 +8,8 @@ from rewinddb.backup.service.documents import TASKS, new_task
 from rewinddb.backup.service.metrics import BackupCollector
 from rewinddb.backup.service.recovery_window import RecoveryWindow
 from rewinddb.backup.service.summary import BackupSummary, VaultSummary
-from rewinddb.server.jobs.documents import Timestamp, replace
+from rewinddb.model.documents import replace
+from rewinddb.server.jobs.documents import Timestamp
 from tests.backup.service.kit import ScriptedServer
 
 COUNTS = {"backups successful": 2, "backups failed": 1}

@@ -4,8 +4,9 @@ import pytest
 
 from rewinddb.backup.service.documents import BACKUPS, SCHEDULES, TASKS, ScheduleDocument, new_task
 from rewinddb.backup.service.scheduler import SCHEDULER, BackupScheduler
+from rewinddb.model.documents import replace
 from rewinddb.model.errors import NotLeader
-from rewinddb.server.jobs.documents import Timestamp, replace, time_at
+from rewinddb.server.jobs.documents import Timestamp, time_at
 from rewinddb.server.jobs.queue import QUEUED, RUNNING, SUCCESSFUL
 from tests.backup.service.kit import ScriptedServer, backup_job
 

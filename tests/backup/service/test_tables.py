@@ -4,9 +4,10 @@ import pytest
 from rethinkdb import r
 
 from rewinddb.backup.service.documents import SCHEDULES
+from rewinddb.model.documents import put_effect, replace, to_datum
 from rewinddb.model.effect import Kind, decode
 from rewinddb.model.errors import ReqlPermissionError
-from rewinddb.server.jobs.documents import Timestamp, put_effect, replace, to_datum
+from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.jobs.queue import JobDocument
 from tests.backup.service.fake_server import SYSTEM, FakeServer
 

@@ -9,7 +9,7 @@ from twisted.internet.defer import Deferred
 
 from rewinddb.backup.vaults import archive_job
 from rewinddb.backup.vaults.vault import Vault
-from rewinddb.server.jobs.documents import put_effect
+from rewinddb.model.documents import put_effect
 from tests.backup.service.fake_server import SYSTEM
 
 

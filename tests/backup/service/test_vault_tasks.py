@@ -18,8 +18,9 @@ from rewinddb.backup.vault_requests import (
 )
 from rewinddb.backup.vaults.access import VaultMissing, VaultRef
 from rewinddb.backup.vaults.retention import RetentionPolicy
+from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.errors import RewindError
-from rewinddb.server.jobs.documents import Timestamp, replace, to_datum
+from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.jobs.messages import Progress
 from rewinddb.server.jobs.queue import RUNNING, SUCCESSFUL
 from tests.backup.service.kit import ScriptedServer, listing, outcome_of, stored_image

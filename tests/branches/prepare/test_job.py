@@ -10,9 +10,9 @@ from rethinkdb.ast import ReQLEncoder
 from rewinddb.branches.prepare.job import BranchPreparer, prepare_branch
 from rewinddb.branches.prepare.offline_reql import OfflineWorld
 from rewinddb.branches.prepare.statements import PrepareBranch
+from rewinddb.model.documents import to_datum
 from rewinddb.model.errors import RewindError
 from rewinddb.proxy.auth import make_credential
-from rewinddb.server.jobs.documents import to_datum
 from tests.storage.table_files import traces_of
 
 USERS = r.table("users")

@@ -8,11 +8,10 @@ from rewinddb.migration.cutover.worker.messages import SourceAdmin
 from rewinddb.migration.replication.documents import REPLICATED_USERS
 from rewinddb.migration.replication.users import locked_user
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import put_effect
 from rewinddb.model.effect import Kind
-from rewinddb.model.users import USERS
+from rewinddb.model.users import SYSTEM_DB_UUID, USERS
 from rewinddb.proxy.auth import Credential
-from rewinddb.reql.permissions import SYSTEM_DB_UUID
-from rewinddb.server.jobs.documents import put_effect
 from rewinddb.server.system_tables.table import system_table_uuid
 from tests.user_documents import new_user, user_effect
 

@@ -19,9 +19,10 @@ from rewinddb.migration.cutover.worker.messages import DirectClient, SurveyResul
 from rewinddb.migration.replication.documents import SourceDocument
 from rewinddb.migration.replication.status import LastComparison, SourceStatus, TableStatus
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import replace
 from rewinddb.model.issue import Issue
 from rewinddb.server.cluster.members import FEATURES
-from rewinddb.server.jobs.documents import Timestamp, replace
+from rewinddb.server.jobs.documents import Timestamp
 from tests.user_documents import user_effect
 
 NOW_S = 1_000_000.0

@@ -13,9 +13,9 @@ from rewinddb.migration.cutover.reverse_replication import (
 )
 from rewinddb.migration.cutover.worker.messages import AddPasswords, Applied, Audit, Connect, ReverseState, StateSaved
 from rewinddb.migration.replication.ownership import OWNED, OWNERSHIP, UNFENCING, reverse_state
+from rewinddb.model.documents import put_effect
 from rewinddb.model.errors import RewindError
 from rewinddb.proxy.auth import make_credential
-from rewinddb.server.jobs.documents import put_effect
 from tests.server.jobs.kit import LateLog
 
 

@@ -29,10 +29,11 @@ from rewinddb.migration.replication.replicated_table import ReplicatedTable
 from rewinddb.migration.replication.schema import read_only_reasons
 from rewinddb.migration.replication.users import locked_user
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import put_effect, replace, to_datum
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import RewindError
 from rewinddb.model.users import current_grants
-from rewinddb.server.jobs.documents import Timestamp, put_effect, replace, to_datum
+from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.jobs.queue import Job
 from tests.user_documents import new_user, user_effect
 

@@ -6,7 +6,7 @@ import pytest
 from rewinddb.conf.settings import Source
 from rewinddb.migration.replication.configured_sources import apply_settings, configured_sources
 from rewinddb.migration.replication.documents import SourceDocument
-from rewinddb.server.jobs.documents import replace, to_datum
+from rewinddb.model.documents import replace, to_datum
 
 URL = "rethinkdb://admin@db1"
 

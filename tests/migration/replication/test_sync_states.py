@@ -6,8 +6,8 @@ from rewinddb.backup.vaults.replication_gaps import COPY_STATES, ReplicationGap,
 from rewinddb.migration.replication.documents import REPLICATED_TABLES, stop_replication_effects
 from rewinddb.migration.replication.replicated_table import ReplicatedTable
 from rewinddb.migration.replication.sync_states import HEARTBEAT_INTERVAL_MS, SyncStateRecorder
+from rewinddb.model.documents import put_effect
 from rewinddb.model.effect import Kind
-from rewinddb.server.jobs.documents import put_effect
 from tests.server.jobs.kit import LateLog
 
 

@@ -107,7 +107,7 @@ def test_failing_target_is_reported_to_the_others(members, web, monkeypatch):
 def test_one_server_reports_a_missing_leader(members, web):
     """The one with the lowest member ID."""
     for world in members.worlds.values():
-        world.issues.add(lambda catalog, form, world=world: leaderless(world))
+        world.issues.add(lambda catalog, identifier_format, world=world: leaderless(world))
     members.retire()
     wait_for(members, web, ("cluster_unavailable", "firing"))
     members.let_lead("beta")

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from rewinddb.model.documents import to_datum
 from rewinddb.model.issue import Issue
 from rewinddb.server.alerts.state import (
     FLAP_WINDOW_MS,
@@ -17,7 +18,6 @@ from rewinddb.server.alerts.state import (
     undelivered,
     with_delivery,
 )
-from rewinddb.server.jobs.documents import to_datum
 
 BEGINS_AFTER_S, ENDS_AFTER_S = 30, 60
 DELAYS = AlertDelays(BEGINS_AFTER_S, ENDS_AFTER_S)

@@ -50,19 +50,23 @@ def test_servers_have_the_reported_details() -> None:
         {1: [2], 2: [1, 9]},
     )
     first, second, third = cluster_servers(view, SITE, Catalog())
-    assert first.site == SITE
+    assert first.server_info == SITE
     assert (first.is_leader, first.is_voter, first.is_reachable, first.connected_to) == (False, True, True, {"id-2"})
-    assert (second.site.hostname, second.site.driver_port, second.site.addresses) == ("host2", 6, ("10.0.0.2",))
+    assert (second.server_info.hostname, second.server_info.driver_port, second.server_info.addresses) == (
+        "host2",
+        6,
+        ("10.0.0.2",),
+    )
     assert (second.name, second.is_leader, second.is_reachable, second.connected_to) == ("name2", True, True, {"id-1"})
     assert (third.name, third.is_voter, third.is_reachable) == ("name3", False, False)
-    assert third.site.addresses == ("10.0.0.3",)
+    assert third.server_info.addresses == ("10.0.0.3",)
 
 
 def test_configured_name_takes_precedence() -> None:
     catalog = Catalog()
     catalog.apply((Kind.PUT_SYSTEM, "servers", "id-1", {"name": "new", "tags": ["x"], "cache_size_mb": 5}))
     (server,) = cluster_servers(View({1: member(1)}, ConfState(voters=(1,)), {}), SITE, catalog)
-    assert (server.name, server.site.name, server.tags, server.cache_size_mb) == ("new", "new", ("x",), 5)
+    assert (server.name, server.server_info.name, server.tags, server.cache_size_mb) == ("new", "new", ("x",), 5)
 
 
 def test_single_server_without_documents() -> None:

@@ -3,9 +3,10 @@
 from twisted.internet.defer import Deferred
 
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import put_effect, to_datum
 from rewinddb.model.errors import NotLeader, Overloaded
 from rewinddb.server.data.catalog_lock import CatalogLock
-from rewinddb.server.jobs.documents import EVENT_LOG, SystemDocuments, put_effect, to_datum
+from rewinddb.server.jobs.documents import EVENT_LOG, SystemDocuments
 
 
 class LateLog:

@@ -3,20 +3,9 @@
 import pytest
 from msgspec import UNSET, UnsetType
 
+from rewinddb.model.documents import Collection, Document, Number, put_effect, replace, to_datum
 from rewinddb.model.errors import NotLeader
-from rewinddb.server.jobs.documents import (
-    EVENT_LOG,
-    MAX_LOG_ROWS,
-    Collection,
-    Document,
-    Number,
-    Timestamp,
-    ignore_logged_failure,
-    put_effect,
-    replace,
-    time_at,
-    to_datum,
-)
+from rewinddb.server.jobs.documents import EVENT_LOG, MAX_LOG_ROWS, Timestamp, ignore_logged_failure, time_at
 from tests.server.jobs.kit import LateLog
 
 

@@ -3,9 +3,10 @@
 import pytest
 from twisted.internet.defer import Deferred
 
+from rewinddb.model.documents import Collection, put_effect, replace, to_datum
 from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.server.jobs import queue as queue_module
-from rewinddb.server.jobs.documents import Collection, LogEvent, Timestamp, put_effect, replace, time_at, to_datum
+from rewinddb.server.jobs.documents import LogEvent, Timestamp, time_at
 from rewinddb.server.jobs.queue import (
     FAILED,
     FEED_INTERVAL_S,

@@ -88,7 +88,9 @@ def test_changes_outside_the_catalog_are_audited(audited: Audited) -> None:
             rows[change.key] = change.new
         return change.new
 
-    copies = SystemTable("copies", lambda env, form: list(rows.values()), write=write, key="name", is_audited=True)
+    copies = SystemTable(
+        "copies", lambda env, identifier_format: list(rows.values()), write=write, key="name", is_audited=True
+    )
     audited.world.system.add(copies)
     table = r.db("rethinkdb").table("copies")
     for query in (table.insert({"name": "try"}), table.get("try").update({"a": 1}), table.get("try").delete()):

@@ -63,7 +63,7 @@ def recent(tape: FakeLogFile) -> Iterator[RecentLog]:
 def world(recent: RecentLog) -> SmallWorld:
     world = SmallWorld()
     issues = IssueRegistry()
-    errors = lambda: {} if recent.write_error is None else {world.system.site.server_id: recent.write_error}  # noqa: E731
+    errors = lambda: {} if recent.write_error is None else {world.system.server_info.server_id: recent.write_error}  # noqa: E731
     issues.add(log_write_issues(world.system, errors))
     world.system.add(logs_table(world.system, recent), issues.definition())
     return world
@@ -73,7 +73,7 @@ def test_row_describes_a_line(world: SmallWorld) -> None:
     logging.getLogger("rewinddb.test").warning("disk %s", "slow", extra={"took_ms": 5})
     assert world.run(LOGS, time_format="raw") == [
         {
-            "id": ["2001-09-09T01:46:40.123456789", world.system.site.server_id],
+            "id": ["2001-09-09T01:46:40.123456789", world.system.server_info.server_id],
             "level": "warn",
             "message": "disk slow took_ms=5",
             "server": "small",
@@ -107,9 +107,9 @@ def test_server_rename_is_logged(world: SmallWorld) -> None:
 
 def test_lines_of_other_servers_are_included() -> None:
     world = SmallWorld()
-    own, other = world.system.site, replace(world.system.site, server_id=str(UUID(int=5)), name="beta")
+    own, other = world.system.server_info, replace(world.system.server_info, server_id=str(UUID(int=5)), name="beta")
     world.system = SystemTables(
-        own, list_servers=lambda site, catalog: [ClusterServer(one, (), 0) for one in (site, other)]
+        own, list_servers=lambda server_info, catalog: [ClusterServer(one, (), 0) for one in (server_info, other)]
     )
     here, there = (RecentLog(lambda at=at: at * 1_000_000_000, 0, lambda: 0.0) for at in (7, 5))
     here.note("here")

@@ -47,10 +47,10 @@ class MonitoredWorld(SmallWorld):
         connections = Connections()
         sizes = {"cache_bytes": 1 << 20, "memtable_bytes": 0, "live_bytes": 5000, "file_bytes": 7000}
         issues = IssueRegistry()
-        issues.add(lambda env, form: [Issue("table_availability", "t", True, "It is gone.", {})])
-        issues.add(lambda env, form: [Issue("memory_error", "m", False, "It swaps.", {})])
-        self.system.site = replace(
-            self.system.site, driver_port=28015, cluster_port=29015, addresses=("small.example", "127.0.0.1")
+        issues.add(lambda env, identifier_format: [Issue("table_availability", "t", True, "It is gone.", {})])
+        issues.add(lambda env, identifier_format: [Issue("memory_error", "m", False, "It swaps.", {})])
+        self.system.server_info = replace(
+            self.system.server_info, driver_port=28015, cluster_port=29015, addresses=("small.example", "127.0.0.1")
         )
         self.system.add(
             StatsTable(

@@ -154,4 +154,4 @@ def test_unsupported_operations_are_forwarded():
         with pytest.raises(NotLeader):
             ask()
     assert not world.data.can_write()
-    assert ServerOnlyComponent(site="here").site == "here"
+    assert ServerOnlyComponent(server_info="here").server_info == "here"

@@ -33,7 +33,7 @@ class Served(SmallWorld):
         self.feeds = FeedHub(watched.add, watched.discard, lambda wake: wake())
         self.service = DriverService(
             Settings(),
-            site=lambda: self.system.site,
+            server_info=lambda: self.system.server_info,
             login_secret="aa",
             evaluator=self.evaluator,
             feeds=self.feeds,

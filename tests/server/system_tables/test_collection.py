@@ -33,7 +33,7 @@ def letters(written: list[Any]) -> SystemTable:
         return change.new
 
     rows = [{"id": letter, "at": at} for at, letter in enumerate("cab")]
-    return SystemTable("letters", lambda env, form: rows, write=write)
+    return SystemTable("letters", lambda env, identifier_format: rows, write=write)
 
 
 @pytest.mark.parametrize(
@@ -207,7 +207,7 @@ def test_feed_gets_start_and_end_of_an_awaited_job() -> None:
         change.after = lambda: held.update({change.key: {"id": change.key, "state": "done"}}) or held[change.key]
         return held[change.key]
 
-    world.system.add(SystemTable("work", lambda env, form: list(held.values()), write=write))
+    world.system.add(SystemTable("work", lambda env, identifier_format: list(held.values()), write=write))
     answer = world.start(SYSTEM.table("work").changes()["new_val"]["state"])
     inserted = world.run(SYSTEM.table("work").insert({"id": "a"}, return_changes=True))
     assert inserted["changes"] == [{"old_val": None, "new_val": {"id": "a", "state": "done"}}]

@@ -183,7 +183,7 @@ def test_uuid_identifier_format(run: Callable[..., Any], world: SmallWorld) -> N
         assert run(by_id.nth(0).update(change))["first_error"] == WRONG_TABLE + message
     row = run(by_id.nth(0))
     assert row["db"] == run(r.db("test").info()["id"])
-    assert row["shards"][0]["primary_replica"] == world.system.site.server_id
+    assert row["shards"][0]["primary_replica"] == world.system.server_info.server_id
     assert run(by_id.get(row["id"]).update({"durability": "soft"}))["replaced"] == 1
     assert (
         run(by_id.get(row["id"]).update({"db": "test"}))["first_error"] == WRONG_TABLE + 'Expected a UUID; got "test"'

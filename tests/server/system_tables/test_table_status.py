@@ -33,14 +33,14 @@ class Cluster(SmallWorld):
         self.away = {IDS[1]}
         self.leader: str | None = IDS[0]
         self.paused = 0
-        site = ServerInfo(IDS[0], "alpha", "host", "rethinkdb 2.4.4", 1, (), 0.0, 0.0)
-        self.system = SystemTables(site, list_servers=self.see)
+        server_info = ServerInfo(IDS[0], "alpha", "host", "rethinkdb 2.4.4", 1, (), 0.0, 0.0)
+        self.system = SystemTables(server_info, list_servers=self.see)
         issues = IssueRegistry()
         issues.add(table_availability_issues(self.system))
         self.system.add(issues.definition())
         self.make_table("t", [])
 
-    def see(self, site: ServerInfo, catalog: Catalog) -> list[ClusterServer]:
+    def see(self, server_info: ServerInfo, catalog: Catalog) -> list[ClusterServer]:
         others = [ServerInfo(IDS[at], name, name, "", 1, (), 0.0, 0.0) for at, name in ((1, "beta"), (2, "gamma"))]
         return [
             configured_server(
@@ -51,7 +51,7 @@ class Cluster(SmallWorld):
                 is_reachable=each.server_id not in self.away,
                 connected_to=frozenset(IDS) - self.away - {each.server_id},
             )
-            for each in (site, *others)
+            for each in (server_info, *others)
         ]
 
     def pause(self, env: Any, seconds: float) -> None:
@@ -72,8 +72,8 @@ def test_only_reachable_servers_have_rows(cluster: Cluster) -> None:
 
 
 def test_server_status_shows_addresses_and_process(cluster: Cluster) -> None:
-    known = replace(cluster.system.site, pid=7, argv=("rewinddb", "serve"), started=12.5, cache_mb=100.0)
-    cluster.system.site = replace(known, driver_port=28015, cluster_port=29015)
+    known = replace(cluster.system.server_info, pid=7, argv=("rewinddb", "serve"), started=12.5, cache_mb=100.0)
+    cluster.system.server_info = replace(known, driver_port=28015, cluster_port=29015)
     started = {"$reql_type$": "TIME", "epoch_time": 12.5, "timezone": "+00:00"}
     row = cluster.run(SYSTEM.table("server_status", identifier_format="uuid").get(IDS[0]))
     assert row == {
@@ -96,11 +96,13 @@ def test_server_status_shows_addresses_and_process(cluster: Cluster) -> None:
             "version": "rethinkdb 2.4.4",
         },
     }
-    cluster.system.site = replace(cluster.system.site, addresses=("10.0.0.1", "alpha.example"), http_port=8080)
+    cluster.system.server_info = replace(
+        cluster.system.server_info, addresses=("10.0.0.1", "alpha.example"), http_port=8080
+    )
     network = cluster.run(SYSTEM.table("server_status").get(IDS[0])["network"])
     assert [address["host"] for address in network["canonical_addresses"]] == ["10.0.0.1", "alpha.example"]
     assert network["http_admin_port"] == 8080
-    cluster.system.site = replace(cluster.system.site, addresses=(), advertised=(("db", 1), ("alias", 0)))
+    cluster.system.server_info = replace(cluster.system.server_info, addresses=(), advertised=(("db", 1), ("alias", 0)))
     listed = cluster.run(SYSTEM.table("server_status").get(IDS[0])["network"]["canonical_addresses"])
     assert [(one["host"], one["port"]) for one in listed] == [("db", 1), ("alias", 29015)]
 
@@ -139,8 +141,8 @@ def test_primary_replica_is_the_leader_on_any_server(cluster: Cluster) -> None:
 
 
 def test_configuration_can_be_written_back(cluster: Cluster) -> None:
-    for form in ("name", "uuid"):
-        table = SYSTEM.table("table_config", identifier_format=form)
+    for identifier_format in ("name", "uuid"):
+        table = SYSTEM.table("table_config", identifier_format=identifier_format)
         assert cluster.run(table.update({"durability": "hard"}))["unchanged"] == 1
 
 

@@ -10,9 +10,9 @@ from rewinddb.backup.service.images.backup_runner import LABEL_TIMEOUT_S, Backup
 from rewinddb.backup.service.images.image_servers import ImageServerLost
 from rewinddb.backup.service.images.local_capture import POLL_INTERVAL_S
 from rewinddb.backup.service.images.messages import ImageOutcome
+from rewinddb.model.documents import replace
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import RewindError
-from rewinddb.server.jobs.documents import replace
 from tests.backup.service.images.kit import LABEL, CaptureServer, complete, open_vault, report_rows
 from tests.backup.service.kit import backup_job, outcome_of, stored_image
 

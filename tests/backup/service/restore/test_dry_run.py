@@ -7,10 +7,10 @@ from rewinddb.backup.recovery.restore_jobs import PastDocument
 from rewinddb.backup.recovery.target_scan import TableDefinition
 from rewinddb.backup.service.restore.request import TableToRestore
 from rewinddb.backup.service.restore.restore_runner import preview_documents, preview_table
+from rewinddb.model.documents import replace
 from rewinddb.model.effect import PUT_ROW, Kind, encode
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.selection import TableName
-from rewinddb.server.jobs.documents import replace
 from rewinddb.storage.machine import Machine
 from tests.memory_engine import MemoryEngine
 

@@ -15,10 +15,10 @@ from rewinddb.backup.service.restore.request import (
     validate_tables,
 )
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import BadSetting, ReqlOpFailedError, UnfitArchive
 from rewinddb.model.selection import TableName
-from rewinddb.server.jobs.documents import replace, to_datum
 
 NOW_MS = 1_772_366_400_000  # 2026-03-01T12:00:00Z
 FUNCTION = [69, [[2, [1]], [170, [[10, [1]], "b"]]]]

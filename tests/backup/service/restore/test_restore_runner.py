@@ -22,13 +22,14 @@ from rewinddb.backup.service.restore.request import RestoreJob
 from rewinddb.backup.service.restore.restore_runner import COMPACTION_PAUSE_BYTES, RestoreRunner, describe_restore
 from rewinddb.backup.service.restore.row_receiver import RestorePorts
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError, RewindError
 from rewinddb.model.packed_rows import encode_rows, pack_rows
 from rewinddb.model.selection import TableName
 from rewinddb.reql.evaluator import ReqlEvaluator  # noqa: F401  (fills the registry before functions are compiled)
 from rewinddb.reql.responses import WaitTimeout
-from rewinddb.server.jobs.documents import SystemDocuments, Timestamp, replace, to_datum
+from rewinddb.server.jobs.documents import SystemDocuments, Timestamp
 from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.server.jobs.messages import Progress
 from rewinddb.server.jobs.sleeper import Sleeper

@@ -15,7 +15,7 @@ from rewinddb.backup.service.restore.writing import (
     TableRestore,
     put_documents,
 )
-from rewinddb.model.documents import to_datum
+from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Kind, encode
 from rewinddb.model.errors import BadSetting, NotLeader, Overloaded, RewindError, UnfitArchive
 from rewinddb.model.keys import primary_key_bytes
@@ -34,7 +34,7 @@ from rewinddb.reql.historical_permissions import (
 from rewinddb.reql.index_functions import index_function
 from rewinddb.reql.layouts import table_options
 from rewinddb.reql.responses import WaitTimeout
-from rewinddb.server.jobs.documents import Timestamp, replace
+from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.system_tables.db_config import drop_effects
 from rewinddb.storage.catalog_documents import copy_catalog
 from rewinddb.storage.machine import Machine

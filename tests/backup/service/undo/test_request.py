@@ -13,8 +13,9 @@ from rewinddb.backup.service.undo.request import (
     undo_name,
     undo_text,
 )
+from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.server.jobs.documents import replace, time_at, to_datum
+from rewinddb.server.jobs.documents import time_at
 
 NOW_MS = 60_000
 USUAL = {

@@ -12,10 +12,11 @@ from rewinddb.backup.service.undo.totals import (
     conflict_sample,
 )
 from rewinddb.model import datum as d
+from rewinddb.model.documents import to_datum
 from rewinddb.model.field_changes import MISSING
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.undo_rules import FieldConflict
-from rewinddb.server.jobs.documents import Timestamp, to_datum
+from rewinddb.server.jobs.documents import Timestamp
 
 KEY = primary_key_bytes(1)
 

@@ -6,7 +6,7 @@ import pytest
 
 from rewinddb.backup.recovery.undo_targets import TargetsFound, UndoneQuery
 from rewinddb.backup.service.restore.history_reader import HistoryReader
-from rewinddb.server.jobs.documents import to_datum
+from rewinddb.model.documents import to_datum
 from rewinddb.server.jobs.launcher import WorkerFailed
 from tests.backup.service.fake_server import SYSTEM
 

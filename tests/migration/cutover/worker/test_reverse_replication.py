@@ -29,8 +29,8 @@ from rewinddb.migration.cutover.worker.reverse_replication import (
     ReverseReplication,
     write_back,
 )
+from rewinddb.model.documents import replace
 from rewinddb.model.errors import ToolFailed
-from rewinddb.server.jobs.documents import replace
 from rewinddb.wal.log_tail import Known
 from tests.backup.service.fake_server import FakeServer
 from tests.migration.fake_remote_server import FakeRemoteServer
