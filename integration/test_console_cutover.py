@@ -3,6 +3,7 @@
 import pytest
 from rethinkdb import r
 
+from integration.cluster_kit import wait_until
 from integration.cutover_kit import Front, make_shop, prepared
 from integration.replication_kit import SHOP
 
@@ -30,8 +31,8 @@ def test_cutover_and_rollback(source, shop, server, conn, tmp_path, page):
     browser.click(".dialog footer .main")
     browser.until("#main", "Cut over to this server at")
     SHOP.table("rows").insert({"id": "here"}).run(conn)
+    wait_until(lambda: SHOP.table("rows").get("here").run(shop) == {"id": "here"}, "reverse replication")
     browser.until("#main", "All changes are replicated back")
-    assert SHOP.table("rows").get("here").run(shop) == {"id": "here"}
     browser.click("text=Finish the cutover")
     browser.until(".dialog [aria-live]", "password: admin")
     browser.click("text=Cancel")

@@ -9,7 +9,11 @@ async function main(port) {
   await runScenario({
     r,
     run,
-    cursor: (query, options) => query.getCursor(options || {}),
+    cursor: async (query, options) => {
+      const cursor = await query.getCursor(options || {});
+      await cursor.resolving; // getCursor does not wait for the first response, so a feed could miss the next write
+      return cursor;
+    },
     rows: run,
     first: async (cursor, count) => {
       const read = [];
