@@ -1,6 +1,6 @@
 """Runs the benchmarks behind the README and docs/: RETHINKDB=BINARY python -m benchmarks.report --kit DIRECTORY.
 
-By default it runs those of docs/performance.md, in about half an hour plus the time to load 5 GB into both servers. It
+By default it runs those of docs/performance.md, in about 25 minutes plus the time to load 5 GB into both servers. It
 needs an otherwise idle machine. RETHINKDB names a RethinkDB 2.4.4 binary; --kit is the directory of the C load
 generator and its `bench.py`. Queries run as an ordinary user. Each result is printed under its page and heading.
 """
@@ -72,7 +72,7 @@ class Part(NamedTuple):
 PARTS: Final = {
     "throughput": Part("docs/performance.md, Throughput; README.md", ""),
     "everyday": Part("docs/performance.md, Everyday queries", "everyday --other RETHINKDB --rows 4000 --rounds 2"),
-    "disk": Part("docs/performance.md, Data beyond memory", "scale disk --seconds 2 --directory DATA"),
+    "disk": Part("docs/performance.md, Data beyond memory", "scale disk --seconds 2 --clients 64 --directory DATA"),
     "feeds": Part("docs/performance.md, Many changefeeds", "scale feeds --seconds 1"),
     "followers": Part("docs/performance.md, Reads in a cluster", "scale cluster --seconds 2 --clients 64"),
     "mixed_load": Part("docs/performance.md, Gets beside other work", "mixed_load"),

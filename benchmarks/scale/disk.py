@@ -35,7 +35,7 @@ MIN_CACHE_MULTIPLE: Final = 10
 LOAD_BYTES: Final = 1 << 20  # per insert
 GROUP_ROWS: Final = 5  # rows with the same index key, far apart in the table
 RANGE_ROWS: Final = 50
-QUERY_COUNT: Final = 50_000  # prepared for each workload; each measurement takes them in another order
+QUERIES_PER_S: Final = 12_000  # prepared for each measurement, with new keys, since repeated ones would be cached
 BYSTANDER_PAUSE_S: Final = 0.02
 COLUMNS: Final = (
     "query", "added ms", "clients", "server", "queries/s", "CPU µs", "p99 ms", "bystander: median ms", "longest ms",
@@ -94,10 +94,11 @@ def _evict(directory: Path) -> None:
 
 
 def _measure(
-    server: Endpoint, directory: Path, queries: list[bytes], clients: int, seconds: float
+    server: Endpoint, directory: Path, workload: str, rows: int, clients: int, seconds: float
 ) -> tuple[float, ...]:
     """Returns (queries per second, CPU µs per query, p99 in ms, the bystander's median and longest wait in ms)."""
-    random.shuffle(queries)
+    keys = random.choices(range(rows), k=int(QUERIES_PER_S * seconds))
+    queries = [encode(WORKLOADS[workload](key, rows)) for key in keys]
     _evict(directory)
     waits_ms = []
     with app_user.connect(server.port) as conn, ProcessPoolExecutor(1) as pool:
@@ -156,13 +157,11 @@ def disk(
         click.echo("| " + " | ".join(COLUMNS) + " |")
         click.echo("| --- " * len(COLUMNS) + "|")
         for workload in workloads:
-            keys = random.sample(range(rows), min(rows, QUERY_COUNT))
-            queries = [encode(WORKLOADS[workload](key, rows)) for key in keys]
             for latency_ms in latencies:
                 slow_disk.set_latency(latency_ms)
                 for clients in client_counts:
                     measures = {
-                        name: partial(_measure, server, directories[name], queries, clients, seconds)
+                        name: partial(_measure, server, directories[name], workload, rows, clients, seconds)
                         for name, server in servers.items()
                     }
                     for name, (rate, *times) in in_turns(measures, rounds).items():
