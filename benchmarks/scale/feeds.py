@@ -142,14 +142,16 @@ def _compare(
 @click.option("--rounds", default=3, help="Measurements of each server; the median is printed.")
 def feeds(counts: Sequence[int], kinds: Sequence[str], subscribers: int, seconds: float, rounds: int) -> None:
     """Measures writes to a table with many changefeeds."""
+    compare = partial(_compare, seconds=seconds, rounds=rounds)
+    click.echo("| feed | feeds | server | CPU µs per write | writes/s | events/s |\n" + "| --- " * 6 + "|")
     with _servers(max(counts)) as servers:
-        compare = partial(_compare, servers, seconds=seconds, rounds=rounds)
-        click.echo("| feed | feeds | server | CPU µs per write | writes/s | events/s |\n" + "| --- " * 6 + "|")
         whole_table = [encode(TABLE.changes())] * subscribers
-        compare("whole table", whole_table, connections=subscribers, events_per_write=subscribers)
-        for kind, count in itertools.product(kinds, counts):
-            queries = [encode(SELECTIONS[kind](room).changes()) for room in range(count)]
-            compare(kind, queries, connections=CONNECTIONS, events_per_write=1)
+        compare(servers, "whole table", whole_table, connections=subscribers, events_per_write=subscribers)
+    for kind in kinds:
+        with _servers(max(counts)) as servers:  # new ones: RethinkDB can crash when 10,000 sorted feeds are closed
+            for count in sorted(counts):
+                queries = [encode(SELECTIONS[kind](room).changes()) for room in range(count)]
+                compare(servers, kind, queries, connections=CONNECTIONS, events_per_write=1)
 
 
 if __name__ == "__main__":
