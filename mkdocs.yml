@@ -84,6 +84,7 @@ nav:
       - Differences from RethinkDB: docs/differences.md
       - Storage formats: docs/formats.md
       - Performance: docs/performance.md
+      - Backup performance: docs/backup-performance.md
       - Changelog: CHANGELOG.md
   - Internals:
       - Contributing: CONTRIBUTING.md
