@@ -33,7 +33,7 @@ class LogRepair:
         self._slice_bytes = slice_bytes
         self._not_late: set[str] = set()  # overlapping segments that were checked and are kept
 
-    def mend(self, known: Known, shipped_index: int) -> SliceName | None:
+    def repair_next(self, known: Known, shipped_index: int) -> SliceName | None:
         """Archives again one range up to `shipped_index` that is missing or unreadable and still in the WAL.
 
         Returns the new segment, or None if nothing more can be repaired.

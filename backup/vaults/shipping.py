@@ -217,9 +217,9 @@ class Shipper:
         return self._repair.remove_late(known)
 
     def mend(self, known: Known) -> SliceName | None:
-        """See `LogRepair.mend`."""
+        """See `LogRepair.repair_next`."""
         self._refresh()
-        return self._repair.mend(known, self.shipped_index)
+        return self._repair.repair_next(known, self.shipped_index)
 
     def merge(self, should_yield: Callable[[], bool] = lambda: False) -> SliceName | None:
         """Compacts the log until nothing is due or `should_yield`. Returns the last segment that it merged, if any."""
