@@ -58,7 +58,11 @@ def serve(launch: process.BranchLaunch, channel: Connection) -> None:
         loop = install_reactor()
         parent = ParentChannel(channel, launch.space_left)
         inherited = Inherited(
-            launch.sockets, disk_for_branch(lambda: parent.room), DISK_NAME, is_branch=True, erasures=launch.erasures
+            erasures=launch.erasures,
+            sockets=launch.sockets,
+            disk=disk_for_branch(lambda: parent.room),
+            disk_name=DISK_NAME,
+            is_branch=True,
         )
         daemon = Daemon(settings, directory, loop, inherited)
         if launch.refusal:

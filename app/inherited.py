@@ -12,7 +12,7 @@ from rewinddb.model.erasure import Erasure
 from rewinddb.server.data.disk_space import DISK_NAME, disk_usage
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Inherited:
     """Inherited resources.
 
@@ -24,11 +24,11 @@ class Inherited:
         erasures: those of the parent, which the server applies before it serves.
     """
 
+    erasures: Sequence[Erasure]
     sockets: Sequence[socket.socket] = ()
     disk: Callable[[Path], tuple[int, int]] = disk_usage
     disk_name: str = DISK_NAME
     is_branch: bool = False
-    erasures: Sequence[Erasure] = ()
 
 
-NOTHING_INHERITED: Final = Inherited()
+NOTHING_INHERITED: Final = Inherited(erasures=())

@@ -71,7 +71,7 @@ class BranchLaunch:
     idle_s: float
     space_left: int
     refusal: str
-    erasures: Sequence[Erasure] = ()
+    erasures: Sequence[Erasure]
 
 
 @dataclass(frozen=True, slots=True)

@@ -91,8 +91,8 @@ class BranchHost:
     source: RowsSource
     in_thread: Callable[..., Deferred[Any]]
     entry_point: BranchEntryPoint
+    erasures: Callable[[], Sequence[Erasure]]
     is_branch: bool = False
-    erasures: Callable[[], Sequence[Erasure]] = tuple
 
 
 class BranchService:

@@ -16,8 +16,8 @@ from rewinddb.backup.images.image_loading import Progress, max_worker_count
 from rewinddb.backup.images.integrity import recording_damage
 from rewinddb.backup.recovery.gap_report import gaps_at_restore
 from rewinddb.backup.recovery.index_build import check_and_build_indexes
-from rewinddb.backup.recovery.rebuild import rebuild
-from rewinddb.backup.recovery.sources import vault_source
+from rewinddb.backup.recovery.raw_source import RawSource
+from rewinddb.backup.recovery.sources import vault_history
 from rewinddb.backup.recovery.verify import VerifyReport, check_free_space, compare_with_manifest, rebuild_and_compare
 from rewinddb.backup.vault_requests import DrillReport
 from rewinddb.backup.vaults.history_choice import select_history
@@ -33,13 +33,13 @@ def drill(vault: Vault, scratch: Path, progress: Progress) -> DrillReport:
     began_s = time.monotonic()
     contents = select_history(list_contents(vault))
     plan = plan_restore(contents.images, contents.segments, StopPoint(newest=True), contents.marks)
-    source = vault_source(vault, plan)
+    source = vault_history(vault, contents).source(plan)  # as in a restore, this needs the erasure list
     check_free_space(scratch, plan.image.row_bytes)
     scratch.parent.mkdir(parents=True, exist_ok=True)
     report = VerifyReport("rows")
     try:
         with recording_damage(vault, plan.image):
-            rebuilt = rebuild(source, scratch, progress, workers=max_worker_count())
+            rebuilt = RawSource(vault, plan).rebuild(scratch, progress, workers=max_worker_count())
         indexes = check_and_build_indexes(scratch, rebuilt.catalog, progress)
         restore_s = time.monotonic() - began_s
         with CheckpointReader(scratch) as found:

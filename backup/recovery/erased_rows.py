@@ -25,7 +25,6 @@ from rewinddb.model.effect import (
     Kind,
     decode_stored,
     encode,
-    has_row_effects,
     packed_contents,
 )
 from rewinddb.model.erasure import ERASURE_LIST, HIDDEN_KEY, Erasure, ErasureList
@@ -69,8 +68,9 @@ def _hide_in_effect(erased: ErasureList, log_index: int, effect: Effect) -> Effe
 
 def logged_erasures(entries: Iterable[LogEntry]) -> Iterator[Erasure]:
     """Yields the erasures that the entries add to the list."""
+    collection = ERASURE_LIST.name.encode()
     for _, _, _, payload in entries:
-        for effect in decode_stored(payload).effects if payload and not has_row_effects(payload) else ():
+        for effect in decode_stored(payload).effects if collection in payload else ():
             if effect[0] == Kind.PUT_SYSTEM and effect[1] == ERASURE_LIST.name:
                 yield ERASURE_LIST.decode(effect[3])
 

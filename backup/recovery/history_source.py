@@ -14,7 +14,7 @@ from rewinddb.backup.recovery.combined_log import check_same_history, with_local
 from rewinddb.backup.recovery.history import HistorySpan, combined_spans, is_placeholder, reaches_back
 from rewinddb.backup.recovery.local_log import LocalLogInfo, local_history
 from rewinddb.backup.recovery.restore_plan import RestorePlan, plan_from_history, plan_from_vault
-from rewinddb.backup.recovery.sources import AvailableHistory, vault_history
+from rewinddb.backup.recovery.sources import AvailableHistory, server_vault_history, vault_history
 from rewinddb.backup.vaults.access import VaultRef
 from rewinddb.backup.vaults.history_choice import common_prefix
 from rewinddb.backup.vaults.plan import NoBaseImage, StopPoint
@@ -88,7 +88,7 @@ class HistorySource(Struct, frozen=True, kw_only=True):
             raise NoBaseImage("All base backups in the vault are damaged.")
         if self.log is None:
             return vault_history(vault, contents)
-        return vault_history(vault, contents, self.log.erasures, self.log.cluster_id)
+        return server_vault_history(vault, contents, self.log.erasures, self.log.cluster_id)
 
     def open(self, since: StopPoint | None = None) -> CombinedHistory:
         """Leaves out the vault if the local history reaches back to `since`."""

@@ -65,7 +65,9 @@ def _find_changes(
     """Raises NeedsFullBackup or VaultUnavailable."""
     selected = {(table.table_id, table.uuid) for table in selected_tables(image.catalog, request.selection)}
     first, last, terms = options.log
-    info = LocalLogInfo(options.log_dir, first, last, tuple(terms), 0, checkpoints_folder=options.checkpoints_dir)
+    info = LocalLogInfo(  # without erasures: only keys are read, and the backup must record the deletion of erased rows
+        options.log_dir, first, last, tuple(terms), 0, erasures=(), checkpoints_folder=options.checkpoints_dir
+    )
     sorter, limit, heartbeat = KeySorter(scratch), RateLimit(request.max_bytes_per_s), partial(progress, "log", 0, 0)
 
     def on_read(size: int) -> None:

@@ -70,19 +70,19 @@ class LocalLogInfo:
     last_index: int
     terms: tuple[tuple[int, int], ...]
     now_ms: int
+    erasures: tuple[Erasure, ...]
     databases: tuple[tuple[str, str], ...] = ()
     cluster_id: str = ""
     clock_steps: tuple[ClockStep, ...] = ()
     checkpoints_folder: Path | None = None
     checkpoints: tuple[Checkpoint, ...] = ()
-    erasures: tuple[Erasure, ...] = ()
 
     @classmethod
     def scan(cls, folder: Path, now_ms: int) -> LocalLogInfo:
         """Describes a WAL from its files alone, without help from its server."""
         state = scan(folder).log_state
         terms = tuple(state.terms.runs(state.first_index - 1, state.last_index))
-        info = cls(folder, state.first_index, state.last_index, terms, now_ms)
+        info = cls(folder, state.first_index, state.last_index, terms, now_ms, erasures=())
         return replace(info, erasures=tuple(logged_erasures(LocalLog(info).entries())))
 
     @property

@@ -14,7 +14,7 @@ from typing import Any, Final, TypeVar
 from rewinddb.backup.images.integrity import damaged_ancestor
 from rewinddb.backup.recovery.combined_log import extend_with_local_log
 from rewinddb.backup.recovery.local_log import LocalLogInfo
-from rewinddb.backup.recovery.sources import AvailableHistory, RestoreSource, vault_history
+from rewinddb.backup.recovery.sources import AvailableHistory, RestoreSource, server_vault_history, vault_history
 from rewinddb.backup.vaults.history_choice import history_at
 from rewinddb.backup.vaults.plan import LogEndsEarly, LogGap, NoBaseImage, ReplayPlan, StopPoint, covers, plan_restore
 from rewinddb.backup.vaults.recovery_target import LogWalk, RecoveryTarget, find_image, plan_recovery
@@ -127,7 +127,7 @@ def plan_from_vault(
         contents = (contents if target.image else without_wrong_rows(contents)).without(without)
     if own_log is None:
         return plan_from_history(vault_history(vault, contents), target, names)
-    known = vault_history(vault, contents, own_log.erasures, own_log.cluster_id)
+    known = server_vault_history(vault, contents, own_log.erasures, own_log.cluster_id)
     return plan_from_history(extend_with_local_log(known, own_log, target), target, names)
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, replace
-from functools import partial
 
 from rewinddb.backup.recovery.erased_rows import hide_in_entries, hide_in_rows
 from rewinddb.backup.recovery.image_rows import ImageRows, VaultRows
@@ -19,7 +18,7 @@ from rewinddb.model.erasure import Erasure, ErasureList
 
 @dataclass(frozen=True, slots=True)
 class RestoreSource:
-    """A restore plan and its readers.
+    """A restore plan and its readers, which leave out erased rows.
 
     Attributes:
         read: reads log entries.
@@ -58,25 +57,29 @@ class AvailableHistory:
         return RestoreSource(plan, self.read, self.open_rows(plan.image), is_own or self.is_own, self.is_own)
 
 
-def vault_history(
-    vault: Vault, contents: VaultContents | None = None, erasures: Collection[Erasure] = (), cluster_id: str = ""
-) -> AvailableHistory:
-    """Returns a vault's history without erased rows. Pass `contents` to reuse a listing.
+def vault_history(vault: Vault, contents: VaultContents | None = None) -> AvailableHistory:
+    """Returns a vault's history without the rows in its erasure list, for a tool that has no server.
 
-    `erasures` are those that the cluster `cluster_id` knows, which the vault may still lack. They mean nothing in the
-    log of an unrelated cluster.
+    Pass `contents` to reuse a listing.
     """
-    contents = contents or list_contents(vault)
+    return _without_erased(vault, contents or list_contents(vault), ())
+
+
+def server_vault_history(
+    vault: Vault, contents: VaultContents, erasures: Collection[Erasure], cluster_id: str
+) -> AvailableHistory:
+    """Like `vault_history`, but also applies the erasures of the cluster `cluster_id`, which the vault may still lack.
+
+    They mean nothing in the log of an unrelated cluster.
+    """
     owners = {image.cluster_id for image in contents.images}
-    related = [erasure for erasure in erasures if owners & {cluster_id, erasure.cluster_id}]
-    erased = ErasureList([*read_erasures(vault), *related])
+    return _without_erased(vault, contents, [one for one in erasures if owners & {cluster_id, one.cluster_id}])
+
+
+def _without_erased(vault: Vault, contents: VaultContents, more: Collection[Erasure]) -> AvailableHistory:
+    erased = ErasureList([*read_erasures(vault), *more])
 
     def read(plan: ReplayPlan) -> Iterator[LogEntry]:
         return hide_in_entries(erased, read_entries(vault, plan))
 
     return AvailableHistory(contents, read, lambda image: hide_in_rows(erased, image, VaultRows(vault, image)))
-
-
-def vault_source(vault: Vault, plan: ReplayPlan, is_own: bool = False) -> RestoreSource:
-    """Attaches a vault's readers to a plan. They return erased rows, so use them only for checks and new backups."""
-    return RestoreSource(plan, partial(read_entries, vault), VaultRows(vault, plan.image), is_own)

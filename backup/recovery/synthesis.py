@@ -11,8 +11,7 @@ from pathlib import Path
 
 from rewinddb.backup.images.capture import capture
 from rewinddb.backup.images.image_loading import Progress
-from rewinddb.backup.recovery.rebuild import rebuild
-from rewinddb.backup.recovery.sources import vault_source
+from rewinddb.backup.recovery.raw_source import RawSource
 from rewinddb.backup.recovery.verify import check_free_space
 from rewinddb.backup.vaults.history_choice import select_history
 from rewinddb.backup.vaults.manifest import CaptureRequest, ImageManifest
@@ -37,7 +36,7 @@ def synthesise(
     check_free_space(scratch, plan.image.row_bytes)
     scratch.parent.mkdir(parents=True, exist_ok=True)
     try:
-        rebuilt = rebuild(vault_source(vault, plan), scratch, progress)
+        rebuilt = RawSource(vault, plan).rebuild(scratch, progress)
         request = CaptureRequest(
             name(rebuilt.time_ms, rebuilt.log_index),
             plan.image.cluster_id,

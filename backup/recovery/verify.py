@@ -24,8 +24,7 @@ from rewinddb.backup.images.blocks import read_block
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.images.integrity import record_damage
 from rewinddb.backup.images.table_reader import read_rows, whole_table
-from rewinddb.backup.recovery.rebuild import rebuild
-from rewinddb.backup.recovery.sources import vault_source
+from rewinddb.backup.recovery.raw_source import RawSource
 from rewinddb.backup.vault_requests import VerifySummary
 from rewinddb.backup.vaults.chains import dependants
 from rewinddb.backup.vaults.history_choice import describe_fork, select_history
@@ -264,7 +263,7 @@ def rebuild_and_compare(
     scratch.parent.mkdir(parents=True, exist_ok=True)
     shutil.rmtree(scratch, ignore_errors=True)
     try:
-        rebuild(vault_source(vault, plan), scratch, progress)
+        RawSource(vault, plan).rebuild(scratch, progress)
         with CheckpointReader(scratch) as found:
             # An incremental backup that the log contradicts must not become the parent of further ones.
             blamed = image.image if image.ancestors else _blamed_image(plan, image)

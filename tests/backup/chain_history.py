@@ -10,7 +10,6 @@ from rewinddb.backup.images.capture import capture
 from rewinddb.backup.images.table_reader import read_rows, whole_table
 from rewinddb.backup.recovery.incremental import capture_incremental
 from rewinddb.backup.recovery.rebuild import rebuild
-from rewinddb.backup.recovery.sources import vault_source
 from rewinddb.backup.vault_requests import IncrementalOptions
 from rewinddb.backup.vaults.manifest import CaptureRequest, ImageManifest, image_name
 from rewinddb.backup.vaults.plan import StopPoint, plan_restore
@@ -22,6 +21,7 @@ from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.wal.log_tail import Known
+from tests.backup.plain_source import vault_source
 from tests.backup.random_history import CLUSTER, History, ModelTable, Rows
 from tests.backup.vault_kit import no_progress
 

@@ -45,6 +45,7 @@ def log_info(fields: Fields) -> LocalLogInfo:
         last_index=last,
         terms=tuple(map(tuple, terms)),
         now_ms=fields["now_ms"],
+        erasures=(),
         databases=tuple(map(tuple, fields["databases"])),
         cluster_id=fields.get("cluster_id", ""),
         clock_steps=tuple(parse_steps(fields.get("clock_steps", ()))),

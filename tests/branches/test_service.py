@@ -47,6 +47,7 @@ class World:
             source=self,
             in_thread=deferToThread,
             entry_point=BranchEntryPoint("sys"),
+            erasures=tuple,
         )
         self.branches = BranchService(
             self.settings,

@@ -11,7 +11,6 @@ from rewinddb.backup.images.block_writer import StoredBlock
 from rewinddb.backup.images.capture import capture, excluded_tables, selected_catalog, selected_tables
 from rewinddb.backup.images.capture_tables import _table_image
 from rewinddb.backup.recovery.rebuild import rebuild
-from rewinddb.backup.recovery.sources import vault_source
 from rewinddb.backup.vaults.manifest import (
     ArchivedSegment,
     CaptureRequest,
@@ -32,6 +31,7 @@ from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
+from tests.backup.plain_source import vault_source
 from tests.state_hash import state_hash
 
 

@@ -12,12 +12,13 @@ import pytest
 
 from rewinddb.backup.recovery.diff import compare
 from rewinddb.backup.recovery.rebuild import rebuild
-from rewinddb.backup.recovery.sources import vault_history
+from rewinddb.backup.recovery.sources import server_vault_history, vault_history
 from rewinddb.backup.vaults.copying import copy_vault
 from rewinddb.backup.vaults.erasure_list import ERASURES, add_erasures, read_erasures
 from rewinddb.backup.vaults.plan import StopPoint
 from rewinddb.backup.vaults.sealing import Keyring, UnknownKey, new_key
 from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.vault_contents import list_contents
 from rewinddb.model.effect import DELETE_ROW, Kind
 from rewinddb.model.erasure import Erasure, KeyDigests
 from rewinddb.model.errors import UnfitArchive
@@ -48,7 +49,7 @@ def erase(history: History, *table_ids: int) -> Erasure:
 
 
 def restored(vault: Vault, index: int, folder: Path, *known: object) -> dict[tuple[str, str], dict[bytes, bytes]]:
-    history = vault_history(vault, None, *known)
+    history = server_vault_history(vault, list_contents(vault), *known) if known else vault_history(vault)
     result = rebuild(history.source(history.plan(StopPoint(index=index))), folder, no_progress)
     with closing(Machine(RocksEngine(folder, SETTINGS))) as machine:
         rows = dict(rows_in(machine))

@@ -24,7 +24,7 @@ from rewinddb.backup.recovery.history import (
 )
 from rewinddb.backup.recovery.image_rows import VaultRows
 from rewinddb.backup.recovery.local_log import LocalLogInfo, local_history
-from rewinddb.backup.recovery.sources import vault_history, vault_source
+from rewinddb.backup.recovery.sources import vault_history
 from rewinddb.backup.recovery.target_scan import NotFoundAtTarget, scan_to_target, select_tables
 from rewinddb.backup.recovery.versions import CHANGED, CREATED, DELETED, DROPPED, EXISTED, document_versions
 from rewinddb.backup.vaults.manifest import ImageBlock, TableImage
@@ -39,6 +39,7 @@ from rewinddb.model.origin import WritingQuery
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
 from rewinddb.model.selection import TableName
 from tests.backup.history_requests import as_json, diff_targets, log_info, read_tables
+from tests.backup.plain_source import vault_source
 from tests.backup.random_history import History, random_history
 from tests.backup.scripted_history import (
     HIDDEN,

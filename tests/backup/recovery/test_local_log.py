@@ -38,7 +38,7 @@ def past(tmp_path: Path) -> ScriptedHistory:
 def test_log_info_is_scanned_from_files(past: ScriptedHistory) -> None:
     described = past.place(4)
     scanned = LocalLogInfo.scan(described.folder, 7)
-    assert scanned == LocalLogInfo(described.folder, 4, past.last_index, described.terms, 7)
+    assert scanned == LocalLogInfo(described.folder, 4, past.last_index, described.terms, 7, ())
 
 
 def test_scanned_log_ends_at_its_files_or_earlier(past: ScriptedHistory) -> None:

@@ -11,7 +11,6 @@ import pytest
 from rewinddb.backup.recovery.local_log import local_history
 from rewinddb.backup.recovery.rebuild import LogReplay, RebuildResult, TableSubset, rebuild
 from rewinddb.backup.recovery.restore_plan import plan_from_vault
-from rewinddb.backup.recovery.sources import vault_source
 from rewinddb.backup.recovery.target_scan import (
     BUCKET_ENTRIES,
     NotFoundAtTarget,
@@ -30,6 +29,7 @@ from rewinddb.model.selection import TableName, parse_name
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
+from tests.backup.plain_source import vault_source
 from tests.backup.random_history import FIELD_B, History, random_history
 from tests.backup.scripted_history import ScriptedHistory, delete_row, ignore_progress, open_in, put_packed, put_row
 from tests.memory_engine import MemoryEngine

@@ -16,7 +16,6 @@ from rewinddb.backup.recovery.restore_plan import (
     retry_with_older_image,
     suggesting_workarounds,
 )
-from rewinddb.backup.recovery.sources import vault_source
 from rewinddb.backup.vaults.plan import NoBaseImage, StopPoint, plan_restore
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.sealing import Keyring, new_key
@@ -28,6 +27,7 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
+from tests.backup.plain_source import vault_source
 from tests.backup.random_history import SETTINGS, History, Model, random_history, rows_in
 from tests.state_hash import state_hash
 

@@ -11,7 +11,6 @@ import pytest
 
 from rewinddb.backup.recovery.rebuild import TableSubset, rebuild
 from rewinddb.backup.recovery.restore_plan import plan_from_vault, suggesting_workarounds
-from rewinddb.backup.recovery.sources import vault_source
 from rewinddb.backup.recovery.target_scan import scan_to_target, select_tables
 from rewinddb.backup.vaults.plan import StopPoint, plan_restore
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
@@ -23,6 +22,7 @@ from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from tests.backup.faults import READS, Fault, Killed, at_operation, make_faulty
+from tests.backup.plain_source import vault_source
 from tests.backup.random_history import SETTINGS, History, random_history, rows_in
 from tests.backup.scripted_history import ignore_progress
 

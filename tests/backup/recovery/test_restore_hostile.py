@@ -21,7 +21,7 @@ import zstandard
 from rewinddb.backup.recovery.image_rows import VaultRows
 from rewinddb.backup.recovery.rebuild import TableSubset, rebuild
 from rewinddb.backup.recovery.row_chunks import table_chunks
-from rewinddb.backup.recovery.sources import RestoreSource, vault_source
+from rewinddb.backup.recovery.sources import RestoreSource
 from rewinddb.backup.recovery.target_scan import TargetScan, scan_to_target, select_tables
 from rewinddb.backup.vaults.manifest import (
     ArchivedSegment,
@@ -43,6 +43,7 @@ from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.packed_rows import pack_rows
 from tests.backup.history_requests import read_tables
+from tests.backup.plain_source import vault_source
 from tests.backup.scripted_history import RecordingPipe, ignore_progress
 
 KEY = primary_key_bytes(1)

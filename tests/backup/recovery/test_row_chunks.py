@@ -15,7 +15,6 @@ from rewinddb.backup.recovery.chunk_transfer import MAX_PENDING_CHUNKS, ChunkRea
 from rewinddb.backup.recovery.rebuild import check_rows
 from rewinddb.backup.recovery.restore_plan import plan_from_vault
 from rewinddb.backup.recovery.row_chunks import CHUNK_BYTES, RowChunk, table_chunks
-from rewinddb.backup.recovery.sources import vault_source
 from rewinddb.backup.recovery.target_scan import scan_to_target, select_tables
 from rewinddb.backup.vaults.plan import StopPoint, plan_restore
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
@@ -28,6 +27,7 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.packed_rows import compress_rows, unpack_rows
 from rewinddb.model.packed_rows import decode_rows as rows_in_plain
 from rewinddb.model.selection import TableName
+from tests.backup.plain_source import vault_source
 from tests.backup.random_history import History, random_history
 from tests.backup.scripted_history import RecordingPipe, ScriptedHistory, ignore_progress, make_table, put_row, row_of
 

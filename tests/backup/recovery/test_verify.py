@@ -18,7 +18,6 @@ from rewinddb.backup.images.integrity import find_damaged
 from rewinddb.backup.recovery.drill import drill
 from rewinddb.backup.recovery.image_rows import VaultRows
 from rewinddb.backup.recovery.rebuild import rebuild
-from rewinddb.backup.recovery.sources import vault_source
 from rewinddb.backup.recovery.synthesis import synthesise
 from rewinddb.backup.recovery.verify import FILES, MANIFEST, ROWS, compare_with_manifest, is_in_part, verify
 from rewinddb.backup.vault_requests import ListVault, RunDrill, SetHolds, VerifyVault
@@ -38,6 +37,7 @@ from rewinddb.server.jobs.pipe import NullPipe
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.rows import HASH_MODULUS, sum_of_digests
 from tests.backup.faults import WRITES, Killed, at_operation, make_faulty
+from tests.backup.plain_source import vault_source
 from tests.backup.random_history import CLUSTER, History
 
 

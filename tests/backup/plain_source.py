@@ -1,0 +1,11 @@
+"""A source for tests of recovery whose vaults have no erasures. It makes no request before it is read."""
+
+from functools import partial
+
+from rewinddb.backup.recovery.image_rows import VaultRows
+from rewinddb.backup.recovery.log_entries import read_entries
+from rewinddb.backup.recovery.sources import RestoreSource
+
+
+def vault_source(vault, plan, is_own=False):
+    return RestoreSource(plan, partial(read_entries, vault), VaultRows(vault, plan.image), is_own)
