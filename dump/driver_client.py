@@ -29,6 +29,7 @@ from rethinkdb.errors import ReqlAuthError, ReqlDriverError, ReqlError, ReqlTime
 from rethinkdb.ql2_pb2 import VersionDummy
 
 from rewinddb.model.errors import ToolFailed
+from rewinddb.model.exact_bytes import compact_copy
 
 r = RethinkDB()
 logging.getLogger("rethinkdb.logger").addHandler(logging.NullHandler())  # or it also prints what it raises
@@ -224,7 +225,7 @@ def read_rows(
     """
     cursor = query.run(connection, json_decoder=_RawRowDecoder, **RAW_FORMATS, **options)
     if isinstance(cursor, list):
-        yield [orjson.dumps(row) for row in cursor]
+        yield [compact_copy(orjson.dumps(row)) for row in cursor]
         return
     try:
         while True:

@@ -12,6 +12,7 @@ from typing import Any
 import orjson
 
 from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.exact_bytes import compact_copy
 
 
 def decode_row(row: bytes) -> dict[str, Any]:
@@ -44,7 +45,7 @@ class Projection:
         """Returns the row with only the chosen fields, in its own order."""
         document = decode_row(row)
         found = {self._match_field(document, name) for name in self._names}
-        return orjson.dumps({field: value for field, value in document.items() if field in found})
+        return compact_copy(orjson.dumps({field: value for field, value in document.items() if field in found}))
 
     def values(self, row: bytes) -> list[tuple[Any] | None]:
         """Returns each chosen field's value as a 1-tuple, or None if the row lacks it."""

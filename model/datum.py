@@ -39,6 +39,7 @@ from rewinddb.model.datum_types import (
     type_name,
 )
 from rewinddb.model.errors import ReqlQueryLogicError, ReqlResourceLimitError
+from rewinddb.model.exact_bytes import compact_copy
 from rewinddb.model.json_size import CHECK_JSON_SIZE, check_json_size
 from rewinddb.model.printing import (
     extremum_error,
@@ -200,7 +201,7 @@ _text: Final = msgspec.json.Encoder().encode  # same output as orjson, and four 
 
 
 def dumps(datum: Datum) -> bytes:
-    """Encodes JSON with sorted keys, as sent to drivers and stored in rows.
+    """Encodes JSON with sorted keys, as sent to drivers and stored in rows. The text has no spare capacity.
 
     Extrema raise ReqlQueryLogicError, more than 1024 levels ReqlResourceLimitError.
     """
@@ -209,7 +210,7 @@ def dumps(datum: Datum) -> bytes:
     if CHECK_JSON_SIZE.get():
         check_json_size(datum)
     try:
-        return orjson.dumps(datum, option=orjson.OPT_SORT_KEYS)
+        return compact_copy(orjson.dumps(datum, option=orjson.OPT_SORT_KEYS))
     except TypeError:
         _find_extremum(datum)
         # orjson stops at 254 levels; the standard library is slower but goes deeper.

@@ -1,14 +1,19 @@
-"""Copies encoder output into exactly sized bytes objects, for values that are cached or otherwise retained.
+"""Copies encoder output into exactly sized bytes objects.
 
-Encoders over-allocate and never release the excess: a 1.4 KB row takes 8 KB from orjson and 2.2 KB from msgspec. That
-is harmless for the duration of a query, but a cache would use up to six times the memory that it accounts for.
+Encoders over-allocate and never release the excess. From orjson, the number 1 takes 4 KB and a 1.4 KB row 8 KB, so a
+cache or a batch of rows would use many times the memory that it accounts for. `datum.dumps` makes this copy itself.
+Code that keeps the results of `orjson.dumps` has to call `compact_copy`.
 """
 
 from __future__ import annotations
+
+from typing import Final
+
+MAX_COPIED_BYTES: Final = 1 << 20  # the excess of a larger text is pages that were never touched, which take no memory
 
 _join = b"".join
 
 
 def compact_copy(data: bytes) -> bytes:
-    """A copy of `data` without spare capacity; 0.2 µs for 1.4 KB."""
-    return _join((data, b""))  # `join` of a single item would return the same object
+    """`data` without spare capacity; 0.2 µs for 1.4 KB."""
+    return _join((data, b"")) if len(data) <= MAX_COPIED_BYTES else data  # `join` would return a single item as it is

@@ -35,6 +35,7 @@ JOBS_PER_READ: Final = 16  # a read of many keys is divided into this many jobs,
 MAX_JOB_KEYS: Final = 16  # or into more if they would be larger than this
 SECONDARY_DIR: Final = "secondary"  # holds only the secondary instance's info log
 VERSION_PROPERTY: Final = "rocksdb.current-super-version-number"  # changes with the set of files
+_UNKNOWN: Final = object()
 
 Job = Callable[[], float]
 """Loads blocks, and returns the mean time that one read waited."""
@@ -63,11 +64,11 @@ class Prefetcher:
         rows = self._caches.rows
         if rows.has(key):
             return True
-        may_exist, value = self._db.key_may_exist(key, True)
-        if may_exist and not value:
+        value = _cached_value(self._db, key)
+        if value is _UNKNOWN:
             return False
         if keeps:
-            rows.add(key, value if may_exist else None)
+            rows.add(key, value)
         return True
 
     def key_jobs(self, keys: Sequence[bytes], is_view: bool = False) -> list[Job]:
@@ -95,11 +96,8 @@ class Prefetcher:
         return [partial(self._load, db, [keys[at : at + size]]) for at in range(0, len(keys), size)]
 
     def _uncached(self, probes: Iterable[bytes]) -> Iterator[bytes]:
-        may_exist = self._secondary.key_may_exist
-        for probe in probes:
-            is_possible, value = may_exist(probe, True)
-            if is_possible and not value:  # a secondary instance reports an unknown value as b""
-                yield probe
+        db = self._secondary
+        return (probe for probe in probes if _cached_value(db, probe) is _UNKNOWN)
 
     def _probes(self, ranges: list[tuple[bytes, bytes]], limit: int, reverse: bool) -> Iterator[bytes]:
         """Steps through the ranges, and yields before each step the probes that load what the step will read."""
@@ -173,6 +171,19 @@ class Prefetcher:
         secondary, self._secondary = self._secondary, None
         if secondary is not None:
             secondary.close()
+
+
+def _cached_value(db: Any, key: bytes) -> Any:
+    """The key's value, None if it has none, or `_UNKNOWN` if only the disk can tell.
+
+    `key_may_exist(key, True)` leaks 32 bytes whenever it returns False, so the variant without a value comes first.
+    """
+    if not db.key_may_exist(key):
+        return None
+    may_exist, value = db.key_may_exist(key, True)
+    if not may_exist:  # another thread has just loaded the block
+        return None
+    return value or _UNKNOWN  # a secondary instance reports an unknown value as b""
 
 
 def _steps(cursor: Any, low: bytes) -> Iterator[Sequence[bytes]]:

@@ -5,6 +5,7 @@ from collections.abc import Callable
 
 import pytest
 
+from rewinddb.model.datum import dumps
 from rewinddb.model.effect import PUT_ROW, encode
 from rewinddb.model.exact_bytes import compact_copy
 from rewinddb.reql.row_writer import stored_text
@@ -29,6 +30,12 @@ def kept_bytes(make: Callable[[], bytes]) -> tuple[bytes, int]:
 def test_stored_row_has_no_spare_capacity(size: int) -> None:
     row = {"id": 1, "text": "x" * size}
     text, kept = kept_bytes(lambda: stored_text(row))
+    assert kept <= len(text) + HEAD_BYTES
+
+
+@pytest.mark.parametrize("datum", [1, None, [1.5], {"id": 1}, {"text": "x" * 3000}])
+def test_encoded_datum_has_no_spare_capacity(datum) -> None:
+    text, kept = kept_bytes(lambda: dumps(datum))
     assert kept <= len(text) + HEAD_BYTES
 
 
