@@ -72,6 +72,12 @@ def paste(browser, text, editor="#main .editor"):
     )
 
 
+def run(browser, text):
+    """Runs a query in the editor."""
+    paste(browser, text)
+    browser.press("\ue009", "Enter")
+
+
 def violations(browser, options=None):
     """Returns the serious and critical accessibility violations that axe finds on the current page."""
     browser.send("/execute/sync", script=AXE.read_text(encoding="utf-8"), args=[])

@@ -9,7 +9,7 @@ from rethinkdb import r
 
 from integration import DEADLINE_S
 from integration.backup_kit import add_vault, done, shipped, until
-from integration.console_kit import address, now, paste
+from integration.console_kit import address, now, run
 
 EVIL = '<img src=x onerror="document.title=1"><b>Jo</b>'
 
@@ -22,12 +22,6 @@ def vault(conn, tmp_path):
     shipped(conn)
     yield
     r.db("rethinkdb").table("vaults").delete().run(conn)
-
-
-def run(page, text):
-    """Runs a query in the editor."""
-    paste(page, text)
-    page.press("\ue009", "Enter")
 
 
 def test_stored_html_is_rendered_as_text(conn, people, page):

@@ -6,14 +6,9 @@ import pytest
 from rethinkdb import r
 
 from integration.backup_kit import until
-from integration.console_kit import paste
+from integration.console_kit import run
 
 FOCUSED = "return document.activeElement"
-
-
-def run(browser, text):
-    paste(browser, text)
-    browser.press("\ue009", "Enter")
 
 
 def test_rows_of_an_earlier_query_are_marked(conn, people, page):

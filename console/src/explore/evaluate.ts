@@ -1,13 +1,17 @@
 // Evaluates a JavaScript expression that builds a query.
 //
-// An operator applied to a ReQL term would silently give a wrong result, so it is reported as an error.
+// Queries are pasted from programs in other languages. Text that is also valid JavaScript must mean what it meant there
+// (keyword arguments, `row["field"]`), or be refused (tuples, operators on terms, run options).
 import type { SyntaxNode } from '@lezer/common';
-import { type Term, isTerm } from '../reql/terms';
-import { BINARY, FORBIDDEN_PROPERTIES, GLOBALS, OPERATORS, unescape } from './operators';
+import { Keywords, type Term, isTerm } from '../reql/terms';
+import { BINARY, FORBIDDEN_PROPERTIES, GLOBALS, OPERATORS, isPortable, unescape } from './operators';
 import { type Source, children } from './source';
 
 export type Scope = Map<string, unknown>;
 export type Evaluate = (node: SyntaxNode, scope: Scope) => unknown;
+
+const isAssignment = (target: SyntaxNode, sign: SyntaxNode): boolean =>
+  target.name === 'VariableName' && sign.name === 'Equals';
 
 /** run: executes the statements of a function body and returns its result. */
 export function evaluator(
@@ -45,48 +49,78 @@ export function evaluator(
     return Object.defineProperty(write, 'length', { value: names.length });
   }
 
-  function property(node: SyntaxNode, scope: Scope): [unknown, string] {
-    const [object, , ...rest] = children(node);
-    const name = rest[0]!.name === 'PropertyName' ? textOf(rest[0]!) : String(evaluate(rest[0]!, scope));
+  /** Returns the object of `a.b` or `a[b]`, the key, and whether it is in brackets. */
+  function member(node: SyntaxNode, scope: Scope): [unknown, unknown, boolean] {
+    const [object, , key] = children(node);
+    const of = evaluate(object!, scope);
+    return key!.name === 'PropertyName' ? [of, textOf(key!), false] : [of, evaluate(key!, scope), true];
+  }
+
+  function property(node: SyntaxNode, of: unknown, key: unknown): unknown {
+    if (isTerm(key)) throw errorAt(node, 'A ReQL term cannot index a plain value: write r.expr(…) around the value.');
+    const name = String(key);
     if (FORBIDDEN_PROPERTIES.has(name)) throw errorAt(node, `\`${name}\` is not allowed.`);
-    return [evaluate(object!, scope), name];
+    if (of === undefined || of === null) throw errorAt(node, `Cannot read \`${name}\` of null or undefined.`);
+    return (of as Record<string, unknown>)[name];
+  }
+
+  /** Evaluates the items of an array or an argument list. Keyword arguments become one last item. */
+  function items(list: SyntaxNode, scope: Scope, allowsKeywords = false): unknown[] {
+    const nodes = children(list).filter(part => !/^[()[\],]$/.test(part.name));
+    const found: unknown[] = [];
+    const keywords = new Keywords();
+    nodes.forEach((item, position) => {
+      if (item.name === 'Spread') return;
+      const isSpread = nodes[position - 1]?.name === 'Spread';
+      const [name, sign, value] = children(item);
+      if (allowsKeywords && !isSpread && item.name === 'AssignmentExpression' && isAssignment(name!, sign!)) {
+        if (keywords.values.has(textOf(name!))) throw errorAt(item, `\`${textOf(name!)}\` is given twice.`);
+        keywords.values.set(textOf(name!), evaluate(value!, scope));
+      } else if (keywords.values.size) throw errorAt(item, 'An argument cannot follow a keyword argument.');
+      else if (isSpread) for (const one of evaluate(item, scope) as unknown[]) found.push(one);
+      else found.push(evaluate(item, scope));
+    });
+    return keywords.values.size ? [...found, keywords] : found;
+  }
+
+  /** Accepts `.run(conn)` at the end of a pasted query. Options and stored results would change what it does. */
+  function checkRun(node: SyntaxNode, list: SyntaxNode, scope: Scope): void {
+    for (let outer = node.parent; outer; outer = outer.parent)
+      if (/^(VariableDeclaration|AssignmentExpression)$|Function/.test(outer.name))
+        throw errorAt(node, 'The result of `.run(…)` cannot be used here. Remove `.run(…)` to use the query itself.');
+    for (const arg of children(list).filter(part => !/^[(),]$/.test(part.name))) {
+      const isConnection = /^(this\.|self\.)?\w+$/.test(textOf(arg)) && !scope.has(textOf(arg));
+      const isFirst = arg.prevSibling?.name === '(';
+      if (!(isFirst && isConnection) && !/^(ArrowFunction|FunctionExpression)$/.test(arg.name))
+        throw errorAt(arg, 'Run options are not supported. Set the database, the time and Atomic below the editor.');
+    }
   }
 
   function call(node: SyntaxNode, scope: Scope): unknown {
-    const [callee, list] = children(node);
-    const args = list!.name === 'ArgList' ? children(list!).filter(part => !/^[(),]$/.test(part.name)) : [];
-    const given = (): unknown[] => {
-      const found: unknown[] = [];
-      args.forEach((arg, position) => {
-        if (arg.name === 'Spread') return;
-        const value = evaluate(arg, scope);
-        if (args[position - 1]?.name === 'Spread') for (const one of value as unknown[]) found.push(one);
-        else found.push(value);
-      });
-      return found;
-    };
-    if (callee!.name === 'MemberExpression') {
-      const [object, name] = property(callee!, scope);
-      if (name === 'run' && isTerm(object)) return object; // accept `.run(conn)` from pasted programs
-      if (object === undefined || object === null)
-        throw errorAt(callee!, `Cannot call \`${name}\` on null or undefined.`);
-      const method = (object as Record<string, unknown>)[name];
-      if (typeof method !== 'function') throw errorAt(callee!, `\`${name}\` is not a function.`);
-      const values = given();
+    const callee = node.firstChild!,
+      list = node.lastChild!;
+    const [of, key, isBracket] = callee.name === 'MemberExpression' ? member(callee, scope) : [];
+    if (isBracket === undefined || (isBracket && isTerm(of))) {
+      const called = isBracket ? at(callee, () => (of as Term)(key)) : evaluate(callee, scope);
+      if (typeof called !== 'function') throw errorAt(callee, 'This is not a function.');
+      const values = items(list, scope);
       return withPosition(
-        at(callee!.lastChild!, () =>
-          isTerm(object) || object === r
-            ? (method as (...args: unknown[]) => unknown)(...values)
-            : method.apply(object, values),
-        ),
+        at(node, () => (called as (...args: unknown[]) => unknown)(...values)),
         node,
       );
     }
-    const called = evaluate(callee!, scope);
-    if (typeof called !== 'function') throw errorAt(callee!, 'This is not a function.');
-    const values = given();
+    if (key === 'run' && isTerm(of)) {
+      checkRun(node, list, scope);
+      return of;
+    }
+    const method = property(callee, of, key);
+    if (typeof method !== 'function') throw errorAt(callee, `\`${String(key)}\` is not a function.`);
+    const isReql = isTerm(of) || of === r;
+    const values = items(list, scope, isReql);
     return withPosition(
-      at(node, () => (called as (...args: unknown[]) => unknown)(...values)),
+      at(callee.lastChild!, () =>
+        isReql ? (method as (...args: unknown[]) => unknown)(...values) : method.apply(of, values),
+      ),
       node,
     );
   }
@@ -133,14 +167,14 @@ export function evaluator(
       case 'Number':
         return Number(textOf(node).replaceAll('_', ''));
       case 'String':
-        return unescape(textOf(node).slice(1, -1));
+        return at(node, () => unescape(textOf(node).slice(1, -1)));
       case 'BooleanLiteral':
         return textOf(node) === 'true';
       case 'null':
         return null;
       case 'RegExp':
         return textOf(node).replace(/^\/([^]*)\/(\w*)$/, (_, source: string, flags: string) =>
-          flags.includes('i') ? `(?i)${source}` : source,
+          /[ims]/.test(flags) ? `(?${flags.replace(/[^ims]/g, '')})${source}` : source,
         );
       case 'TemplateString': {
         let result = '',
@@ -148,29 +182,17 @@ export function evaluator(
         for (const part of parts.filter(one => one.name === 'Interpolation')) {
           const value = evaluate(children(part)[1]!, scope);
           if (isTerm(value)) throw errorAt(part, 'A ReQL term cannot be interpolated into a string: use .add(…).');
-          result += unescape(text.slice(from, part.from)) + String(value);
+          result += at(node, () => unescape(text.slice(from, part.from))) + String(value);
           from = part.to;
         }
-        return result + unescape(text.slice(from, node.to - 1));
+        return result + at(node, () => unescape(text.slice(from, node.to - 1)));
       }
       case 'ParenthesizedExpression':
         return evaluate(parts[1]!, scope);
       case 'SequenceExpression':
-        return parts
-          .filter(part => part.name !== ',')
-          .map(part => evaluate(part, scope))
-          .at(-1);
-      case 'ArrayExpression': {
-        const found: unknown[] = [];
-        const items = parts.filter(part => !/^[[\],]$/.test(part.name));
-        items.forEach((item, position) => {
-          if (item.name === 'Spread') return;
-          const value = evaluate(item, scope);
-          if (items[position - 1]?.name === 'Spread') for (const one of value as unknown[]) found.push(one);
-          else found.push(value);
-        });
-        return found;
-      }
+        throw errorAt(node, 'Write […] for an array, or `;` between queries.');
+      case 'ArrayExpression':
+        return items(node, scope);
       case 'ObjectExpression':
         return object(node, scope);
       case 'ArrowFunction':
@@ -179,19 +201,14 @@ export function evaluator(
       case 'CallExpression':
         return call(node, scope);
       case 'MemberExpression': {
-        const [of, name] = property(node, scope);
-        if (isTerm(of)) throw errorAt(node, `Write ("${name}") for a field, or .${name}(…) for a term.`);
-        return withPosition((of as Record<string, unknown> | undefined)?.[name], node);
+        const [of, key, isBracket] = member(node, scope);
+        if (isTerm(of) && !isBracket) throw errorAt(node, `Write ("${key}") for a field, or .${key}(…) for a term.`);
+        return withPosition(isTerm(of) ? at(node, () => of(key)) : property(node, of, key), node);
       }
       case 'NewExpression': {
         if (textOf(parts[1]!) !== 'Date') throw errorAt(node, 'Only `new Date(…)` is supported.');
         const list = parts.find(part => part.name === 'ArgList');
-        const given = list
-          ? children(list)
-              .filter(part => !/^[(),]$/.test(part.name))
-              .map(part => evaluate(part, scope))
-          : [];
-        return new (Date as unknown as new (...args: unknown[]) => Date)(...given);
+        return new (Date as unknown as new (...args: unknown[]) => Date)(...(list ? items(list, scope) : []));
       }
       case 'UnaryExpression': {
         const sign = textOf(parts[0]!),
@@ -213,8 +230,10 @@ export function evaluator(
         const right = evaluate(parts[2]!, scope);
         operator(parts[1]!, sign, [left, right]);
         const compute = BINARY[sign];
-        if (compute) return compute(left as never, right as never);
-        break;
+        if (!compute) break;
+        if (!isPortable(sign, [left, right]))
+          throw errorAt(parts[1]!, `\`${sign}\` cannot be applied to these values.`);
+        return compute(left as never, right as never);
       }
       case 'ConditionalExpression': {
         const test = evaluate(parts[0]!, scope);
@@ -223,10 +242,10 @@ export function evaluator(
         return evaluate(parts[test ? 2 : 4]!, scope);
       }
       case 'AssignmentExpression': {
-        const value = evaluate(parts.at(-1)!, scope);
-        if (parts[0]!.name !== 'VariableName') break;
-        scope.set(textOf(parts[0]!), value);
-        return value;
+        if (node.parent?.name !== 'ExpressionStatement' || !isAssignment(parts[0]!, parts[1]!))
+          throw errorAt(node, 'An assignment must be a statement of its own: name = value. To compare, write .eq(…).');
+        scope.set(textOf(parts[0]!), evaluate(parts[2]!, scope));
+        return undefined;
       }
       default:
     }

@@ -30,7 +30,11 @@ export function interpret(text: string, r: Term): ParsedText {
     enter(node) {
       if (node.type.isError)
         throw new SourceError(
-          node.from === node.to ? 'Syntax error: something is missing here.' : 'Syntax error.',
+          /\blambda\b/.test(text.slice(0, node.to))
+            ? 'Syntax error. Write `row => …` in place of `lambda row: …`.'
+            : node.from === node.to
+              ? 'Syntax error: something is missing here.'
+              : 'Syntax error.',
           Math.max(0, Math.min(node.from, text.length - 1)),
           Math.max(node.to, node.from + 1),
         );
@@ -42,7 +46,7 @@ export function interpret(text: string, r: Term): ParsedText {
       const parts = children(statement);
       if (statement.name === 'ExpressionStatement') {
         const value = evaluate(parts[0]!, scope);
-        if (isTop && value !== undefined && parts[0]!.name !== 'AssignmentExpression')
+        if (isTop && value !== undefined)
           queries.push({
             term: withPosition(
               at(parts[0]!, () => r.expr(value)),
@@ -53,6 +57,7 @@ export function interpret(text: string, r: Term): ParsedText {
           });
       } else if (statement.name === 'VariableDeclaration') {
         parts.forEach((part, position) => {
+          if (/Pattern$/.test(part.name)) throw errorAt(part, 'Variables must be plain names.');
           if (part.name !== 'VariableDefinition') return;
           scope.set(
             textOf(part),

@@ -35,6 +35,16 @@ export const BINARY: Record<string, (a: never, b: never) => unknown> = {
   '<': (a: number, b: number) => a < b,
   '<=': (a: number, b: number) => a <= b,
 };
+
+/** Whether an operator means the same for these operands in JavaScript, Python and Ruby: `[1] + [2]` does not. */
+export function isPortable(sign: string, operands: unknown[]): boolean {
+  if (['==', '===', '!=', '!=='].includes(sign)) return operands.some(one => one === null || typeof one !== 'object');
+  const allowsText = sign === '+' || /^[<>]/.test(sign);
+  return operands.every(
+    one => typeof one === 'number' || one instanceof Date || (allowsText && typeof one === 'string'),
+  );
+}
+
 export const GLOBALS = new Map<string, unknown>([
   ['Date', Date],
   ['Math', Math],
@@ -46,15 +56,25 @@ export const GLOBALS = new Map<string, unknown>([
   ['undefined', undefined],
   ['Infinity', Infinity],
   ['NaN', NaN],
+  ['True', true],
+  ['False', false],
+  ['None', null],
 ]);
 export const FORBIDDEN_PROPERTIES = new Set(['constructor', '__proto__', 'prototype']);
 const ESCAPES: Record<string, string> = { n: '\n', t: '\t', r: '\r', b: '\b', f: '\f', v: '\v', 0: '\0', '\n': '' };
 
+const LITERAL_ESCAPES = '\\\'"`/';
+
+/** Throws on an escape such as `\d`, whose backslash JavaScript drops and Python keeps. */
 export const unescape = (text: string): string =>
   text.replace(
-    /\\(u\{([\da-f]+)\}|u([\da-f]{4})|x([\da-f]{2})|[^])/gi,
-    (_, one: string, long?: string, four?: string, two?: string) => {
+    /\\(u\{([\da-fA-F]+)\}|u([\da-fA-F]{4})|x([\da-fA-F]{2})|0\d|[^])/g,
+    (all, one: string, long?: string, four?: string, two?: string) => {
       const code = long ?? four ?? two;
-      return code === undefined ? (ESCAPES[one] ?? one) : String.fromCodePoint(parseInt(code, 16));
+      if (code !== undefined) return String.fromCodePoint(parseInt(code, 16));
+      const found = LITERAL_ESCAPES.includes(one) ? one : ESCAPES[one];
+      if (found === undefined)
+        throw new Error(`\`${all}\` is not an escape sequence. For a backslash, write \`\\${all}\`.`);
+      return found;
     },
   );

@@ -1,7 +1,7 @@
 // A ReQL query builder, driven by a table of terms.
 //
-// Names ignore case and underscores, so getAll, get_all and GET_ALL are the same. A plain object as the last argument
-// is taken as options if the term accepts all of its keys.
+// Names ignore case and underscores, so getAll, get_all and GET_ALL are the same. A plain object after the required
+// arguments is the term's options, if it has any. An unknown option is an error, and never becomes an argument.
 
 export type Raw = unknown;
 
@@ -15,6 +15,11 @@ export interface Term {
   raw: Raw;
   // eslint-disable-next-line @typescript-eslint/no-explicit-any -- the server says what methods there are
   [method: string]: any;
+}
+
+/** Options that were written as Python's keyword arguments. */
+export class Keywords {
+  readonly values = new Map<string, unknown>();
 }
 
 const VAR = 10,
@@ -105,6 +110,7 @@ export function makeR(terms: TermRow[]): Term {
 
   function rawOf(value: unknown): Raw {
     if (isTerm(value)) return value.raw;
+    if (value instanceof Keywords) throw new TypeError('Keyword arguments are not accepted here.');
     if (value === undefined) throw new TypeError('A query cannot contain `undefined`.');
     if (typeof value === 'number' && !Number.isFinite(value))
       throw new TypeError(`A query cannot contain \`${value}\`.`);
@@ -136,23 +142,26 @@ export function makeR(terms: TermRow[]): Term {
     const spec = known.get(term);
     if (spec === undefined) throw new TypeError(`ReQL has no term \`${name}\`.`);
     const args = [...given];
-    let options: Record<string, Raw> | undefined;
     const last = args.at(-1);
     const count = args.length + (self === undefined ? 0 : 1);
-    if (count > spec.low && isPlain(last)) {
-      const names = Object.keys(last).map(letters);
-      if (names.length && names.every(option => spec.options.has(option))) {
-        args.pop();
-        options = Object.fromEntries(
-          Object.entries(last).map(([key, value]) => [spec.options.get(letters(key))!, rawOf(value)]),
-        );
+    let written: [string, unknown][] = [];
+    if (last instanceof Keywords) written = [...(args.pop() as Keywords).values];
+    else if (spec.options.size && count > spec.low && isPlain(last) && !('$reql_type$' in last))
+      written = Object.entries(args.pop() as object);
+    const options: Record<string, Raw> = {};
+    for (const [key, value] of written) {
+      const option = spec.options.get(letters(key));
+      if (option === undefined) {
+        const known = [...spec.options.values()].join(', ');
+        throw new TypeError(`\`${name}\` has no option \`${key}\`.${known && ` Its options are: ${known}.`}`);
       }
+      options[option] = rawOf(value);
     }
     let raws = args.map(rawOf);
     if (WRAPS.has(term)) raws = raws.map(raw => (hasRow(raw) ? [FUNC, [[MAKE_ARRAY, [++variables]], raw]] : raw));
     if (self !== undefined) raws.unshift(self);
     if (spec.number === FUNCALL) raws.unshift(raws.pop());
-    return wrap(options ? [spec.number, raws, options] : [spec.number, raws]);
+    return wrap(written.length ? [spec.number, raws, options] : [spec.number, raws]);
   }
 
   function wrap(raw: Raw): Term {
@@ -167,7 +176,10 @@ export function makeR(terms: TermRow[]): Term {
     }) as unknown as Term;
   }
 
-  const r = (value: unknown): Term => wrap(rawOf(value));
+  const r = (...values: unknown[]): Term => {
+    if (values.length !== 1) throw new TypeError('`r.expr` takes one value.');
+    return wrap(rawOf(values[0]));
+  };
   return new Proxy(r, {
     get(_, name) {
       if (typeof name === 'symbol' || name === 'then' || name === 'raw') return undefined;
