@@ -8,10 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
+from msgspec import structs
+
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, BackupJob, StoredImage, VaultDocument
 from rewinddb.backup.vaults.inventory import VaultListing
 from rewinddb.model.documents import Row, to_datum
-from rewinddb.server.jobs.documents import SystemDocuments, time_at
+from rewinddb.server.jobs.documents import SystemDocuments, Timestamp
 
 MAX_AHEAD_S: Final = 86_400.0  # a later date comes from a wrong clock
 LIST_INTERVAL_S: Final = 900.0
@@ -28,12 +30,17 @@ def listing_interval_s(listing: VaultListing | None) -> float:
     return max(LIST_INTERVAL_S, objects * LIST_INTERVAL_PER_OBJECT_S + len(listing.images) * LIST_INTERVAL_PER_IMAGE_S)
 
 
+class Inventory(VaultListing, frozen=True, kw_only=True):
+    """The field `inventory` of a row of `vaults`. A vault that is gone from its location has an empty listing."""
+
+    seen: Timestamp
+
+
 class _Entry(NamedTuple):
     """A listing and the time at which it started."""
 
     listing: VaultListing
     seen_ms: int
-    is_missing: bool
 
 
 class VaultInventory:
@@ -47,7 +54,7 @@ class VaultInventory:
         """Caches a listing, unless one that started later is already cached. None means that the vault is gone."""
         known = self._entries.get(vault.id)
         if known is None or known.seen_ms <= began_ms:
-            self._entries[vault.id] = _Entry(listing or VaultListing(url=vault.url), began_ms, listing is None)
+            self._entries[vault.id] = _Entry(listing or VaultListing(url=vault.url), began_ms)
 
     def clear(self) -> None:
         self._entries.clear()
@@ -62,8 +69,8 @@ class VaultInventory:
         entry = self._entries.get(vault_id)
         if entry is None:
             return None
-        fields = {"url": entry.listing.url, "images": []} if entry.is_missing else to_datum(entry.listing)
-        return {**fields, "seen": time_at(entry.seen_ms)}
+        row: Row = to_datum(Inventory(**structs.asdict(entry.listing), seen=Timestamp.at(entry.seen_ms)))
+        return row
 
     def newest_s(self, vault: VaultDocument) -> float | None:
         """Returns the time of a vault's newest intact backup of the whole server, or None."""

@@ -62,9 +62,13 @@ def test_listing_that_started_earlier_does_not_replace_a_later_one(server):
     assert server.inventory.listing(server.vault()).images == []
 
 
-def test_missing_vault_is_shown_with_only_its_url(server):
-    server.inventory.record(server.vault(), None, 5)
-    assert server.inventory.as_row("main") == {"url": "file:///main", "images": [], "seen": time_at(5)}
+def test_missing_vault_is_shown_as_empty_with_the_same_fields(server):
+    server.list(one=1)
+    present = server.inventory.as_row("main")
+    server.inventory.record(server.vault(), None, server.now_ms + 5)
+    missing = server.inventory.as_row("main")
+    assert missing.keys() == present.keys() and missing["log"].keys() == present["log"].keys()
+    assert (missing["images"], missing["ranges"], missing["seen"]) == ([], [], time_at(server.now_ms + 5))
 
 
 @pytest.mark.parametrize(("ahead_s", "age_s"), [(200_000, 1), (5, 0)])
