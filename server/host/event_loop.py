@@ -22,10 +22,11 @@ GIL_SWITCH_INTERVAL_S: Final = 0.001
 
 def install_reactor() -> asyncio.AbstractEventLoop:
     """Installs Twisted's asyncio reactor on uvloop, and returns the loop for code that uses it directly."""
-    import uvloop
     from twisted.internet import asyncioreactor
 
-    loop: asyncio.AbstractEventLoop = uvloop.new_event_loop()
+    from rewinddb.server.host.error_reporting_loop import ErrorReportingLoop
+
+    loop: asyncio.AbstractEventLoop = ErrorReportingLoop()
     install: Any = asyncioreactor.install
     install(loop)
     from twisted.internet import reactor
