@@ -281,9 +281,14 @@ class PeerConnection(TwistedProtocol):
         return True
 
     def _write(self, data: bytes) -> None:
+        """Every byte leaves here. The Raft node is a caller, and would take an exception for a broken invariant."""
         if data:
             self.sent_bytes += len(data)
-            self._socket.write(data)
+            try:
+                self._socket.write(data)
+            except Exception as error:
+                _log.exception("closing a link after a failed write")
+                self.abort(f"a write failed: {error}")
 
     def _schedule_send(self) -> None:
         if not self._is_send_scheduled:

@@ -1,6 +1,9 @@
 """Executes a session's actions: runs queries in fibers and sends responses. Subclasses provide the transport.
 
 Every outcome is passed to the session, which alone decides the response.
+
+Invariant: an unexpected error in one connection closes that connection. It neither reaches the caller, which may be
+applying the log, nor leaves a request without a response.
 """
 
 from __future__ import annotations
@@ -85,7 +88,10 @@ class ChangefeedResponder:
         self._feed.unlisten()
 
     def _wake(self) -> IsBusy | None:
-        self.request_batch(is_woken=True)
+        try:
+            self.request_batch(is_woken=True)
+        except Exception:
+            self._runner.abort_after_error()
         return None if self._query.fiber is None or not self._is_working() else self._is_working
 
     def _is_working(self) -> bool:
@@ -183,6 +189,10 @@ class SessionRunner(QueryEntryPoint):
         """Closes the connection once everything is sent."""
         raise NotImplementedError
 
+    def abort(self) -> None:
+        """Closes immediately."""
+        raise NotImplementedError
+
     def _resume(self) -> None:
         """Resumes processing held frames, if possible."""
 
@@ -193,11 +203,25 @@ class SessionRunner(QueryEntryPoint):
 
     def kill(self, query: Query, message: str) -> None:
         """Ends one query."""
-        if self.session is not None:
-            self._perform(self.session.kill(query, message))
+        try:
+            if self.session is not None:
+                self._perform(self.session.kill(query, message))
+        except Exception:
+            self.abort_after_error()
 
     def finish(self, message: str | None) -> None:
         """Stops accepting queries and closes once running ones finish. With a message, cancels them immediately."""
+        try:
+            self._finish(message)
+        except Exception:
+            self.abort_after_error()
+
+    def abort_after_error(self) -> None:
+        """Logs the current exception, and aborts the connection outside the failed call."""
+        log.exception("closing connection from %s:%d after an unexpected error", *self.address)
+        self.clients.timers.callLater(0, self.abort)
+
+    def _finish(self, message: str | None) -> None:
         self._is_finishing = True
         session = self.session
         if session is not None:
@@ -308,30 +332,36 @@ class SessionRunner(QueryEntryPoint):
     def _answered(self, query: Query, answer: Response | None, error: ReqlError | Interrupted | None) -> None:
         session = self.session
         assert session is not None
-        self._record_latency(query)
-        response = None
-        if answer is not None and answer.kind is ATOM and not self._is_finishing:
-            response = session.answered(query, answer)
-        if response is None:
-            self._done(query, answer, error)
-        else:
-            self._send(response)
-            if session.held:
-                self._resume()
+        try:
+            self._record_latency(query)
+            response = None
+            if answer is not None and answer.kind is ATOM and not self._is_finishing:
+                response = session.answered(query, answer)
+            if response is None:
+                self._done(query, answer, error)
+            else:
+                self._send(response)
+                if session.held:
+                    self._resume()
+        except Exception:
+            self.abort_after_error()
         if self.handoff_target is not None:
             self.clients.timers.callLater(0, self._move)
 
     def _done(self, query: Query, answer: Response | None, error: ReqlError | Interrupted | None) -> None:
         session = self.session
         assert session is not None
-        if error is not None:
-            self._perform(session.failed(query, error))
-        else:
-            assert answer is not None
-            if answer.notes and query.reader is None and hasattr(answer.cursor, "listen"):
-                query.reader = ChangefeedResponder(self, query, cast("ChangefeedCursor", answer.cursor))
-            self._perform(session.finished(query, answer))
-        if session.held:
-            self._resume()
-        if self._is_finishing:
-            self._disconnect_if_finished()
+        try:
+            if error is not None:
+                self._perform(session.failed(query, error))
+            else:
+                assert answer is not None
+                if answer.notes and query.reader is None and hasattr(answer.cursor, "listen"):
+                    query.reader = ChangefeedResponder(self, query, cast("ChangefeedCursor", answer.cursor))
+                self._perform(session.finished(query, answer))
+            if session.held:
+                self._resume()
+            if self._is_finishing:
+                self._disconnect_if_finished()
+        except Exception:
+            self.abort_after_error()
