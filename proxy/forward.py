@@ -3,11 +3,16 @@
 Invariant: a query is forwarded only if it has had no effect locally, and a write runs at most once. If the link breaks
 while a write is in flight, the driver gets an indeterminate error; reads are retried.
 
+Invariant: every request gets a response or an error. The two sides notice a broken link at different times, so either
+may have forgotten a query that the other still holds. The follower therefore lists its open queries periodically. The
+leader fails those that it does not know, and stops those that are not listed.
+
 Messages are MessagePack arrays; the follower assigns each query its `number`:
 
     follower ─► leader   [START, number, user, host, port, flags, body]
                          [MORE, number]              fetch the next batch of an open stream
                          [STOP, number]              cancel the query
+                         [OPEN, 0, numbers]          all open queries; no query has number 0, so older leaders ignore it
     leader ─► follower   [ANSWER, number, kind, items, notes, profile, is open]
                          [ERROR, number, class, message, path]
 """
@@ -52,7 +57,7 @@ from rewinddb.reql.responses import (
 
 log = logging.getLogger("rewinddb.proxy")
 
-START, MORE, STOP, ANSWER, ERROR = range(5)
+START, MORE, STOP, ANSWER, ERROR, OPEN = range(6)
 RETURNS_EMPTY: Final = 1
 NOREPLY: Final = 2
 
@@ -60,8 +65,10 @@ QUERY_ID_NAMESPACE: Final = UUID("0d9b0b60-6a0e-4a3f-8a8e-2f9f6c0f5f5c")  # name
 
 LEADER_WAIT_S: Final = 10.0  # how long a query waits for a leader
 RETRY_INTERVAL_S: Final = 0.05
+LIST_OPEN_EVERY_TICKS: Final = 3
 LEADERLESS_AFTER_MS: Final = 3000  # longer than an election; after this, cluster status queries run without a leader
 
+STREAM_LOST: Final = "Lost the connection to the server that held this stream."
 EMERGENCY_REPAIR_UNSUPPORTED: Final = (
     "The cluster has no leader because a majority of its members is unreachable.  If they are lost permanently, stop "
     "the surviving server with the longest log and start it with `rewinddb serve --as-new-cluster`.  This repairs all "
@@ -114,6 +121,8 @@ class Forwarder:
         self._forwarded: dict[int, _ForwardedQuery] = {}
         self._serving: dict[tuple[int, int], _ServedQuery] = {}
         self._unsent: set[_UnsentResponse] = set()
+        self._missed_stop: set[int] = set()  # members to which a STOP could not be sent
+        self._ticks = 0
 
     # -- for drivers
 
@@ -168,10 +177,36 @@ class Forwarder:
                 query.on_answer(message)
         elif kind == START:
             self._serve(member, message)
-        else:
-            served = self._serving.get((member, number))
-            if served is not None:
-                served.continue_stream() if kind == MORE else served.stop()
+        elif kind == OPEN:
+            self._reconcile(member, set(message[2]))
+        elif (served := self._serving.get((member, number))) is not None:
+            served.continue_stream() if kind == MORE else served.stop()
+        elif kind == MORE:
+            self._answer_unknown(member, number)
+
+    def tick(self) -> None:
+        """Lists the open queries to the members that run them. Call every second."""
+        self._ticks += 1
+        if self._ticks % LIST_OPEN_EVERY_TICKS:
+            return
+        numbers: dict[int, list[int]] = {member: [] for member in self._missed_stop}
+        for query in self._forwarded.values():
+            numbers.setdefault(query.leader, []).append(query.number)
+        for member, open_numbers in numbers.items():
+            if self._channel.send(member, msgspec.msgpack.encode((OPEN, 0, open_numbers))):
+                self._missed_stop.discard(member)
+
+    def _reconcile(self, member: int, open_numbers: set[int]) -> None:
+        """Messages arrive in order: every listed query was started here, and a response already sent comes first."""
+        served = {number: query for (sender, number), query in self._serving.items() if sender == member}
+        unsent = {unsent.number for unsent in self._unsent if unsent.member == member}
+        for number in open_numbers - served.keys() - unsent:
+            self._answer_unknown(member, number)
+        for number in served.keys() - open_numbers:
+            served[number].stop()
+
+    def _answer_unknown(self, member: int, number: int) -> None:
+        self.answer(member, (ERROR, number, *encode_error(LinkLost(STREAM_LOST))))
 
     # -- for the system tables
 
@@ -195,9 +230,9 @@ class Forwarder:
         A response in transit may have been lost too, and would not be resent.
         """
         for query in [query for query in self._forwarded.values() if query.leader == member]:
-            query.fail_with_link_lost()
-        for key in [key for key in self._serving if key[0] == member]:
-            self._serving[key].stop()
+            query.fail(LinkLost())
+        for served in [served for (sender, _), served in self._serving.items() if sender == member]:
+            served.stop()
         for unsent in [unsent for unsent in self._unsent if unsent.member == member]:
             self._unsent.discard(unsent)
 
@@ -210,7 +245,7 @@ class Forwarder:
             )
             payload = msgspec.msgpack.encode((ERROR, reply[1], *encode_error(error)))
         if not self._channel.send(member, payload):
-            unsent = _UnsentResponse(self, member, payload)
+            unsent = _UnsentResponse(self, member, reply[1], payload)
             self._unsent.add(unsent)
             self._pool.run(_UnsentResponse.send, unsent, _UnsentResponse.sent)
 
@@ -231,7 +266,8 @@ class Forwarder:
         ]
         for query in queries:
             if query.is_waiting:
-                query.fail_with_link_lost()
+                query.close()
+                query.fail(LinkLost())
 
     def _serve(self, member: int, message: list[Any]) -> None:
         _, number, user, host, port, flags, body = message
@@ -285,34 +321,36 @@ class _ForwardedQuery:
     def next_batch(self) -> Response:
         """Fetches the next batch from the leader."""
         try:
+            if self.number not in self._forwarder._forwarded:
+                raise LinkLost  # between two batches
             return self.exchange((MORE, self.number))
         except (LinkLost, NotLeader):
-            raise ReqlOpFailedError("Lost the connection to the server that held this stream.", ()) from None
+            raise ReqlOpFailedError(STREAM_LOST, ()) from None
 
     def close(self) -> None:
         """Ends the stream on the leader, if it is still open."""
         if self.number in self._forwarder._forwarded:
             self._forget()
-            self._forwarder._channel.send(self.leader, msgspec.msgpack.encode((STOP, self.number)))
+            if not self._forwarder._channel.send(self.leader, msgspec.msgpack.encode((STOP, self.number))):
+                self._forwarder._missed_stop.add(self.leader)
 
     def on_answer(self, message: list[Any]) -> None:
-        done, self._done = self._done, None
-        if done is None:
-            return
-        if message[0] == ANSWER:
+        if message[0] == ERROR:
+            self.fail(decode_error(*message[2:]))
+        elif self._done is not None:
+            done, self._done = self._done, None
             done(None, message[2:])
-        else:
-            done(decode_error(*message[2:]))
 
     @property
     def is_waiting(self) -> bool:
         return self._done is not None
 
-    def fail_with_link_lost(self) -> None:
+    def fail(self, error: Exception) -> None:
+        """Ends the query. Without a waiting request, the next one fails."""
         self._forget()
         done, self._done = self._done, None
         if done is not None:
-            done(LinkLost())
+            done(error)
 
     def _forget(self) -> None:
         self._forwarder._forwarded.pop(self.number, None)
@@ -402,7 +440,9 @@ class _ServedQuery(QueryEntryPoint):
         self._forwarder.answer(self._member, reply)
 
     def _end(self) -> None:
-        self._forwarder._serving.pop((self._member, self._number), None)
+        serving, key = self._forwarder._serving, (self._member, self._number)
+        if serving.get(key) is self:  # a restarted member reuses its numbers
+            del serving[key]
         cursor, self._cursor = self._cursor, None
         if cursor is not None:
             cursor.close()
@@ -411,9 +451,10 @@ class _ServedQuery(QueryEntryPoint):
 class _UnsentResponse:
     """A response that is retried because the link is full or still connecting."""
 
-    def __init__(self, forwarder: Forwarder, member: int, payload: bytes) -> None:
+    def __init__(self, forwarder: Forwarder, member: int, number: int, payload: bytes) -> None:
         self._forwarder = forwarder
         self.member = member
+        self.number = number
         self._payload = payload
         self.fiber: Any = None
 
@@ -447,6 +488,8 @@ def decode_error(name: str, message: str, path: list[Any] | None) -> Exception:
     """Reconstructs the error raised on another server. NotLeader means that the query had no effect."""
     if name == "NotLeader":
         return NotLeader(message)
+    if name == "LinkLost":
+        return LinkLost(message)
     kind = getattr(errors, name, None)
     if isinstance(kind, type) and issubclass(kind, ReqlError):
         return kind(message, None if path is None else tuple(path))

@@ -385,6 +385,7 @@ class ClusterService:
     # -- internals
 
     def tick(self) -> None:
+        self._forwarder.tick()
         self._renamer.tick()
         for check in self._peer_checks:
             check.tick()

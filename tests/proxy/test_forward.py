@@ -16,7 +16,7 @@ from rewinddb.model.errors import (
     ReqlResourceLimitError,
 )
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.proxy.forward import LEADERLESS_AFTER_MS, Forwarder
+from rewinddb.proxy.forward import LEADERLESS_AFTER_MS, LIST_OPEN_EVERY_TICKS, Forwarder
 from rewinddb.reql.responses import ATOM, PARTIAL, SEQUENCE, DeferredResponse, QueryContext, Response
 
 READ = b'[1,[15,["t"]],{}]'
@@ -352,3 +352,62 @@ def test_promised_write_is_retried_after_not_leader(pair: Pair, is_inline: bool)
     pair.clock.advance(0.1)
     assert out[1][0].items == [b"1"]
     assert not pair.servers[2].running()
+
+
+def open_stream(pair: Pair) -> tuple[Stream, Any]:
+    """Returns a stream on the leader, and the follower's cursor for it."""
+    stream = Stream()
+    pair.locals[2].answer = lambda: Response(PARTIAL, [b"2"], [1], cursor=stream)
+    out = pair.start(READ)
+    pair.deliver()
+    return stream, out[0].cursor
+
+
+def list_open_queries(pair: Pair) -> None:
+    for _ in range(LIST_OPEN_EVERY_TICKS):
+        pair.servers[1].tick()
+    pair.deliver()
+
+
+@pytest.mark.parametrize("noticed_by", [(1,), (2,), (1, 2)])
+def test_stream_fails_if_the_link_broke_between_batches(pair: Pair, noticed_by: tuple[int, ...]) -> None:
+    _, cursor = open_stream(pair)
+    for server in noticed_by:
+        pair.servers[server].lost(3 - server)
+    out = pair.run(cursor.next_batch)
+    pair.deliver()
+    assert type(out[0]) is ReqlOpFailedError
+
+
+def test_write_whose_response_was_lost_unnoticed_is_indeterminate(pair: Pair) -> None:
+    out = pair.start(WRITE)
+    _, _, start = pair.wire.pop()
+    pair.servers[2].on_message(1, start)
+    pair.wire.clear()
+    list_open_queries(pair)
+    assert type(out[0]) is ReqlOpIndeterminateError
+
+
+def test_leader_closes_a_stream_whose_stop_was_not_sent(pair: Pair) -> None:
+    stream, cursor = open_stream(pair)
+    pair.linked = False
+    cursor.close()
+    pair.linked = True
+    assert not stream.is_closed
+    list_open_queries(pair)
+    assert stream.is_closed
+    assert pair.servers[2].running() == []
+
+
+def test_listing_keeps_open_streams_and_unsent_responses(pair: Pair) -> None:
+    _, cursor = open_stream(pair)
+    pair.locals[2].answer = lambda: Response(ATOM, [b"1"])
+    written = pair.start(WRITE)
+    pair.linked = False
+    pair.deliver()
+    pair.linked = True
+    list_open_queries(pair)
+    pair.clock.advance(1)
+    batch = pair.run(cursor.next_batch)
+    pair.deliver()
+    assert (written[0].items, batch[0].items) == ([b"1"], [b"1"])
