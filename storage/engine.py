@@ -22,6 +22,9 @@ class StoredFile(NamedTuple):
     first_key: bytes
     last_key: bytes
     size_bytes: int
+    name: str = ""
+    level: int = 0
+    tombstones: int = 0
 
 
 class WriteSet:

@@ -499,7 +499,8 @@ class RocksEngine(RocksReader):
     def compact(self, ranges: Sequence[tuple[bytes, bytes]], rewrites_all: bool = False) -> None:
         """Compacts key ranges, which frees the space of deleted keys. Blocks, so run it in a thread.
 
-        Without `rewrites_all`, a file may move to the last level as it is, with the keys of its tombstones.
+        Without `rewrites_all`, a file may move to the last level as it is, with the keys of its tombstones. RocksDB
+        does not report a compaction that fails, so `storage/wiping` checks the files afterwards.
         """
         options = CompactOptions()
         if rewrites_all:
@@ -582,7 +583,10 @@ class RocksEngine(RocksReader):
         return self._lock
 
     def files(self) -> list[StoredFile]:
-        return [StoredFile(file["start_key"], file["end_key"], file["size"]) for file in self._db.live_files()]
+        return [
+            StoredFile(one["start_key"], one["end_key"], one["size"], one["name"], one["level"], one["num_deletions"])
+            for one in self._db.live_files()
+        ]
 
     def sizes(self) -> dict[str, int]:
         return {name: self._db.property_int_value(rocks_name) or 0 for name, rocks_name in PROPERTIES.items()}

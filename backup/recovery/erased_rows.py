@@ -30,6 +30,7 @@ from rewinddb.model.effect import (
 from rewinddb.model.erasure import ERASURE_LIST, HIDDEN_KEY, Erasure, ErasureList
 from rewinddb.model.errors import Corrupt, UnfitArchive
 from rewinddb.model.packed_rows import pack_rows
+from rewinddb.server.data.disk_space import spare_bytes
 from rewinddb.storage.engine import WriteSet, scan
 from rewinddb.storage.layout import PREFIX_BYTES, prefix_end, table_prefix
 from rewinddb.storage.machine import Machine
@@ -105,7 +106,7 @@ class ErasedRows:
             _delete_rows(engine, found, any(machine.catalog.tables[table_id].indexes for table_id, _ in found))
             if tables is None and not isinstance(self._rows, CheckpointRows):  # a new data directory
                 keys = sorted(table_prefix(table_id) + key for table_id, key in found)
-                wipe_deleted(engine, [(key, key + b"\0") for key in keys])
+                wipe_deleted(engine, [(key, key + b"\0") for key in keys], spare_bytes)
 
     def _erased_keys(self, machine: Machine, progress: Progress) -> Iterator[tuple[int, bytes]]:
         for table_id in filter(self.is_affected, machine.catalog.tables):

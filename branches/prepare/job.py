@@ -31,6 +31,7 @@ from rewinddb.model.effect import encode
 from rewinddb.model.errors import FolderInUse, ReqlError
 from rewinddb.reql.ids import Term
 from rewinddb.reql.index_functions import index_function
+from rewinddb.server.data.disk_space import spare_bytes
 from rewinddb.server.data.unique_builds import duplicates_message, find_duplicates
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
 from rewinddb.server.jobs.pipe import SimplePipe
@@ -55,7 +56,7 @@ def prepare_branch(request: PrepareBranch, pipe: SimplePipe) -> list[StatementRe
             preparer.change_tables(step)
     _release_iterators()
     build_indexes(folder, pipe.step)
-    WipingEngine(folder, SETTINGS).close_erased()
+    WipingEngine(folder, SETTINGS, spare_bytes).close_erased()
     return preparer.reports
 
 
@@ -71,10 +72,10 @@ class BranchPreparer:
     def opened(self) -> Iterator[Machine]:
         """Opens the storage. It must be reopened after any write that bypasses the state machine."""
         try:
-            engine = WipingEngine(self._folder, SETTINGS)
+            engine = WipingEngine(self._folder, SETTINGS, spare_bytes)
         except FolderInUse:
             _release_iterators()
-            engine = WipingEngine(self._folder, SETTINGS)
+            engine = WipingEngine(self._folder, SETTINGS, spare_bytes)
         machine = Machine(engine, index_function)
         try:
             yield machine

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 import os
+import sys
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Final, Protocol
@@ -44,6 +45,12 @@ def disk_usage(directory: Path) -> tuple[int, int]:
 def reserved_bytes(disk_bytes: int) -> int:
     """The free space below which a disk of this size counts as full."""
     return min(MAX_RESERVED_BYTES, disk_bytes // RESERVED_DIVISOR)
+
+
+def spare_bytes(directory: Path) -> int:
+    """The space that maintenance may use on the disk of `directory` without causing a shortage. Raises OSError."""
+    free_bytes, disk_bytes = disk_usage(directory)
+    return max(0, free_bytes - int(reserved_bytes(disk_bytes) * RESUME_FACTOR)) if disk_bytes else sys.maxsize
 
 
 def memtable_bytes(directory: Path) -> int:

@@ -6,10 +6,14 @@ import pytest
 
 from rewinddb.model.errors import DiskFull
 from rewinddb.storage.engine import WriteSet, scan
-from rewinddb.storage.wiping import WipingEngine, wipe_deleted
+from rewinddb.storage.wiping import NotRewritten, WipingEngine, wipe_deleted
 from tests.storage.storage_log import SMALL
 
 VALUES = {b"r%03d" % at: random.Random(at).randbytes(400) for at in range(100)}  # incompressible
+
+
+def plenty(directory):
+    return 1 << 40
 
 
 def has(directory, value):
@@ -19,7 +23,7 @@ def has(directory, value):
 
 @pytest.fixture
 def engine(tmp_path):
-    engine = WipingEngine(tmp_path / "rows", SMALL)
+    engine = WipingEngine(tmp_path / "rows", SMALL, plenty)
     changes = WriteSet()
     for key, value in VALUES.items():
         changes.put(key, value)
@@ -45,29 +49,55 @@ def test_close_erases_deleted_and_replaced_data(engine):
     assert [key for key, value in VALUES.items() if not has(engine.directory, value)] == [b"r001", b"r002", b"r099"]
     assert not any(b"r099" in path.read_bytes() for path in engine.directory.iterdir() if path.is_file())
     assert not list(engine.directory.glob("LOG*"))  # they contain keys
-    again = WipingEngine(engine.directory, SMALL)
+    again = WipingEngine(engine.directory, SMALL, plenty)
     assert (again.get(b"r001"), again.get(b"r002"), again.get(b"r003")) == (None, b"another", VALUES[b"r003"])
     again.close()
 
 
-class NoRoomToMerge:
-    """A database whose compaction fails for lack of space."""
+class FailingCompactions:
+    """A database whose compactions fail. Like RocksDB, it does not report that."""
 
-    def __init__(self, whole):
-        self.block_checkpoints = whole
+    def __init__(self, db):
+        self._db = db
 
     def __getattr__(self, name):
-        return getattr(self.block_checkpoints, name)
+        return getattr(self._db, name)
 
     def compact_range(self, low, high, options=None):
-        raise Exception("IO error: No space left on device: while appending to a file")
+        pass
 
 
-def test_failed_wipe_raises(engine):
-    engine._db = NoRoomToMerge(engine._db)
-    for wipe in (lambda: engine.wipe([(b"r010", b"r020")]), engine.close_erased):
-        with pytest.raises(DiskFull):
-            wipe()
+WIPES = {
+    "wipe": lambda engine: engine.wipe([(b"r010", b"r020")]),
+    "close_erased": WipingEngine.close_erased,
+    "wipe_deleted": lambda engine: wipe_deleted(engine, [(b"r010", b"r020")], engine._spare),
+}
+
+
+@pytest.mark.parametrize("name", WIPES)
+def test_compaction_that_fails_silently_is_detected(engine, name):
+    engine.put({b"r015": None})
+    engine._db = FailingCompactions(engine._db)
+    with pytest.raises(NotRewritten):
+        WIPES[name](engine)
+    assert has(engine.directory, VALUES[b"r015"])
+
+
+@pytest.mark.parametrize("name", WIPES)
+def test_nothing_is_rewritten_without_room(engine, name):
+    engine.put({b"r015": None})
+    [file] = engine.files()
+    engine._spare = lambda directory: file.size_bytes - 1
+    with pytest.raises(DiskFull):
+        WIPES[name](engine)
+    assert file in engine.files()
+
+
+def test_file_that_only_spans_a_range_is_no_failure(engine):
+    engine.compact([(b"r", b"s")])
+    engine.put({b"a": b"first", b"z": b"last"})
+    wipe_deleted(engine, [(b"b", b"c"), (b"r010a", b"r010b")], plenty)
+    assert dict(scan(engine, b"r", b"s")) == VALUES
 
 
 def files_with(directory, text):
@@ -78,7 +108,7 @@ SECRET_KEY = b"s" + random.Random(0).randbytes(30)
 
 
 def test_close_erases_key_in_only_file(tmp_path):
-    engine = WipingEngine(tmp_path, SMALL)
+    engine = WipingEngine(tmp_path, SMALL, plenty)
     engine.put({SECRET_KEY: b"value"})
     engine.put({SECRET_KEY: None})
     engine.close_erased()
@@ -92,7 +122,7 @@ def test_open_engine_keeps_no_trace_of_deleted_row(engine, is_flushed):
         engine.flush()
         assert any(name.startswith("MANIFEST") for name in files_with(engine.directory, SECRET_KEY))
     engine.put({SECRET_KEY: None})
-    wipe_deleted(engine, [(b"r", b"t")])
+    wipe_deleted(engine, [(b"r", b"t")], plenty)
     kept = dict(scan(engine, b"r", b"\xff"))
     engine.close()  # waits for the deletion of obsolete files
     assert kept == {key: value for key, value in VALUES.items() if key != b"r001"}

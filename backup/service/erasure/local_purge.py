@@ -22,6 +22,7 @@ from rewinddb.backup.service.service import BackupService
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.server.context import ServerContext
+from rewinddb.server.data.disk_space import spare_bytes
 from rewinddb.server.data.log_retention import LogRetention
 from rewinddb.storage.layout import UNUSED_PREFIX, prefix_end, sindex_prefix, table_prefix
 from rewinddb.storage.replaced_rows import REPLACED_NAME
@@ -63,7 +64,7 @@ class LocalPurge:
         self.phase, self.log_start = "rewriting the storage files", 0
         engine = server.machine.engine
         assert isinstance(engine, RocksEngine)
-        await in_thread(wipe_deleted, engine, affected_ranges(server.machine.catalog))
+        await in_thread(wipe_deleted, engine, affected_ranges(server.machine.catalog), spare_bytes)
         rewritten_ns, current = time.time_ns(), await in_thread(engine.file_inodes)
         server.machine.replaced.restart(server.machine.applied_index + 1)
         (server.directory.rows / REPLACED_NAME).unlink(missing_ok=True)
@@ -103,10 +104,15 @@ class LocalPurge:
             torn.unlink()
 
 
-def affected_ranges(catalog: Catalog) -> list[tuple[bytes, bytes]]:
-    """Returns all key ranges but those of the existing tables in which nothing was erased, and of their indexes."""
+def affected_ranges(catalog: Catalog, planned: Collection[int] = ()) -> list[tuple[bytes, bytes]]:
+    """Returns all key ranges but those of the existing tables in which nothing was erased, and of their indexes.
+
+    `planned` has the IDs of the tables in which rows are about to be erased.
+    """
     erased = {table_id for erasure in ERASURE_LIST.all(catalog).values() for table_id, _ in erasure.tables}
-    tables = [table for table in catalog.tables.values() if table.table_id not in erased]
+    tables = [
+        table for table in catalog.tables.values() if table.table_id not in erased and table.table_id not in planned
+    ]
     spared = [table_prefix(table.table_id) for table in tables]
     spared += [sindex_prefix(index.index_id) for table in tables for index in table.indexes.values()]
     spared.sort()
