@@ -28,8 +28,9 @@ from rewinddb.dump.dump import DumpSummary, default_top_directory, now_iso, open
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.tar_writer import TarWriter
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.constraints import expiry_field
 from rewinddb.model.selection import TableName
+from rewinddb.model.table_definition import TableDefinition as Definition
+from rewinddb.model.table_definition import dumped_fields
 from rewinddb.reql import terms as _terms  # noqa: F401  (registers the ReQL terms)
 from rewinddb.reql.terms.indexes import index_status_row, write_hook_row
 from rewinddb.server import VERSION
@@ -174,8 +175,7 @@ def encode_table_info(catalog: Catalog, rebuilt: RebuiltTable) -> bytes:
         "type": "TABLE",
     }
     indexes = [index_status_row(table, table.indexes[name]) for name in sorted(table.indexes)]
-    settings: dict[str, Any] = {key: table.options[key] for key in ("durability", "write_acks") if key in table.options}
-    settings |= expiry_field(table)
+    settings = dumped_fields(Definition.of(table).config_fields())
     return encode_info(info, indexes, write_hook_row(table.write_hook), settings)
 
 

@@ -6,6 +6,7 @@ written; --dry-run stops there.
 
 from __future__ import annotations
 
+import json
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NoReturn
@@ -29,10 +30,10 @@ from rewinddb.cli.vault_arguments import (
 )
 from rewinddb.cli.writes import list_drops
 from rewinddb.dump.driver_client import ConnectionParams, ServerUnreachable
-from rewinddb.model.constraints import paused_notices, qualified_name
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_size, format_time, plural
 from rewinddb.model.selection import Renames, parse_name
+from rewinddb.model.table_definition import paused_notices
 
 if TYPE_CHECKING:
     from rewinddb.app.new_cluster.restore_directory import NewCluster
@@ -40,6 +41,7 @@ if TYPE_CHECKING:
     from rewinddb.backup.recovery.restore_plan import RestorePlan
 
 FILE: Final = PathArgument(exists=True, dir_okay=False)
+MAX_LISTED_KEYS: Final = 10
 AFFIXES: Final = ("db_prefix", "db_suffix", "table_prefix", "table_suffix")
 
 
@@ -62,7 +64,7 @@ AFFIXES: Final = ("db_prefix", "db_suffix", "table_prefix", "table_suffix")
 @click.option("--into", "into_url", metavar="URL", help="Write into this server, such as rethinkdb://admin@db1:28015.")
 @click.option("--into-password-file", type=FILE, help="With --into: file whose first line is the password.")
 @click.option("--into-tls-ca", type=FILE, help="With --into: connect with TLS, and trust the CA in this PEM file.")
-@click.option("--dry-run", is_flag=True, help="Only show the plan.")
+@click.option("--dry-run", is_flag=True, help="Only show what would be done.")
 @client_options
 def restore_point_in_time(
     to: str, data_dir: Path | None, image: str | None, history: str | None, into_url: str | None, **flags: Any
@@ -108,7 +110,7 @@ def restore_point_in_time(
 @click.option("--drop", type=click.IntRange(1), metavar="INDEX", help="Which drop, as --list shows it. [the latest]")
 @rename_option
 @click.option("--replace", is_flag=True, help="Replace the table or database that has its name now.")
-@click.option("--dry-run", is_flag=True, help="Only show the plan.")
+@click.option("--dry-run", is_flag=True, help="Only show what would be done.")
 @vault_options
 @client_options
 def undrop(name: str, only_list: bool, drop: int | None, renames: tuple[str, ...], **flags: Any) -> None:
@@ -146,9 +148,9 @@ def _restore_into_server(
     for warning in row.get("warnings", ()):
         output.warn(warning)
     if request["dry_run"]:
-        output.done(
-            [*row["lines"], *(f"would restore {name}" for name in row["restored"]), *format_gap_lines(row)], row
-        )
+        previews = [line for effect in row["effects"] for line in _format_preview(effect, request.get("keys"))]
+        notes = [*format_missing_keys(row.get("not_there", ())), *row.get("opened", ()), *format_gap_lines(row)]
+        output.done([*row["lines"], *previews, *notes], row)
     rate = format_rate(row["rows"], row["seconds"])
     lines = [
         f"{', '.join(row['restored'])} as of log index {row['log_index']} ({row['moment']})",
@@ -159,6 +161,17 @@ def _restore_into_server(
         "restore successful",
     ]
     output.done(lines, row)
+
+
+def _format_preview(effect: Row, keys: list[Any] | None) -> list[str]:
+    """Describes what a restore would do to one table."""
+    subject = effect["table"]
+    if keys is not None:
+        listed = ", ".join(json.dumps(key, ensure_ascii=False) for key in keys[:MAX_LISTED_KEYS])
+        more = ", ..." if len(keys) > MAX_LISTED_KEYS else ""
+        subject = f"{'key' if len(keys) == 1 else 'keys'} {listed}{more} of {subject}"
+    inserted, changed, deleted = plural(effect["inserted"], "row"), effect["changed"], effect["deleted"]
+    return [f"would restore {subject}", f"    {inserted} would be inserted, {changed} changed, {deleted} deleted"]
 
 
 def _restore_into_directory(
@@ -229,7 +242,7 @@ def _report_new_cluster(
     for line in (*warnings, *superseded, *paused_notices(state.catalog)):
         output.warn(line)
     next_vault = cluster_location(vault_url, cluster.cluster_id)
-    names = sorted(qualified_name(state.catalog, table) for table in state.catalog.tables.values())
+    names = sorted(map(state.catalog.name_of, state.catalog.tables.values()))
     lines = [
         f"{plural(state.rows, 'row')} in {plural(cluster.tables, 'table')} as of log index {state.log_index} "
         f"({format_time(state.time_ms)}), {plural(state.entries, 'log entry', 'log entries')} replayed",

@@ -94,9 +94,13 @@ def _write(output: Output, writer: RemoteRestore, url: str, tables: Sequence[Tab
     }
     notes = [*(line for plan in plans for line in format_missing_keys(plan.not_there)), *format_gap_lines(document)]
     preview = [_format_plan(plan, "would be ") for plan in plans]
+    for notice in (notice for plan in plans for notice in plan.notices):
+        output.warn(notice)
+    is_refused = not request["replace"] and any(plan.is_destructive for plan in plans)
     if request["dry_run"]:
-        output.done([*preview, *notes], document)
-    if not request["replace"] and any(plan.is_destructive for plan in plans):
+        needs = ["Changing or deleting rows needs --replace."] if is_refused else []
+        output.done([*preview, *notes, *needs], document)
+    if is_refused:
         for line in preview:
             output.notice(line)
         raise ToolFailed(f"Nothing was written: rows in {url} would be changed or deleted.", "--replace allows that.")

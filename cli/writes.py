@@ -102,7 +102,11 @@ def format_writes(result: Row, width: int | None) -> list[str]:
     indent = " " * header.index(COLUMNS[1])
     lines = [header]
     for query, row in zip(queries, rows, strict=True):
-        lines += [row, *(f"{indent}restore with: {change['bring_back']}" for change in _restorable_drops(query))]
+        lines.append(row)
+        for change in _restorable_drops(query):
+            lines.append(f"{indent}restore with: {change['bring_back']}")
+            if "bring_back_python" in change:
+                lines.append(f"{indent}or in Python: {change['bring_back_python']}")
     if result["more"]:
         lines.append(f"{result['more']} more: name tables, or give --by, --since, --until or --limit.")
     if any(not (query["user"] or query["address"] or query["text"]) and query["tables"] for query in queries):

@@ -19,11 +19,18 @@ from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.server_versions import ServerVersion, create_index, has_write_hooks
 from rewinddb.dump.stored_functions import is_same_index
 from rewinddb.model.backoff import Backoff
-from rewinddb.model.constraints import EXPIRY, UNIQUE, expiring_notice, paused_notice
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName
+from rewinddb.model.table_definition import (
+    DEFAULT_SETTINGS,
+    EXPIRY,
+    UNIQUE,
+    constraint_names,
+    expiring_notice,
+    paused_notice,
+    valid_settings,
+)
 
-_SETTINGS = ("durability", "write_acks")
 _MIN_POLL_S, _MAX_POLL_S = 0.01, 0.5
 
 
@@ -109,8 +116,8 @@ def _prepare_table(
     make = missing.for_each(lambda name: database.table_create(name, **options))
     created.record_table(plan.target, session.run(f"create table: {plan.target}", make))
     session.run(f"wait for {plan.target}", table.wait(timeout=30))
-    settings = {key: plan.info.settings[key] for key in _SETTINGS if key in plan.info.settings}
-    if settings and settings != {"durability": "hard", "write_acks": "majority"}:
+    settings = valid_settings(plan.info.settings)
+    if not settings.items() <= DEFAULT_SETTINGS.items():
         session.run(f"settings of {plan.target}", table.config().update(settings))
     return LoadedTable(plan.target, options["primary_key"], is_new=True)
 
@@ -122,7 +129,10 @@ def restore_indexes(
     warn: Callable[[str], None],
     bar: ProgressBar | None = None,
 ) -> int:
-    """Creates the indexes, waits for them and returns their number. A rejected index causes a warning."""
+    """Creates the indexes, waits for them and returns their number. A rejected index causes a warning.
+
+    An existing index with another function is replaced, unless a constraint depends on it.
+    """
     created: dict[TableName, list[str]] = {}
     for plan in plans:
         table = r.db(plan.target.database).table(plan.target.table)
@@ -139,7 +149,7 @@ def restore_indexes(
                 existing_function = present.get(index.name)
                 if existing_function is None or not is_same_index(existing_function, index.function):
                     if existing_function is not None:
-                        session.run(f"drop index: {where}", table.index_drop(index.name))
+                        _drop_plain_index(session, plan.target, index.name)
                     create_index(session, f"create index: {where}", table, index.name, index.function, version)
                 created.setdefault(plan.target, []).append(index.name)
             except ToolFailed as error:
@@ -152,6 +162,19 @@ def restore_indexes(
                 if problem := _reconfigure(session, plan.target, {UNIQUE: names}):
                     warn(f"The index {plan.target}:{index.name} was restored, but is not unique: {problem}")
     return sum(map(len, created.values()))
+
+
+def _drop_plain_index(session: DriverSession, name: TableName, index: str) -> None:
+    """Raises ToolFailed if that would lift a constraint."""
+    table = r.db(name.database).table(name.table)
+    config = session.run(f"configuration of {name}", table.config().pluck(UNIQUE, EXPIRY))
+    unique = [index] if index in config.get(UNIQUE, ()) else []
+    if constraints := constraint_names(unique, index if config.get(EXPIRY, {}).get("index") == index else None):
+        raise ToolFailed(
+            f"the table keeps its own, which has another function, because of {' and '.join(constraints)}.",
+            "To replace it, drop it and run the command again.",
+        )
+    session.run(f"drop index: {name}:{index}", table.index_drop(index))
 
 
 def restore_expiry(

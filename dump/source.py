@@ -30,6 +30,7 @@ from rewinddb.dump.driver_client import (
 from rewinddb.dump.server_versions import has_write_hooks
 from rewinddb.model.errors import NO_LEADER, ToolFailed
 from rewinddb.model.selection import SYSTEM_DATABASE, Selection, TableName
+from rewinddb.model.table_definition import dumped_fields
 
 _QUEUED_BATCHES = 16
 
@@ -139,7 +140,7 @@ def _read_table_metadata(source: DumpSource, selection: Selection, version: tupl
         if has_write_hooks(version):
             hook = session.run(f"table write hook data {name}", table.get_write_hook(), binary_format="raw")
         config = by_name[name]
-        settings = {key: config[key] for key in ("durability", "write_acks", "data", "expiry") if key in config}
+        settings = dumped_fields(config) | ({"data": config["data"]} if "data" in config else {})
         source.tables.append(SourceTable(name, config["id"], info["primary_key"], info, indexes, hook, settings))
 
 

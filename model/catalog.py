@@ -60,6 +60,10 @@ class Catalog:
         """The system documents of a collection by key; empty if there are none."""
         return self.system.get(collection, {})
 
+    def name_of(self, table: Table) -> str:
+        """The table's name, as `database.table`."""
+        return f"{self.databases_by_uuid[table.database].name}.{table.name}"
+
     def apply(self, effect: Effect) -> None:
         """Applies one catalog effect. Row effects must not be passed."""
         _HANDLERS[effect[0]](self, *effect[1:])

@@ -5,12 +5,13 @@ Descriptions contain only names, never the contents of a system document such as
 
 from __future__ import annotations
 
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from rewinddb.model.catalog import Catalog, Database, Table
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.origin import external_change, is_catalog_mark
 from rewinddb.model.scratch_databases import is_scratch
+from rewinddb.model.table_definition import IndexDefinition, TableDefinition
 
 CREATED: Final = "created"
 CHANGED: Final = "changed"
@@ -31,13 +32,35 @@ class CatalogChange(NamedTuple):
     Attributes:
         what: DATABASE, TABLE, INDEX, WRITE_HOOK, or the system table in which a row changed.
         name: The object's name; the new one after a rename.
-        definition: The definition of a dropped index.
+        definition: That of a dropped index, if it can be created again. Only `ChangeDescriber` sets it.
     """
 
     change: str
     what: str
     name: str
-    definition: dict[str, Any] | None = None
+    definition: IndexDefinition | None = None
+
+
+class ChangeDescriber:
+    """Describes the effects of one log entry, in which an index loses its constraints before it is dropped."""
+
+    def __init__(self) -> None:
+        self.changes: list[CatalogChange] = []
+        self._before: dict[int, TableDefinition] = {}  # by table ID, as the entry found them
+
+    def add(self, catalog: Catalog, effect: Effect) -> None:
+        """Call with each catalog effect before it is applied."""
+        if (change := describe_change(catalog, effect)) is None:
+            return
+        if effect[0] in (Kind.ALTER_TABLE, Kind.DROP_INDEX) and effect[1] not in self._before:
+            self._before[effect[1]] = TableDefinition.of(catalog.tables[effect[1]])
+        if effect[0] == Kind.DROP_INDEX:
+            index = self._before[effect[1]].indexes.get(change.name.split(".", 2)[2])
+            is_failed_build = index and index.unique and index.unique.drops_index and index.unique.state != "ready"
+            change = change._replace(definition=None if is_failed_build else index)
+        elif change.what == INDEX:  # it takes the name of any index that the entry dropped
+            self.changes = [one._replace(definition=None) if one.name == change.name else one for one in self.changes]
+        self.changes.append(change)
 
 
 def describe_change(catalog: Catalog, effect: Effect) -> CatalogChange | None:
@@ -105,4 +128,4 @@ def _describe_table(catalog: Catalog, table: Table, effect: Effect) -> CatalogCh
         return None
     if kind == Kind.RENAME_INDEX:
         return CatalogChange(RENAMED, INDEX, f"{name}.{effect[3]}")
-    return CatalogChange(DROPPED, INDEX, f"{name}.{index.name}", index.definition)
+    return CatalogChange(DROPPED, INDEX, f"{name}.{index.name}")

@@ -34,11 +34,11 @@ from rewinddb.consensus.messages import (
     encode_conf_change,
 )
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.constraints import pause_effects
 from rewinddb.model.documents import put_effect, replace, to_datum
 from rewinddb.model.effect import Effect, Kind, time_of
 from rewinddb.model.formatting import format_time
 from rewinddb.model.scratch_databases import scratch_databases
+from rewinddb.model.table_definition import pause_effects
 from rewinddb.server.alerts.documents import ALERTS
 from rewinddb.server.cluster.discovery_state import update_discovery_state
 from rewinddb.server.cluster.members import delete_foreign_members

@@ -9,7 +9,7 @@ from rewinddb.backup.recovery.log_entries import LogEntry
 from rewinddb.backup.vaults.plan import ReplayPlan
 from rewinddb.backup.vaults.recovery_target import LogWalk
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.catalog_changes import CatalogChange, describe_change
+from rewinddb.model.catalog_changes import CatalogChange, ChangeDescriber
 from rewinddb.model.clock_steps import SkewedRange, corrected_ms
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind, packed_contents
 from rewinddb.model.erasure import HIDDEN_KEY
@@ -68,7 +68,7 @@ class QueryScan:
         self._first_index = first_index
         self._describe_changes = describe_changes
         self._dropped: list[tuple[Table, TableName, bool]] = []
-        self._changes: list[CatalogChange] = []
+        self._describer = ChangeDescriber()
 
     def __iter__(self) -> Iterator[ScannedEntry]:
         walk, corrections, read_origins = self.walk, self._corrections, self._origins.read
@@ -81,15 +81,15 @@ class QueryScan:
             time_ms = corrected_ms(corrections, log_index, walk.time_ms) if corrections else walk.time_ms
             queries = read_origins(log_index, effects) if log_index >= self._first_index else ()
             yield ScannedEntry(
-                log_index, time_ms, effects, entry.catalog_effects, queries, self._dropped, self._changes
+                log_index, time_ms, effects, entry.catalog_effects, queries, self._dropped, self._describer.changes
             )
             if entry.catalog_effects:
-                self._dropped, self._changes = [], []
+                self._dropped, self._describer = [], ChangeDescriber()
 
     def _before_catalog_effect(self, log_index: int, effect: Effect) -> None:
         catalog = self.catalog
-        if self._describe_changes and (change := describe_change(catalog, effect)) is not None:
-            self._changes.append(change)
+        if self._describe_changes:
+            self._describer.add(catalog, effect)
         if effect[0] == Kind.DROP_TABLE:
             tables = [catalog.tables[effect[1]]]
         elif effect[0] == Kind.DROP_DATABASE:

@@ -7,9 +7,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import chain, islice
-from typing import Any, Final
+from typing import Final
 
-from msgspec import UNSET, Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.history import HistorySpan, is_placeholder, with_known_tables
@@ -35,6 +35,7 @@ from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import UNKNOWN, WINDOW_BYTES, WINDOW_ENTRIES, Origin, OriginReader, QueryEffects, QueryId
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName
+from rewinddb.model.table_definition import IndexDefinition
 from rewinddb.server.jobs.pipe import SimplePipe
 
 LOOKAHEAD_ENTRIES: Final = 4096  # entries read after the time range, to find queries that continued
@@ -73,14 +74,18 @@ class WritesFilter:
 
 
 class ChangeRow(Struct, frozen=True):
-    """A `CatalogChange`. The server replaces `definition` by `bring_back`, the command that reverses a drop."""
+    """A `CatalogChange`. The server replaces `definition` by `bring_back`, the command that reverses a drop.
+
+    For an index that is a query in JavaScript, and `bring_back_python` is the same in Python.
+    """
 
     change: str
     what: str
     name: str
     log_index: int
-    definition: Any = UNSET
+    definition: IndexDefinition | UnsetType | None = UNSET
     bring_back: str | None = None
+    bring_back_python: str | UnsetType = UNSET
 
 
 class WriteRow(Struct, frozen=True, kw_only=True):

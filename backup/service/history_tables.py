@@ -32,17 +32,15 @@ from rewinddb.backup.service.restore.request import time_to_text
 from rewinddb.backup.service.table_successors import successors, uuids_named
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.catalog_changes import DATABASE, DROPPED, INDEX, TABLE
+from rewinddb.model.catalog_changes import DATABASE, DROPPED, TABLE
 from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.errors import ReqlOpFailedError, RewindError
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.rethinkdb.function_blob import from_func_term
-from rewinddb.model.rethinkdb.pretty_query import index_query
-from rewinddb.model.selection import parse_name
+from rewinddb.model.selection import TableName, parse_name
 from rewinddb.model.users import HISTORY, current_grants
+from rewinddb.reql.driver_syntax import JAVASCRIPT, PYTHON
 from rewinddb.reql.env import Env
-from rewinddb.reql.terms.indexes import TERM_NAMES
 from rewinddb.server.system_tables import SystemTable
 from rewinddb.server.system_tables.row_parser import RowParser
 from rewinddb.server.system_tables.server_info import Row
@@ -226,12 +224,12 @@ def _times(targets: list[str], now_ms: int) -> list[int | None]:
 
 def _with_restore_command(change: ChangeRow) -> ChangeRow:
     """Adds to a drop the command that reverses it, or for an index the query."""
-    command = None
+    index, change = change.definition, replace(change, definition=UNSET)
     if change.change == DROPPED and change.what in (TABLE, DATABASE):
-        command = f"rewinddb undrop {change.name} --drop {change.log_index}"
-    elif change.change == DROPPED and change.what == INDEX:
-        database, table, index = change.name.split(".", 2)
-        options = {name: bool(change.definition.get(name)) for name in ("multi", "geo")}
-        query = index_query(index, from_func_term(change.definition["function"], **options), TERM_NAMES)
-        command = f'r.db("{database}").table("{table}").{query}'
-    return replace(change, definition=UNSET, bring_back=command)
+        name = f"--drop {change.log_index} -- {change.name}" if change.name.startswith("-") else None
+        return replace(change, bring_back=f"rewinddb undrop {name or f'{change.name} --drop {change.log_index}'}")
+    if not index:
+        return change
+    database, table, name = change.name.split(".", 2)
+    javascript, python = (one.create_index(TableName(database, table), name, index) for one in (JAVASCRIPT, PYTHON))
+    return replace(change, bring_back=javascript, bring_back_python=python)

@@ -19,8 +19,8 @@ from rewinddb.branches.diff.report import DiffBranches, Differences, LogRange, T
 from rewinddb.branches.diff.rows import RowComparer, TableRows
 from rewinddb.branches.diff.schema import database_changes, pair_tables, schema_changes
 from rewinddb.model.catalog import Table
-from rewinddb.model.constraints import pause_effects
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, decode_for_tables
+from rewinddb.model.table_definition import pause_effects
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
 from rewinddb.server.jobs.pipe import SimplePipe
 from rewinddb.storage.checkpoint_reader import CheckpointReader

@@ -8,12 +8,11 @@ from typing import Any, Final, TypeVar
 from rewinddb.backup.recovery.query_scan import table_name
 from rewinddb.branches.diff.report import HookChange, IndexChange, Renaming, SettingChange, TableChanges
 from rewinddb.model.catalog import Catalog, Database, Index, Table
-from rewinddb.model.constraints import config_fields
 from rewinddb.model.rethinkdb.function_blob import from_func_term
 from rewinddb.model.rethinkdb.pretty_query import index_query, write_hook_query
 from rewinddb.model.scratch_databases import is_scratch
+from rewinddb.model.table_definition import TableDefinition
 from rewinddb.reql.ids import Term
-from rewinddb.reql.layouts import table_options
 from rewinddb.reql.terms.indexes import TERM_NAMES
 
 WITHHELD: Final = "(not shown because of masking)"
@@ -73,9 +72,8 @@ def schema_changes(old: Catalog, new: Catalog, pair: TablePair, shows_functions:
 
 def _settings(table: Table | None) -> dict[str, Any]:
     """Returns the defaults for None. Constraints name their indexes, since each branch has its own index IDs."""
-    if table is None:
-        return {"primary_key": "id", **table_options({})}
-    return {"primary_key": table.primary_key, **table_options(table.options), **config_fields(table)}
+    definition = TableDefinition() if table is None else TableDefinition.of(table)
+    return {"primary_key": definition.primary_key, "shards": definition.shards, **definition.config_fields()}
 
 
 def _databases(catalog: Catalog) -> list[Database]:

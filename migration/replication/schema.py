@@ -23,12 +23,12 @@ from rewinddb.migration.replication.documents import (
 )
 from rewinddb.migration.replication.worker.messages import SourceCatalog, TableSchema
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.constraints import NO_CONSTRAINTS
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.rethinkdb import function_blob
 from rewinddb.model.selection import NAME
+from rewinddb.model.table_definition import lift_effects
 from rewinddb.reql.index_functions import compile_function
 
 
@@ -140,7 +140,7 @@ class SchemaSync:
         settings = _settings(schema)
         if any(table.options.get(name) != value for name, value in settings.items()):
             self.effects.append((int(Kind.ALTER_TABLE), table.table_id, settings))
-        self.effects += NO_CONSTRAINTS.effects(table)  # a former local table must accept and keep the source's rows
+        self.effects += lift_effects(table)  # a former local table must accept and keep the source's rows
         index_ids = {name: index.index_id for name, index in table.indexes.items()}
         self._sync_functions(schema, table.table_id, index_ids, link)
 

@@ -1,6 +1,6 @@
 """Makes tables on another server match their state at a recovery target.
 
-    survey    counts the rows to insert, change and delete, without writing
+    survey    counts the rows to insert, change and delete, and checks them against unique indexes, without writing
     write     compares the differing ranges again and writes the differences
 
 A new table gets its indexes before its rows, so that a rerun after an interruption misses none.
@@ -13,16 +13,19 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from rewinddb.dump.cleanup import CreatedObjects
-from rewinddb.dump.driver_client import ConnectionParams, DriverSession, r, server_version
+from rewinddb.dump.driver_client import RAW_FORMATS, ConnectionParams, DriverSession, r, server_version
 from rewinddb.dump.loader import LoadedTable, LoadOptions, RowLoader
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.schema import TableLoadPlan, prepare_tables, restore_expiry, restore_hooks, restore_indexes
+from rewinddb.dump.stored_functions import is_same_index
 from rewinddb.migration.restore_into.remote_table import RemoteTable
-from rewinddb.migration.restore_into.table_diff import RangeDiff, diff_keys, diff_ranges
+from rewinddb.migration.restore_into.table_diff import RANGE_ROWS, RangeDiff, diff_keys, diff_ranges
 from rewinddb.migration.restore_into.target_tables import TableAtTarget
+from rewinddb.migration.restore_into.unique_keys import find_blockers
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName
+from rewinddb.model.table_definition import EXPIRY, expiring_notice, paused_notice
 
 CLIENTS: Final = 4
 
@@ -35,6 +38,8 @@ class TablePlan:
         is_new: the table must be created.
         ranges: (after, upto) of the key ranges that differ.
         not_there: requested keys that had no document at the recovery target.
+        blockers: see `unique_keys`. None if the table has no unique index.
+        notices: what the user should know about its constraints.
     """
 
     past: TableAtTarget
@@ -45,6 +50,8 @@ class TablePlan:
     deleted: int = 0
     ranges: list[tuple[bytes | None, bytes | None]] = field(default_factory=list)
     not_there: list[Any] = field(default_factory=list)
+    blockers: list[bytes] | None = None
+    notices: list[str] = field(default_factory=list)
 
     @property
     def is_destructive(self) -> bool:
@@ -75,19 +82,26 @@ class RemoteRestore:
 
     def survey(self, bar: ProgressBar) -> list[TablePlan]:
         """Plans the changes. Raises ToolFailed, for example if a target table has a different primary key."""
-        listed = r.db(SYSTEM_DATABASE).table("table_config").pluck("db", "name", "primary_key")
-        configs = self._session.run("list tables", listed)
-        present = {TableName(config["db"], config["name"]): config["primary_key"] for config in configs}
+        listed = r.db(SYSTEM_DATABASE).table("table_config").pluck("db", "name", "primary_key", EXPIRY)
+        configs = {TableName(one["db"], one["name"]): one for one in self._session.run("list tables", listed)}
         bar.measure_by_rows(sum(past.rows for past, _ in self._tables))
         plans = []
         for past, name in self._tables:
-            key = present.get(name)
+            config = configs.get(name, {})
+            key = config.get("primary_key")
             if key is not None and key != past.primary_key:
                 raise ToolFailed(
                     f"{name} has the primary key `{key}` there; at the recovery target it was `{past.primary_key}`.",
                     "Restore it under another name with --as.",
                 )
-            plans.append(self._plan(past, name, key is None, bar))
+            plans.append(plan := self._plan(past, name, key is None, bar))
+            is_empty = plan.inserted == past.rows and not plan.deleted and self._keys is None
+            if is_empty and EXPIRY not in config and past.info.settings.get(EXPIRY):
+                plan.notices.append(paused_notice(str(name)))
+            elif EXPIRY in config and not config[EXPIRY]["paused"]:
+                plan.notices.append(expiring_notice(str(name)))
+            if not plan.is_new and (indexes := (target := self._side(plan)).unique_indexes()):
+                plan.blockers = find_blockers(past.side, target, indexes, self._changes(plan))
         return plans
 
     def _plan(self, past: TableAtTarget, name: TableName, is_new: bool, bar: ProgressBar) -> TablePlan:
@@ -126,6 +140,8 @@ class RemoteRestore:
         try:
             for plan in plans:
                 table = tables[plan.past.name]
+                if plan.blockers is not None:
+                    self._free_unique_keys(plan, plan.blockers, table.has_hook, warn)
                 for change in self._changes(plan):
                     self._apply(plan, table, change, loader)
             loader.finish()
@@ -136,7 +152,7 @@ class RemoteRestore:
             self._session.run(f"sync {plan.name}", r.db(plan.name.database).table(plan.name.table).sync())
 
     def _create_tables(self, plans: Sequence[TablePlan], warn: Callable[[str], None]) -> dict[TableName, LoadedTable]:
-        """Creates missing tables with the indexes and write hooks that they had."""
+        """Creates missing tables with the definitions that they had."""
         planned = {plan.name: TableLoadPlan(plan.past.name, plan.name, plan.past.info) for plan in plans}
         _, version = server_version(self._session)
         tables = prepare_tables(self._session, list(planned.values()), version, CreatedObjects(), force=True, create={})
@@ -146,9 +162,7 @@ class RemoteRestore:
             hooked = restore_hooks(self._session, incomplete, version, warn)
             for plan in incomplete:
                 tables[plan.source].has_hook |= plan.target in hooked
-        new = [plan for plan in planned.values() if self._keys is None and tables[plan.source].is_new]
-        existing = [replace(plan, info=replace(plan.info, settings={})) for plan in planned.values() if plan not in new]
-        restore_expiry(self._session, [*new, *existing], warn, warn)
+            restore_expiry(self._session, incomplete, lambda _: None, warn)
         return tables
 
     def _lacking(self, plan: TableLoadPlan, table: LoadedTable) -> list[TableLoadPlan]:
@@ -156,10 +170,32 @@ class RemoteRestore:
         stored = r.db(table.name.database).table(table.name.table)
         if not self._session.run(f"read {table.name}", stored.is_empty()):
             return []
-        present = self._session.run(f"indexes of {table.name}", stored.index_list())
-        indexes = tuple(index for index in plan.info.indexes if index.name not in present)
+        status = self._session.run(f"indexes of {table.name}", stored.index_status(), **RAW_FORMATS)
+        present = {index["index"]: index["function"] for index in status}
+        indexes = tuple(
+            index
+            for index in plan.info.indexes
+            if index.name not in present or (index.function and is_same_index(present[index.name], index.function))
+        )
         hook = None if table.has_hook else plan.info.hook
         return [replace(plan, info=replace(plan.info, indexes=indexes, hook=hook))]
+
+    def _free_unique_keys(
+        self, plan: TablePlan, blockers: list[bytes], ignores_hook: bool, warn: Callable[[str], None]
+    ) -> None:
+        """Makes the rows that are in the way of others give up their keys."""
+        target = self._side(plan)
+        for change in self._changes(plan) if plan.deleted else ():
+            if change.deleted:
+                target.delete(change.deleted, ignores_hook)
+        batches = [blockers[at : at + RANGE_ROWS] for at in range(0, len(blockers), RANGE_ROWS)]
+        if batches and not target.replace_atomically(map(plan.past.side.rows, batches), ignores_hook):
+            warn(
+                f"{len(blockers):,} rows of {plan.name} exchange unique keys, which is too much for one atomic query. "
+                "They are deleted and inserted again."
+            )
+            for batch in batches:
+                target.delete(batch, ignores_hook)
 
     def _changes(self, plan: TablePlan) -> Iterable[RangeDiff]:
         if self._keys is not None:

@@ -7,11 +7,11 @@ from dataclasses import replace
 from typing import Any, Final
 
 from rewinddb.model import datum as d
-from rewinddb.model.constraints import expiry_field
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.pseudo_binary import binary_bytes, make_binary
 from rewinddb.model.rethinkdb.function_blob import from_func_term
 from rewinddb.model.rethinkdb.pretty_query import term_text
+from rewinddb.model.table_definition import DEFAULT_SETTINGS, TableDefinition, dumped_fields
 from rewinddb.model.utf8 import decode_utf8
 from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
@@ -285,7 +285,7 @@ def info(env: Env, value: Any) -> dict[str, Any]:
             "indexes": _index_names(value),
             "doc_count_estimates": value.source.doc_counts(env),
             **_replication_gap(value),
-            **_expiry(value),
+            **_definition_fields(env, value),
         }
     elif isinstance(value, TableSlice):
         out |= {"table": info(env, value.table), **_slice_info(value)}
@@ -312,10 +312,15 @@ def _replication_gap(table: Table) -> dict[str, Any]:
     return {} if gap is None else {"not_in_step": gap}
 
 
-def _expiry(table: Table) -> dict[str, Any]:
-    """Unlike `config`, `info` can also be read at a past time."""
+def _definition_fields(env: Env, table: Table) -> dict[str, Any]:
+    """The expiry and, at a past time, when `config` cannot be read, the settings that differ from their defaults."""
     stored = getattr(table.source, "table", None)
-    return {} if stored is None else expiry_field(stored)
+    fields = {} if stored is None else dumped_fields(TableDefinition.of(stored).config_fields())
+    return {
+        name: value
+        for name, value in fields.items()
+        if name not in DEFAULT_SETTINGS or ("at" in env.options and value != DEFAULT_SETTINGS[name])
+    }
 
 
 def _source_code(function: Func) -> str:

@@ -12,11 +12,12 @@ from typing import Final
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry, HardState, Snapshot
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.constraints import pause_effects
 from rewinddb.model.effect import Effect, Kind, encode
 from rewinddb.model.scratch_databases import scratch_databases
+from rewinddb.model.table_definition import pause_effects
 from rewinddb.server.cluster.members import delete_foreign_members
 from rewinddb.server.host.data_directory import FIRST_MEMBER
+from rewinddb.server.host.log_time import CLOCK_FILE, start_clock
 from rewinddb.server.system_tables.db_config import drop_effects
 from rewinddb.server.system_tables.server_info import SERVERS
 
@@ -73,3 +74,4 @@ def create_log(directory: Path, log_index: int, raft_term: int, effects: list[Ef
     store.close()
     if store.failed is not None:
         raise store.failed
+    start_clock(directory.with_name(CLOCK_FILE), first.index + 1, now_ms)

@@ -30,6 +30,7 @@ from rewinddb.os_calls import boot_id, boot_ns, write_atomically
 log = logging.getLogger("rewinddb.server")
 
 CLOCKS: Final = "clocks"  # status subject: (log clock, system clock) in ms since 1970
+CLOCK_FILE: Final = "clock.json"  # in the data directory
 MAX_SEARCHED_ENTRIES: Final = 100  # entries to search, since Raft's own entries have no timestamp
 PERSIST_CHANGE_MS: Final = 100  # an offset change of this size is persisted
 PERSIST_INTERVAL_S: Final = 600
@@ -75,6 +76,14 @@ def newest_timestamp_ms(store: LogStore, log_index: int) -> int:
 
 def _write_unsynced(file: Path, content: bytes) -> None:
     write_atomically(file, content, sync=False)
+
+
+def start_clock(file: Path, next_index: int, newest_ms: int) -> None:
+    """Starts the clock of a new log, so that the time until its server first runs does not count as a clock jump."""
+    uptime = boot_ns()
+    clock = LogClock(uptime, time.time_ns(), newest_ms)
+    began = [_ClockSetting(next_index, clock.now_ms(uptime), newest_ms)]
+    _write_unsynced(file, msgspec.json.encode(_PersistedClock(boot_id(), clock.offset, began, clock.unconfirmed)))
 
 
 class LogTime:

@@ -1,0 +1,182 @@
+"""Everything about a table except its name and rows, as one value that does not depend on any cluster's IDs.
+
+Whatever copies, compares or describes a table goes through `TableDefinition`, so that no property can be left behind.
+Only the code that enforces a constraint needs its stored form, `model/constraints`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Final
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.constraints import EXPIRY as EXPIRY
+from rewinddb.model.constraints import UNIQUE as UNIQUE
+from rewinddb.model.constraints import Constraints, Expiry, Unique, constraints_of
+from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.features import ROW_EXPIRY, UNIQUE_INDEXES
+
+MAX_SHARDS: Final = 64
+SETTINGS: Final[Mapping[str, tuple[Any, ...]]] = {
+    "durability": ("hard", "soft"),
+    "write_acks": ("majority", "single"),
+}
+"""The options that are also fields of `table_config`, with their values, the default first."""
+DEFAULT_SETTINGS: Final = {name: values[0] for name, values in SETTINGS.items()}
+DUMPED_FIELDS: Final = (*SETTINGS, EXPIRY)
+"""The fields of `table_config` that a dump stores. It records uniqueness with each index."""
+
+RESUME_HINT: Final = 'To resume it: `config().update({"expiry": {"paused": False}})`.'
+
+
+class IndexDefinition(Struct, frozen=True):
+    """A secondary index with its constraints. `stored` is `catalog.Index.definition`."""
+
+    stored: dict[str, Any]
+    unique: Unique | None = None
+    expiry: Expiry | None = None
+
+
+class TableDefinition(Struct, frozen=True, kw_only=True):
+    """Replica placement is not part of it, since that belongs to a cluster."""
+
+    primary_key: str = "id"
+    settings: dict[str, Any] = field(default_factory=DEFAULT_SETTINGS.copy)
+    shards: int = 1
+    indexes: dict[str, IndexDefinition] = {}
+    write_hook: Any = None
+
+    @classmethod
+    def of(cls, table: Table) -> TableDefinition:
+        """Invalid settings get their defaults. Raises msgspec.ValidationError for constraints that no server wrote."""
+        options, constraints = table.options, constraints_of(table)
+        unique, expiry, shards = constraints.unique, constraints.expiry, options.get("shards")
+        return cls(
+            primary_key=table.primary_key,
+            settings=DEFAULT_SETTINGS | valid_settings(options),
+            shards=shards if isinstance(shards, int) and 1 <= shards <= MAX_SHARDS else 1,
+            indexes={
+                name: IndexDefinition(
+                    index.definition,
+                    unique.get(index.index_id),
+                    expiry if expiry is not None and expiry.index_id == index.index_id else None,
+                )
+                for name, index in table.indexes.items()
+            },
+            write_hook=table.write_hook,
+        )
+
+    # -- describing it
+
+    @property
+    def unique_indexes(self) -> list[str]:
+        return sorted(name for name, index in self.indexes.items() if index.unique is not None)
+
+    @property
+    def expiry_index(self) -> str | None:
+        return next((name for name, index in self.indexes.items() if index.expiry is not None), None)
+
+    @property
+    def is_expiring(self) -> bool:
+        return any(index.expiry is not None and not index.expiry.paused for index in self.indexes.values())
+
+    @property
+    def features(self) -> list[str]:
+        """The gated features that the table depends on."""
+        uses = {UNIQUE_INDEXES: bool(self.unique_indexes), ROW_EXPIRY: self.expiry_index is not None}
+        return [feature for feature, is_used in uses.items() if is_used]
+
+    def config_fields(self) -> dict[str, Any]:
+        """Its settings, and the constraints in use, as fields of `table_config`."""
+        fields = dict(self.settings)
+        if names := self.unique_indexes:
+            fields[UNIQUE] = names
+        for name, index in self.indexes.items():
+            if index.expiry is not None:
+                fields[EXPIRY] = {"index": name, "paused": index.expiry.paused}
+        return fields
+
+    def lifted_by(self, successor: TableDefinition) -> list[str]:
+        """Names the constraints that end if `successor` takes the table's place."""
+        unique = [name for name in self.unique_indexes if name not in successor.unique_indexes]
+        return constraint_names(unique, self.expiry_index if successor.expiry_index is None else None)
+
+    # -- copying it
+
+    def create_effect(self, table_id: int, uuid: str, database: str, name: str) -> Effect:
+        """The first step of a copy: a table that accepts any rows."""
+        options = {**self.settings, "shards": self.shards}
+        return (int(Kind.CREATE_TABLE), table_id, uuid, database, name, self.primary_key, options)
+
+    def index_effects(self, table_id: int, allocate_id: Callable[[], int]) -> list[Effect]:
+        """The second step, which is cheaper after the rows."""
+        return [
+            (int(Kind.CREATE_INDEX), table_id, allocate_id(), name, index.stored)
+            for name, index in self.indexes.items()
+        ]
+
+    def finish_effects(self, copy: Table, database: str, name: str) -> list[Effect]:
+        """The last step, which gives `copy` its name, constraints and write hook. Its expiry is paused."""
+        unique, expiry = [], None
+        for index_name, index in self.indexes.items():
+            index_id = copy.indexes[index_name].index_id
+            if index.unique is not None:
+                unique.append(replace(index.unique, index_id=index_id))
+            if index.expiry is not None:
+                expiry = replace(index.expiry, index_id=index_id, paused=True)
+        options = Constraints(tuple(unique) or None, expiry).as_options() if unique or expiry else {}
+        effects: list[Effect] = [(int(Kind.ALTER_TABLE), copy.table_id, {"database": database, "name": name} | options)]
+        if self.write_hook is not None:
+            effects.append((int(Kind.SET_WRITE_HOOK), copy.table_id, self.write_hook))
+        return effects
+
+
+def valid_settings(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Picks the settings from a table's options, or from the fields of its configuration."""
+    return {name: fields[name] for name, values in SETTINGS.items() if fields.get(name) in values}
+
+
+def dumped_fields(config: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: config[name] for name in DUMPED_FIELDS if name in config}
+
+
+def pause_effects(tables: Iterable[Table]) -> list[Effect]:
+    """Pauses the expiry of those tables that have one, as in a copy of a whole catalog."""
+    return [effect for table in tables for effect in constraints_of(table).paused().effects(table)]
+
+
+def lift_effects(table: Table) -> list[Effect]:
+    """Removes all constraints of a table."""
+    return Constraints().effects(table)
+
+
+# -- what users are told
+
+
+def constraint_names(unique_indexes: Iterable[str], expiry_index: str | None) -> list[str]:
+    names = [f"the unique constraint on `{name}`" for name in unique_indexes]
+    return names if expiry_index is None else [*names, f"the row expiry by `{expiry_index}`"]
+
+
+def lifted_notice(table_name: str, lifted: Iterable[str]) -> str:
+    return f"{table_name} loses {' and '.join(lifted)}, which the table that replaces it does not have."
+
+
+def paused_notice(table_name: str) -> str:
+    return f"Row expiry of {table_name} is paused. {RESUME_HINT}"
+
+
+def paused_notices(catalog: Catalog) -> list[str]:
+    """For a copy of this catalog."""
+    return [paused_notice(catalog.name_of(one)) for one in catalog.tables.values() if constraints_of(one).expiry]
+
+
+def expiring_notice(table_name: str) -> str:
+    """For rows that are written back into a table whose expiry runs."""
+    return (
+        f"{table_name} has row expiry, which deletes these rows again if their time has passed. To keep them, first "
+        'pause it: `config().update({"expiry": {"paused": True}})`.'
+    )
