@@ -28,7 +28,10 @@ CatalogChange = Callable[[Catalog, Callable[[], int]], tuple[list[Effect], Any]]
 
 
 class RowReader(Protocol):
-    """Read access to the rows of a current or historical state."""
+    """Read access to the rows of a current or historical state.
+
+    A read of a table or index that the state no longer has raises ReqlOpFailedError.
+    """
 
     @property
     def catalog(self) -> Catalog: ...
@@ -260,6 +263,7 @@ class Env:
         "query",
         "read_mode",
         "read_prepared",
+        "resolved",
         "slots",
         "stored",
         "user",
@@ -278,6 +282,7 @@ class Env:
         self.array_limit = world.array_limit
         self.read_mode = "single"
         self.read_prepared = False
+        self.resolved: dict[Hashable, Any] = {}  # the tables and indexes that its names stood for when first used
         self.options: dict[str, Any] = {}
         self.batch_error: ReqlError | None = None  # from invalid batch options; raised when rows are read
         self.profile: Trace | None = None  # of a query that is profiled
@@ -307,6 +312,13 @@ class Env:
 
     def maybe_yield(self) -> None:
         self.fibers.maybe_yield()
+
+    def change_catalog(self, change: CatalogChange) -> Any:
+        """See `Data.change_catalog`. The query's later terms see what its names stand for after the change."""
+        try:
+            return self.data.change_catalog(change, self.query)
+        finally:
+            self.resolved.clear()
 
     def prepare_read(self) -> None:
         """Must be called before the first read of stored rows."""

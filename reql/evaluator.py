@@ -417,6 +417,7 @@ class ReqlEvaluator:
             env.data = self._world.data_at(env, as_string(env, options["view"]))
         if "at" in options:
             env.data = self._world.past_data(env, options["at"])
+        env.resolved.clear()  # the options were evaluated in the present
         if env.permissions is not None and env.data is not self._world.data and not env.is_atomic:
             env.permissions = HistoricalPermissions(self._world, env.user, env.data.catalog, "at" not in options)
 

@@ -1,7 +1,7 @@
 """Read access to stored tables: key lookups, and primary and secondary index scans that return rows as JSON text.
 
 Between chunks a scan holds only its last key, so an idle cursor uses no memory and pins no data. As in RethinkDB, a
-long read is therefore not a point-in-time view.
+long read is therefore not a point-in-time view. If its table or index is dropped meanwhile, the next chunk raises.
 """
 
 from __future__ import annotations
@@ -103,7 +103,12 @@ class StoredTable:
         index = self.table.indexes.get(name)
         if index is None:
             raise ReqlOpFailedError(f"Index `{name}` was not found on table `{self.db_name}.{self.table.name}`.")
+        if env.resolved.setdefault((self.table.table_id, name), index.index_id) != index.index_id:
+            raise ReqlOpFailedError(
+                f"Index `{name}` of table `{self.db_name}.{self.table.name}` was replaced while the query was using it."
+            )
         if not env.data.index_ready(index.index_id):
+            env.data.count(self.table.table_id)  # raises if the whole table is gone
             raise ReqlOpFailedError(
                 f"Index `{name}` on table `{self.db_name}.{self.table.name}` "
                 "was accessed before its construction was finished."

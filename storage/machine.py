@@ -482,13 +482,13 @@ class Machine:
             dropped = [table.table_id for table in self.catalog.databases_by_uuid[effect[1]].tables.values()]
         for table_id in dropped:
             self._drop_table(table_id)
+        if kind == Kind.DROP_INDEX:
+            self._drop_sindex(effect[1], effect[2])
         self.catalog.apply(effect)
         if kind == Kind.CREATE_TABLE:
             self._tables[effect[1]] = IndexedTable(effect[1])
         elif kind == Kind.CREATE_INDEX:
             self._add_sindex(effect[1], effect[2], None)
-        elif kind == Kind.DROP_INDEX:
-            self._drop_sindex(effect[1], effect[2])
         catalog_documents.save_changed(self._staged, self.catalog, effect)
         if self.on_catalog is not None:
             self._events.append(lambda: self._report_catalog(effect))
@@ -503,6 +503,7 @@ class Machine:
             self._drop_sindex(table_id, index.index_id)
             self._staged.delete(catalog_documents.sindex_key(table_id, index.index_id))
         del self._tables[table_id]
+        self.store.drop_table(table_id)
         prefix = table_prefix(table_id)
         self._staged.delete_range(prefix, prefix_end(prefix))
         self._staged.delete(catalog_documents.table_key(table_id))
@@ -519,6 +520,7 @@ class Machine:
             self._builder.add(sindex)
 
     def _drop_sindex(self, table_id: int, index_id: int) -> None:
+        self.store.drop_index(table_id, self._catalog_index(table_id, index_id))
         self._builder.forget(index_id)
         self._tables[table_id].remove(self._sindexes.pop(index_id))
         prefix = sindex_prefix(index_id)
@@ -526,12 +528,15 @@ class Machine:
         self._staged.delete(ready_key(index_id))
         self.dropped[prefix] = self._counts.get(table_id, 0)
 
+    def _catalog_index(self, table_id: int, index_id: int) -> Index:
+        return next(index for index in self.catalog.tables[table_id].indexes.values() if index.index_id == index_id)
+
     def _compile_index(self, sindex: Sindex) -> bool:
         """Compiles a secondary index's function. Returns False if no `index_function` factory is set."""
         if self.index_function is None:
             return False
         table = self.catalog.tables[sindex.table_id]
-        index = next(index for index in table.indexes.values() if index.index_id == sindex.index_id)
+        index = self._catalog_index(sindex.table_id, sindex.index_id)
         self._tables[sindex.table_id].set_function(sindex, self.index_function(table, index))
         return True
 

@@ -23,8 +23,10 @@ from typing import Any, Final
 
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind
+from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.packed_rows import unpack_rows
 from rewinddb.storage.catalog_documents import copy_catalog, is_obsolete
+from rewinddb.storage.key_prefixes import describe_table, dropped_error
 from rewinddb.storage.rows import Store
 
 RowId = tuple[int, bytes]
@@ -53,19 +55,19 @@ class PendingWrites:
         self._batches: deque[tuple[int, list[RowId], list[int]]] = deque()
 
     def get(self, table_id: int, key: bytes) -> bytes | None:
-        """A row as it will be when the whole log and the next entry are applied."""
+        """A row as it will be when the whole log and the next entry are applied. Raises if its table is dropped."""
         if self.batched:
             row: bytes | None = self.batched.get((table_id, key), _NOT_BATCHED)
             if row is not _NOT_BATCHED:
                 return row
         if self._batches:
+            if table_id in self._dropped:
+                raise self._dropped_error(table_id)
             if table_id in self._packed:
                 self._unpack(table_id)
             staged = self._rows.get((table_id, key))
             if staged is not None:
                 return staged[1]
-            if table_id in self._dropped:
-                return None
         return self._store.get(table_id, key)
 
     def get_many(self, table_id: int, keys: Sequence[bytes]) -> list[bytes | None]:
@@ -75,7 +77,7 @@ class PendingWrites:
         if table_id in self._packed:
             self._unpack(table_id)
         if table_id in self._dropped:
-            return [self.get(table_id, key) for key in keys]
+            raise self._dropped_error(table_id)
         staged, batched = self._rows, self.batched
         found = self._store.get_many(table_id, keys)
         for at, key in enumerate(keys):
@@ -85,6 +87,10 @@ class PendingWrites:
             elif name in staged:
                 found[at] = staged[name][1]
         return found
+
+    def _dropped_error(self, table_id: int) -> ReqlOpFailedError:
+        self._store.require_table(table_id)
+        return dropped_error(f"Table {describe_table(self._store.catalog, table_id)}")
 
     def staged_at(self, table_id: int, key: bytes) -> int:
         """The newest log index that changes this row and is not applied; 0 if there is none."""

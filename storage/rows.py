@@ -2,6 +2,9 @@
 
 A `Store` never writes; `storage/machine` does, and shares its dicts with the `Store`. Keys are order-preserving bytes
 (`model/order`), and rows are the JSON text sent to drivers.
+
+Invariant: a read of a table that is not in the store's catalog, or of an index that is not complete, raises
+ReqlOpFailedError. Every query reads through a `Store`, so none can take a dropped range for the end of its data.
 """
 
 from __future__ import annotations
@@ -13,30 +16,16 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
-from rewinddb.model.catalog import Catalog
+from rewinddb.model.catalog import Catalog, Index
 from rewinddb.storage.catalog_documents import copy_catalog
 from rewinddb.storage.engine import Engine, Reader, View, scan
-from rewinddb.storage.layout import PREFIX_BYTES, prefix_end, sindex_prefix, table_prefix
+from rewinddb.storage.key_prefixes import DroppedNames, TablePrefixes, describe_table
+from rewinddb.storage.layout import PREFIX_BYTES, prefix_end
 from rewinddb.storage.long_keys import entries
 from rewinddb.storage.sindex import Sindex
 
 DIGEST_BYTES: Final = 32
 HASH_MODULUS: Final = 1 << 256
-
-
-class _Prefixes(dict[int, bytes]):
-    """Memoizes key prefixes by table or index ID."""
-
-    def __init__(self, make: Callable[[int], bytes]) -> None:
-        self._make = make
-
-    def __missing__(self, number: int) -> bytes:
-        prefix = self[number] = self._make(number)
-        return prefix
-
-
-_PREFIXES: Final = _Prefixes(table_prefix)
-_INDEX_PREFIXES: Final = _Prefixes(sindex_prefix)
 
 
 def sum_of_digests(keys: Iterable[bytes], rows: Iterable[bytes]) -> int:
@@ -62,6 +51,18 @@ class Store(ABC):
         self.catalog = catalog
         self._counts = counts
         self._sindexes = sindexes
+        self._dropped = DroppedNames()
+        self._prefixes = TablePrefixes(catalog, self._dropped)
+
+    def require_table(self, table_id: int) -> None:
+        """Raises ReqlOpFailedError unless the table exists."""
+        self._prefixes[table_id]
+
+    def _complete_index(self, index_id: int) -> Sindex:
+        sindex = self._sindexes.get(index_id)
+        if sindex is None or not sindex.is_ready:
+            raise self._dropped.error(index_id, "index")
+        return sindex
 
     @property
     def applied_index(self) -> int:
@@ -69,12 +70,12 @@ class Store(ABC):
         return self._reader.applied_index
 
     def get(self, table_id: int, key: bytes) -> bytes | None:
-        """A row's JSON text; None if there is no such row or no such table."""
-        return self._read(_PREFIXES[table_id] + key)
+        """A row's JSON text; None if there is no such row."""
+        return self._read(self._prefixes[table_id] + key)
 
     def get_many(self, table_id: int, keys: Sequence[bytes]) -> list[bytes | None]:
         """The rows in the order of `keys`, with None for missing rows."""
-        prefix = _PREFIXES[table_id]
+        prefix = self._prefixes[table_id]
         return self._reader.get_many([prefix + key for key in keys])
 
     def scan_chunk(
@@ -85,13 +86,13 @@ class Store(ABC):
         To continue, pass the last key + b"\\0" as `low`, or in reverse the last key as `high`. Fewer than `limit` rows
         means that the range is exhausted.
         """
-        return self._chunk(_PREFIXES[table_id], low, high, limit, reverse)
+        return self._chunk(self._prefixes[table_id], low, high, limit, reverse)
 
     def scan_rows(
         self, table_id: int, low: bytes | None, high: bytes | None, limit: int, reverse: bool = False
     ) -> tuple[list[bytes], bytes]:
         """Like `scan_chunk`, but returns (rows, last key). The key is empty if the range is exhausted."""
-        prefix = _PREFIXES[table_id]
+        prefix = self._prefixes[table_id]
         rows, last = self._reader.scan_values(
             prefix if low is None else prefix + low,
             prefix_end(prefix) if high is None else prefix + high,
@@ -104,7 +105,7 @@ class Store(ABC):
         self, table_id: int, low: bytes | None = None, high: bytes | None = None, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
         """All (key, row) in key order."""
-        prefix = _PREFIXES[table_id]
+        prefix = self._prefixes[table_id]
         start, end = prefix + (low or b""), prefix_end(prefix) if high is None else prefix + high
         for key, row in scan(self._reader, start, end, reverse):
             yield key[PREFIX_BYTES:], row
@@ -113,35 +114,27 @@ class Store(ABC):
         self, index_id: int, low: bytes | None, high: bytes | None, limit: int, reverse: bool = False
     ) -> tuple[list[bytes], list[bytes]]:
         """Returns up to `limit` (index keys with their suffix, primary keys). Continue as with `scan_chunk`."""
-        if self._has_long_keys(index_id):
-            found = list(islice(self._index_entries(index_id, low, high, reverse), limit))
+        sindex = self._complete_index(index_id)
+        if sindex.has_long_keys:
+            found = list(islice(entries(partial(self._chunk, sindex.prefix), low, high, reverse), limit))
             return [key for key, _ in found], [primary_key for _, primary_key in found]
-        return self._chunk(_INDEX_PREFIXES[index_id], low, high, limit, reverse)
+        return self._chunk(sindex.prefix, low, high, limit, reverse)
 
     def scan_index_rows(
         self, index_id: int, table_id: int, low: bytes, high: bytes, limit: int, reverse: bool = False
     ) -> tuple[list[bytes], int, bytes]:
         """Reads up to `limit` index entries. Returns (rows, entry count, last index key if there may be more)."""
-        if self._has_long_keys(index_id):
+        sindex = self._complete_index(index_id)
+        if sindex.has_long_keys:
             index_keys, keys = self.scan_index_chunk(index_id, low, high, limit, reverse)
             last = index_keys[-1] if 0 < len(keys) == limit else b""
         else:
-            prefix = _INDEX_PREFIXES[index_id]
+            prefix = sindex.prefix
             keys, last = self._reader.scan_values(prefix + low, prefix + high, limit, reverse)
             last = last[PREFIX_BYTES:]
-        prefix = _PREFIXES[table_id]
+        prefix = self._prefixes[table_id]
         rows = self._reader.get_many([prefix + key for key in keys])
         return [row for row in rows if row is not None], len(keys), last
-
-    def _has_long_keys(self, index_id: int) -> bool:
-        sindex = self._sindexes.get(index_id)
-        return sindex is not None and sindex.has_long_keys
-
-    def _index_entries(
-        self, index_id: int, low: bytes | None, high: bytes | None, reverse: bool
-    ) -> Iterator[tuple[bytes, bytes]]:
-        """Yields (full index key with its suffix, primary key) in order, for an index with long keys."""
-        return entries(partial(self._chunk, _INDEX_PREFIXES[index_id]), low, high, reverse)
 
     def _chunk(
         self, prefix: bytes, low: bytes | None, high: bytes | None, limit: int, reverse: bool
@@ -155,7 +148,8 @@ class Store(ABC):
         )
 
     def count(self, table_id: int) -> int:
-        """The exact number of rows; 0 if there is no such table."""
+        """The exact number of rows."""
+        self.require_table(table_id)
         return self._counts.get(table_id, 0)
 
     def index_ready(self, index_id: int) -> bool:
@@ -216,6 +210,15 @@ class LiveStore(Store):
         self._frozen: View | None = None
         self._copy: Catalog | None = None
 
+    def drop_table(self, table_id: int) -> None:
+        """Makes reads of a table fail. Call right before it leaves the catalog."""
+        self._dropped.add(table_id, f"Table {describe_table(self.catalog, table_id)}")
+        self._prefixes.pop(table_id, None)
+
+    def drop_index(self, table_id: int, index: Index) -> None:
+        """Records the name of an index that is about to leave the catalog, for the errors of its readers."""
+        self._dropped.add(index.index_id, f"Index `{index.name}` of table {describe_table(self.catalog, table_id)}")
+
     def freeze(self) -> None:
         """Keeps all reads and new views at the current state until `thaw`, while the engine is written."""
         self._reader = self._frozen = self._engine.view()
@@ -229,6 +232,7 @@ class LiveStore(Store):
         """Switches to another engine. Views of the old one are closed when it is."""
         self._reader = self._engine = engine
         self._read = engine.get
+        self._prefixes.clear()
 
     def view(self) -> StoreView:
         if self._copy is None or self._copy.revision != self.catalog.revision:

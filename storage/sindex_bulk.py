@@ -58,7 +58,8 @@ class BulkIndexBuild:
     def set_progress(self, share: float) -> None:
         """Sets the progress that `index_status` shows, from 0 to 1."""
         for sindex in self._sindexes:
-            sindex.rows_done = int(share * self._machine.store.count(sindex.table_id))
+            if sindex.table_id in self._machine.catalog.tables:
+                sindex.rows_done = int(share * self._machine.store.count(sindex.table_id))
 
     def supply(self, files: IndexFiles) -> None:
         """Provides the files, which must be on the engine's file system and are moved into it by `step`."""

@@ -122,7 +122,7 @@ def _replay(
             replay.apply(entries)
         machine.flush()
         requested = machine.catalog.tables if table_ids is None else table_ids
-        counts = {table_id: machine.store.count(table_id) for table_id in requested}
+        counts = {one: machine.store.count(one) if one in machine.catalog.tables else 0 for one in requested}
     finally:
         engine.close()
     return RebuildResult(

@@ -102,6 +102,7 @@ class FeedCursor:
     def _collect(self, max_rows: int, max_bytes: int) -> Response:
         env = self._env
         CHECK_JSON_SIZE.set(env.checks_text_size)
+        env.resolved.clear()  # a feed outlives the tables in which it looks up rows for its changes
         items, self._left = self._left, []
         size = sum(map(len, items))
         while len(items) < max_rows and size < max_bytes:

@@ -46,7 +46,7 @@ def db_create(env: Env, name: str) -> dict[str, Any]:
             raise ReqlOpFailedError(f"Database `{name}` already exists.")
         return [(int(Kind.CREATE_DATABASE), uuid, name)], None
 
-    env.data.change_catalog(change, env.query)
+    env.change_catalog(change)
     return {"dbs_created": 1, "config_changes": [{"old_val": None, "new_val": {"id": uuid, "name": name}}]}
 
 
@@ -65,7 +65,7 @@ def db_drop(env: Env, name: str) -> dict[str, Any]:
         effects.append((int(Kind.DROP_DATABASE), database.uuid))
         return effects, (database.uuid, len(database.tables))
 
-    uuid, tables = env.data.change_catalog(change, env.query)
+    uuid, tables = env.change_catalog(change)
     return {
         "dbs_dropped": 1,
         "tables_dropped": tables,
@@ -128,7 +128,7 @@ def table_create(env: Env, *arguments: Any, **optargs: Any) -> dict[str, Any]:
         primary_key = optargs.get("primary_key", "id")
         return [(int(Kind.CREATE_TABLE), table_id, uuid, database.uuid, name, primary_key, options)], table_id
 
-    table_id = env.data.change_catalog(change, env.query)
+    table_id = env.change_catalog(change)
     created = env.data.catalog.tables.get(table_id)
     row = None if created is None else env.world.system.table_config_row(env, created)
     return {"tables_created": 1, "config_changes": [{"old_val": None, "new_val": row}]}
@@ -148,7 +148,7 @@ def table_drop(env: Env, *arguments: Any, **optargs: Any) -> dict[str, Any]:
         require_config(env, database.uuid, table.uuid)
         return [(int(Kind.DROP_TABLE), table.table_id)], env.world.system.table_config_row(env, table)
 
-    row = env.data.change_catalog(change, env.query)
+    row = env.change_catalog(change)
     return {"tables_dropped": 1, "config_changes": [{"old_val": row, "new_val": None}]}
 
 
@@ -196,7 +196,7 @@ def grant(env: Env, *arguments: Any) -> dict[str, Any]:
         document = replace(document, permissions=document.permissions.with_scope(target, new))
         return [USERS.put(catalog, user, document)], (old, new)
 
-    old, new = env.data.change_catalog(change, env.query)
+    old, new = env.change_catalog(change)
     return {"granted": 1, "permissions_changes": [{"old_val": old or None, "new_val": new or None}]}
 
 

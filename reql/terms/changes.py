@@ -335,6 +335,7 @@ def _prepare(env: Env, source: StoredTable) -> None:
 
 def _subscribe(env: Env, source: StoredTable, options: FeedOptions, selector: Selector) -> Subscription:
     """Subscribes to rows of a stored table. The feed fails if its user loses read permission."""
+    env.data.count(source.table.table_id)  # raises if the table was dropped, which the feed would never learn
     feed: Subscription = env.world.feeds.subscribe(source.table.table_id, options.queue_size, selector)
     permissions = env.permissions
     if permissions is not None:

@@ -134,7 +134,7 @@ def _reconfigure(env: Env, table: CatalogTable, layout: Layout, dry_run: bool) -
             return [], rows
         return [(int(Kind.ALTER_TABLE), found.table_id, {"shards": layout.shards})], rows
 
-    old, new, old_status = env.data.change_catalog(change, env.query)
+    old, new, old_status = env.change_catalog(change)
     changes = [{"old_val": old, "new_val": new}]
     if dry_run:
         return {"reconfigured": 0, "config_changes": changes}

@@ -110,7 +110,7 @@ def index_create(env: Env, table: Table, name: Any, *source: Any, **optargs: Any
             effects += constraints.with_unique([*constraints.unique.values(), request]).effects(found)
         return effects, (found, index_id)
 
-    created = env.data.change_catalog(change, env.query)
+    created = env.change_catalog(change)
     if is_unique:
         finish_unique(env, *created)
     return {"created": 1}
@@ -146,7 +146,7 @@ def index_drop(env: Env, table: Table, name: Any) -> dict[str, int]:
             raise ReqlOpFailedError(_missing_index_message(table, name))
         return drop_index_effects(found, index.index_id), None
 
-    env.data.change_catalog(change, env.query)
+    env.change_catalog(change)
     return {"dropped": 1}
 
 
@@ -182,7 +182,7 @@ def index_rename(env: Env, table: Table, old: str, new: str, overwrite: bool = F
         effects.append((int(Kind.RENAME_INDEX), table_id, indexes[old].index_id, new))
         return effects, 1
 
-    return {"renamed": env.data.change_catalog(change, env.query)}
+    return {"renamed": env.change_catalog(change)}
 
 
 def _overwrite_effects(table: CatalogTable, replaced: Index, successor: Index) -> list[Effect]:
@@ -304,7 +304,7 @@ def set_write_hook(env: Env, table: Table, source: Any) -> dict[str, int]:
         message = "deleted" if hook is None else "replaced" if found.write_hook is not None else "created"
         return [(int(Kind.SET_WRITE_HOOK), table_id, hook)], message
 
-    return {env.data.change_catalog(change, env.query): 1}
+    return {env.change_catalog(change): 1}
 
 
 def _hook_definition(env: Env, source: Any) -> dict[str, Any] | None:

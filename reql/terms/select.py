@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 from rewinddb.model import datum as d
@@ -124,24 +125,49 @@ _TABLE: Final = TermSpec(
     lifts=NONE,
 )
 def compile_table(compiler: Compiler, raw: list[Any], path: Path) -> Node:
-    """Compiles `table`. A constant name is resolved once per catalog revision."""
+    """Compiles `table`. A constant name is resolved once per catalog revision.
+
+    Within one query, a name stands for one table, even if another table takes the name meanwhile.
+    """
     node = compiler.compile_call(_TABLE, raw, path)
-    if has_constant_name(node):
-        node.run = _cached_per_revision(node.run)
+    node.run = _cached_per_revision(node.run) if has_constant_name(node) else partial(_find_again, node.run)
     return node
 
 
-def _cached_per_revision(run: Callable[[Any], Any]) -> Callable[[Any], Any]:
-    cached: tuple[Any, int, Any] = (None, 0, None)
+def _cached_per_revision(run: Callable[[Env], Table]) -> Callable[[Env], Table]:
+    cached: tuple[Any, int, Any, str] = (None, 0, None, "")
 
-    def find(env: Env) -> Any:
+    def find(env: Env) -> Table:
         nonlocal cached
-        catalog = env.data.catalog
-        if cached[0] is not catalog or cached[1] != catalog.revision:
-            cached = (catalog, catalog.revision, run(env))
-        return cached[2]
+        catalog, revision, found, name = cached
+        if catalog is not env.data.catalog or revision != catalog.revision:
+            catalog = env.data.catalog
+            found = run(env)
+            name = _qualified_name(found)
+            cached = (catalog, catalog.revision, found, name)
+        first = env.resolved.setdefault(name, found)
+        return found if first is found else _same_table(first, found)
 
     return find
+
+
+def _find_again(run: Callable[[Env], Table], env: Env) -> Table:
+    found = run(env)
+    if found.source.__class__ is not StoredTable:
+        return found
+    return _same_table(env.resolved.setdefault(_qualified_name(found), found), found)
+
+
+def _qualified_name(table: Table) -> str:
+    return f"{table.db.name}.{table.name}"
+
+
+def _same_table(first: Table, found: Table) -> Table:
+    """Returns `found`, unless it has taken the name of the table with which the query began."""
+    assert isinstance(found.source, StoredTable) and isinstance(first.source, StoredTable)
+    if found.source.table.table_id != first.source.table.table_id:
+        raise ReqlOpFailedError(f"Table `{_qualified_name(found)}` was replaced while the query was using it.")
+    return found
 
 
 def find_table(env: Env, database: Db, name: str, identifier_format: str = "name") -> Table:

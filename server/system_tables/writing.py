@@ -52,7 +52,7 @@ class SystemTableWriter:
         attempt = _RowWrite(self, key_from_bytes(key), key, decide, is_key_generated)
         try:
             if self._source.definition.changes_catalog:
-                self._env.data.change_catalog(attempt.make, self._env.query)
+                self._env.change_catalog(attempt.make)
             else:
                 attempt.make(self._env.data.catalog, None)
             if attempt.change is not None and attempt.change.after is not None:

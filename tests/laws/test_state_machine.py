@@ -256,7 +256,7 @@ def test_view_is_immutable(entries: Entries, taken: int) -> None:
     machine.apply(entries[:taken])
     view = machine.store.view()
     before = state_hash(view), dict(view.catalog.tables), view.applied_index
-    counts = [view.count(table) for table in (1, 2, 3)]
+    counts = [view.count(table) for table in view.catalog.tables]
     machine.apply(entries)
     assert (state_hash(view), dict(view.catalog.tables), view.applied_index) == before
-    assert [view.count(table) for table in (1, 2, 3)] == counts
+    assert [view.count(table) for table in view.catalog.tables] == counts

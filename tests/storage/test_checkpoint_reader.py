@@ -12,16 +12,16 @@ import pytest
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
-from rewinddb.model.errors import Corrupt, DiskFull
+from rewinddb.model.errors import Corrupt, DiskFull, ReqlOpFailedError
 from rewinddb.storage import bulk_load
 from rewinddb.storage.bulk_load import BulkLoad, write_sorted
 from rewinddb.storage.checkpoint_reader import FIRST_ROWS, CheckpointReader
 from rewinddb.storage.engine import WriteSet
-from rewinddb.storage.layout import table_prefix
+from rewinddb.storage.layout import count_key, table_prefix
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from tests.state_hash import state_hash
-from tests.storage.scans import all_blocks, index_entries
+from tests.storage.scans import all_blocks, index_entries, stored_rows
 from tests.storage.storage_log import NEW_DATABASE, SMALL, AppliedLog, index_function, new_index, new_table, put
 from tests.wal.conftest import open_files
 
@@ -149,8 +149,8 @@ def test_load_removes_leftovers_and_closes_engine(tmp_path: Path) -> None:
     assert list(directory.parent.iterdir()) == [directory]
     loading.cancel()  # too late
     machine = Machine(RocksEngine(directory, SMALL))
-    assert (machine.applied_index, machine.store.count(1)) == (7, 2)
-    assert list(machine.store.scan(1)) == [(b"a", b"a"), (b"b", b"b")]
+    assert (machine.applied_index, machine.engine.get(count_key(1))) == (7, (2).to_bytes(8, "big"))
+    assert stored_rows(machine, 1) == [(b"a", b"a"), (b"b", b"b")]
     machine.close()
 
 
@@ -185,11 +185,14 @@ def test_machine_switches_engine(log: AppliedLog, image: CheckpointReader, tmp_p
     machine, store, catalog = log.machine, log.machine.store, log.machine.catalog
     before, revision = state_hash(store), catalog.revision
     log.add((Kind.DROP_TABLE, 1), new_table(7), put(7, b"k", id=1))
+    assert store.get(7, b"k")
     engine = load(image, tmp_path / "new", [1, 2, 4])
     machine.switch(engine).close()
     assert machine.store is store and machine.catalog is catalog and catalog.revision > revision
-    assert state_hash(store) == before and store.count(1) == 3000 and store.count(7) == 0
-    assert store.get(1, b"00001") == store.get_many(1, [b"00001"])[0] is not None and store.get(7, b"k") is None
+    assert state_hash(store) == before and store.count(1) == 3000
+    assert store.get(1, b"00001") == store.get_many(1, [b"00001"])[0] is not None
+    with pytest.raises(ReqlOpFailedError):
+        store.get(7, b"k")
     assert machine.applied_index == image.applied_index and machine.indexes_waiting == [3]
     log.add(put(1, b"new", id="new", n=1))
     log.build()

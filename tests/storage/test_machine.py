@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 
 from rewinddb.model.effect import Effect, Kind, encode
-from rewinddb.model.errors import Corrupt, Overloaded
+from rewinddb.model.errors import Corrupt, Overloaded, ReqlOpFailedError
 from rewinddb.storage import machine as machine_module
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.machine import AppliedChange, Machine
 from tests.memory_engine import MemoryEngine
 from tests.state_hash import state_hash, table_hash
-from tests.storage.scans import index_entries
+from tests.storage.scans import index_entries, stored_entries, stored_rows
 from tests.storage.storage_log import NEW_DATABASE, AppliedLog, delete, index_function, new_index, new_table, put, row
 
 
@@ -94,16 +94,43 @@ def test_rows_of_a_dropped_table_are_gone_and_later_ones_ignored(log: AppliedLog
     log.add(put(1, b"l", id=2, n=1), (Kind.DROP_TABLE, 1), put(1, b"m", id=3), new_index(1, 9, "n"))
     log.add(put(1, b"n", id=4), (Kind.DROP_TABLE, 1), (Kind.DROP_INDEX, 1, 3))
     store = log.machine.store
-    assert list(store.scan(1)) == [] and store.count(1) == 0 and store.get(1, b"k") is None
-    assert list(index_entries(store, 3)) == [] and not store.index_ready(3)
+    assert stored_rows(log.machine, 1) == stored_entries(log.machine, 3) == [] and not store.index_ready(3)
     assert list(store.scan(2)) == [(b"k", row(id=1))]
     assert 1 not in store.catalog.tables
+
+
+@pytest.mark.parametrize(
+    "read",
+    [
+        lambda store: store.get(1, b"k"),
+        lambda store: store.get_many(1, [b"k"]),
+        lambda store: store.count(1),
+        lambda store: list(store.scan(1)),
+        lambda store: store.scan_rows(1, None, None, 9),
+        lambda store: store.scan_chunk(1, None, None, 9),
+        lambda store: store.scan_index_chunk(3, None, None, 9),
+        lambda store: store.scan_index_rows(3, 1, b"", b"\xff", 9),
+    ],
+)
+def test_read_of_a_dropped_table_fails_except_in_an_earlier_view(log: AppliedLog, read) -> None:
+    log.add(new_index(1, 3, "n"), put(1, b"k", id=1, n=1))
+    log.build()
+    store = log.machine.store
+    before, earlier = read(store), store.view()
+    log.add((Kind.DROP_TABLE, 1))
+    later = store.view()
+    assert read(earlier) == before
+    for state in (store, later):
+        with pytest.raises(ReqlOpFailedError):
+            read(state)
+    earlier.close()
+    later.close()
 
 
 def test_dropping_a_database_drops_its_tables(log: AppliedLog) -> None:
     log.add(put(1, b"k", id=1))
     log.add((Kind.DROP_DATABASE, "db-1"))
-    assert list(log.machine.store.scan(1)) == []
+    assert stored_rows(log.machine, 1) == []
     assert not log.machine.catalog.databases and not log.machine.catalog.tables
     reopened = Machine(log.machine.engine).catalog
     assert not reopened.databases and not reopened.tables

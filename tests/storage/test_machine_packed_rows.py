@@ -17,7 +17,7 @@ from rewinddb.storage.machine import PART_BYTES, PART_ROWS, AppliedChange, Machi
 from rewinddb.storage.rocks import RocksEngine
 from tests.memory_engine import MemoryEngine
 from tests.state_hash import state_hash
-from tests.storage.scans import index_entries
+from tests.storage.scans import index_entries, stored_rows
 from tests.storage.storage_log import (
     NEW_DATABASE,
     SMALL,
@@ -114,7 +114,7 @@ def test_rows_of_dropped_table_are_skipped(log: AppliedLog) -> None:
     log.add((Kind.DROP_TABLE, 1))
     before = state_hash(log.machine.store)
     log.add(packed(1, rows_of(0, 3)))
-    assert state_hash(log.machine.store) == before and not list(log.machine.store.scan(1))
+    assert state_hash(log.machine.store) == before and not stored_rows(log.machine, 1)
 
 
 def test_large_rows_go_in_small_parts(engine: Engine, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -16,6 +16,7 @@ from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.machine import AppliedChange, Machine, MachineListeners
 from rewinddb.storage.replaced_rows import ReplacedRows
 from tests.memory_engine import MemoryEngine
+from tests.storage.scans import stored_rows
 from tests.storage.storage_log import NEW_DATABASE, AppliedLog, delete, index_function, new_index, new_table, put, row
 
 TABLES = (1, 2, 3)
@@ -118,8 +119,9 @@ class Model:
 
 def tables_of(machine: Machine) -> Tables:
     """Checks that the counts match the rows."""
-    found = {table_id: dict(machine.store.scan(table_id)) for table_id in TABLES}
-    assert [machine.store.count(table_id) for table_id in TABLES] == [len(rows) for rows in found.values()]
+    found = {table_id: dict(stored_rows(machine, table_id)) for table_id in TABLES}
+    counts = [machine.store._counts.get(table_id, 0) for table_id in TABLES]
+    assert counts == [len(rows) for rows in found.values()]
     return {table_id: rows for table_id, rows in found.items() if rows or table_id in machine.catalog.tables}
 
 

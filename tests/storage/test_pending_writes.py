@@ -9,12 +9,24 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from rewinddb.model.effect import PUT_ROWS, Effect, Kind, decode, encode
+from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.pending_writes import PendingWrites
 from tests.memory_engine import MemoryEngine
 from tests.state_hash import state_hash
 from tests.storage.storage_log import NEW_DATABASE, AppliedLog, delete, new_index, new_table, put, row
+
+
+def is_dropped(pending: PendingWrites, table_id: int) -> bool:
+    """Whether both kinds of read fail."""
+    failures = 0
+    for read in (lambda: pending.get(table_id, b"a"), lambda: pending.get_many(table_id, [b"b"])):
+        try:
+            read()
+        except ReqlOpFailedError:
+            failures += 1
+    return failures == 2
 
 
 def machine_with_table() -> Machine:
@@ -59,7 +71,7 @@ def test_batched_rows_shadow_staged_rows() -> None:
 def test_drop_discards_pending_writes() -> None:
     pending = PendingWrites(machine_with_table().store)
     pending.stage(2, [put(1, b"a", id=9), (Kind.DROP_TABLE, 1)])
-    assert pending.get(1, b"a") is None and pending.staged_at(1, b"any row of a table that goes") == 2
+    assert is_dropped(pending, 1) and pending.staged_at(1, b"any row of a table that goes") == 2
     pending.drop()
     assert pending.get(1, b"a") == row(id=0)
     assert 1 in pending.catalog.tables
@@ -79,7 +91,7 @@ def test_pending_packed_rows_lifecycle() -> None:
     assert pending.staged_at(1, b"a") and pending.get(1, b"a") == row(id=1) and pending.get(1, b"b") == row(id=3)
     pending.stage(4, [rows])
     pending.stage(5, [(Kind.DROP_TABLE, 1)])
-    assert pending.get(1, b"a") is None and pending.get(1, b"b") is None
+    assert is_dropped(pending, 1)
     pending.drop()
     assert pending.get(1, b"a") == row(id=0) and not pending.staged_at(1, b"b")
 
@@ -121,12 +133,12 @@ def test_pending_drop_hides_rows_and_names() -> None:
     pending = PendingWrites(machine.store)
     pending.stage(2, [put(1, b"b", id=2)])
     pending.stage(3, [(Kind.DROP_TABLE, 1), new_table(2, "table1")])
-    assert pending.get(1, b"a") is None and pending.get(1, b"b") is None
+    assert is_dropped(pending, 1)
     assert pending.catalog.databases["test"].tables["table1"].table_id == 2 and pending.catalog.next_id == 3
     assert machine.catalog.databases["test"].tables["table1"].table_id == 1
     machine.apply([(2, encode([put(1, b"b", id=2)], 0))])
     pending.settle(2)
-    assert pending.get(1, b"b") is None
+    assert is_dropped(pending, 1)
     machine.apply([(3, encode([(Kind.DROP_TABLE, 1), new_table(2, "table1")], 0))])
     assert pending.catalog.databases["test"].tables["table1"].table_id == 2
     pending.settle(3)
@@ -157,7 +169,7 @@ def test_pending_database_drop_hides_tables_of_same_entry() -> None:
     pending = PendingWrites(machine_with_table().store)
     effects: list[Effect] = [new_table(2), new_index(1, 3, "n"), put(2, b"k", id=1), (Kind.DROP_DATABASE, "db-1")]
     pending.stage(2, effects)
-    assert pending.get(2, b"k") is None and pending.get(1, b"a") is None and not pending.catalog.tables
+    assert is_dropped(pending, 2) and is_dropped(pending, 1) and not pending.catalog.tables
 
 
 WRITES = st.lists(st.tuples(st.sampled_from(b"abc"), st.integers(0, 3)), max_size=4)
@@ -204,10 +216,10 @@ def test_get_many_matches_get() -> None:
     pending.stage(2, [put(1, b"b", id=2), delete(1, b"a")])
     assert pending.get_many(1, keys) == [pending.get(1, key) for key in keys] == [None, row(id=2), None]
     pending.stage(3, [(Kind.DROP_TABLE, 1)])
-    assert pending.get_many(1, keys) == [None, None, None]
+    assert is_dropped(pending, 1)
     pending.drop()
     pending.stage(2, [(Kind.DROP_TABLE, 1)])
-    assert pending.get_many(1, keys) == [pending.get(1, key) for key in keys] == [None, None, None]
+    assert is_dropped(pending, 1)
 
 
 def some_effects(rng: random.Random, tables: list[int], number: int) -> list[Effect]:
@@ -249,9 +261,12 @@ def test_overlay_matches_log_model(seed: int) -> None:
                 touched = keys if kind == Kind.DROP_TABLE else [] if kind == Kind.CREATE_TABLE else rest[:1]
                 last |= {(table_id, key): index for key in touched}
         for table_id in range(1, number + 1):
-            assert pending.get_many(table_id, keys) == ahead.store.get_many(table_id, keys)
+            if table_id not in ahead.catalog.tables:
+                assert is_dropped(pending, table_id)
+            elif table_id in machine.catalog.tables:  # no query can name a table whose creation is pending
+                expected = ahead.store.get_many(table_id, keys)
+                assert pending.get_many(table_id, keys) == [pending.get(table_id, key) for key in keys] == expected
             for key in keys:
-                assert pending.get(table_id, key) == ahead.store.get(table_id, key)
                 assert pending.staged_at(table_id, key) == last.get((table_id, key), 0)
 
 

@@ -28,7 +28,7 @@ from rewinddb.storage.sindex import (
     WRITE_ENTRIES,
     entry_keys,
 )
-from tests.storage.scans import index_entries
+from tests.storage.scans import index_entries, stored_entries
 from tests.storage.storage_log import AppliedLog, delete, index_function, keys_of_text, new_index, new_table, put
 
 
@@ -43,7 +43,7 @@ class Clock:
 
 
 def entries(log: AppliedLog, index_id: int = 2) -> list[tuple[bytes, bytes]]:
-    return list(index_entries(log.machine.store, index_id))
+    return stored_entries(log.machine, index_id)
 
 
 def expected(log: AppliedLog, index_id: int = 2) -> list[tuple[bytes, bytes]]:

@@ -42,7 +42,7 @@ def test_view_is_unaffected_by_later_writes(machine, views):
     assert (data.get(1, b"a"), data.count(1), list(data.catalog.databases)) == (b"1", 1, ["db"])
     assert data.scan_rows(1, None, None, 10) == ([b"1"], b"")
     assert data.applied_index == 1
-    assert machine.store.get(1, b"a") is None
+    assert not machine.catalog.tables
 
 
 def test_view_is_read_only(views):

@@ -1,0 +1,60 @@
+"""The key prefixes through which a `Store` reaches the rows of a table and the entries of an index.
+
+Invariant: only a table that exists has a prefix. A dropped table's key range is empty, so a read that could still reach
+it would mistake that for the end of the data.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.storage.layout import table_prefix
+
+MAX_DROPPED_NAMES: Final = 1000
+
+
+class DroppedNames:
+    """The names of the tables and indexes that were dropped last, for error messages. They share one range of IDs."""
+
+    def __init__(self) -> None:
+        self._names: dict[int, str] = {}
+
+    def add(self, object_id: int, description: str) -> None:
+        if len(self._names) >= MAX_DROPPED_NAMES:
+            del self._names[next(iter(self._names))]
+        self._names[object_id] = description
+
+    def error(self, object_id: int, kind: str) -> ReqlOpFailedError:
+        """The error for a read of a table or index that is gone."""
+        subject = self._names.get(object_id)
+        if subject is None:
+            return ReqlOpFailedError(f"The {kind} is no longer available on this server. Run the query again.")
+        return dropped_error(subject)
+
+
+def dropped_error(subject: str) -> ReqlOpFailedError:
+    return ReqlOpFailedError(f"{subject} was dropped or replaced while the query was using it.")
+
+
+def describe_table(catalog: Catalog, table_id: int) -> str:
+    table = catalog.tables[table_id]
+    return f"`{catalog.databases_by_uuid[table.database].name}.{table.name}`"
+
+
+class TablePrefixes(dict[int, bytes]):
+    """The prefixes of a catalog's tables, by ID. Looking up any other table raises ReqlOpFailedError.
+
+    It must be cleared when a table leaves the catalog.
+    """
+
+    def __init__(self, catalog: Catalog, dropped: DroppedNames) -> None:
+        self._catalog = catalog
+        self._dropped = dropped
+
+    def __missing__(self, table_id: int) -> bytes:
+        if table_id not in self._catalog.tables:
+            raise self._dropped.error(table_id, "table")
+        prefix = self[table_id] = table_prefix(table_id)
+        return prefix
