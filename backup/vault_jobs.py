@@ -40,17 +40,15 @@ from rewinddb.backup.vault_requests import (
     VerifySummary,
     VerifyVault,
     WriteImage,
-    WriteRequest,
 )
 from rewinddb.backup.vaults import holds
-from rewinddb.backup.vaults.access import VaultRef, check_still_mounted, open_vault, prepare_for_writing
+from rewinddb.backup.vaults.access import claim_if_new, open_vault
 from rewinddb.backup.vaults.copying import copy_vault
 from rewinddb.backup.vaults.inventory import VaultListing, list_vault
-from rewinddb.backup.vaults.lease import check_lease
 from rewinddb.backup.vaults.locations import local_directory
 from rewinddb.backup.vaults.manifest import ImageSummary, image_name, summarize_image
 from rewinddb.backup.vaults.vault import Label, Vault, VaultUnavailable
-from rewinddb.backup.vaults.vault_contents import check_keys
+from rewinddb.backup.vaults.writers import writing_to
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.server.jobs.pipe import SimplePipe, WorkerPipe
 from rewinddb.storage.checkpoint_reader import CheckpointReader
@@ -64,14 +62,13 @@ def progress_reporter(pipe: SimplePipe) -> Progress:
 
 
 def capture(request: CaptureImage, pipe: WorkerPipe[VaultOpened, WriteImage]) -> CapturedImage:
-    vault = open_vault(request.vault.access)
-    prepare_for_writing(vault, request.cluster_id, request.vault.is_known, int(time.time() * 1000))
-    label = vault.label()
+    opened = open_vault(request.vault.access)
+    claim_if_new(opened, request.cluster_id, request.vault.is_known, int(time.time() * 1000))
+    label = opened.label()
     if request.label is not None:
-        _check_label(vault, label, request.label)
-    check_lease(vault, request.data_dir, request.lease_token)
-    pipe.send(VaultOpened(label))
-    with check_still_mounted(vault):
+        _check_label(opened, label, request.label)
+    with writing_to(opened, request.writer) as vault:
+        pipe.send(VaultOpened(label))
         while (command := pipe.latest_command(timeout_s=60)) is None:
             pass  # this process exits if the server does
         with CheckpointReader(command.checkpoint) as checkpoint:
@@ -106,10 +103,10 @@ def look(request: ListVault, pipe: SimplePipe) -> VaultListing:
 
 
 def expire(request: ExpireImages, pipe: SimplePipe) -> DeletionReport:
-    vault = _open_for_writing(request.vault, request)
-    result = apply_retention(
-        vault, request.retention, request.now_ms, request.dry_run, request.running_since_ms, progress_reporter(pipe)
-    )
+    with writing_to(request.vault.open(), request.writer) as vault:
+        result = apply_retention(
+            vault, request.retention, request.now_ms, request.dry_run, request.running_since_ms, progress_reporter(pipe)
+        )
     return DeletionReport(
         images=list(result.expiry.images),
         slices=len(result.expiry.segments),
@@ -120,57 +117,46 @@ def expire(request: ExpireImages, pipe: SimplePipe) -> DeletionReport:
 
 
 def delete(request: DeleteImages, pipe: SimplePipe) -> DeletionReport:
-    vault = _open_for_writing(request.vault, request)
-    images = _selected_images(vault, request)
-    delete_images(vault, images, request.retention, request.now_ms, request.dry_run, progress_reporter(pipe))
+    with writing_to(request.vault.open(), request.writer) as vault:
+        images = _selected_images(vault, request)
+        delete_images(vault, images, request.retention, request.now_ms, request.dry_run, progress_reporter(pipe))
     return DeletionReport(images=images, dry_run=request.dry_run)
 
 
 def hold(request: SetHolds, pipe: SimplePipe) -> HoldReport:
-    vault = _open_for_writing(request.vault, request)
-    images = _selected_images(vault, request)
-    for image in images:
-        (holds.hold if request.held else holds.release)(vault, image)
+    with writing_to(request.vault.open(), request.writer) as vault:
+        images = _selected_images(vault, request)
+        for image in images:
+            (holds.hold if request.held else holds.release)(vault, image)
     return HoldReport(images, request.held)
 
 
 def verify(request: VerifyVault, pipe: SimplePipe) -> VerifySummary:
-    vault = request.vault.open()
+    vault = request.writer.attach(request.vault.open())  # without the lease, it checks but records nothing
     return verify_vault(vault, request.depth, progress_reporter(pipe), request.scratch, request.part).summary()
 
 
 def drill(request: RunDrill, pipe: SimplePipe) -> DrillReport:
     from rewinddb.backup.recovery.drill import drill as run_drill  # loads all ReQL terms, which takes 0.3 s
 
-    return run_drill(request.vault.open(), request.scratch, progress_reporter(pipe))
+    return run_drill(request.writer.attach(request.vault.open()), request.scratch, progress_reporter(pipe))
 
 
 def synthesise(request: SynthesiseImage, pipe: SimplePipe) -> ImageSummary:
-    vault = _open_for_writing(request.vault, request)
-    with check_still_mounted(vault):
+    with writing_to(request.vault.open(), request.writer) as vault:
         manifest = synthesise_image(vault, request.scratch, image_name, request.server_version, progress_reporter(pipe))
-        return summarize_image(manifest)
+    return summarize_image(manifest)
 
 
 def consolidate(request: ConsolidateImages, pipe: SimplePipe) -> ConsolidationReport:
-    vault = _open_for_writing(request.vault, request)
-    with check_still_mounted(vault):
+    with writing_to(request.vault.open(), request.writer) as vault:
         return ConsolidationReport(list(map(summarize_image, consolidate_chains(vault, progress_reporter(pipe)))))
 
 
 def sync(request: SyncVault, pipe: SimplePipe) -> SyncReport:
-    target = _open_for_writing(request.to, request)
-    copied = copy_vault(request.vault.open(), target, progress_reporter(pipe), None, request.running_since_ms)
+    with writing_to(request.to.open(), request.writer) as target:
+        copied = copy_vault(request.vault.open(), target, progress_reporter(pipe), None, request.running_since_ms)
     return SyncReport(copied.images, copied.objects, copied.bytes, list(copied.problems))
-
-
-def _open_for_writing(ref: VaultRef, request: WriteRequest[Any]) -> Vault:
-    """Raises LeaseHeld if another server holds the lease, or UnknownKey."""
-    vault = ref.open()
-    if request.data_dir is not None:
-        check_lease(vault, request.data_dir)
-    check_keys(vault)
-    return vault
 
 
 def _selected_images(vault: Vault, request: ImagesRequest[Any]) -> list[str]:

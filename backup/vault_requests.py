@@ -15,6 +15,7 @@ from rewinddb.backup.vaults.inventory import VaultListing
 from rewinddb.backup.vaults.manifest import CaptureRequest, ImageSummary
 from rewinddb.backup.vaults.retention import RetentionPolicy
 from rewinddb.backup.vaults.vault import Label
+from rewinddb.backup.vaults.writers import ServerJob, Writer
 from rewinddb.server.jobs.messages import Command, Event, ResultT, SimpleRequest, WorkerRequest
 from rewinddb.wal.log_tail import Known
 
@@ -162,16 +163,13 @@ class CapturedImage(Struct, frozen=True):
 class CaptureImage(WorkerRequest[CapturedImage, VaultOpened, WriteImage], tag="capture", frozen=True, kw_only=True):
     """Opens a vault, waits for a checkpoint, and takes a base backup of it.
 
-    Attributes:
-        label: the label that the leader sees; None on the leader itself.
-        lease_token: the leader's newest lease token.
+    `label` is the one that the leader sees, or None on the leader itself.
     """
 
     vault: VaultRef
     cluster_id: str
-    data_dir: Path
+    writer: ServerJob
     label: Label | None = None
-    lease_token: str = ""
 
 
 # -- tasks
@@ -256,9 +254,9 @@ class VaultRequest(SimpleRequest[ResultT], frozen=True, kw_only=True):
 
 
 class WriteRequest(VaultRequest[ResultT], frozen=True, kw_only=True):
-    """A request that modifies a vault. A command that runs without a server has no `data_dir` and needs no lease."""
+    """A request that modifies a vault, if only to record damage."""
 
-    data_dir: Path | None = None
+    writer: Writer
 
 
 class ImagesRequest(WriteRequest[ResultT], frozen=True, kw_only=True):
@@ -278,13 +276,13 @@ class CheckAccess(VaultRequest[None], tag="check_access", frozen=True, kw_only=T
     label: Label
 
 
-class VerifyVault(VaultRequest[VerifySummary], tag="verify", frozen=True, kw_only=True):
+class VerifyVault(WriteRequest[VerifySummary], tag="verify", frozen=True, kw_only=True):
     depth: str
     part: tuple[int, int] | None = None
     scratch: Path
 
 
-class RunDrill(VaultRequest[DrillReport], tag="drill", frozen=True, kw_only=True):
+class RunDrill(WriteRequest[DrillReport], tag="drill", frozen=True, kw_only=True):
     scratch: Path
 
 

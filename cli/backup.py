@@ -15,7 +15,8 @@ import click
 from msgspec import to_builtins
 
 from rewinddb.backup.vaults.replication_gaps import format_gap_lines, gaps_field
-from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.writable import WritableVault
+from rewinddb.backup.vaults.writers import OfflineTool
 from rewinddb.cli.admin_client import AdminClient, JobFailed, Row, without_none
 from rewinddb.cli.click_classes import SectionedCommand, SectionedGroup
 from rewinddb.cli.options import (
@@ -190,7 +191,7 @@ class VaultTask:
     def run(
         self,
         request: Row,
-        run_locally: Callable[[Vault, RestoreProgressBar], object],
+        run_locally: Callable[[WritableVault, RestoreProgressBar], object],
         format_result: Callable[[str, Row], list[str]],
     ) -> NoReturn:
         """Runs the task and exits.
@@ -201,7 +202,7 @@ class VaultTask:
             format_result: formats the result for one vault, given the vault's name.
         """
         if self.vault_args.is_url:
-            vault = self.vault_args.open()
+            vault = OfflineTool().attach(self.vault_args.open())
             with self.output.progress_bar(self._title) as bar:
                 document = to_builtins(run_locally(vault, RestoreProgressBar(bar)))
             results = {vault.url: document}
@@ -243,7 +244,7 @@ class VaultTask:
 def verify(depth: str, part: str | None, **flags: Any) -> None:
     """Check the integrity of base backups and the archived log."""
 
-    def run_locally(vault: Vault, progress: RestoreProgressBar) -> object:
+    def run_locally(vault: WritableVault, progress: RestoreProgressBar) -> object:
         from rewinddb.backup.recovery.verify import verify as run_verification
 
         with tempfile.TemporaryDirectory(prefix="rewinddb-verify-") as scratch:
@@ -281,7 +282,7 @@ def _format_contents(images: int, segments: int, separator: str) -> str:
 def drill(**flags: Any) -> None:
     """Test a restore: restore the latest state into a temporary directory, check it, and report the recovery time."""
 
-    def run_locally(vault: Vault, progress: RestoreProgressBar) -> object:
+    def run_locally(vault: WritableVault, progress: RestoreProgressBar) -> object:
         from rewinddb.backup.recovery.drill import drill as run_drill
 
         with tempfile.TemporaryDirectory(prefix="rewinddb-drill-") as scratch:
@@ -313,12 +314,12 @@ def consolidate(**flags: Any) -> None:
     The chain stays until the retention policy deletes it.
     """
 
-    def run_locally(vault: Vault, progress: RestoreProgressBar) -> object:
+    def run_locally(vault: WritableVault, progress: RestoreProgressBar) -> object:
         from rewinddb.backup import vault_jobs
         from rewinddb.backup.vault_requests import ConsolidateImages
         from rewinddb.backup.vaults.access import VaultRef
 
-        request = ConsolidateImages(vault=VaultRef(task.vault_args.access()))
+        request = ConsolidateImages(vault=VaultRef(task.vault_args.access()), writer=OfflineTool())
         return vault_jobs.consolidate(request, _ProgressPipe(progress))
 
     task = VaultTask("consolidate", flags)
@@ -347,7 +348,7 @@ def expire(images: tuple[str, ...], dry_run: bool, **flags: Any) -> None:
     The retention options need --vault URL. A server's vault has its own policy, set with `rewinddb vault add`.
     """
 
-    def run_locally(vault: Vault, progress: RestoreProgressBar) -> object:
+    def run_locally(vault: WritableVault, progress: RestoreProgressBar) -> object:
         from rewinddb.backup import vault_jobs
         from rewinddb.backup.vault_requests import DeleteImages, ExpireImages
         from rewinddb.backup.vaults.access import VaultRef
@@ -356,9 +357,13 @@ def expire(images: tuple[str, ...], dry_run: bool, **flags: Any) -> None:
         ref, policy = VaultRef(task.vault_args.access()), parse_policy(retention)
         pipe = _ProgressPipe(progress)
         if images:
-            named = DeleteImages(vault=ref, images=list(images), retention=policy, now_ms=now_ms(), dry_run=dry_run)
+            named = DeleteImages(
+                vault=ref, writer=OfflineTool(), images=list(images), retention=policy, now_ms=now_ms(), dry_run=dry_run
+            )
             return vault_jobs.delete(named, pipe)
-        return vault_jobs.expire(ExpireImages(vault=ref, retention=policy, now_ms=now_ms(), dry_run=dry_run), pipe)
+        return vault_jobs.expire(
+            ExpireImages(vault=ref, writer=OfflineTool(), retention=policy, now_ms=now_ms(), dry_run=dry_run), pipe
+        )
 
     task, retention = VaultTask("expire", flags), pop_retention(flags)
     with task.output.errors():
@@ -386,7 +391,7 @@ def _format_expiry(name: str, result: Row) -> list[str]:
 def hold(image: str, release: bool, **flags: Any) -> None:
     """Exempt a base backup from retention."""
 
-    def run_locally(vault: Vault, progress: RestoreProgressBar) -> Row:
+    def run_locally(vault: WritableVault, progress: RestoreProgressBar) -> Row:
         from rewinddb.backup.vaults import holds
 
         (holds.release if release else holds.hold)(vault, image)

@@ -186,10 +186,10 @@ def _restore_into_directory(
     dry_run: bool,
 ) -> NoReturn:
     """Restores in this process. `server` is contacted only to look up a vault that is given by name."""
-    from rewinddb.app.new_cluster.lineage import list_successors
     from rewinddb.app.new_cluster.restore_directory import check_empty, restore_to_directory
     from rewinddb.backup.recovery.partial_restore import plan_full_restore
     from rewinddb.backup.recovery.restore_plan import retry_with_older_image
+    from rewinddb.backup.vaults.lineage import list_successors
 
     parse_recovery_target(target_text, now_ms())  # only to validate it
     check_empty(data_dir)
@@ -233,8 +233,8 @@ def _report_new_cluster(
     *,
     superseded: list[str],
 ) -> NoReturn:
-    from rewinddb.app.new_cluster.lineage import cluster_location
     from rewinddb.backup.recovery.gap_report import gaps_at_restore
+    from rewinddb.backup.vaults.lineage import cluster_location
 
     state, built, base = cluster.rebuilt, cluster.indexes, planned.base
     gaps = gaps_field(gaps_at_restore(state, base.source, base.contents.segments))

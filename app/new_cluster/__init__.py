@@ -3,7 +3,8 @@
     separation                 `--as-new-cluster`: keeps a directory's data under new IDs, without other members
     restore_directory          `restore --data-dir`: restores a recovery target into a new data directory
     bootstrap, bootstrap_job   `bootstrap.vault`: restores instead of starting empty
-    lineage                    where in a vault the new cluster keeps its backups
+
+`backup.vaults.lineage` says where in a vault the new cluster keeps its backups.
 
 Invariant: the new cluster can never be mistaken for the old one.
 """

@@ -20,11 +20,11 @@ from typing import Final
 import msgspec
 
 from rewinddb.app.new_cluster.bootstrap import BootstrapRequest, bootstrap_vault_access
-from rewinddb.app.new_cluster.lineage import ClusterArchive, base_url, current_archive, list_cluster_archives
 from rewinddb.app.new_cluster.restore_directory import NewCluster, restore_to_directory
 from rewinddb.backup.recovery.restore_plan import RestorePlan, plan_from_vault, retry_with_older_image
 from rewinddb.backup.vaults.access import VaultAccess, open_vault
 from rewinddb.backup.vaults.archive_job import MARK_INTERVAL_S
+from rewinddb.backup.vaults.lineage import ClusterArchive, base_url, current_archive, list_cluster_archives
 from rewinddb.backup.vaults.locations import local_directory
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.vault import Vault, VaultUnavailable

@@ -18,8 +18,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final
 
-from rewinddb.app.new_cluster.lineage import cluster_location
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, parse_backup
+from rewinddb.backup.vaults.lineage import cluster_location
 from rewinddb.consensus.confchange import state_after
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import (

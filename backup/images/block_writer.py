@@ -13,7 +13,7 @@ import msgspec
 
 from rewinddb.backup.vaults.manifest import ImageBlock
 from rewinddb.backup.vaults.sealing import content_hash, seal
-from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.control_groups import core_count
 
 MAX_CONCURRENT_UPLOADS: Final = 4  # concurrent uploads per process
@@ -36,7 +36,7 @@ def spare_worker_count() -> int:
 class BlockWriter:
     """Compresses blocks in the calling thread (CPU-bound) and uploads them in a thread pool (I/O-bound)."""
 
-    def __init__(self, vault: Vault) -> None:
+    def __init__(self, vault: WritableVault) -> None:
         self._vault = vault
         self._encoder = msgspec.msgpack.Encoder()
         self._content = bytearray()  # reused for every block to avoid allocations

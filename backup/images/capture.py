@@ -15,8 +15,8 @@ from rewinddb.backup.images.capture_changes import ChangeSet, capture_changes
 from rewinddb.backup.images.capture_tables import Progress, capture_tables
 from rewinddb.backup.images.expire import delete_image
 from rewinddb.backup.vaults.manifest import FORMAT, INCREMENTAL_FORMAT, CaptureRequest, ImageManifest, encode
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import IMAGES, manifest_name
+from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import RewindError, UnfitArchive
@@ -79,7 +79,11 @@ class CaptureResult(NamedTuple):
 
 
 def capture(
-    image: CheckpointReader, vault: Vault, request: CaptureRequest, progress: Progress, changes: ChangeSet | None = None
+    image: CheckpointReader,
+    vault: WritableVault,
+    request: CaptureRequest,
+    progress: Progress,
+    changes: ChangeSet | None = None,
 ) -> CaptureResult:
     """Stores a base backup of a checkpoint: an incremental one if `changes` are given, otherwise a full one.
 
@@ -90,7 +94,7 @@ def capture(
 
 
 @contextmanager
-def deleting_on_failure(vault: Vault, image: str) -> Iterator[None]:
+def deleting_on_failure(vault: WritableVault, image: str) -> Iterator[None]:
     """Tries to delete an unfinished backup after an error, so that a vault without space has room for the log."""
     try:
         yield
@@ -101,7 +105,11 @@ def deleting_on_failure(vault: Vault, image: str) -> Iterator[None]:
 
 
 def _store_blocks(
-    image: CheckpointReader, vault: Vault, request: CaptureRequest, progress: Progress, changes: ChangeSet | None
+    image: CheckpointReader,
+    vault: WritableVault,
+    request: CaptureRequest,
+    progress: Progress,
+    changes: ChangeSet | None,
 ) -> ImageManifest:
     began_s = time.monotonic()
     tables = selected_tables(image.catalog, request.selection)
@@ -136,7 +144,7 @@ def _store_blocks(
     )
 
 
-def store_manifest(vault: Vault, manifest: ImageManifest) -> CaptureResult:
+def store_manifest(vault: WritableVault, manifest: ImageManifest) -> CaptureResult:
     """Completes a base backup whose blocks are stored."""
     name = manifest_name(manifest.image)
     text = encode(manifest)

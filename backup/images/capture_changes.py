@@ -18,7 +18,7 @@ from rewinddb.backup.images.block_writer import BlockWriter, StoredBlock
 from rewinddb.backup.images.capture_tables import Progress
 from rewinddb.backup.images.rate_limit import RateLimit
 from rewinddb.backup.vaults.manifest import DELETED, ImageBlock, ImageManifest, TableImage
-from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 
 BLOCK_BYTES: Final = 1 << 20  # small, because a reader holds a block of every backup in the chain
@@ -39,7 +39,12 @@ class ChangeSet(NamedTuple):
 
 
 def capture_changes(
-    image: CheckpointReader, vault: Vault, changes: ChangeSet, directory: str, max_bytes_per_s: int, progress: Progress
+    image: CheckpointReader,
+    vault: WritableVault,
+    changes: ChangeSet,
+    directory: str,
+    max_bytes_per_s: int,
+    progress: Progress,
 ) -> list[TableImage]:
     """Stores the changed rows under `directory` in the vault. Raises VaultUnavailable, UnfitArchive or Corrupt."""
     stored: list[StoredBlock] = []

@@ -16,7 +16,7 @@ from rewinddb.backup.images.block_writer import BlockWriter, StoredBlock, spare_
 from rewinddb.backup.images.key_ranges import KeyRange, KeyRangeQueue
 from rewinddb.backup.images.rate_limit import RateLimit
 from rewinddb.backup.vaults.manifest import TableImage
-from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.catalog import Table
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.server.jobs.process_pool import ProcessPool
@@ -34,7 +34,7 @@ Progress = Callable[[str, int, int], None]
 
 def capture_tables(
     image: CheckpointReader,
-    vault: Vault,
+    vault: WritableVault,
     tables: Sequence[Table],
     directory: str,
     max_bytes_per_s: int,
@@ -81,7 +81,9 @@ class RangeResult(NamedTuple):
 class RangeReader:
     """Reads key ranges in one process and uploads them, within a rate limit."""
 
-    def __init__(self, image: CheckpointReader, vault: Vault, directories: dict[int, str], bytes_per_s: int) -> None:
+    def __init__(
+        self, image: CheckpointReader, vault: WritableVault, directories: dict[int, str], bytes_per_s: int
+    ) -> None:
         """`directories` maps table IDs to directories in the vault. `bytes_per_s` is 0 for no limit."""
         self._image = image
         self._writer = BlockWriter(vault)
@@ -120,7 +122,7 @@ class _ParallelCapture:
     def __init__(
         self,
         image: CheckpointReader,
-        vault: Vault,
+        vault: WritableVault,
         tables: Sequence[Table],
         directory: str,
         max_bytes_per_s: int,
@@ -195,7 +197,7 @@ class _ParallelCapture:
 _READER: RangeReader | None = None  # set in worker processes
 
 
-def _init_reader(vault: Vault, checkpoint: Path, directories: dict[int, str], bytes_per_s: int) -> None:
+def _init_reader(vault: WritableVault, checkpoint: Path, directories: dict[int, str], bytes_per_s: int) -> None:
     global _READER
     _READER = RangeReader(CheckpointReader(checkpoint), vault, directories, bytes_per_s)
 

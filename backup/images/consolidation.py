@@ -21,10 +21,11 @@ from rewinddb.backup.vaults.history_choice import select_history
 from rewinddb.backup.vaults.manifest import FORMAT, ImageManifest, TableImage, image_name
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import IMAGES, list_contents, wrong_row_images
+from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.errors import UnfitArchive
 
 
-def consolidate(vault: Vault, progress: Progress) -> list[ImageManifest]:
+def consolidate(vault: WritableVault, progress: Progress) -> list[ImageManifest]:
     """Consolidates the newest backup of each selection, if it is incremental, and returns the new backups.
 
     Raises UnfitArchive, VaultUnavailable or AmbiguousHistory.
@@ -49,7 +50,7 @@ def _refusal(image: ImageManifest, reason: str) -> UnfitArchive:
     )
 
 
-def _consolidate(vault: Vault, image: ImageManifest, progress: Progress) -> ImageManifest:
+def _consolidate(vault: WritableVault, image: ImageManifest, progress: Progress) -> ImageManifest:
     name, began_s = image_name(image.time_ms, image.log_index), time.monotonic()
     tables, done, total = [], 0, image.rows
     with deleting_on_failure(vault, name), recording_damage(vault, image), closing(BlockWriter(vault)) as writer:

@@ -48,6 +48,7 @@ from rewinddb.backup.vaults.vault_contents import (
     wrong_row_images,
 )
 from rewinddb.backup.vaults.vault_time import listing_end_ms, with_corrected_times
+from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.errors import UnfitArchive
 
 ABANDONED_AFTER_MS: Final = 2 * DAY_MS  # age at which a backup without a manifest counts as abandoned
@@ -63,7 +64,7 @@ class ExpiryResult:
 
 
 def expire(
-    vault: Vault,
+    vault: WritableVault,
     policy: RetentionPolicy,
     now_ms: int,
     dry_run: bool = False,
@@ -154,7 +155,7 @@ def _dependants_first(names: Collection[str], manifests: Sequence[ImageManifest]
 
 
 def delete_images(
-    vault: Vault,
+    vault: WritableVault,
     chosen: Collection[str],
     policy: RetentionPolicy,
     now_ms: int,
@@ -225,7 +226,7 @@ def _leftovers(vault: Vault, contents: VaultContents, begun_before_ms: int) -> t
     return tuple(image for image in old if not vault.exists(manifest_name(image)))
 
 
-def _remove_empty_directories(vault: Vault, contents: VaultContents, begun_before_ms: int) -> None:
+def _remove_empty_directories(vault: WritableVault, contents: VaultContents, begun_before_ms: int) -> None:
     """Removes the empty directories that earlier versions left behind when they deleted a base backup."""
     begun = {name.split("/")[1] for name in contents.sizes}
     for image in vault.directories(IMAGES):
@@ -241,7 +242,7 @@ def _time_of(image: str) -> float:
     return datetime.strptime(stamp[1], "%Y%m%dT%H%M%SZ").replace(tzinfo=UTC).timestamp() * 1000
 
 
-def delete_image(vault: Vault, image: str) -> None:
+def delete_image(vault: WritableVault, image: str) -> None:
     """Deletes all objects of a base backup. After VaultUnavailable, a later `expire` removes the rest."""
     vault.delete(manifest_name(image))
     vault.delete_many([name for name, _ in vault.names(f"{IMAGES}/{image}")])

@@ -18,6 +18,7 @@ from rewinddb.backup.vaults.manifest import ImageBlock, ImageManifest
 from rewinddb.backup.vaults.sealing import UnknownKey
 from rewinddb.backup.vaults.vault import NotInVault, Vault, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import DAMAGED_FILES, IMAGES, with_dependants
+from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.errors import UnfitArchive
 
 CHECKS: Final = "checks"
@@ -43,7 +44,7 @@ def _read(vault: Vault, block: ImageBlock) -> int:
 
 
 def find_damaged(
-    vault: Vault, images: Iterable[ImageManifest], progress: Progress, record_checks: bool = True
+    vault: WritableVault, images: Iterable[ImageManifest], progress: Progress, record_checks: bool = True
 ) -> dict[str, str]:
     """Returns the base backups that cannot be restored, with reasons. Skips those that were verified before.
 
@@ -64,7 +65,7 @@ def find_damaged(
     return with_dependants(chains, damaged)
 
 
-def record_damage(vault: Vault, images: Collection[str], mark: str = DAMAGED_FILES) -> None:
+def record_damage(vault: WritableVault, images: Collection[str], mark: str = DAMAGED_FILES) -> None:
     """Marks base backups as damaged, until a verification finds them intact."""
     clear_checks(vault, images)
     for image in images:
@@ -78,7 +79,7 @@ def damaged_ancestor(image: ImageManifest, error: Exception) -> str | None:
 
 
 @contextmanager
-def recording_damage(vault: Vault, image: ImageManifest) -> Iterator[None]:
+def recording_damage(vault: WritableVault, image: ImageManifest) -> Iterator[None]:
     """Records the damage that reading the chain of `image` runs into."""
     try:
         yield
@@ -89,7 +90,7 @@ def recording_damage(vault: Vault, image: ImageManifest) -> Iterator[None]:
         raise
 
 
-def clear_checks(vault: Vault, images: Collection[str]) -> None:
+def clear_checks(vault: WritableVault, images: Collection[str]) -> None:
     """Removes the check records of damaged or deleted base backups, so that they must be verified again."""
     for name, _ in vault.names(CHECKS) if images else ():
         if name.removeprefix(f"{CHECKS}/") in images:

@@ -15,12 +15,13 @@ from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_s
 from rewinddb.backup.vaults.retention import StillRequired
 from rewinddb.backup.vaults.vault import NotInVault, Vault
 from rewinddb.backup.vaults.vault_contents import HOLDS, IMAGES, LOG, list_segments, read_manifest, read_segment
+from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.consensus.messages import EntryKind
 from rewinddb.model.effect import time_of
 from rewinddb.model.errors import RewindError, UnfitArchive
 
 
-def purge_before(vault: Vault, image: str, progress: Progress) -> list[str]:
+def purge_before(vault: WritableVault, image: str, progress: Progress) -> list[str]:
     """Deletes the other base backups and the log up to the log index of `image`. Returns the backups' names.
 
     The archiver must be stopped for the result to last, since it merges segments. Raises RewindError.
@@ -77,7 +78,7 @@ def _older_filters(vault: Vault, log_index: int) -> Iterator[str]:
             yield name
 
 
-def _keep_tail(vault: Vault, segment: SliceName, log_index: int, time_ms: int) -> None:
+def _keep_tail(vault: WritableVault, segment: SliceName, log_index: int, time_ms: int) -> None:
     """Stores a segment's entries after `log_index`, whose time is `time_ms`, as a segment of their own."""
     try:
         part = read_segment(vault, segment)

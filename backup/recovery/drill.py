@@ -23,12 +23,12 @@ from rewinddb.backup.vault_requests import DrillReport
 from rewinddb.backup.vaults.history_choice import select_history
 from rewinddb.backup.vaults.manifest import ImageManifest
 from rewinddb.backup.vaults.plan import LogEndsEarly, LogGap, ReplayPlan, StopPoint, plan_restore
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import VaultContents, list_contents
+from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 
 
-def drill(vault: Vault, scratch: Path, progress: Progress) -> DrillReport:
+def drill(vault: WritableVault, scratch: Path, progress: Progress) -> DrillReport:
     """Raises the errors of a restore. A damaged base backup is marked in the vault."""
     began_s = time.monotonic()
     contents = select_history(list_contents(vault))

@@ -27,6 +27,7 @@ from rewinddb.backup.vaults.manifest import CaptureRequest, ImageManifest, Table
 from rewinddb.backup.vaults.sealing import UnknownKey, key_for
 from rewinddb.backup.vaults.vault import NotInVault, Vault
 from rewinddb.backup.vaults.vault_contents import VaultContents, known_damage, list_contents, manifest_name
+from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.errors import Corrupt, UnfitArchive
 from rewinddb.model.formatting import plural
 from rewinddb.storage.checkpoint_reader import CheckpointReader
@@ -36,7 +37,11 @@ SMALL_OBSOLETE_BYTES: Final = 4 << 20  # a chain may always hold this much of re
 
 
 def capture_incremental(
-    image: CheckpointReader, vault: Vault, request: CaptureRequest, options: IncrementalOptions, progress: Progress
+    image: CheckpointReader,
+    vault: WritableVault,
+    request: CaptureRequest,
+    options: IncrementalOptions,
+    progress: Progress,
 ) -> tuple[CaptureResult, str]:
     """Stores a base backup of a checkpoint. Also returns why it is full, or "". Raises the errors of `capture`."""
     options.scratch.mkdir(parents=True, exist_ok=True)

@@ -16,14 +16,14 @@ from rewinddb.backup.recovery.verify import check_free_space
 from rewinddb.backup.vaults.history_choice import select_history
 from rewinddb.backup.vaults.manifest import CaptureRequest, ImageManifest
 from rewinddb.backup.vaults.plan import StopPoint, plan_restore
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import list_contents, without_wrong_rows
+from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.errors import RewindError
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 
 
 def synthesise(
-    vault: Vault, scratch: Path, name: Callable[[int, int], str], version: str, progress: Progress
+    vault: WritableVault, scratch: Path, name: Callable[[int, int], str], version: str, progress: Progress
 ) -> ImageManifest:
     """Creates a base backup of the vault's latest state, named by `name(time_ms, log_index)`.
 

@@ -47,6 +47,7 @@ from rewinddb.backup.vaults.vault_contents import (
     read_segment,
     unfinished_images,
 )
+from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.errors import DiskFull, RewindError, SyncFailed, UnfitArchive
 from rewinddb.model.formatting import format_size
 from rewinddb.model.packed_rows import encode_rows
@@ -97,7 +98,11 @@ class VerifyReport:
 
 
 def verify(
-    vault: Vault, depth: str, progress: Progress, scratch: Path | None = None, part: tuple[int, int] | None = None
+    vault: WritableVault,
+    depth: str,
+    progress: Progress,
+    scratch: Path | None = None,
+    part: tuple[int, int] | None = None,
 ) -> VerifyReport:
     """Verifies a vault to the given depth. Raises VaultUnavailable.
 

@@ -37,6 +37,7 @@ from rewinddb.backup.vaults.access import VaultMissing, VaultRef
 from rewinddb.backup.vaults.inventory import VaultListing
 from rewinddb.backup.vaults.manifest import ImageSummary
 from rewinddb.backup.vaults.retention import parse_policy
+from rewinddb.backup.vaults.writers import ServerJob
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.effect import Effect
@@ -151,30 +152,30 @@ class VaultTaskRunner:
         return result
 
     def _request(self, task: TaskJob, vault: VaultDocument, scratch: Path) -> SimpleRequest[Any]:
-        ref, data_dir, skip_missing = self._owned_ref(vault), self._context.data_dir, len(task.vaults) > 1
+        ref, writer, skip_missing = self._owned_ref(vault), ServerJob(self._context.data_dir), len(task.vaults) > 1
         match task.task:
             case "look":
                 return ListVault(vault=ref)
             case "verify":
                 part = None if task.part is None else (task.part[0], task.part[1])
-                return VerifyVault(vault=ref, depth=task.depth, part=part, scratch=scratch)
+                return VerifyVault(vault=ref, writer=writer, depth=task.depth, part=part, scratch=scratch)
             case "drill":
-                return RunDrill(vault=ref, scratch=scratch)
+                return RunDrill(vault=ref, writer=writer, scratch=scratch)
             case "synthesise":
                 version = self._context.server_version
-                return SynthesiseImage(vault=ref, data_dir=data_dir, scratch=scratch, server_version=version)
+                return SynthesiseImage(vault=ref, writer=writer, scratch=scratch, server_version=version)
             case "consolidate":
-                return ConsolidateImages(vault=ref, data_dir=data_dir)
+                return ConsolidateImages(vault=ref, writer=writer)
             case "sync" if task.to:
-                to = self._vault(task.to).ref
-                return SyncVault(vault=ref, data_dir=data_dir, to=to, running_since_ms=self._running_since_ms())
+                to = self._owned_ref(self._vault(task.to))
+                return SyncVault(vault=ref, writer=writer, to=to, running_since_ms=self._running_since_ms())
             case "hold" | "release":
                 held = task.task == "hold"
-                return SetHolds(vault=ref, data_dir=data_dir, images=task.images, skip_missing=skip_missing, held=held)
+                return SetHolds(vault=ref, writer=writer, images=task.images, skip_missing=skip_missing, held=held)
             case "delete":
                 return DeleteImages(
                     vault=ref,
-                    data_dir=data_dir,
+                    writer=writer,
                     images=task.images,
                     skip_missing=skip_missing,
                     retention=parse_policy(vault.retention or {}),
@@ -184,7 +185,7 @@ class VaultTaskRunner:
             case "expire":
                 return ExpireImages(
                     vault=ref,
-                    data_dir=data_dir,
+                    writer=writer,
                     retention=parse_policy(vault.retention or {}),
                     now_ms=self._retention_ms(),
                     dry_run=task.dry_run,

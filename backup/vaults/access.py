@@ -205,20 +205,24 @@ class VaultRef:
         return vault
 
 
-def prepare_for_writing(
-    vault: Vault, cluster_id: str, is_known: bool, time_ms: int, segments: Collection[SliceName] | None = None
-) -> None:
-    """Prepares a vault for writing, and claims it for this cluster if it is new. `segments` saves a listing.
+def claim_if_new(vault: Vault, cluster_id: str, is_known: bool, time_ms: int) -> None:
+    """Claims a vault for this cluster if it is new.
 
     Raises:
         UnfitArchive: the vault belongs to another cluster.
-        UnknownKey: its encryption key is not available.
         VaultMissing: it was claimed before (`is_known`) but has no label. An empty mount point must not be mistaken
             for a new vault.
     """
     if is_known and vault.label() is None:
         raise VaultMissing(vault)
     vault.claim(cluster_id, time_ms)
+
+
+def prepare_for_writing(
+    vault: Vault, cluster_id: str, is_known: bool, time_ms: int, segments: Collection[SliceName] | None = None
+) -> None:
+    """Combines `claim_if_new` and `check_keys` for the log archiver."""
+    claim_if_new(vault, cluster_id, is_known, time_ms)
     check_keys(vault, segments)
 
 

@@ -33,6 +33,7 @@ from rewinddb.backup.vaults.maintenance import Maintenance
 from rewinddb.backup.vaults.shipping import LastSegmentMissing, Shipper
 from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import LOG, MARKS
+from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.clocks import MonotonicClock, WallClock
 from rewinddb.model.errors import UnfitArchive
@@ -180,6 +181,7 @@ class ArchiveLoop:
             data_dir, self._has_lease = request.log_dir.parent, False
             self._lease = WriterLease(vault, data_dir, self._report_token, host.seconds, host.sleep)
         lease = self._lease
+        vault = WritableVault(vault, lease)
         shipper = Shipper(
             vault,
             self._tail,

@@ -17,8 +17,9 @@ from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_s
 from rewinddb.backup.vaults.sealing import digest, seal
 from rewinddb.backup.vaults.segment_listing import SegmentListing
 from rewinddb.backup.vaults.segment_ranges import group_by_cover
-from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
+from rewinddb.backup.vaults.vault import VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import is_truncated
+from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.backup.vaults.write_guard import WriteGuard
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import UnfitArchive
@@ -38,7 +39,7 @@ class Compactor:
 
     def __init__(
         self,
-        vault: Vault,
+        vault: WritableVault,
         listing: SegmentListing,
         guard: WriteGuard,
         filters: FilterWriter,

@@ -29,6 +29,7 @@ from rewinddb.backup.vaults.vault_contents import (
     record_expired_index,
     without_wrong_rows,
 )
+from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.errors import UnfitArchive
 
 Progress = Callable[[str, int, int], None]
@@ -46,7 +47,7 @@ class CopyResult:
 
 def copy_vault(
     source: Vault,
-    target: Vault,
+    target: WritableVault,
     progress: Progress,
     images: Collection[str] | None = None,
     running_since_ms: int | None = None,
@@ -73,7 +74,11 @@ def copy_vault(
 
 
 def _copy(
-    source: Vault, target: Vault, progress: Progress, contents: VaultContents, requested: Sequence[ImageManifest]
+    source: Vault,
+    target: WritableVault,
+    progress: Progress,
+    contents: VaultContents,
+    requested: Sequence[ImageManifest],
 ) -> CopyResult:
     existing = {name for directory in (IMAGES, LOG, MARKS, HOLDS) for name, _ in target.names(directory)}
     needed = {one.image: one for image in requested for one in image.chain}  # parents first
@@ -117,7 +122,7 @@ def _copy(
     return CopyResult(len(chosen), objects, size, (*problems, *_broken_chains(target, chosen)))
 
 
-def _delete_differing(target: Vault, blocks: Sequence[ImageBlock], progress: Progress) -> set[str]:
+def _delete_differing(target: WritableVault, blocks: Sequence[ImageBlock], progress: Progress) -> set[str]:
     """Deletes those of the blocks that have other content in the target, and returns their names.
 
     A backup has the same name in every vault, but not the same blocks. One that failed in the target left its own.
@@ -131,7 +136,7 @@ def _delete_differing(target: Vault, blocks: Sequence[ImageBlock], progress: Pro
     return deleted
 
 
-def _broken_chains(target: Vault, copied: Sequence[ImageManifest]) -> list[str]:
+def _broken_chains(target: WritableVault, copied: Sequence[ImageManifest]) -> list[str]:
     """Describes the copied backups that depend on one which the target already had, but damaged."""
     names = {image.image for image in copied}
     if all(image.depends_on in names for image in copied if image.depends_on):

@@ -2,8 +2,8 @@
 
     erasures/<random>    all erasures so far
 
-Invariant: the list only grows. An object is deleted after one with all its erasures was read back, so a writer needs no
-lease. A reader that cannot read the list returns no rows.
+Invariant: the list only grows. An object is deleted after one with all its erasures was read back. A reader that
+cannot read the list returns no rows.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ import msgspec
 
 from rewinddb.backup.vaults.sealing import UnknownKey, key_for, unseal
 from rewinddb.backup.vaults.vault import NotInVault, Vault
+from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.erasure import Erasure
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.undecodable import UNDECODABLE
@@ -37,7 +38,7 @@ def read_erasures(vault: Vault) -> list[Erasure]:
             listings += 1
 
 
-def add_erasures(vault: Vault, erasures: Iterable[Erasure], is_complete: bool = False) -> None:
+def add_erasures(vault: WritableVault, erasures: Iterable[Erasure], is_complete: bool = False) -> None:
     """Adds erasures to a vault's list, encrypted with its current key, and checks that it has them.
 
     `is_complete` says that these are all erasures of the vault's cluster, so that they may replace an unreadable list.

@@ -13,7 +13,7 @@ from rewinddb.backup.vaults.key_filters import FILTERS, build_filter, filter_nam
 from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName
 from rewinddb.backup.vaults.sealing import seal
 from rewinddb.backup.vaults.segment_listing import SegmentListing
-from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.backup.vaults.write_guard import WriteGuard
 from rewinddb.model.errors import UnfitArchive
 
@@ -23,7 +23,7 @@ MAX_QUEUED: Final = 10_000
 class FilterWriter:
     """`enqueue` may be called from any thread. The other methods block."""
 
-    def __init__(self, vault: Vault, listing: SegmentListing, guard: WriteGuard) -> None:
+    def __init__(self, vault: WritableVault, listing: SegmentListing, guard: WriteGuard) -> None:
         self._vault = vault
         self._listing = listing
         self._guard = guard

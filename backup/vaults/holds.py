@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import HOLDS, IMAGES
+from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.errors import UnfitArchive
 
 
-def hold(vault: Vault, image: str) -> None:
+def hold(vault: WritableVault, image: str) -> None:
     """Holds a base backup, but not the log after it. Raises UnfitArchive if the backup does not exist."""
     if not image_exists(vault, image):
         raise UnfitArchive(f"There is no image {image} in {vault.url}.")
@@ -20,7 +21,7 @@ def image_exists(vault: Vault, image: str) -> bool:
     return vault.exists(f"{IMAGES}/{image}/manifest")
 
 
-def release(vault: Vault, image: str) -> None:
+def release(vault: WritableVault, image: str) -> None:
     """Releases the hold on a base backup, if any. Raises UnfitArchive if the backup does not exist."""
     if not image_exists(vault, image):
         raise UnfitArchive(f"There is no image {image} in {vault.url}.")

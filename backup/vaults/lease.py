@@ -35,6 +35,7 @@ from rewinddb.backup.vaults.access import VaultMissing
 from rewinddb.backup.vaults.sealing import seal
 from rewinddb.backup.vaults.vault import NotInVault, Vault, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import LOG, MARKS
+from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.os_calls import boot_seconds, write_atomically
@@ -142,17 +143,21 @@ def data_dir_inode(data_dir: Path) -> int:
     return (data_dir / "lock").stat().st_ino
 
 
-def check_lease(vault: Vault, data_dir: Path, known: str = "") -> None:
-    """Raises LeaseHeld if another server holds the lease. For jobs that write alongside the log archiver.
+def check_lease(vault: Vault, data_dir: Path, known: str = "") -> str:
+    """Returns the newest token, or "" if there is none. Raises LeaseHeld if it is another server's.
 
-    `known` is the newest token of this cluster's leader, if available.
+    `known` is a token of this cluster, if one is available.
     """
     tokens, mine = list_tokens(vault), parse_token(known)
-    is_mine = tokens and mine is not None and (tokens[-1].epoch, tokens[-1].writer) == (mine.epoch, mine.writer)
-    if tokens and not is_mine and not LastToken(data_dir, vault.label()).matches(tokens[-1]):
+    if not tokens:
+        return ""
+    newest = tokens[-1]
+    is_mine = mine is not None and (newest.epoch, newest.writer) == (mine.epoch, mine.writer)
+    if not is_mine and not LastToken(data_dir, vault.label()).matches(newest):
         raise LeaseHeld(
-            f"{_describe_holder(vault, tokens[-1])} writes into the vault {vault.url}, so this one does not.", True
+            f"{_describe_holder(vault, newest)} writes into the vault {vault.url}, so this one does not.", True
         )
+    return newest.name
 
 
 def _describe_holder(vault: Vault, token: LeaseToken | None) -> str:
@@ -162,6 +167,13 @@ def _describe_holder(vault: Vault, token: LeaseToken | None) -> str:
         return f"Another server, on {holder['host']} with the data directory {holder['data_dir']},"
     except (RewindError, ValueError, KeyError, TypeError):
         return "Another server"  # the token is gone, or cannot be read with this server's keys
+
+
+class _ForTokens:
+    """The permit for the lease's own tokens, which are written in order to obtain it."""
+
+    def confirm(self) -> None:
+        pass
 
 
 class WriterLease:
@@ -183,7 +195,7 @@ class WriterLease:
         number: Callable[[], str] = lambda: secrets.token_hex(8),
     ) -> None:
         self._number = number
-        self._vault = vault
+        self._vault = WritableVault(vault, _ForTokens())
         self._label = vault.label()
         self._last_token = LastToken(data_dir, self._label)
         self._on_token = on_token
@@ -251,6 +263,11 @@ class WriterLease:
         elif self._seconds() - self._reported_s >= RENEW_INTERVAL_S:
             self._report(token)  # a member may have started since
         return has_token
+
+    def confirm(self) -> None:
+        """Raises LeaseHeld before `acquire`, and once a check has failed. Makes no request."""
+        if self._confirmed is None:
+            raise self._not_held()
 
     def verify(self) -> None:
         """Raises LeaseHeld unless this server's token is in the vault. Another thread may call `check` meanwhile."""

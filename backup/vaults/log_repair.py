@@ -10,8 +10,8 @@ from rewinddb.backup.vaults.manifest import SliceName
 from rewinddb.backup.vaults.segment_listing import MAX_LATE_WRITE_MS, SegmentListing
 from rewinddb.backup.vaults.segment_ranges import gaps_between
 from rewinddb.backup.vaults.segment_writer import seal_records, store_segment
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import is_truncated
+from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.backup.vaults.write_guard import WriteGuard
 from rewinddb.wal.log_tail import Known, LogTail
 from rewinddb.wal.record import Record
@@ -23,7 +23,13 @@ class LogRepair:
     """All methods block."""
 
     def __init__(
-        self, vault: Vault, listing: SegmentListing, guard: WriteGuard, tail: LogTail, cluster_id: str, slice_bytes: int
+        self,
+        vault: WritableVault,
+        listing: SegmentListing,
+        guard: WriteGuard,
+        tail: LogTail,
+        cluster_id: str,
+        slice_bytes: int,
     ) -> None:
         self._vault = vault
         self._listing = listing

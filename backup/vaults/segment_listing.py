@@ -20,8 +20,9 @@ from typing import Final
 
 from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, decode_segment
 from rewinddb.backup.vaults.sealing import UnknownKey, unseal
-from rewinddb.backup.vaults.vault import NotInVault, Vault
+from rewinddb.backup.vaults.vault import NotInVault
 from rewinddb.backup.vaults.vault_contents import list_segments
+from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import UnfitArchive
 
@@ -44,7 +45,7 @@ class SegmentListing:
         is_complete: nothing has been forgotten since the last one.
     """
 
-    def __init__(self, vault: Vault, seconds: MonotonicClock) -> None:
+    def __init__(self, vault: WritableVault, seconds: MonotonicClock) -> None:
         self._vault = vault
         self._seconds = seconds
         self._lock = threading.Lock()

@@ -8,6 +8,7 @@ from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, decode_s
 from rewinddb.backup.vaults.sealing import UnknownKey, seal, unseal
 from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import read_segment
+from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.effect import is_packed
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.wal.record import FIRST_ENTRY_KIND, Record
@@ -25,7 +26,7 @@ def seal_records(vault: Vault, cluster_id: str, records: Sequence[Record], befor
     ).stored
 
 
-def store_segment(vault: Vault, segment: SliceName, stored: bytes, is_new: bool = False) -> None:
+def store_segment(vault: WritableVault, segment: SliceName, stored: bytes, is_new: bool = False) -> None:
     """Stores a segment and reads it back. Retries must pass the same bytes: a failed write may have landed.
 
     For `is_new`, see `Vault.put_stored`.
@@ -50,6 +51,6 @@ def store_segment(vault: Vault, segment: SliceName, stored: bytes, is_new: bool 
         raise _delete_for_retry(vault, segment, error) from error
 
 
-def _delete_for_retry(vault: Vault, segment: SliceName, error: UnfitArchive) -> VaultUnavailable:
+def _delete_for_retry(vault: WritableVault, segment: SliceName, error: UnfitArchive) -> VaultUnavailable:
     vault.delete(segment.name)
     return VaultUnavailable(f"{error} It is removed, to be written again.")

@@ -29,6 +29,7 @@ from rewinddb.backup.vaults.segment_listing import SegmentListing
 from rewinddb.backup.vaults.segment_writer import seal_records, store_segment
 from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import list_marks, list_segments, mark_name, read_segment
+from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.backup.vaults.write_guard import Lease, WriteGuard
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import UnfitArchive
@@ -71,7 +72,7 @@ class Shipper:
 
     def __init__(
         self,
-        vault: Vault,
+        vault: WritableVault,
         tail: LogTail,
         cluster_id: str,
         clock_ms: Callable[[], int],

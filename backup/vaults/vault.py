@@ -22,7 +22,6 @@ import secrets
 import threading
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from operator import methodcaller
 from pathlib import Path
 from typing import Any, Final, TypeVar
 from urllib.parse import urlsplit
@@ -30,7 +29,7 @@ from urllib.parse import urlsplit
 from rewinddb.backup.stores.factory import open_store
 from rewinddb.backup.stores.store import GROUP_AND_OTHER_BITS, PARTIAL_MARKER, ObjectStore, StoreTraits
 from rewinddb.backup.vaults.locations import local_directory
-from rewinddb.backup.vaults.sealing import DEFAULT_LEVEL, Keyring, digest, seal, unseal
+from rewinddb.backup.vaults.sealing import DEFAULT_LEVEL, Keyring, digest, unseal
 from rewinddb.model.errors import BadSetting, RewindError, UnfitArchive
 from rewinddb.model.user_paths import has_variable
 
@@ -69,9 +68,10 @@ MAX_TIMEOUTS: Final = 2  # attempts that may time out: more would delay the repo
 
 
 class Vault:
-    """One vault. All methods block, so they must run in a worker process or thread, never on the reactor thread.
+    """One vault, for reading. Only a `writable.WritableVault` can modify it once it is claimed.
 
-    After a failure, the store is reopened with the current credentials.
+    All methods block, so they must run in a worker process or thread, never on the reactor thread. After a failure,
+    the store is reopened with the current credentials.
 
     Args:
         options: options for the storage client, or a function that returns them on each reconnect.
@@ -109,33 +109,6 @@ class Vault:
 
     # -- objects
 
-    def put(self, name: str, content: bytes, threads: int = 0) -> tuple[str, int]:
-        """Seals and stores an object, and returns its stored hash and size. Never overwrites."""
-        sealed = seal(name, content, self.keyring, self.level, threads)
-        self.put_stored(name, sealed.stored)
-        return sealed.sha256, len(sealed.stored)
-
-    def put_stored(self, name: str, stored: bytes, sync_directory: bool = True, is_new: bool = False) -> None:
-        """Stores sealed bytes. Unless `sync_directory`, a power loss before `sync` may lose the object.
-
-        `is_new` states that nobody else writes this name, which saves a remote store the request that checks it.
-        """
-        path = self._path(name)
-
-        def put(store: ObjectStore) -> None:
-            if (is_new and not store.traits.is_local) or store.size(path) is None:
-                store.write(path, stored, sync_directory)
-            elif store.read(path) != stored:
-                raise UnfitArchive(f"{name} exists in {self.url} with other content; objects are written once.")
-            elif sync_directory:  # retry of an upload that may have stopped before the directory was synced
-                store.sync(path.rpartition("/")[0])
-
-        self._with_retries(f"write {name}", put)
-
-    def sync(self, directory: str) -> None:
-        """Makes the objects in a directory durable."""
-        self._with_retries(f"sync {directory}", lambda store: store.sync(self._path(directory)))
-
     def read_back(self, name: str, stored: bytes) -> None:
         """Verifies an object that was just stored. Raises UnfitArchive if it differs from `stored`."""
         if self.get_stored(name) != stored:
@@ -166,17 +139,6 @@ class Vault:
         """Whether the object exists. Raises VaultUnavailable if the store does not answer."""
         return self._with_retries(f"check for {name}", lambda store: store.size(self._path(name))) is not None
 
-    def delete(self, name: str) -> None:
-        """Deletes an object if it exists."""
-        self._with_retries(f"delete {name}", lambda store: store.delete(self._path(name)))
-
-    def delete_many(self, names: Iterable[str]) -> None:
-        """Deletes those of the objects that exist, in as few requests as the store allows."""
-        paths, limit = [(name, self._path(name)) for name in names], self.traits.max_deletes
-        for at in range(0, len(paths), limit):
-            batch = paths[at : at + limit]
-            self._with_retries(f"delete {batch[0][0]}", methodcaller("delete", *(path for _, path in batch)))
-
     def names(self, directory: str) -> list[tuple[str, int]]:
         """Lists (name, size) of all objects below a directory, sorted. Raises VaultUnavailable, never returns a part.
 
@@ -192,20 +154,9 @@ class Vault:
         found = self._with_retries(f"list {directory}", lambda store: store.files(self._path(directory), after))
         return sorted((path[len(self._root) + 1 :], size) for path, size in found)
 
-    def sweep(self, directory: str) -> int:
-        """Deletes the leftovers of interrupted uploads and returns their number."""
-        left = [name for name, _ in self._listed(directory) if PARTIAL_MARKER in name]
-        for name in left:
-            self.delete(name)
-        return len(left)
-
     def directories(self, directory: str) -> list[str]:
         """Lists subdirectories, including empty ones, if the store has directories."""
         return self._with_retries(f"list {directory}", lambda store: store.directories(self._path(directory)))
-
-    def delete_empty(self, directory: str) -> None:
-        """Recursively removes empty directories, including `directory` itself."""
-        self._with_retries(f"remove {directory}", lambda store: store.delete_empty(self._path(directory)))
 
     def permissions_warning(self) -> str:
         """Returns a warning if other OS users have access to the vault's directory, or else ""."""

@@ -21,6 +21,7 @@ from rewinddb.backup.vaults.manifest import (
 from rewinddb.backup.vaults.plan import IdleMark
 from rewinddb.backup.vaults.sealing import MAGIC, MIN_OBJECT_BYTES, UnknownKey, digest, key_for, unseal
 from rewinddb.backup.vaults.vault import NotInVault, Vault
+from rewinddb.backup.vaults.writable import WritableVault
 from rewinddb.model.clock_steps import ClockStep
 from rewinddb.model.errors import UnfitArchive
 
@@ -207,7 +208,7 @@ def expired_index(vault: Vault) -> int:
     return max((int(number, 16) for number in numbers if _IS_INDEX.match(number)), default=0)
 
 
-def record_expired_index(vault: Vault, index: int) -> None:
+def record_expired_index(vault: WritableVault, index: int) -> None:
     """Records a new `expired_index` and removes lower ones."""
     before = [name for name, _ in vault.names(EXPIRED)]
     name = f"{EXPIRED}/{index:016x}"

@@ -27,6 +27,8 @@ from rewinddb.backup.vaults.key_filters import filter_name
 from rewinddb.backup.vaults.manifest import SliceName
 from rewinddb.backup.vaults.sealing import Keyring
 from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.writable import WritableVault
+from rewinddb.backup.vaults.writers import OfflineTool
 from rewinddb.model.effect import PUT_ROW, encode
 from rewinddb.wal.log_tail import Known
 from rewinddb.wal.record import FIRST_ENTRY_KIND, Record
@@ -97,8 +99,9 @@ class Simulation(Executor):
     def last_index(self) -> int:
         return self._first_index + len(self._written_s) - 1
 
-    def vault(self, access: VaultAccess | None = None) -> Vault:
-        return Vault(URL, keyring=self._keyring, connect=lambda *_: (S3Store(self.s3), f"{BUCKET}/vault"))
+    def vault(self, access: VaultAccess | None = None) -> WritableVault:
+        vault = Vault(URL, keyring=self._keyring, connect=lambda *_: (S3Store(self.s3), f"{BUCKET}/vault"))
+        return OfflineTool().attach(vault)
 
     def delay(self, method: str, key: str) -> None:
         self.now_s += self._latency_s

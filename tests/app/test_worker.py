@@ -15,9 +15,10 @@ import pytest_twisted
 from rewinddb.app import worker
 from rewinddb.backup.vault_requests import CaptureImage, ListVault
 from rewinddb.backup.vaults.access import VaultMissing, VaultRef, access_for_url
-from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.writers import ServerJob
 from rewinddb.server.jobs.launcher import COMMAND, WorkerFailed, WorkerLauncher
 from rewinddb.server.jobs.messages import encode_line, message_types, to_wire
+from tests.backup.vault_kit import OfflineVault
 
 
 def run_job(request):
@@ -54,7 +55,7 @@ def test_unexpected_exception_is_blamed_on_the_source(monkeypatch, capsys):
 
 @pytest_twisted.ensureDeferred
 async def test_forked_worker_returns_its_result_or_error(tmp_path):
-    Vault(f"file://{tmp_path}").claim("c", 1)
+    OfflineVault(f"file://{tmp_path}").claim("c", 1)
     request = ListVault(vault=VaultRef(access_for_url(f"file://{tmp_path}"), is_known=True))
     launcher = WorkerLauncher(asyncio.get_event_loop(), time.monotonic)
     assert (await launcher.start(request).done).cluster_id == "c"
@@ -66,7 +67,9 @@ async def test_forked_worker_returns_its_result_or_error(tmp_path):
 
 
 def test_worker_is_niced_ignores_signals_and_exits_with_its_input(tmp_path):
-    request = CaptureImage(vault=VaultRef(access_for_url(f"file://{tmp_path}")), cluster_id="c", data_dir=tmp_path)
+    request = CaptureImage(
+        vault=VaultRef(access_for_url(f"file://{tmp_path}")), cluster_id="c", writer=ServerJob(tmp_path)
+    )
     with subprocess.Popen(COMMAND, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as process:
         process.stdin.write(encode_line(request))
         assert json.loads(process.stdout.readline())["label"]["cluster_id"] == "c"

@@ -27,7 +27,6 @@ from rewinddb.backup.vaults.manifest import (
 )
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.sealing import content_hash
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry, EntryKind, Snapshot
 from rewinddb.model.catalog import Catalog
@@ -42,6 +41,7 @@ from rewinddb.storage.bulk_load import BulkLoad
 from rewinddb.storage.catalog_documents import creation_effects
 from tests.backup.history_requests import as_json, log_info
 from tests.backup.random_history import CLUSTER, SETTINGS, Rows
+from tests.backup.vault_kit import OfflineVault
 
 HIDDEN = f"{SCRATCH_UUID}1"  # the scratch database of an unfinished restore
 HIDE: Effect = (int(Kind.CREATE_DATABASE), HIDDEN, f"{SCRATCH_NAME}1")
@@ -87,7 +87,7 @@ class ScriptedHistory:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder / f"past{next(_numbers)}"
-        self.vault = Vault(f"memory://{self.folder}")
+        self.vault = OfflineVault(f"memory://{self.folder}")
         self.log: list[tuple[int, int, int, bytes]] = []
         self.times = [0]  # by log index; an entry without a timestamp has its predecessor's
         self.raft_term = 1

@@ -18,10 +18,11 @@ from rewinddb.backup.vaults.holds import hold
 from rewinddb.backup.vaults.inventory import list_vault
 from rewinddb.backup.vaults.manifest import ImageBlock, ImageManifest, TableImage, encode
 from rewinddb.backup.vaults.retention import DAY_MS, RetentionPolicy, StillRequired
-from rewinddb.backup.vaults.vault import DamagedLabel, Vault, VaultUnavailable
+from rewinddb.backup.vaults.vault import DamagedLabel, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import list_contents
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.packed_rows import encode_rows
+from tests.backup.vault_kit import OfflineVault
 
 NOW_MS = 1_800_000_000_000
 KEEP_ONE = RetentionPolicy(keep_images=1)
@@ -49,7 +50,7 @@ def add_image(vault, days_ago):
 @pytest.fixture
 def vault(tmp_path):
     """Three base backups, of which the oldest is held."""
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     vault.claim("c", 1)
     for days_ago in (5, 4, 3):
         add_image(vault, days_ago)
@@ -102,7 +103,7 @@ def test_nothing_is_deleted_if_an_existence_check_fails(vault, monkeypatch):
 
 
 def test_hold_added_after_the_listing_is_honored(vault):
-    class Late(Vault):
+    class Late(OfflineVault):
         """A vault whose holds are missing from listings."""
 
         def names(self, folder):
@@ -113,7 +114,7 @@ def test_hold_added_after_the_listing_is_honored(vault):
 
 
 def test_vault_that_disappears_meanwhile_is_not_empty(vault, tmp_path):
-    class Unmounted(Vault):
+    class Unmounted(OfflineVault):
         def names(self, folder):
             found = super().names(folder)
             if folder == "images":
@@ -157,7 +158,7 @@ def test_unreachable_objects_are_not_reported_as_damaged(vault, monkeypatch):
     def lost(path):
         raise OSError(errno.EIO, "Input/output error")
 
-    class Leaving(Vault):
+    class Leaving(OfflineVault):
         def names(self, folder):
             if folder == "log":
                 monkeypatch.setattr(Path, "read_bytes", lost)

@@ -21,6 +21,7 @@ from rewinddb.backup.vaults.vault_contents import list_contents, mark_name
 from rewinddb.model.effect import PUT_ROW, Kind
 from rewinddb.model.keys import primary_key_bytes
 from tests.backup.random_history import CLUSTER, History
+from tests.backup.vault_kit import OfflineVault
 
 ROW = b'{"id":%d}'
 ROW_BYTES = len(ROW % 1)
@@ -33,7 +34,7 @@ def nothing(*summary: Any) -> None:
 @pytest.fixture
 def vault(tmp_path: Path) -> Vault:
     """A full backup at entry 4, one of a table at entry 6, and a log of 8 entries followed by an idle mark."""
-    history, vault = History(tmp_path / "server", random.Random(1)), Vault(f"file://{tmp_path}/vault")
+    history, vault = History(tmp_path / "server", random.Random(1)), OfflineVault(f"file://{tmp_path}/vault")
     vault.claim(CLUSTER, 1)
     history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
     for table_id, name in ((1, "orders"), (2, "notes")):

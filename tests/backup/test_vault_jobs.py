@@ -1,15 +1,18 @@
 """The handlers of one-shot vault workers. None writes to a location that is not this server's vault."""
 
 import random
+from dataclasses import replace
 from pathlib import Path
 
 import msgspec
 import pytest
 
 from rewinddb.backup import vault_jobs
+from rewinddb.backup.service.erasure.vault_jobs import PurgeVault, StoreErasures, purge_vault, store_erasures
 from rewinddb.backup.vault_requests import (
     CaptureImage,
     CheckAccess,
+    ConsolidateImages,
     DeleteImages,
     ExpireImages,
     HoldReport,
@@ -23,20 +26,25 @@ from rewinddb.backup.vault_requests import (
 )
 from rewinddb.backup.vaults.access import VaultAccess, VaultMissing, VaultRef
 from rewinddb.backup.vaults.holds import hold, release
-from rewinddb.backup.vaults.lease import LeaseHeld, LeaseToken
+from rewinddb.backup.vaults.lease import RENEW_INTERVAL_S, LeaseHeld, LeaseToken
 from rewinddb.backup.vaults.manifest import CaptureRequest, image_name
 from rewinddb.backup.vaults.plan import IdleMark
 from rewinddb.backup.vaults.retention import DAY_MS, RetentionPolicy, StillRequired
 from rewinddb.backup.vaults.sealing import Keyring, new_key
-from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
+from rewinddb.backup.vaults.vault import VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import list_contents, mark_name
+from rewinddb.backup.vaults.writable import WritableVault
+from rewinddb.backup.vaults.writers import JobLease, OfflineTool, ServerJob
+from rewinddb.model.erasure import Erasure, KeyDigests
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.server.jobs.pipe import NullPipe
 from tests.backup.images.test_capture import server  # noqa: F401  (a fixture)
 from tests.backup.random_history import History
-from tests.backup.vault_kit import new_vault, objects, put_image, put_segment
+from tests.backup.vault_kit import OfflineVault, corrupt_object, new_vault, objects, put_image, put_segment
 
+TOOL = {"writer": OfflineTool()}
 KEEP_ONE = {"retention": RetentionPolicy(keep_images=1), "now_ms": 10**9}
+ERASURE = Erasure(id="e", name="a.b", cluster_id="c1", log_index=9, tables=(), keys=KeyDigests.of("00", [b"k"]))
 
 
 class Pipe(NullPipe):
@@ -62,9 +70,9 @@ def ref(location, is_known=True):
     return VaultRef(VaultAccess("main", location if isinstance(location, str) else f"file://{location}"), is_known)
 
 
-def capture_request(location, label=None, is_known=True, **fields):
-    fields = {"data_dir": Path("/nowhere"), **fields}
-    return CaptureImage(vault=ref(location, is_known), cluster_id="c1", label=label, **fields)
+def capture_request(location, label=None, is_known=True, lease_token=""):
+    writer = ServerJob(Path("/nowhere"), lease_token)
+    return CaptureImage(vault=ref(location, is_known), cluster_id="c1", label=label, writer=writer)
 
 
 def files(directory):
@@ -72,7 +80,7 @@ def files(directory):
 
 
 def image_names(directory):
-    return [image.image for image in list_contents(Vault(f"file://{directory}")).images]
+    return [image.image for image in list_contents(OfflineVault(f"file://{directory}")).images]
 
 
 @pytest.fixture
@@ -82,7 +90,7 @@ def directory(tmp_path):
 
 @pytest.fixture
 def label(directory):
-    vault = Vault(f"file://{directory}")
+    vault = OfflineVault(f"file://{directory}")
     vault.claim("c1", 1)
     return vault.label()
 
@@ -106,7 +114,7 @@ def test_capture_reports_the_label_and_then_writes_the_backup(server, directory,
 def test_capture_claims_a_new_vault_and_waits_for_its_command(directory, write):
     command = WriteImage(write.checkpoint, CaptureRequest("one", "c1", 1, 5, "1", ("shop",)), hold=False)
     captured = vault_jobs.capture(capture_request(directory, is_known=False), Pipe(None, None, command))
-    vault = Vault(f"file://{directory}")
+    vault = OfflineVault(f"file://{directory}")
     assert vault.get("images/one/manifest", captured.manifest_sha256) and captured.summary.selection == ["shop"]
     assert (vault.label()["cluster_id"], vault.names("holds")) == ("c1", [])
 
@@ -133,7 +141,7 @@ def test_access_check_needs_the_same_label_and_write_permission(directory, label
 
 
 def test_capture_refuses_a_directory_with_another_label(tmp_path, label):
-    Vault(f"file://{tmp_path}/own").claim("c1", 1)  # at the same time, for the same cluster
+    OfflineVault(f"file://{tmp_path}/own").claim("c1", 1)  # at the same time, for the same cluster
     pipe = Pipe()
     with pytest.raises(UnfitArchive):
         vault_jobs.capture(capture_request(tmp_path / "own", label), pipe)
@@ -159,9 +167,9 @@ def test_capture_fails_if_the_volume_is_unmounted_meanwhile(tmp_path, directory,
 def test_sync_refuses_an_empty_mount_point(tmp_path, directory, label):
     (tmp_path / "far").mkdir()
     with pytest.raises(VaultMissing):
-        vault_jobs.sync(SyncVault(vault=ref(directory), to=ref(tmp_path / "far")), Pipe())
+        vault_jobs.sync(SyncVault(vault=ref(directory), **TOOL, to=ref(tmp_path / "far")), Pipe())
     assert files(tmp_path / "far") == []
-    vault_jobs.sync(SyncVault(vault=ref(directory), to=ref(tmp_path / "far", is_known=False)), Pipe())
+    vault_jobs.sync(SyncVault(vault=ref(directory), **TOOL, to=ref(tmp_path / "far", is_known=False)), Pipe())
     assert files(tmp_path / "far") == ["vault.json"]
 
 
@@ -176,7 +184,7 @@ def test_label_without_an_id_is_compared_by_its_time(directory, label, write):
 @pytest.fixture
 def filled(tmp_path, directory, label):
     """A vault with three base backups, and the log from before the first to after the last."""
-    vault, history = Vault(f"file://{directory}"), History(tmp_path / "server", random.Random(1))
+    vault, history = OfflineVault(f"file://{directory}"), History(tmp_path / "server", random.Random(1))
     history.write(*history.create_database())
     history.write(*history.create_table())
     for _ in range(3):
@@ -190,16 +198,22 @@ def filled(tmp_path, directory, label):
 
 def test_held_backup_is_deleted_only_after_its_release(directory, filled):
     first, second, third = image_names(directory)
-    assert vault_jobs.hold(SetHolds(vault=filled, images=[first], held=True), Pipe()) == HoldReport([first], True)
+    assert vault_jobs.hold(SetHolds(vault=filled, **TOOL, images=[first], held=True), Pipe()) == HoldReport(
+        [first], True
+    )
     with pytest.raises(StillRequired):
-        vault_jobs.delete(DeleteImages(vault=filled, images=[first], **KEEP_ONE), Pipe())
-    report = vault_jobs.expire(ExpireImages(vault=filled, dry_run=True, **KEEP_ONE), Pipe())
+        vault_jobs.delete(DeleteImages(vault=filled, **TOOL, images=[first], **KEEP_ONE), Pipe())
+    report = vault_jobs.expire(ExpireImages(vault=filled, **TOOL, dry_run=True, **KEEP_ONE), Pipe())
     assert (report.images, set(report.kept), report.dry_run) == ([second], {first, third}, True)
     assert image_names(directory) == [first, second, third]
-    assert vault_jobs.expire(ExpireImages(vault=filled, **KEEP_ONE), Pipe()).images == [second]
-    assert vault_jobs.hold(SetHolds(vault=filled, images=[first], held=False), Pipe()) == HoldReport([first], False)
+    assert vault_jobs.expire(ExpireImages(vault=filled, **TOOL, **KEEP_ONE), Pipe()).images == [second]
+    assert vault_jobs.hold(SetHolds(vault=filled, **TOOL, images=[first], held=False), Pipe()) == HoldReport(
+        [first], False
+    )
     for dry_run, left in ((True, [first, third]), (False, [third])):
-        report = vault_jobs.delete(DeleteImages(vault=filled, images=[first], dry_run=dry_run, **KEEP_ONE), Pipe())
+        report = vault_jobs.delete(
+            DeleteImages(vault=filled, **TOOL, images=[first], dry_run=dry_run, **KEEP_ONE), Pipe()
+        )
         assert (report.images, image_names(directory)) == ([first], left)
 
 
@@ -207,45 +221,76 @@ def test_missing_images_are_skipped_only_on_request(directory, filled):
     first = image_names(directory)[0]
     named = {"vault": filled, "images": [first, "elsewhere"]}
     with pytest.raises(UnfitArchive, match="elsewhere"):
-        vault_jobs.hold(SetHolds(**named, held=True), Pipe())
-    assert vault_jobs.hold(SetHolds(**named, skip_missing=True, held=False), Pipe()).images == [first]
-    assert vault_jobs.delete(DeleteImages(**named, skip_missing=True, **KEEP_ONE), Pipe()).images == [first]
+        vault_jobs.hold(SetHolds(**named, **TOOL, held=True), Pipe())
+    assert vault_jobs.hold(SetHolds(**named, **TOOL, skip_missing=True, held=False), Pipe()).images == [first]
+    assert vault_jobs.delete(DeleteImages(**named, **TOOL, skip_missing=True, **KEEP_ONE), Pipe()).images == [first]
 
 
 def test_verify_drill_and_synthesise(tmp_path, directory, filled):
     fields = {"vault": filled, "scratch": tmp_path / "scratch"}
-    full = vault_jobs.verify(VerifyVault(**fields, depth="rows"), Pipe())
+    full = vault_jobs.verify(VerifyVault(**fields, **TOOL, depth="rows"), Pipe())
     assert (full.problems, full.images) == ([], 3)
-    parts = [vault_jobs.verify(VerifyVault(**fields, depth="files", part=(k, 2)), Pipe()).objects for k in (1, 2)]
+    parts = [
+        vault_jobs.verify(VerifyVault(**fields, **TOOL, depth="files", part=(k, 2)), Pipe()).objects for k in (1, 2)
+    ]
     assert min(parts) > 0 and sum(parts) == full.objects
-    drill = vault_jobs.drill(RunDrill(**fields), Pipe())
+    drill = vault_jobs.drill(RunDrill(**TOOL, **fields), Pipe())
     assert (drill.problems, drill.compared_with_log) == ([], True)
-    image = vault_jobs.synthesise(SynthesiseImage(**fields, server_version="1"), Pipe())
+    image = vault_jobs.synthesise(SynthesiseImage(**fields, **TOOL, server_version="1"), Pipe())
     assert image.log_index == drill.log_index and image.image in image_names(directory)
     assert not (tmp_path / "scratch").exists()
 
 
 def test_nothing_is_written_without_the_lease(tmp_path, directory, filled):
-    Vault(f"file://{directory}").put(LeaseToken(2, "a" * 16, 5).name, b"{}")
-    Vault(f"file://{tmp_path}/source").claim("c1", 1)
+    OfflineVault(f"file://{directory}").put(LeaseToken(2, "a" * 16, 5).name, b"{}")
+    OfflineVault(f"file://{tmp_path}/source").claim("c1", 1)
     before, images = files(directory), image_names(directory)[:1]
-    target = {"vault": filled, "data_dir": tmp_path / "server"}
+    target = {"vault": filled, "writer": ServerJob(tmp_path / "server")}
+    owned = replace(filled, cluster_id="c1")
     for handler, request in (
         (vault_jobs.expire, ExpireImages(**target, **KEEP_ONE)),
         (vault_jobs.delete, DeleteImages(**target, images=images, **KEEP_ONE)),
         (vault_jobs.hold, SetHolds(**target, images=images, held=True)),
         (vault_jobs.synthesise, SynthesiseImage(**target, scratch=tmp_path / "scratch", server_version="1")),
-        (vault_jobs.sync, SyncVault(vault=ref(tmp_path / "source"), to=filled, data_dir=tmp_path / "server")),
+        (vault_jobs.sync, SyncVault(vault=ref(tmp_path / "source"), to=filled, writer=target["writer"])),
         (vault_jobs.capture, capture_request(directory)),
+        (vault_jobs.consolidate, ConsolidateImages(**target)),
+        (store_erasures, StoreErasures(vault=owned, writer=target["writer"], erasures=[ERASURE])),
+        (purge_vault, PurgeVault(**target, image=image_names(directory)[-1])),
     ):
         with pytest.raises(LeaseHeld):
             handler(request, Pipe())
     assert files(directory) == before
 
 
+def test_checks_without_the_lease_report_damage_and_record_nothing(tmp_path, directory, filled):
+    vault = OfflineVault(f"file://{directory}")
+    vault.put(LeaseToken(2, "a" * 16, 5).name, b"{}")
+    corrupt_object(vault, list_contents(vault).images[-1].blocks[0].name)
+    before = files(directory)
+    fields = {"vault": filled, "writer": ServerJob(tmp_path / "server"), "scratch": tmp_path / "scratch"}
+    assert vault_jobs.verify(VerifyVault(**fields, depth="files"), Pipe()).problems
+    with pytest.raises(UnfitArchive):
+        vault_jobs.drill(RunDrill(**fields), Pipe())
+    assert files(directory) == before
+
+
+def test_running_job_stops_writing_once_the_lease_is_lost(tmp_path):
+    other, token, now_s = new_vault(), LeaseToken(2, "a" * 16, 5), 0.0
+    other.put(token.name, b"{}")
+    vault = WritableVault(other, JobLease(other, ServerJob(tmp_path, token.name), lambda: now_s))
+    vault.put("holds/one", b"")
+    other.put(LeaseToken(3, "b" * 16, 0).name, b"{}")
+    now_s += RENEW_INTERVAL_S
+    for write in (lambda: vault.put("holds/two", b""), lambda: vault.delete("holds/one")):
+        with pytest.raises(LeaseHeld):
+            write()
+    assert list_contents(other).held == {"one"}
+
+
 def test_follower_captures_under_the_leaders_lease(directory, label, write):
     token = LeaseToken(2, "a" * 16, 5)
-    Vault(f"file://{directory}").put(token.name, b"{}")
+    OfflineVault(f"file://{directory}").put(token.name, b"{}")
     vault_jobs.capture(capture_request(directory, label, lease_token=token.name), Pipe(write))
     assert image_names(directory) == ["one"]
 
@@ -258,12 +303,12 @@ def test_reports_list_everything_that_was_copied_or_deleted():
     vault.put(mark_name(IdleMark(40, 9 * DAY_MS)), b"")
     stored = objects(vault)
     vault.put("images/torn/manifest", b"")
-    copied = vault_jobs.sync(SyncVault(vault=ref(vault.url), to=ref("memory://far", is_known=False)), pipe)
+    copied = vault_jobs.sync(SyncVault(vault=ref(vault.url), **TOOL, to=ref("memory://far", is_known=False)), pipe)
     assert ["images/torn/manifest" in problem for problem in copied.problems] == [True]
     assert (copied.images, copied.objects, copied.bytes) == (3, len(stored), sum(map(len, stored.values())))
     assert pipe.steps[-1] == ("objects", len(stored), len(stored))
     fields = {"vault": ref(vault.url), "retention": RetentionPolicy(keep_images=2), "now_ms": 9 * DAY_MS}
-    deleted = vault_jobs.delete(DeleteImages(**fields, images=["torn"]), pipe)
+    deleted = vault_jobs.delete(DeleteImages(**fields, **TOOL, images=["torn"]), pipe)
     assert msgspec.to_builtins(deleted) == {
         "images": ["torn"],
         "slices": 0,
@@ -274,7 +319,7 @@ def test_reports_list_everything_that_was_copied_or_deleted():
     abandoned, running = image_name(DAY_MS, 1), image_name(3 * DAY_MS, 2)
     for name in (abandoned, running):
         vault.put(f"images/{name}/t/0", b"")
-    report = vault_jobs.expire(ExpireImages(**fields, running_since_ms=2 * DAY_MS), pipe)
+    report = vault_jobs.expire(ExpireImages(**fields, **TOOL, running_since_ms=2 * DAY_MS), pipe)
     assert (report.images, report.slices, report.leftovers, set(report.kept)) == (
         ["i10"],
         1,

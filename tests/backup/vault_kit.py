@@ -19,6 +19,8 @@ from rewinddb.backup.vaults.manifest import (
 )
 from rewinddb.backup.vaults.sealing import content_hash
 from rewinddb.backup.vaults.vault import Vault
+from rewinddb.backup.vaults.writable import WritableVault
+from rewinddb.backup.vaults.writers import OfflineTool
 from rewinddb.model.effect import encode as batch
 from rewinddb.model.packed_rows import encode_rows
 
@@ -26,14 +28,21 @@ CLUSTER = "c1"
 FOLDERS = ("images", "log", "marks", "holds", "expired", "checks", "writers")
 
 
+class OfflineVault(WritableVault):
+    """A vault as a tool without a server opens it. Takes the arguments of `Vault`."""
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(Vault(*arguments, **options), OfflineTool())
+
+
 def no_progress(*_: object) -> None:
     pass
 
 
-def new_vault(**options: Any) -> Vault:
+def new_vault(**options: Any) -> WritableVault:
     """Returns a claimed vault. Other in-memory vaults are dropped, since every listing would scan them."""
     MemoryFileSystem.store.clear()
-    vault = Vault("memory://small", **options)
+    vault = OfflineVault("memory://small", **options)
     vault.claim(CLUSTER, 1)
     return vault
 
@@ -48,13 +57,13 @@ def segment_name(first: int, last: int) -> SliceName:
     return SliceName(first, last, first * 1000, last * 1000)
 
 
-def put_block(vault: Vault, name: str, *keys: bytes) -> ImageBlock:
+def put_block(vault: WritableVault, name: str, *keys: bytes) -> ImageBlock:
     content = encode_rows(list(keys), [b"{}"] * len(keys))
     sha256, size = vault.put(name, content)
     return ImageBlock(name, len(keys), 2 * len(keys), size, sha256, content_hash(content))
 
 
-def put_image(vault: Vault, index: int, *selection: str, **fields: Any) -> ImageManifest:
+def put_image(vault: WritableVault, index: int, *selection: str, **fields: Any) -> ImageManifest:
     """Stores a base backup of one table with two blocks."""
     image = image_at(index, *selection, **fields)
     blocks = tuple(put_block(vault, f"images/{image.image}/t/{at}", b"%d" % at) for at in range(2))
@@ -63,18 +72,18 @@ def put_image(vault: Vault, index: int, *selection: str, **fields: Any) -> Image
     return image
 
 
-def put_segment(vault: Vault, first: int, last: int) -> SliceName:
+def put_segment(vault: WritableVault, first: int, last: int) -> SliceName:
     entries = [(index, 1, 0, batch([], index * 1000)) for index in range(first, last + 1)]
     _, size = vault.put(segment_name(first, last).name, encode_segment(ArchivedSegment(CLUSTER, entries)))
     return replace(segment_name(first, last), stored_bytes=size)
 
 
-def replace_stored(vault: Vault, name: str, stored: bytes) -> None:
+def replace_stored(vault: WritableVault, name: str, stored: bytes) -> None:
     vault.delete(name)
     vault.put_stored(name, stored)
 
 
-def corrupt_object(vault: Vault, name: str) -> None:
+def corrupt_object(vault: WritableVault, name: str) -> None:
     """Flips one bit of an object."""
     stored = vault.get_stored(name)
     replace_stored(vault, name, stored[:-1] + bytes((stored[-1] ^ 1,)))

@@ -9,16 +9,16 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import list_contents
 from rewinddb.cli.restore import restore_point_in_time
 from tests.backup.random_history import History, random_history
+from tests.backup.vault_kit import OfflineVault
 
 
 @pytest.fixture
 def history(tmp_path: Path) -> History:
     """A vault with three images and the log to the last entry."""
-    made = random_history(tmp_path, Vault(f"file://{tmp_path}/vault"), 9, entries=200)
+    made = random_history(tmp_path, OfflineVault(f"file://{tmp_path}/vault"), 9, entries=200)
     made.close()
     return made
 
@@ -33,7 +33,7 @@ def restore(folder: Path, *arguments: str, code: int = 0) -> Any:
 
 
 def damage_newest_image(folder: Path) -> str:
-    newest = max(list_contents(Vault(f"file://{folder}/vault")).images, key=lambda image: image.log_index)
+    newest = max(list_contents(OfflineVault(f"file://{folder}/vault")).images, key=lambda image: image.log_index)
     block = next(table for table in newest.tables if table.blocks).blocks[0].name
     (folder / "vault" / block).write_bytes(b"damaged")
     return newest.image

@@ -16,6 +16,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from rewinddb.model.errors import BadSetting, Corrupt, ReqlError, RewindError, UnfitArchive
+from tests.backup.vault_kit import OfflineVault
 
 ROW = {"id": 1, "name": "Zoë", "tags": ["a", 2.5, None, True], "at": {"x": -1e30}}
 FUNCTION = [69, [[2, [1]], [24, [[170, [[10, [1]], "a"]], [10, [7]], [2, [1.5, "x"]], {"k": [13, []]}]]]]
@@ -219,9 +220,9 @@ def vault_objects(directory):
     from rewinddb.backup.recovery.checkpoints import parse_checkpoint_name
     from rewinddb.backup.vaults import manifest, sealing
     from rewinddb.backup.vaults.lease import parse_token
-    from rewinddb.backup.vaults.vault import LABEL, Vault
+    from rewinddb.backup.vaults.vault import LABEL
 
-    vault, keyring = Vault(f"file://{directory}"), sealing.Keyring([bytes(32)])
+    vault, keyring = OfflineVault(f"file://{directory}"), sealing.Keyring([bytes(32)])
     table = manifest.TableImage(1, "u", "d", "t", 1, 2, "", (manifest.ImageBlock("b", 1, 2, 3, "00"),))
     image = manifest.ImageManifest("i", "c", 1, 1, 1, 1, 2, "v", (), ((10, "u", "d"),), (table,))
     name = manifest.SliceName(1, 1, 5, 5)

@@ -11,7 +11,7 @@ import pytest
 
 from rewinddb.backup.vaults import manifest
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
-from rewinddb.backup.vaults.vault import LABEL, DamagedLabel, Vault
+from rewinddb.backup.vaults.vault import LABEL, DamagedLabel
 from rewinddb.conf.settings import load
 from rewinddb.dump.json_splitter import JsonRowSplitter
 from rewinddb.dump.tar_reader import TarReader
@@ -26,6 +26,7 @@ from rewinddb.proxy.frames import error_frame
 from rewinddb.reql.http_interface import HttpResponse
 from rewinddb.reql.http_parsing import parse_headers
 from rewinddb.reql.ids import Term
+from tests.backup.vault_kit import OfflineVault
 
 LONG = "x" * 5_000_000
 
@@ -98,7 +99,7 @@ def test_malformed_key_is_corrupt(raw):
 def test_label_without_valid_fields_is_damaged(tmp_path, fields):
     (tmp_path / LABEL).write_text(f'{{"format": 1{fields}}}')
     with pytest.raises(DamagedLabel):
-        Vault(f"file://{tmp_path}").claim("c", 0)
+        OfflineVault(f"file://{tmp_path}").claim("c", 0)
 
 
 def test_slice_name_that_claims_many_entries_allocates_nothing():

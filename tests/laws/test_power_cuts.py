@@ -18,12 +18,12 @@ from rewinddb import os_calls
 from rewinddb.app.new_cluster.restore_directory import restore_to_directory
 from rewinddb.backup.recovery.restore_plan import plan_from_vault
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.consensus.messages import Snapshot
 from rewinddb.model.catalog import Catalog
 from rewinddb.server.cluster.snapshot_files import IncomingSnapshot, OutgoingSnapshot, list_files
 from rewinddb.storage.bulk_load import BulkLoad
 from tests.backup.random_history import History
+from tests.backup.vault_kit import OfflineVault
 
 Names = dict[int, dict[str, int]]
 """Directory entries with their inodes, by the directory's inode."""
@@ -76,7 +76,7 @@ def snapshot_of_another_server(top: Path, work: Path) -> None:
 
 
 def restore(top: Path, work: Path) -> None:
-    vault = Vault(f"file://{work}/vault")
+    vault = OfflineVault(f"file://{work}/vault")
     history = History(work, random.Random(1))
     history.write(*history.create_database())
     history.write(*history.create_table())

@@ -13,6 +13,7 @@ from rewinddb.backup.service.documents import VAULTS, VaultDocument
 from rewinddb.backup.service.erasure.vault_jobs import StoreErasures
 from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.vaults.access import VaultRef
+from rewinddb.backup.vaults.writers import ServerJob
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.errors import RewindError
 from rewinddb.model.issue import Issue
@@ -58,6 +59,7 @@ class ListDelivery:
             delivery.inputs, delivery.due_s = self._inputs(vault), backups.launcher.seconds() + RETRY_S
             request = StoreErasures(
                 vault=VaultRef(vault.access, vault.claimed, backups.context.cluster_id),
+                writer=ServerJob(backups.context.data_dir),
                 erasures=list(self._documents.all(ERASURE_LIST).values()),
             )
             try:

@@ -17,6 +17,7 @@ from rewinddb.backup.service.erasure.vault_jobs import PurgeVault
 from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.service.vault_tasks import mark_expired
 from rewinddb.backup.vaults.access import VaultRef
+from rewinddb.backup.vaults.writers import ServerJob
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
@@ -121,6 +122,6 @@ class PurgeRunner:
     async def _purge(self, vault: VaultDocument, backup: BackupJob) -> None:
         backups = self._backups
         ref = VaultRef(vault.access, True, backups.context.cluster_id)
-        request = PurgeVault(vault=ref, data_dir=backups.context.data_dir, image=backup.images[0].image)
+        request = PurgeVault(vault=ref, writer=ServerJob(backups.context.data_dir), image=backup.images[0].image)
         deleted = await backups.tasks.wait_for(backups.launcher.start(request))
         await self._documents.change(partial(mark_expired, vault.name, deleted))

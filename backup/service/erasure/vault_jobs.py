@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import time
-from pathlib import Path
 
 from rewinddb.backup.images.purge import purge_before
-from rewinddb.backup.vaults.access import VaultRef, check_still_mounted, prepare_for_writing
+from rewinddb.backup.vaults.access import VaultRef, claim_if_new
 from rewinddb.backup.vaults.erasure_list import add_erasures
-from rewinddb.backup.vaults.lease import check_lease
+from rewinddb.backup.vaults.writers import ServerJob, writing_to
 from rewinddb.model.erasure import Erasure
 from rewinddb.server.jobs.messages import SimpleRequest
 from rewinddb.server.jobs.pipe import SimplePipe
@@ -18,6 +17,7 @@ class StoreErasures(SimpleRequest[None], tag="store_erasures", frozen=True, kw_o
     """Makes sure that a vault has all erasures of the cluster `vault.cluster_id`."""
 
     vault: VaultRef
+    writer: ServerJob
     erasures: list[Erasure]
 
 
@@ -25,21 +25,19 @@ class PurgeVault(SimpleRequest[list[str]], tag="purge_vault", frozen=True, kw_on
     """Deletes everything before the full backup `image`. Returns the names of the deleted base backups."""
 
     vault: VaultRef
-    data_dir: Path
+    writer: ServerJob
     image: str
 
 
 def store_erasures(request: StoreErasures, pipe: SimplePipe) -> None:
     ref = request.vault
     assert ref.cluster_id is not None
-    vault = ref.open()
-    prepare_for_writing(vault, ref.cluster_id, ref.is_known, time.time_ns() // 1_000_000)
-    with check_still_mounted(vault):
+    opened = ref.open()
+    claim_if_new(opened, ref.cluster_id, ref.is_known, time.time_ns() // 1_000_000)
+    with writing_to(opened, request.writer) as vault:
         add_erasures(vault, request.erasures, is_complete=True)
 
 
 def purge_vault(request: PurgeVault, pipe: SimplePipe) -> list[str]:
-    vault = request.vault.open()
-    check_lease(vault, request.data_dir)
-    with check_still_mounted(vault):
+    with writing_to(request.vault.open(), request.writer) as vault:
         return purge_before(vault, request.image, pipe.step)

@@ -21,6 +21,7 @@ from rewinddb.backup.vault_requests import CapturedImage, CaptureImage, Incremen
 from rewinddb.backup.vaults.access import VaultRef, parse_access
 from rewinddb.backup.vaults.manifest import CaptureRequest
 from rewinddb.backup.vaults.vault import Label
+from rewinddb.backup.vaults.writers import ServerJob
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import Overloaded, RewindError
@@ -123,9 +124,8 @@ class LocalCapture:
             CaptureImage(
                 vault=VaultRef(parse_access(vault.access), vault.is_known),
                 cluster_id=context.cluster_id,
-                data_dir=context.data_dir,
+                writer=ServerJob(context.data_dir, vault.lease_token),
                 label=vault.label,
-                lease_token=vault.lease_token,
             )
             for vault in spec.vaults
         ]

@@ -7,8 +7,8 @@ import pytest
 from rethinkdb import r
 
 from rewinddb.app.new_cluster.bootstrap_job import restore_newest
-from rewinddb.app.new_cluster.lineage import cluster_location
 from rewinddb.backup.vaults.access import access_for_url
+from rewinddb.backup.vaults.lineage import cluster_location
 from rewinddb.backup.vaults.sealing import UnknownKey
 from rewinddb.backup.vaults.vault import VaultUnavailable
 from rewinddb.consensus.logstore import LogStore

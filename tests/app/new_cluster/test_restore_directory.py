@@ -11,7 +11,6 @@ from rewinddb.backup.recovery.partial_restore import plan_full_restore
 from rewinddb.backup.recovery.restore_plan import plan_from_vault
 from rewinddb.backup.vaults.plan import NoBaseImage
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.model.documents import to_datum
 from rewinddb.model.effect import Kind
@@ -22,6 +21,7 @@ from rewinddb.server.alerts.targets_table import parse_target
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from tests.backup.service.fake_server import SYSTEM, FakeServer
+from tests.backup.vault_kit import OfflineVault
 
 
 def nothing(*_):
@@ -50,7 +50,7 @@ def source(world):
 
 
 def plan_of(world):
-    return plan_from_vault(Vault(world.url("main")), parse_recovery_target("latest", 0))
+    return plan_from_vault(OfflineVault(world.url("main")), parse_recovery_target("latest", 0))
 
 
 def test_server_starts_on_the_restored_directory(source, tmp_path, monkeypatch):
@@ -145,7 +145,7 @@ def ids(world, table):
 
 def restored(world, tmp_path, monkeypatch, inspect):
     """Restores into a new directory, and returns what was and was not restored."""
-    vault = Vault(world.url("main"))
+    vault = OfflineVault(world.url("main"))
     planned = plan_full_restore(vault, parse_recovery_target("latest", 0), None, None, ())
     made = restore_to_directory(planned, tmp_path / "new" / "data", nothing, lambda: 7_000_000_000_000)
     assert [path.name for path in (tmp_path / "new" / "data").glob("rows*")] == ["rows"]
@@ -218,4 +218,4 @@ def test_full_backup_is_preferred(world, tmp_path, monkeypatch):
 def test_vault_without_a_backup_is_an_error(world):
     world.add_vault()
     with pytest.raises(NoBaseImage, match="no image"):
-        plan_full_restore(Vault(world.url("main")), parse_recovery_target("latest", 0), None, None, ())
+        plan_full_restore(OfflineVault(world.url("main")), parse_recovery_target("latest", 0), None, None, ())

@@ -20,7 +20,7 @@ from rewinddb.backup.images.key_ranges import KeyRange
 from rewinddb.backup.recovery.verify import FILES, verify
 from rewinddb.backup.vaults.manifest import CaptureRequest, ImageManifest, TableImage
 from rewinddb.backup.vaults.sealing import Keyring, content_hash, new_key
-from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
+from rewinddb.backup.vaults.vault import VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import list_contents
 from rewinddb.model.effect import PUT_ROW, Kind
 from rewinddb.model.errors import RewindError, UnfitArchive
@@ -29,7 +29,7 @@ from rewinddb.server.jobs import process_pool
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from tests.backup.faults import at_operation, make_faulty
 from tests.backup.random_history import CLUSTER, History
-from tests.backup.vault_kit import ThreadPool, new_vault
+from tests.backup.vault_kit import OfflineVault, ThreadPool, new_vault
 
 
 def nothing(*_):
@@ -67,7 +67,7 @@ def large(tmp_path):
 
 @pytest.mark.slow
 def test_parallel_capture_gives_the_same_image(large, tmp_path, monkeypatch):
-    vault = Vault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]))
+    vault = OfflineVault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]))
     monkeypatch.setattr(capturing, "BLOCK_BYTES", 2000)
     monkeypatch.setattr(capturing, "RANGE_BYTES", 10_000)
     reported = {}
@@ -100,7 +100,7 @@ def test_low_rate_limit_uses_one_process(checkpoint, tmp_path, monkeypatch):
     monkeypatch.setattr(capturing, "ProcessPool", None)  # cannot be called
     with CheckpointReader(checkpoint) as image:
         order = CaptureRequest("slow", CLUSTER, 1, 1000, "test", max_bytes_per_s=capturing.MIN_PARALLEL_BYTES_PER_S - 1)
-        assert capture(image, Vault(f"file://{tmp_path}/vault"), order, nothing).manifest.rows
+        assert capture(image, OfflineVault(f"file://{tmp_path}/vault"), order, nothing).manifest.rows
 
 
 @pytest.mark.slow
@@ -113,14 +113,19 @@ def test_failure_in_a_worker_is_raised(large, tmp_path, monkeypatch):
     monkeypatch.setattr(capturing.RangeReader, "read", lambda self, piece, on_progress: RangeResult([], piece.low))
     (tmp_path / "file").write_text("")
     with CheckpointReader(large) as image, pytest.raises(VaultUnavailable):
-        capture(image, Vault(f"file://{tmp_path}/file/vault"), CaptureRequest("one", CLUSTER, 1, 1000, "test"), nothing)
+        capture(
+            image,
+            OfflineVault(f"file://{tmp_path}/file/vault"),
+            CaptureRequest("one", CLUSTER, 1, 1000, "test"),
+            nothing,
+        )
     assert active_children() == []
 
 
 def test_dead_worker_fails_the_backup(large, tmp_path, monkeypatch):
     monkeypatch.setattr(capturing, "MIN_PARALLEL_ROWS", 0)
     monkeypatch.setattr(capturing, "spare_worker_count", lambda: 1)
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
 
     def read(self, piece, on_progress):
         for process in active_children():
@@ -134,7 +139,7 @@ def test_dead_worker_fails_the_backup(large, tmp_path, monkeypatch):
 
 
 def test_block_that_does_not_read_back_fails(tmp_path):
-    class Forgetful(Vault):
+    class Forgetful(OfflineVault):
         def get_stored(self, name, expected=None):
             return super().get_stored(name, expected)[:-1]
 
@@ -156,7 +161,7 @@ def test_half_of_the_cores_are_left_to_the_server(monkeypatch):
 def test_worker_reads_each_row_once(large, tmp_path, monkeypatch):
     monkeypatch.setattr(capturing, "BLOCK_BYTES", 2000)
     monkeypatch.setattr(capturing, "RANGE_BYTES", 10_000)
-    vault = Vault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]))
+    vault = OfflineVault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]))
     with CheckpointReader(large) as image:
         low, high = image.span(101)
         expected = {key: row for part in image.blocks(101) for key, row in zip(part.keys, part.rows, strict=True)}
@@ -189,7 +194,7 @@ def test_rate_limit_is_kept_and_progress_is_still_reported(large, tmp_path, monk
     with CheckpointReader(large) as image:
         order = CaptureRequest("slow", CLUSTER, 1, 1000, "test", max_bytes_per_s=100)
         manifest = capture(
-            image, Vault(f"file://{tmp_path}/vault"), order, lambda *what: reported.append(what)
+            image, OfflineVault(f"file://{tmp_path}/vault"), order, lambda *what: reported.append(what)
         ).manifest
     assert clock.now_s - 50 == pytest.approx(manifest.row_bytes / 100, abs=0.01)
     assert len(reported) > manifest.row_bytes / 100 / rate_limit.HEARTBEAT_INTERVAL_S
@@ -197,7 +202,7 @@ def test_rate_limit_is_kept_and_progress_is_still_reported(large, tmp_path, monk
 
 
 def test_manifest_that_does_not_read_back_fails(checkpoint, tmp_path):
-    class Forgetful(Vault):
+    class Forgetful(OfflineVault):
         def get(self, name, expected=None):
             return super().get(name, expected)[:-1]
 
@@ -207,7 +212,7 @@ def test_manifest_that_does_not_read_back_fails(checkpoint, tmp_path):
         pytest.raises(UnfitArchive, match="does not read back as it was written"),
     ):
         capture(image, vault, CaptureRequest("one", CLUSTER, 1, 1000, "test"), nothing)
-    assert Vault(vault.url).names("images") == []
+    assert OfflineVault(vault.url).names("images") == []
 
 
 def test_uploads_in_flight_are_bounded():
@@ -346,7 +351,7 @@ def test_blocks_are_synced_before_the_manifest(small, monkeypatch):
     monkeypatch.setattr(capturing, "BLOCK_BYTES", 50)
     unsettled, settled = set(), []
 
-    class Watched(Vault):
+    class Watched(OfflineVault):
         def put_stored(self, name, stored, sync_directory=True):
             assert sync_directory == name.endswith("/manifest") and not (sync_directory and unsettled)
             super().put_stored(name, stored, sync_directory)

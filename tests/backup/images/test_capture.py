@@ -32,6 +32,7 @@ from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
 from tests.backup.plain_source import vault_source
+from tests.backup.vault_kit import OfflineVault
 from tests.state_hash import state_hash
 
 
@@ -95,7 +96,7 @@ def restored_hash(vault: Vault, stop: StopPoint, folder: Path) -> tuple[int, str
 
 @pytest.mark.parametrize("encrypted", [False, True])
 def test_every_point_after_an_image_is_restored(server: Server, tmp_path: Path, encrypted: bool) -> None:
-    vault = Vault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]) if encrypted else None)
+    vault = OfflineVault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]) if encrypted else None)
     server.image(vault, "full")
     at = server.machine.applied_index
     for value in range(40):
@@ -111,7 +112,7 @@ def test_every_point_after_an_image_is_restored(server: Server, tmp_path: Path, 
 
 
 def test_unreachable_target_fails_before_any_write(server: Server, tmp_path: Path) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     with pytest.raises(NoBaseImage):
         restored_hash(vault, StopPoint(newest=True), tmp_path / "none")
     server.image(vault, "full")
@@ -135,7 +136,7 @@ def test_unreachable_target_fails_before_any_write(server: Server, tmp_path: Pat
 
 
 def test_damage_anywhere_is_detected(server: Server, tmp_path: Path) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     server.image(vault, "full")
     rng = random.Random(3)
     files = [path for path in (tmp_path / "vault").rglob("*") if path.is_file() and path.name != "vault.json"]
@@ -151,7 +152,7 @@ def test_damage_anywhere_is_detected(server: Server, tmp_path: Path) -> None:
 
 
 def test_partial_backup_holds_only_the_selected_tables(server: Server, tmp_path: Path) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     server.image(vault, "part", "shop.table2")
     [manifest] = list_contents(vault).images
     assert [table.name for table in manifest.tables] == ["table2"]

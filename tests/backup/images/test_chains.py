@@ -28,7 +28,7 @@ from rewinddb.backup.vaults.vault_contents import list_contents, manifest_name
 from rewinddb.model.errors import UnfitArchive
 from tests.backup.chain_history import ChainHistory
 from tests.backup.faults import READS, Killed, make_faulty
-from tests.backup.vault_kit import corrupt_object, new_vault, no_progress, objects, replace_stored
+from tests.backup.vault_kit import OfflineVault, corrupt_object, new_vault, no_progress, objects, replace_stored
 
 NOW_MS = 1 << 40
 KEEP_ONE = RetentionPolicy(keep_images=1)
@@ -155,7 +155,7 @@ def test_backup_with_wrong_rows_is_restored_only_by_name(vault, wrong_chain):
 def test_wrong_rows_are_not_passed_on(vault, history, wrong_chain, tmp_path):
     with pytest.raises(UnfitArchive, match="cannot be consolidated"):
         consolidate(vault, no_progress)
-    target = Vault("memory://copy")
+    target = OfflineVault("memory://copy")
     assert len(copy_vault(vault, target, no_progress).problems) == 2 and names(target) == wrong_chain[:1]
     history.check_image(vault, synthesise(vault, tmp_path / "scratch", image_name, "test", no_progress))
 
@@ -187,7 +187,7 @@ def test_damage_marks_all_dependants_until_it_is_repaired(vault, history, tmp_pa
     assert not any(image.damage for image in list_vault(vault).images)
 
 
-@pytest.mark.parametrize("harm", [Vault.delete, corrupt_object])
+@pytest.mark.parametrize("harm", [OfflineVault.delete, corrupt_object])
 def test_backups_without_their_parent_are_never_restored(vault, history, harm):
     taken = take(history, vault, "FFII")
     harm(vault, manifest_name(taken[1]))
@@ -222,7 +222,7 @@ def test_restore_falls_back_past_all_dependants_of_a_damaged_backup(vault, histo
 
 
 def test_copy_of_one_backup_includes_its_ancestors(vault, history):
-    taken, target = take(history, vault, "FFII"), Vault("memory://copy")
+    taken, target = take(history, vault, "FFII"), OfflineVault("memory://copy")
     assert copy_vault(vault, target, no_progress, [taken[2]]).images == 2
     assert names(target) == taken[1:3]
     assert copy_vault(vault, target, no_progress).images == 2
@@ -231,14 +231,14 @@ def test_copy_of_one_backup_includes_its_ancestors(vault, history):
 
 def test_copy_replaces_the_blocks_of_a_backup_that_failed_in_the_target(vault, history):
     """There it was a full backup, with the same name and block names."""
-    taken, target = take(history, vault, "FI"), Vault("memory://copy")
+    taken, target = take(history, vault, "FI"), OfflineVault("memory://copy")
     target.put(first_block(vault, taken[1]), b"all rows")
     assert copy_vault(vault, target, no_progress).problems == ()
     history.check_restore(target, history.last_index)
 
 
 def test_copy_leaves_out_a_running_backup(vault, history):
-    taken, target = take(history, vault, "FI"), Vault("memory://copy")
+    taken, target = take(history, vault, "FI"), OfflineVault("memory://copy")
     target.put(block := first_block(vault, taken[1]), b"all rows")
     copy_vault(vault, target, no_progress, running_since_ms=list_contents(vault).images[1].time_ms)
     assert (names(target), target.get(block)) == (taken[:1], b"all rows")
@@ -246,7 +246,7 @@ def test_copy_leaves_out_a_running_backup(vault, history):
 
 @pytest.mark.parametrize("damaged", ["block", "manifest"])
 def test_copy_onto_a_damaged_parent_is_reported(vault, history, damaged):
-    taken, target = take(history, vault, "FI"), Vault("memory://copy")
+    taken, target = take(history, vault, "FI"), OfflineVault("memory://copy")
     copy_vault(vault, target, no_progress, taken[:1])
     if damaged == "block":
         target.delete(first_block(vault, taken[0]))
@@ -290,7 +290,7 @@ def crash_at(vault: Vault, step: int) -> Vault:
         is_dead = is_dead or (operation not in READS and next(steps) == step)
         return "kill" if is_dead else None
 
-    return make_faulty(Vault(vault.url), fault)
+    return make_faulty(OfflineVault(vault.url), fault)
 
 
 def check_listed_points(history: ChainHistory, vault: Vault, rng: random.Random) -> None:

@@ -34,13 +34,21 @@ from rewinddb.backup.vaults.retention import (
     plan_expiry,
 )
 from rewinddb.backup.vaults.sealing import Keyring, UnknownKey, new_key
-from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
+from rewinddb.backup.vaults.vault import VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import list_contents, mark_name
 from rewinddb.model.errors import BadSetting, UnfitArchive
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from tests.backup.faults import WRITES, Killed, at_operation, make_faulty
 from tests.backup.random_history import CLUSTER, History
-from tests.backup.vault_kit import corrupt_object, new_vault, objects, put_image, put_segment, segment_name
+from tests.backup.vault_kit import (
+    OfflineVault,
+    corrupt_object,
+    new_vault,
+    objects,
+    put_image,
+    put_segment,
+    segment_name,
+)
 from tests.example_counts import examples
 
 NOW_MS = 100 * DAY_MS
@@ -136,7 +144,7 @@ def history(tmp_path):
 
 def filled(url, history):
     """A vault with four base backups and the log between them."""
-    vault = Vault(url)
+    vault = OfflineVault(url)
     vault.claim(CLUSTER, 1)
     for number in range(4):
         history.steps(6)
@@ -158,21 +166,21 @@ def test_interrupted_deletion_leaves_complete_images_and_is_finished_later(tmp_p
     url = f"file://{tmp_path}/vault"
     filled(url, history)
     for number in range(1, 400):
-        vault = make_faulty(Vault(url), at_operation(1 + number % 3, kind, WRITES))
+        vault = make_faulty(OfflineVault(url), at_operation(1 + number % 3, kind, WRITES))
         late_ms = 1 << 60
         try:
             expire(vault, RetentionPolicy(keep_images=2), late_ms)
         except (Killed, VaultUnavailable):
-            assert verify(Vault(url), "files", nothing).problems == []
+            assert verify(OfflineVault(url), "files", nothing).problems == []
             continue
         break
     else:
         pytest.fail("the deletion was never finished")
     assert number > 1
-    contents = list_contents(Vault(url))
+    contents = list_contents(OfflineVault(url))
     assert len(contents.images) == 2
     assert all(piece.last_index > contents.images[0].log_index for piece in contents.segments)
-    assert len({name.split("/")[1] for name, _ in Vault(url).names("images")}) == 2
+    assert len({name.split("/")[1] for name, _ in OfflineVault(url).names("images")}) == 2
 
 
 def test_damaged_image_can_be_deleted_by_name(tmp_path, history):
@@ -195,11 +203,11 @@ def test_damaged_image_can_be_deleted_by_name(tmp_path, history):
 
 
 def test_undecryptable_image_is_not_treated_as_damaged(tmp_path, history):
-    vault = Vault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]))
+    vault = OfflineVault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]))
     vault.claim(CLUSTER, 1)
     history.steps(6)
     name = history.image(vault)
-    other = Vault(vault.url, keyring=Keyring([new_key()]))
+    other = OfflineVault(vault.url, keyring=Keyring([new_key()]))
     with pytest.raises(UnknownKey):
         list_contents(other)
     history.steps(1)
@@ -356,7 +364,7 @@ def test_verify_accepts_only_the_gap_that_expiry_left_after_a_held_image(tmp_pat
     assert list_contents(vault).segments[0].first_index > oldest.log_index + 1
     for depth in ("manifest", "rows"):
         assert verify(vault, depth, nothing, tmp_path / "scratch").problems == []
-    copy = Vault(f"memory://{tmp_path}/copy")
+    copy = OfflineVault(f"memory://{tmp_path}/copy")
     copy_vault(vault, copy, nothing)
     assert verify(copy, "manifest", nothing).problems == []
     release(vault, oldest.image)
@@ -375,7 +383,9 @@ def test_interrupted_deletion_records_its_gap(tmp_path, history):
     for number in range(1, 60):
         with suppress(Killed):
             expire(
-                make_faulty(Vault(vault.url), at_operation(number, "kill", WRITES)), RetentionPolicy(keep_images=1), 1
+                make_faulty(OfflineVault(vault.url), at_operation(number, "kill", WRITES)),
+                RetentionPolicy(keep_images=1),
+                1,
             )
         assert verify(vault, "manifest", nothing).problems == []
     assert len(list_contents(vault).images) == 2
@@ -489,7 +499,7 @@ def test_manifest_is_deleted_before_the_blocks():
             vault.put(name, b"")
         whole = objects(vault)
         with suppress(Killed):
-            delete_image(make_faulty(Vault(vault.url), at_operation(number, "kill", WRITES)), "i5")
+            delete_image(make_faulty(OfflineVault(vault.url), at_operation(number, "kill", WRITES)), "i5")
             break
         assert objects(vault) == whole or not vault.exists("images/i5/manifest")
     assert objects(vault) == {} and vault.sweep("images") == 0
@@ -514,7 +524,7 @@ def test_image_completed_after_the_listing_is_no_leftover(small):
     name = put_image(small, 35, image=image_name(0, 35)).image
     small.put(mark_name(IdleMark(40, NOW_MS)), b"")
 
-    class Early(Vault):
+    class Early(OfflineVault):
         def names(self, folder):
             return [found for found in super().names(folder) if found[0] != f"images/{name}/manifest"]
 

@@ -17,7 +17,6 @@ from rewinddb.backup.images.table_reader import TablePart
 from rewinddb.backup.recovery.image_rows import image_catalog
 from rewinddb.backup.vaults.manifest import ImageBlock, TableImage
 from rewinddb.backup.vaults.sealing import Keyring, new_key
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import list_contents
 from rewinddb.model.errors import Corrupt, UnfitArchive
 from rewinddb.server.jobs import process_pool
@@ -25,7 +24,7 @@ from rewinddb.storage.bulk_load import BulkLoad, write_sorted
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.layout import table_prefix
 from tests.backup.random_history import SETTINGS, random_history
-from tests.backup.vault_kit import ThreadPool, corrupt_object, new_vault, put_block
+from tests.backup.vault_kit import OfflineVault, ThreadPool, corrupt_object, new_vault, put_block
 
 
 def no_progress(what: str, done: int, total: int) -> None:
@@ -37,7 +36,7 @@ def test_threads_and_processes_load_the_same_rows(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workers: int
 ) -> None:
     monkeypatch.setattr(image_loading, "MIN_PARALLEL_ROWS", 1)
-    vault = Vault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]))
+    vault = OfflineVault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]))
     history = random_history(tmp_path, vault, 70, entries=200)
     image = list_contents(vault).images[-1]
     load = BulkLoad(tmp_path / "loaded", SETTINGS)
@@ -57,7 +56,7 @@ def test_threads_and_processes_load_the_same_rows(
 @pytest.mark.parametrize("workers", [0, 1])
 def test_wrong_row_count_is_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workers: int) -> None:
     monkeypatch.setattr(image_loading, "MIN_PARALLEL_ROWS", 1)
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path, vault, 71, entries=150)
     image = list_contents(vault).images[-1]
     table = max(image.tables, key=lambda table: table.rows)
@@ -107,7 +106,7 @@ def test_files_are_adopted_only_in_key_order(tmp_path: Path) -> None:
 
 def test_worker_writes_one_file_per_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(image_loading, "RUN_BYTES", 1)
-    vault = Vault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]))
+    vault = OfflineVault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]))
     history = random_history(tmp_path, vault, 72, entries=150)
     image = list_contents(vault).images[-1]
     monkeypatch.setattr(image_loading, "_VAULT", vault)
@@ -133,7 +132,7 @@ def test_offline_restore_uses_all_cores(monkeypatch: pytest.MonkeyPatch) -> None
 
 
 def test_block_must_have_the_rows_in_its_manifest(tmp_path: Path) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path, vault, 73, entries=100)
     [block, *_] = max(list_contents(vault).images[-1].tables, key=lambda table: table.rows).blocks
     assert len(read_block(vault, block)[0]) == block.rows

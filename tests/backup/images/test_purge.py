@@ -18,7 +18,7 @@ from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import list_contents
 from rewinddb.model.errors import UnfitArchive
 from tests.backup.random_history import History
-from tests.backup.vault_kit import corrupt_object, no_progress
+from tests.backup.vault_kit import OfflineVault, corrupt_object, no_progress
 
 Backups = tuple[Vault, History, list[str]]
 
@@ -26,7 +26,7 @@ Backups = tuple[Vault, History, list[str]]
 @pytest.fixture
 def backups(tmp_path: Path) -> Iterator[Backups]:
     """Three backups. The last entry before the second is in the middle of a segment."""
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     with closing(History(tmp_path, random.Random(2))) as history:
         history.write(*history.create_database())
         history.write(*history.create_table())

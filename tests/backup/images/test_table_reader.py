@@ -14,7 +14,7 @@ from rewinddb.backup.vaults.sealing import content_hash
 from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.packed_rows import encode_rows
-from tests.backup.vault_kit import new_vault
+from tests.backup.vault_kit import OfflineVault, new_vault
 
 KEYS = [b"%03d" % number for number in range(120)]
 
@@ -64,7 +64,7 @@ def test_every_way_of_reading_agrees_with_the_model(seed: int) -> None:
 def test_a_key_costs_one_block_per_layer_down_to_the_one_that_has_it() -> None:
     stored, fetched = new_vault(), []
 
-    class Watched(Vault):
+    class Watched(OfflineVault):
         def get_stored(self, name, expected=None):
             fetched.append(name)
             return super().get_stored(name, expected)

@@ -8,7 +8,6 @@ from rewinddb.backup.recovery import activity
 from rewinddb.backup.recovery.activity import MAX_STEPS
 from rewinddb.backup.vaults.access import access_for_url
 from rewinddb.backup.vaults.erasure_list import add_erasures
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import list_segments
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Kind
 from rewinddb.model.erasure import Erasure, KeyDigests
@@ -29,6 +28,7 @@ from tests.backup.scripted_history import (
     put_row,
     second,
 )
+from tests.backup.vault_kit import OfflineVault
 
 MINUTE = 60_000
 
@@ -36,7 +36,7 @@ MINUTE = 60_000
 @pytest.fixture
 def past(tmp_path):
     """An archived history with one entry per second, and a function that reports its activity."""
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = History(tmp_path, random.Random(1))
     history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
     history.write((int(Kind.CREATE_TABLE), 1, "t1", "d", "orders", "id", {}))
@@ -84,7 +84,7 @@ def test_writes_to_erased_rows_are_not_counted(past, tmp_path):
     log_index = past.write((DELETE_ROW, 1, primary_key_bytes(1)))
     keys = KeyDigests.of("secret", [primary_key_bytes(1)])
     erasure = Erasure(id="e", name="shop.orders", cluster_id="", log_index=log_index, tables=((1, "t1"),), keys=keys)
-    add_erasures(Vault(f"file://{tmp_path}/vault"), [erasure])
+    add_erasures(OfflineVault(f"file://{tmp_path}/vault"), [erasure])
     reported = past.ask(to_minute=1)
     assert (reported["written"], reported["deleted"]) == ([1], [1])
 
@@ -121,7 +121,7 @@ def test_lost_log_is_reported_as_gap(past, tmp_path):
     for number in range(10):
         put(past, number)
     assert past.ask()["gaps"] == []
-    vault, known = Vault(f"file://{tmp_path}/vault"), past.last_index
+    vault, known = OfflineVault(f"file://{tmp_path}/vault"), past.last_index
     for number in range(10):
         put(past, number)
     past.ship(vault)

@@ -28,6 +28,7 @@ from tests.backup.history_requests import log_info
 from tests.backup.random_history import CLUSTER
 from tests.backup.recovery.test_row_histories import Server
 from tests.backup.scripted_history import ScriptedHistory, put_row, second
+from tests.backup.vault_kit import OfflineVault
 
 IMAGE = 20  # the log index of the base backup
 
@@ -47,7 +48,7 @@ def written(folder: Path, vault: Vault, entries: int, shipped: int) -> Server:
 
 @pytest.fixture
 def vault(tmp_path: Path) -> Vault:
-    return Vault(f"file://{tmp_path}/vault")
+    return OfflineVault(f"file://{tmp_path}/vault")
 
 
 def own(server: Server, folder: Path, first: int = 1) -> LocalLogInfo:

@@ -42,6 +42,7 @@ from tests.backup.scripted_history import (
     rename_table,
     row_of,
 )
+from tests.backup.vault_kit import OfflineVault
 
 
 def difference(vault: Vault, first: int, second: int, *names: TableName) -> DiffResult:
@@ -75,7 +76,7 @@ def _id(model: Model, selected) -> int:
 
 @pytest.mark.parametrize("seed", range(60, 64))
 def test_diff_matches_model(tmp_path: Path, seed: int) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path, vault, seed, entries=300)
     oldest = min(image.log_index for image in list_contents(vault).images)
     for _ in range(12):
@@ -93,7 +94,7 @@ def test_diff_matches_model(tmp_path: Path, seed: int) -> None:
 
 
 def test_json_form_and_errors(tmp_path: Path) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = History(tmp_path, random.Random(1))
     history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
     history.write((int(Kind.CREATE_TABLE), 1, "t1", "d", "orders", "id", {}))
@@ -130,7 +131,7 @@ def test_json_form_and_errors(tmp_path: Path) -> None:
 
 
 def test_page_includes_rows_and_changed_fields(tmp_path: Path) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = History(tmp_path, random.Random(1))
     history.write((int(Kind.CREATE_DATABASE), "d", "shop"), (int(Kind.CREATE_TABLE), 1, "t", "d", "orders", "id", {}))
 

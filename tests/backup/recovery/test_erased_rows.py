@@ -26,7 +26,7 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from tests.backup.random_history import CLUSTER, SETTINGS, History, random_history, rows_in
-from tests.backup.vault_kit import corrupt_object, no_progress
+from tests.backup.vault_kit import OfflineVault, corrupt_object, no_progress
 
 KEYS = [primary_key_bytes(number) for number in range(0, 40, 2)]
 
@@ -64,7 +64,7 @@ def expected(history: History, index: int) -> dict[tuple[str, str], dict[bytes, 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_every_state_lacks_exactly_the_erased_versions(tmp_path: Path, seed: int) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     with closing(random_history(tmp_path, vault, seed, entries=120)) as history:
         table_ids = sorted({table_id for state in history.states.values() for table_id in state.tables})
         for chosen in (table_ids[::2], table_ids[:1]):
@@ -79,7 +79,7 @@ def test_every_state_lacks_exactly_the_erased_versions(tmp_path: Path, seed: int
 @pytest.fixture
 def shop(tmp_path: Path) -> tuple[Vault, History, int]:
     """A vault with one backup of a table with rows, and the log index of that backup."""
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     vault.claim(CLUSTER, 1)
     with closing(History(tmp_path, random.Random(1))) as history:
         history.write(*history.create_database())
@@ -110,7 +110,7 @@ def test_diff_does_not_count_erased_rows_of_dropped_table(shop: tuple[Vault, His
 
 
 def test_sync_merges_lists(shop: tuple[Vault, History, int], tmp_path: Path) -> None:
-    source, target = shop[0], Vault(f"file://{tmp_path}/target")
+    source, target = shop[0], OfflineVault(f"file://{tmp_path}/target")
     add_erasures(source, [erasure(98, 1)])
     add_erasures(target, [erasure(99, 1)])
     copy_vault(source, target, no_progress)
@@ -130,7 +130,7 @@ def test_damaged_list_prevents_recovery_until_server_replaces_it(shop: tuple[Vau
 
 
 def test_list_is_found_while_it_is_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    vault, stat = Vault(f"file://{tmp_path}"), os.stat
+    vault, stat = OfflineVault(f"file://{tmp_path}"), os.stat
     add_erasures(vault, [erasure(98, 1)])
     [(name, _)] = vault.names(ERASURES)
 
@@ -148,7 +148,7 @@ def test_list_is_rewritten_only_for_new_erasure_or_key(tmp_path: Path) -> None:
     old, new = new_key(), new_key()
 
     def with_keys(*keys: bytes) -> Vault:
-        return Vault(f"file://{tmp_path}", keyring=Keyring(keys))
+        return OfflineVault(f"file://{tmp_path}", keyring=Keyring(keys))
 
     add_erasures(with_keys(old), [erasure(98, 1)])
     names = with_keys(old).names(ERASURES)

@@ -54,6 +54,7 @@ from tests.backup.scripted_history import (
     rename_table,
     row_of,
 )
+from tests.backup.vault_kit import OfflineVault
 
 
 def spans(vault: Vault) -> list[HistorySpan]:
@@ -62,7 +63,7 @@ def spans(vault: Vault) -> list[HistorySpan]:
 
 @pytest.mark.parametrize("seed", range(30, 33))
 def test_versions_match_model(tmp_path: Path, seed: int) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path, vault, seed, entries=400)
     known = spans(vault)
     assert len(known) == 1
@@ -116,7 +117,7 @@ def small_history(folder: Path, vault: Vault) -> History:
 
 
 def test_lifecycle_of_one_document(tmp_path: Path) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = small_history(tmp_path, vault)
     anna = ((1, "anna", "10.0.0.7"), (1, "r.table(...).update(...)"))
     history.write(
@@ -175,7 +176,7 @@ def restore_ends(history: History, scratch: str, name: str, *gone: Effect) -> in
 @pytest.mark.parametrize("is_image_between", [False, True])
 def test_restored_document_exists_from_table_rename(tmp_path: Path, is_image_between: bool) -> None:
     """The replaced table is dropped, but the document's last version shows that it still exists."""
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = small_history(tmp_path, vault)
     key = primary_key_bytes(7)
     scratch = restore_begins(history, "orders", (PUT_ROW, 9, key, b'{"id":7,"v":0}'))
@@ -183,7 +184,7 @@ def test_restored_document_exists_from_table_rename(tmp_path: Path, is_image_bet
     if is_image_between:
         begin = history.last_index
         (tmp_path / "later").mkdir()
-        vault = Vault(f"file://{tmp_path}/later")
+        vault = OfflineVault(f"file://{tmp_path}/later")
         history.image(vault)
     named = restore_ends(history, scratch, "orders", (int(Kind.DROP_TABLE), 1))
     history.ship(vault)
@@ -198,7 +199,7 @@ def test_restored_document_exists_from_table_rename(tmp_path: Path, is_image_bet
 
 
 def test_restore_in_progress_is_hidden(tmp_path: Path) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = small_history(tmp_path, vault)
     scratch = restore_begins(history, "copy", (PUT_ROW, 9, primary_key_bytes(7), b'{"id":7}'))
     under_way = history.last_index
@@ -220,7 +221,7 @@ def test_restore_in_progress_is_hidden(tmp_path: Path) -> None:
 
 
 def test_version_after_gap_is_flagged(tmp_path: Path) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = small_history(tmp_path, vault)
     history.write((PUT_ROW, 1, primary_key_bytes(8), b'{"id":8}'))
     history.ship(vault)
@@ -239,7 +240,7 @@ def test_version_after_gap_is_flagged(tmp_path: Path) -> None:
 
 
 def test_span_after_gap_is_found_after_several_images(tmp_path: Path) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = small_history(tmp_path, vault)
     for value in (2, 3):
         history.write((PUT_ROW, 1, primary_key_bytes(7), b'{"id":7,"v":%d}' % value))
@@ -252,7 +253,7 @@ def test_span_after_gap_is_found_after_several_images(tmp_path: Path) -> None:
 
 
 def test_since_omits_earlier_spans(tmp_path: Path) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path, vault, 40, entries=200)
     contents = list_contents(vault)
     newest = max(image.log_index for image in contents.images)
@@ -264,7 +265,7 @@ def test_since_omits_earlier_spans(tmp_path: Path) -> None:
 
 
 def test_local_log_continues_vault(tmp_path: Path) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = small_history(tmp_path, vault)
     history.write((PUT_ROW, 1, primary_key_bytes(7), b'{"id":7,"v":2}'))
     history.ship(vault)
@@ -409,7 +410,7 @@ def test_truncated_log_counts_incomparable_tables(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("seed", range(50, 52))
 def test_documents_match_model(tmp_path: Path, seed: int) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path, vault, seed, entries=300)
     contents = list_contents(vault)
     oldest = min(image.log_index for image in contents.images)
@@ -429,7 +430,7 @@ def test_documents_match_model(tmp_path: Path, seed: int) -> None:
     st.lists(st.integers(0, 300), max_size=4),
 )
 def test_find_works_for_any_block_layout(blocks: list[list[int]], selected: list[int]) -> None:
-    vault = Vault("memory://found")
+    vault = OfflineVault("memory://found")
     numbers = sorted({number for block in blocks for number in block})
     parts, at = [], 0
     for block in blocks:

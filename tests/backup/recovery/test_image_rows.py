@@ -9,7 +9,6 @@ import pytest
 
 from rewinddb.backup.recovery.checkpoints import rename_for_deletion
 from rewinddb.backup.recovery.image_rows import CheckpointRows, EmptyRows, VaultRows
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.storage.checkpoint_reader import CheckpointReader
@@ -22,6 +21,7 @@ from tests.backup.scripted_history import (
     put_row,
     row_of,
 )
+from tests.backup.vault_kit import OfflineVault
 
 
 @pytest.fixture
@@ -36,7 +36,7 @@ def past(tmp_path: Path) -> ScriptedHistory:
 def test_few_keys_use_binary_search_without_rereading(past: ScriptedHistory) -> None:
     image, fetched = past.image(2, block_rows=2), []
 
-    class Watched(Vault):
+    class Watched(OfflineVault):
         def get_stored(self, name, expected=None):
             fetched.append(name)
             return super().get_stored(name, expected)

@@ -21,7 +21,7 @@ from rewinddb.model.effect import PUT_ROW
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.storage.rows import HASH_MODULUS, sum_of_digests
 from tests.backup.chain_history import BASE, ChainHistory
-from tests.backup.vault_kit import ThreadPool, corrupt_object, new_vault, no_progress
+from tests.backup.vault_kit import OfflineVault, ThreadPool, corrupt_object, new_vault, no_progress
 
 
 @pytest.fixture
@@ -74,7 +74,7 @@ def test_workers_load_a_chain_in_parts(vault, history, monkeypatch):
 def test_scattered_changes_cost_little_and_read_no_earlier_block(vault, history):
     fetched = []
 
-    class Watched(Vault):
+    class Watched(OfflineVault):
         def get_stored(self, name, expected=None):
             fetched.append(name)
             return super().get_stored(name, expected)
@@ -197,14 +197,16 @@ def test_new_key_starts_a_new_chain(history, old_keys):
     keys = [new_key() for _ in range(old_keys + 1)]
     old = new_vault(keyring=Keyring(keys[:-1]))
     history.back_up(old)
-    rotated = Vault(old.url, keyring=Keyring(keys))
+    rotated = OfflineVault(old.url, keyring=Keyring(keys))
     assert_full(history, rotated, "key has changed")
     history.change([1])
-    history.check_image(Vault(old.url, keyring=Keyring(keys[-1:])), history.back_up(rotated))
+    history.check_image(OfflineVault(old.url, keyring=Keyring(keys[-1:])), history.back_up(rotated))
     assert history.reason == ""
 
 
-@pytest.mark.parametrize(("harm", "reason"), [(Vault.delete, "incomplete"), (corrupt_object, "could not be read")])
+@pytest.mark.parametrize(
+    ("harm", "reason"), [(OfflineVault.delete, "incomplete"), (corrupt_object, "could not be read")]
+)
 def test_log_that_only_the_vault_had_is_lost(vault, history, harm, reason):
     history.back_up(vault)
     history.change([1])

@@ -20,7 +20,6 @@ from rewinddb.backup.recovery.sources import vault_history
 from rewinddb.backup.recovery.target_scan import scan_to_target, select_tables
 from rewinddb.backup.recovery.versions import CREATED, EXISTED, document_versions
 from rewinddb.backup.vaults.plan import NoBaseImage, StopPoint
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry
 from rewinddb.model.keys import primary_key_bytes
@@ -35,6 +34,7 @@ from tests.backup.history_requests import log_info, plan_of
 from tests.backup.random_history import SETTINGS, History
 from tests.backup.recovery.test_row_chunks import rows_in
 from tests.backup.scripted_history import ignore_progress
+from tests.backup.vault_kit import OfflineVault
 from tests.storage.scans import index_entries
 
 
@@ -235,7 +235,7 @@ class Backed(CheckpointedHistory):
     """The vault has the whole log, and a base backup that predates all checkpoints."""
 
     def __init__(self, path: Path, seed: int) -> None:
-        self.vault = Vault(f"file://{path}/vault")
+        self.vault = OfflineVault(f"file://{path}/vault")
         super().__init__(path, seed)
         self.ship(self.vault)
 
@@ -262,7 +262,7 @@ class Abandoned(CheckpointedHistory):
     """The vault's log ends at the oldest checkpoint."""
 
     def __init__(self, path: Path, seed: int) -> None:
-        self.vault = Vault(f"file://{path}/vault")
+        self.vault = OfflineVault(f"file://{path}/vault")
         super().__init__(path, seed)
 
     def step(self) -> None:

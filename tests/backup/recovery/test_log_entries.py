@@ -10,9 +10,9 @@ import pytest
 
 from rewinddb.backup.recovery.log_entries import READ_AHEAD, read_entries, rejecting_malformed_effects
 from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_segment
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model.errors import UnfitArchive
 from tests.backup.scripted_history import ScriptedHistory
+from tests.backup.vault_kit import OfflineVault
 
 
 def test_entries_have_terms_and_times_and_config_changes_no_payload(tmp_path: Path) -> None:
@@ -41,7 +41,7 @@ def test_each_segment_is_fetched_once_with_bounded_prefetch(tmp_path: Path) -> N
     past.image(1)
     names = past.ship(*((index, index) for index in range(2, 13)))
 
-    class Watched(Vault):
+    class Watched(OfflineVault):
         def get_stored(self, name, expected=None):
             fetched.append(name)
             return super().get_stored(name, expected)

@@ -34,6 +34,7 @@ from tests.backup.scripted_history import (
     put_row,
     rename_table,
 )
+from tests.backup.vault_kit import OfflineVault
 
 LATEST = parse_recovery_target("latest", 0)
 
@@ -48,7 +49,7 @@ def rows_in(folder: Path) -> dict[int, dict[bytes, bytes]]:
 
 @pytest.fixture
 def vault(tmp_path: Path) -> Vault:
-    return Vault(f"file://{tmp_path}/vault")
+    return OfflineVault(f"file://{tmp_path}/vault")
 
 
 @pytest.mark.parametrize("seed", range(3))

@@ -20,7 +20,6 @@ from rewinddb.backup.recovery.target_scan import (
 )
 from rewinddb.backup.vaults.plan import NoBaseImage, StopPoint, plan_restore
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import list_contents
 from rewinddb.model.effect import PUT_ROW, Kind, encode
 from rewinddb.model.errors import DiskFull, UnfitArchive
@@ -32,6 +31,7 @@ from rewinddb.storage.rocks import RocksEngine
 from tests.backup.plain_source import vault_source
 from tests.backup.random_history import FIELD_B, History, random_history
 from tests.backup.scripted_history import ScriptedHistory, delete_row, ignore_progress, open_in, put_packed, put_row
+from tests.backup.vault_kit import OfflineVault
 from tests.memory_engine import MemoryEngine
 
 
@@ -51,7 +51,7 @@ def shop(folder: Path) -> History:
 
 @pytest.mark.parametrize("seed", range(10, 14))
 def test_selected_tables_match_model(tmp_path: Path, seed: int) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path, vault, seed, entries=400)
     contents = list_contents(vault)
     oldest = min(image.log_index for image in contents.images)
@@ -79,7 +79,7 @@ def test_selected_tables_match_model(tmp_path: Path, seed: int) -> None:
 
 
 def test_database_selection_and_missing_names(tmp_path: Path) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = shop(tmp_path)
     history.image(vault)
     history.write((PUT_ROW, 1, primary_key_bytes(1), b'{"id":1}'))
@@ -102,7 +102,7 @@ def test_database_selection_and_missing_names(tmp_path: Path) -> None:
 
 
 def test_only_segments_that_touch_table_are_read(tmp_path: Path) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = shop(tmp_path)
     history.image(vault)
     history.write((PUT_ROW, 2, primary_key_bytes(1), b'{"id":1}'))
@@ -125,7 +125,7 @@ def test_only_segments_that_touch_table_are_read(tmp_path: Path) -> None:
 
 
 def test_partial_image_restores_its_tables(tmp_path: Path) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = shop(tmp_path)
     history.write((PUT_ROW, 1, primary_key_bytes(1), b'{"id":1}'), (PUT_ROW, 2, primary_key_bytes(1), b'{"id":1}'))
     name = history.image(vault, "shop.orders")
@@ -154,7 +154,7 @@ def test_partial_image_restores_its_tables(tmp_path: Path) -> None:
     "row", [b"[1]", b'{"id":2}', b"{}", b'{"id":1', b'{"id":{}}', b"\xff", b"[" * 3000, b'"x"', b'{"id":null}']
 )
 def test_invalid_rows_are_rejected(tmp_path: Path, row: bytes) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = History(tmp_path, random.Random(1))
     history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
     history.write((int(Kind.CREATE_TABLE), 1, "t1", "d", "orders", "id", {}))
@@ -170,7 +170,7 @@ def test_invalid_rows_are_rejected(tmp_path: Path, row: bytes) -> None:
 
 
 def test_damaged_block_leaves_nothing(tmp_path: Path) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path, vault, 20, entries=200)
     contents = list_contents(vault)
     source = vault_source(vault, plan_restore(contents.images, contents.segments, StopPoint(newest=True)))
@@ -202,7 +202,7 @@ def test_replay_batches_are_bounded_by_rows(monkeypatch: pytest.MonkeyPatch) -> 
 
 def test_catalog_changes_in_otherwise_skipped_log_are_applied(tmp_path: Path) -> None:
     """Most of the log is about another table, and is not read."""
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = shop(tmp_path)
     history.image(vault)
     history.write((int(Kind.CREATE_TABLE), 3, "t3", "d", "new", "id", {}))

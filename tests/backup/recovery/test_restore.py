@@ -29,6 +29,7 @@ from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from tests.backup.plain_source import vault_source
 from tests.backup.random_history import SETTINGS, History, Model, random_history, rows_in
+from tests.backup.vault_kit import OfflineVault
 from tests.state_hash import state_hash
 
 
@@ -60,7 +61,7 @@ def assert_equals(machine: Machine, model: Model) -> None:
 def test_sampled_targets_match_model(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     if seed % 3 == 0:  # apply the rows in several batches, as for a long log
         monkeypatch.setattr("rewinddb.backup.recovery.rebuild.MERGED_ROWS", 4)
-    vault = Vault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]) if seed % 2 else None)
+    vault = OfflineVault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]) if seed % 2 else None)
     history = random_history(tmp_path, vault, seed)
     oldest = min(image.log_index for image in list_contents(vault).images)
     for index in range(oldest, history.last_index + 1, 23):
@@ -78,7 +79,7 @@ def test_sampled_targets_match_model(tmp_path: Path, monkeypatch: pytest.MonkeyP
 
 def test_ids_of_dropped_tables_are_not_reused(tmp_path: Path) -> None:
     """The base backup has no tables, but records the IDs that were used: feeds and indexes refer to them."""
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = History(tmp_path, random.Random(1))
     history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
     history.write((int(Kind.CREATE_TABLE), 7, "t7", "d", "orders", "id", {}), (int(Kind.DROP_TABLE), 7))
@@ -93,7 +94,7 @@ def test_ids_of_dropped_tables_are_not_reused(tmp_path: Path) -> None:
 def test_ring_invariant_holds_at_every_target(tmp_path: Path) -> None:
     """Each row points to the next. An entry swaps three links or moves money, so every prefix is consistent."""
     nodes, rng = 12, random.Random(5)
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = History(tmp_path, rng)
     history.write((int(Kind.CREATE_DATABASE), "d", "ring"))
     history.write((int(Kind.CREATE_TABLE), 1, "t1", "d", "nodes", "id", {}))
@@ -140,7 +141,7 @@ def assert_ring(rows: dict[bytes, bytes], nodes: int) -> None:
 
 
 def test_damaged_manifest_is_named_if_no_image_remains(tmp_path: Path) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = History(tmp_path / "server", random.Random(1))
     history.steps(5)
     name = history.image(vault)
@@ -152,7 +153,7 @@ def test_damaged_manifest_is_named_if_no_image_remains(tmp_path: Path) -> None:
 
 
 def test_older_image_is_used_after_damage(tmp_path: Path) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path / "server", vault, 3)
     history.ship(vault)
     names = [image.image for image in list_contents(vault).images]
@@ -184,7 +185,7 @@ def test_older_image_is_used_after_damage(tmp_path: Path) -> None:
 
 
 def test_plan_lists_damage_and_summarizes_long_log(tmp_path: Path) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = History(tmp_path / "server", random.Random(1))
     history.steps(5)
     first = history.image(vault)
@@ -205,7 +206,7 @@ def test_plan_lists_damage_and_summarizes_long_log(tmp_path: Path) -> None:
 
 
 def test_restore_retries_on_write_stall(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path, vault, 3)
     write, stalls = RocksEngine.write, {0, *(image.log_index for image in list_contents(vault).images)}
 

@@ -25,6 +25,7 @@ from tests.backup.faults import READS, Fault, Killed, at_operation, make_faulty
 from tests.backup.plain_source import vault_source
 from tests.backup.random_history import SETTINGS, History, random_history, rows_in
 from tests.backup.scripted_history import ignore_progress
+from tests.backup.vault_kit import OfflineVault
 
 
 def rows_at(folder: Path) -> dict[tuple[str, str], dict[bytes, bytes]]:
@@ -51,7 +52,7 @@ def failures(url: str, kind: str, restore: Callable[[Vault], None], folder: Path
             return outcome
 
         try:
-            restore(make_faulty(Vault(url), noted))
+            restore(make_faulty(OfflineVault(url), noted))
         except (RewindError, Killed):
             assert not folder.exists()
             failed += 1
@@ -64,7 +65,7 @@ def failures(url: str, kind: str, restore: Callable[[Vault], None], folder: Path
 
 @pytest.mark.parametrize("kind", ["before", "flip", "kill"])
 def test_fault_at_any_read_leaves_nothing_of_full_restore(tmp_path: Path, kind: str) -> None:
-    vault, folder = Vault(f"file://{tmp_path}/vault"), tmp_path / "back"
+    vault, folder = OfflineVault(f"file://{tmp_path}/vault"), tmp_path / "back"
     history = random_history(tmp_path / "server", vault, 3, entries=120)
 
     def restore(faulty: Vault) -> None:
@@ -82,7 +83,7 @@ def test_fault_at_any_read_leaves_nothing_of_full_restore(tmp_path: Path, kind: 
 
 @pytest.mark.parametrize("kind", ["before", "flip", "kill"])
 def test_fault_at_any_read_leaves_nothing_of_table_restore(tmp_path: Path, kind: str) -> None:
-    vault, folder = Vault(f"file://{tmp_path}/vault"), tmp_path / "back"
+    vault, folder = OfflineVault(f"file://{tmp_path}/vault"), tmp_path / "back"
     history = random_history(tmp_path / "server", vault, 4, entries=120)
     selected = max(history.model.by_name(), key=lambda name: len(history.model.by_name()[name].rows))
 
@@ -113,7 +114,7 @@ class Stepping(History):
 @pytest.mark.slow
 def test_target_time_is_never_exceeded(tmp_path: Path) -> None:
     """The result is a consistent state without any write that is later than the target."""
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = Stepping(tmp_path / "server", random.Random(8))
     history.write(*history.create_database())
     history.write(*history.create_table())
@@ -141,7 +142,7 @@ def test_target_time_is_never_exceeded(tmp_path: Path) -> None:
 
 def test_damaged_image_suggests_older_one(tmp_path: Path) -> None:
     """The previous base backup and the log reach the same target, and the error says so."""
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path / "server", vault, 3, entries=120)
     planned = plan_from_vault(vault, parse_recovery_target("latest", 0))
     damaged, [*_, older] = planned.plan.image, [i for i in planned.contents.images if i != planned.plan.image]

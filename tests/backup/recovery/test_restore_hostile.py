@@ -34,7 +34,6 @@ from rewinddb.backup.vaults.manifest import (
 )
 from rewinddb.backup.vaults.plan import StopPoint, plan_restore
 from rewinddb.backup.vaults.sealing import MAGIC, NO_KEY, VERSION, ZSTD, _hash, digest
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import is_stored_as, list_contents
 from rewinddb.model.catalog import Table
 from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Kind
@@ -45,6 +44,7 @@ from rewinddb.model.packed_rows import pack_rows
 from tests.backup.history_requests import read_tables
 from tests.backup.plain_source import vault_source
 from tests.backup.scripted_history import RecordingPipe, ignore_progress
+from tests.backup.vault_kit import OfflineVault
 
 KEY = primary_key_bytes(1)
 ROW = b'{"id":1}'
@@ -57,7 +57,7 @@ class Forge:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.vault = Vault(f"file://{folder}/vault")
+        self.vault = OfflineVault(f"file://{folder}/vault")
 
     def block(self, name: str, content: bytes, rows: int = 1) -> ImageBlock:
         sha256, size = self.vault.put(name, content)

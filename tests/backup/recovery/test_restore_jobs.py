@@ -24,7 +24,6 @@ from rewinddb.backup.recovery.target_scan import NotFoundAtTarget
 from rewinddb.backup.vaults.access import access_for_url
 from rewinddb.backup.vaults.plan import LogEndsEarly, NoBaseImage
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import list_contents
 from rewinddb.model.effect import PUT_ROW, Kind
 from rewinddb.model.errors import UnfitArchive
@@ -33,12 +32,13 @@ from tests.backup.history_requests import diff_targets, find_versions, plan_of, 
 from tests.backup.random_history import FIELD_B, History
 from tests.backup.recovery.test_row_histories import Server
 from tests.backup.scripted_history import RecordingPipe, ScriptedHistory, put_row, row_of, second
+from tests.backup.vault_kit import OfflineVault
 
 
 @pytest.fixture
 def job(tmp_path: Path) -> dict[str, Any]:
     """A vault with an empty base backup, and a log that creates a table and writes a document three times."""
-    history, vault = History(tmp_path, random.Random(1)), Vault(f"file://{tmp_path}/vault")
+    history, vault = History(tmp_path, random.Random(1)), OfflineVault(f"file://{tmp_path}/vault")
     history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
     history.image(vault)
     history.write((int(Kind.CREATE_TABLE), 1, "t1", "d", "orders", "id", {}))
@@ -77,7 +77,7 @@ def test_time_beyond_log_is_rejected(job: dict[str, Any]) -> None:
 
 
 def test_index_beyond_log_is_not_a_gap(tmp_path: Path) -> None:
-    history, vault = History(tmp_path, random.Random(1)), Vault(f"file://{tmp_path}/vault")
+    history, vault = History(tmp_path, random.Random(1)), OfflineVault(f"file://{tmp_path}/vault")
     history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
     history.image(vault)
     for number in (1, 2):  # the last segment has one entry
@@ -109,7 +109,7 @@ def test_long_scan_sends_heartbeats(job: dict[str, Any], monkeypatch: pytest.Mon
 
 
 def test_damaged_segment_suggests_earlier_target(job: dict[str, Any], tmp_path: Path) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     path = tmp_path / "vault" / list_contents(vault).segments[0].name
     path.write_bytes(path.read_bytes()[:-1] + b"?")
     with pytest.raises(UnfitArchive, match="damaged") as caught:
@@ -118,7 +118,7 @@ def test_damaged_segment_suggests_earlier_target(job: dict[str, Any], tmp_path: 
 
 
 def test_newest_intact_image_is_used(tmp_path: Path) -> None:
-    history, vault = History(tmp_path, random.Random(1)), Vault(f"file://{tmp_path}/vault")
+    history, vault = History(tmp_path, random.Random(1)), OfflineVault(f"file://{tmp_path}/vault")
     history.write((int(Kind.CREATE_DATABASE), "d", "shop"), (int(Kind.CREATE_TABLE), 1, "t1", "d", "orders", "id", {}))
     names = []
     for number in range(3):
@@ -168,7 +168,7 @@ def test_truncated_local_log_reports_its_limits(tmp_path: Path) -> None:
 
 
 def test_diff_uses_local_log_beyond_vault(tmp_path: Path) -> None:
-    server, vault = Server(tmp_path), Vault(f"file://{tmp_path}/vault")
+    server, vault = Server(tmp_path), OfflineVault(f"file://{tmp_path}/vault")
     for index in range(60):
         server.write(*server.some_rows())
         if index == 10:

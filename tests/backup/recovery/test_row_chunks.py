@@ -30,6 +30,7 @@ from rewinddb.model.selection import TableName
 from tests.backup.plain_source import vault_source
 from tests.backup.random_history import History, random_history
 from tests.backup.scripted_history import RecordingPipe, ScriptedHistory, ignore_progress, make_table, put_row, row_of
+from tests.backup.vault_kit import OfflineVault
 
 
 def rows_in(chunks: list[RowChunk]) -> dict[int, dict[bytes, bytes]]:
@@ -47,7 +48,7 @@ def rows_in(chunks: list[RowChunk]) -> dict[int, dict[bytes, bytes]]:
 @pytest.mark.parametrize("seed", range(30, 34))
 @pytest.mark.parametrize("are_own", [False, True])
 def test_chunks_match_model(tmp_path: Path, seed: int, are_own: bool) -> None:
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history = random_history(tmp_path, vault, seed, entries=300)
     contents = list_contents(vault)
     starts = [image.log_index for image in contents.images]
@@ -88,7 +89,7 @@ def chunks_in(folder: Path, vault: Vault, are_own: bool = False) -> list[RowChun
 
 @pytest.mark.parametrize(("keys", "level"), [([], 2), ([new_key()], 2), ([], 0)])
 def test_block_is_passed_on_without_recompression(tmp_path: Path, keys: list[bytes], level: int) -> None:
-    vault = Vault(f"file://{tmp_path}/vault", keyring=Keyring(keys), level=level)
+    vault = OfflineVault(f"file://{tmp_path}/vault", keyring=Keyring(keys), level=level)
     rows = {primary_key_bytes(at): b'{"id":%d}' % at for at in range(50)}
     history = image_of(tmp_path, vault, rows)
     [chunk] = chunks_in(tmp_path / "scratch", vault)
@@ -104,7 +105,7 @@ def test_block_is_passed_on_without_recompression(tmp_path: Path, keys: list[byt
 @pytest.mark.parametrize("are_own", [False, True])
 def test_all_blocks_are_passed_on(tmp_path: Path, are_own: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(capture_tables, "BLOCK_BYTES", 1000)
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     rows = {primary_key_bytes(at): b'{"id":%d,"x":"%s"}' % (at, b"x" * 300) for at in range(60)}
     history = image_of(tmp_path, vault, rows)
     assert len(list_contents(vault).images[0].tables[0].blocks) > 2
@@ -115,7 +116,7 @@ def test_all_blocks_are_passed_on(tmp_path: Path, are_own: bool, monkeypatch: py
 def test_large_block_is_split(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(row_chunks, "CHUNK_BYTES", 1000)
     monkeypatch.setattr(row_chunks, "MAX_CHUNK_BYTES", 2000)
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     sizes = [10, 300, 1500, 10, 600, 600, 10]
     rows = {primary_key_bytes(at): b'{"id":%d,"x":"%s"}' % (at, b"x" * size) for at, size in enumerate(sizes)}
     history = image_of(tmp_path, vault, rows)
@@ -128,7 +129,7 @@ def test_large_block_is_split(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
 
 def test_unordered_or_missing_blocks_are_rejected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("rewinddb.backup.images.capture_tables.BLOCK_BYTES", 8000)
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     rows = {primary_key_bytes(at): b'{"id":%d}' % at for at in range(1200)}
     history = image_of(tmp_path, vault, {})
     for key, row in rows.items():
@@ -152,7 +153,7 @@ def test_unordered_or_missing_blocks_are_rejected(tmp_path: Path, monkeypatch: p
 @pytest.mark.parametrize("keys", [[], [new_key()]])
 @pytest.mark.parametrize("are_own", [False, True])
 def test_any_flipped_byte_is_detected(tmp_path: Path, keys: list[bytes], are_own: bool) -> None:
-    vault = Vault(f"file://{tmp_path}/vault", keyring=Keyring(keys))
+    vault = OfflineVault(f"file://{tmp_path}/vault", keyring=Keyring(keys))
     rows = {primary_key_bytes(at): b'{"id":%d}' % at for at in range(50)}
     history = image_of(tmp_path, vault, rows)
     [block] = list_contents(vault).images[0].tables[0].blocks

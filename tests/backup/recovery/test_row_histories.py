@@ -18,7 +18,6 @@ from rewinddb.backup.recovery.local_log import LogSegmentReleased
 from rewinddb.backup.recovery.restore_plan import DamagedImage
 from rewinddb.backup.recovery.row_histories import decode_history
 from rewinddb.backup.recovery.undo_targets import NotInLog
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry, Snapshot
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind
@@ -29,6 +28,7 @@ from rewinddb.model.undo_rules import HistoryBuilder, RowHistory
 from tests.backup.history_requests import as_json, read_row_histories
 from tests.backup.random_history import CLUSTER, History
 from tests.backup.scripted_history import RecordingPipe, ScriptedHistory, delete_row, put_row, row_of
+from tests.backup.vault_kit import OfflineVault
 
 ANNA, BOB = ("anna", "10.0.0.1"), ("bob", "10.0.0.2")
 Versions = dict[tuple[int, bytes], list[tuple[bytes | None, Any]]]
@@ -183,7 +183,7 @@ def test_histories_match_model(tmp_path, monkeypatch, seed, memory_bytes):
     monkeypatch.setattr(row_histories, "KeySorter", lambda folder: KeySorter(folder, memory_bytes))
     monkeypatch.setattr(row_histories, "CHUNK_ROWS", 3)
     monkeypatch.setattr(row_histories, "BATCH_ROWS", 2)
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     server = Server(tmp_path, seed)
     queries = [WritingQuery(*who, f"query {number}") for number in range(6) for who in (ANNA, BOB)]
     for step in range(120):
@@ -288,7 +288,7 @@ def test_rows_after_catalog_change_in_same_entry(server, tmp_path):
 
 def test_origin_defined_before_image_is_known(server, tmp_path):
     """Marks refer to an origin that an earlier entry defined, which a base backup does not hold."""
-    vault, carl = Vault(f"file://{tmp_path}/vault"), ("carl", "10.0.0.3")
+    vault, carl = OfflineVault(f"file://{tmp_path}/vault"), ("carl", "10.0.0.3")
     server.image(vault)
     server.entry((WritingQuery(*carl, "early"), [put(1, 6)]))
     late = server.image(vault) and server.last_index + 1
@@ -365,7 +365,7 @@ def test_unknown_earlier_rows_are_an_error(server, tmp_path):
 
 
 def test_gap_after_query_is_an_error(server, tmp_path):
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     server.image(vault)
     query = WritingQuery(*ANNA, "late")
     server.entry((query, [put(1, 9)]))
@@ -381,7 +381,7 @@ def test_gap_after_query_is_an_error(server, tmp_path):
 
 def test_table_created_within_log_needs_no_image(server, tmp_path):
     """The first base backup is newer than the query, so it has the rows as the query left them."""
-    vault, query = Vault(f"file://{tmp_path}/vault"), WritingQuery(*ANNA, "insert")
+    vault, query = OfflineVault(f"file://{tmp_path}/vault"), WritingQuery(*ANNA, "insert")
     begin = server.write((int(Kind.CREATE_TABLE), 7, "t7", "d", "table7", "id", {}))
     server.entry((query, [(PUT_ROW, 7, primary_key_bytes(number), b'{"id":%d}' % number) for number in range(3)]))
     server.image(vault)

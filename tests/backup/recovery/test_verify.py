@@ -28,8 +28,9 @@ from rewinddb.backup.vaults.inventory import list_vault
 from rewinddb.backup.vaults.manifest import CaptureRequest, encode, image_name
 from rewinddb.backup.vaults.plan import StopPoint, plan_restore
 from rewinddb.backup.vaults.sealing import FIRST_VERSION, MAGIC, NO_KEY, Keyring, digest, new_key
-from rewinddb.backup.vaults.vault import NotInVault, Vault, VaultUnavailable
+from rewinddb.backup.vaults.vault import NotInVault, VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import list_contents
+from rewinddb.backup.vaults.writers import OfflineTool
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW
 from rewinddb.model.errors import BadSetting, DiskFull, RewindError, UnfitArchive
 from rewinddb.model.packed_rows import encode_rows
@@ -39,6 +40,7 @@ from rewinddb.storage.rows import HASH_MODULUS, sum_of_digests
 from tests.backup.faults import WRITES, Killed, at_operation, make_faulty
 from tests.backup.plain_source import vault_source
 from tests.backup.random_history import CLUSTER, History
+from tests.backup.vault_kit import OfflineVault
 
 
 def nothing(*_):
@@ -67,7 +69,7 @@ def history(tmp_path):
 @pytest.fixture
 def vault(url, history, keyring):
     """Three base backups, and the log from before the first to after the last."""
-    vault = Vault(url, keyring=keyring)
+    vault = OfflineVault(url, keyring=keyring)
     vault.claim(CLUSTER, 1)
     for _ in range(3):
         history.steps(30)
@@ -184,26 +186,26 @@ def test_image_is_complete_or_not_listed(tmp_path, history, kind):
     for number in range(1, 200, 3):
         order = CaptureRequest(f"i{number}", CLUSTER, 1, 1000, "test")
         names = ("read",) if kind == "flip" else (*WRITES, "size", "read")
-        vault = make_faulty(Vault(url), at_operation(number, kind, names))
+        vault = make_faulty(OfflineVault(url), at_operation(number, kind, names))
         try:
             with CheckpointReader(offset) as image:
                 capture(image, vault, order, nothing)
         except (Killed, RewindError):
             failures += 1
-            listed = [image.image for image in list_contents(Vault(url)).images]
+            listed = [image.image for image in list_contents(OfflineVault(url)).images]
             is_killed = kind.startswith("kill")  # no process was left to clean up
             assert f"i{number}" not in listed or is_killed
             assert is_killed or not [file for file in (tmp_path / "vault").rglob("*") if file.is_file()]
             continue
         break
     assert failures
-    assert verify(Vault(url), ROWS, nothing, tmp_path / "scratch").problems == []
-    assert list_contents(Vault(url)).images[-1].log_index == index
+    assert verify(OfflineVault(url), ROWS, nothing, tmp_path / "scratch").problems == []
+    assert list_contents(OfflineVault(url)).images[-1].log_index == index
 
 
 def test_log_without_an_image_is_not_restorable(tmp_path, history):
     history.steps(25)
-    vault = Vault(f"file://{tmp_path}/new")
+    vault = OfflineVault(f"file://{tmp_path}/new")
     history.ship(vault)
     assert ["there is no image" in problem for problem in problems(vault, MANIFEST, tmp_path)] == [True]
     history.image(vault, next(iter(history.model.databases.values())))
@@ -222,7 +224,7 @@ def test_failed_backup_frees_its_space(tmp_path, history, monkeypatch):
 
     history.steps(25)
     history.machine.checkpoint(tmp_path / "checkpoint")
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     monkeypatch.setattr(Path, "replace", full)
     with CheckpointReader(tmp_path / "checkpoint") as image, pytest.raises(VaultUnavailable, match="No space left"):
         capture(image, vault, CaptureRequest("one", CLUSTER, 1, 1000, "test"), nothing)
@@ -251,20 +253,22 @@ def test_copy_verifies_like_its_source(vault, tmp_path, keyring, history):
     for number in (1, 2, 4):  # interrupted, again and again
         with pytest.raises((Killed, VaultUnavailable)):
             copy_vault(
-                vault, make_faulty(Vault(copy_url, keyring=keyring), at_operation(number, "kill", WRITES)), nothing
+                vault,
+                make_faulty(OfflineVault(copy_url, keyring=keyring), at_operation(number, "kill", WRITES)),
+                nothing,
             )
-        found = verify(Vault(copy_url, keyring=keyring), FILES, nothing)
+        found = verify(OfflineVault(copy_url, keyring=keyring), FILES, nothing)
         assert len(found.problems) == (0 if found.images else 1)  # that there is none yet
-    target = Vault(copy_url, keyring=keyring)
+    target = OfflineVault(copy_url, keyring=keyring)
     assert copy_vault(vault, target, nothing).objects > 0
     assert copy_vault(vault, target, nothing).objects == 0
     assert problems(target, ROWS, tmp_path) == []
     assert to_builtins(list_vault(target))["ranges"] == to_builtins(list_vault(vault))["ranges"]
     with pytest.raises(UnfitArchive, match="not a vault"):
-        copy_vault(Vault(f"memory://{tmp_path}/empty"), target, nothing)
+        copy_vault(OfflineVault(f"memory://{tmp_path}/empty"), target, nothing)
 
 
-class Moving(Vault):
+class Moving(OfflineVault):
     """A vault whose marks, holds and base backups disappear as soon as they are listed."""
 
     def names(self, folder):
@@ -278,14 +282,14 @@ class Moving(Vault):
 def test_objects_removed_during_a_copy_are_skipped(vault, tmp_path, keyring):
     vault.put("marks/0000000000000001-000000000001", b"")
     hold(vault, list_contents(vault).images[0].image)
-    target = Vault(f"memory://{tmp_path}/copy", keyring=keyring)
+    target = OfflineVault(f"memory://{tmp_path}/copy", keyring=keyring)
     copied = copy_vault(Moving(vault.url, keyring=keyring), target, nothing)
     assert copied.images == 3
     assert target.names("marks") == target.names("holds") == []
     assert problems(target, ROWS, tmp_path) == []
 
 
-class Late(Vault):
+class Late(OfflineVault):
     """A vault that does not yet list the segments that it has just received."""
 
     def names(self, folder):
@@ -308,7 +312,7 @@ def test_copy_tolerates_concurrent_archiving_to_the_target(vault, tmp_path, keyr
 def test_image_deleted_during_a_listing_is_omitted(vault):
     names = [image.image for image in list_contents(vault).images]
 
-    class Losing(Vault):
+    class Losing(OfflineVault):
         def names(self, folder):
             found = super().names(folder)
             if folder == "images":
@@ -326,20 +330,20 @@ def test_damage_is_not_copied(vault, tmp_path, keyring):
     path = tmp_path / "vault" / piece.name
     path.write_bytes(path.read_bytes()[:-3] + b"abc")
     with pytest.raises(UnfitArchive):
-        copy_vault(vault, Vault(f"memory://{tmp_path}/copy", keyring=keyring), nothing)
+        copy_vault(vault, OfflineVault(f"memory://{tmp_path}/copy", keyring=keyring), nothing)
 
 
 def test_uncopyable_image_is_reported_and_others_are_copied(vault, tmp_path, keyring):
     first = list_contents(vault).images[0].image
     (tmp_path / "vault" / "images" / first / "manifest").write_bytes(b"nothing of the kind")
-    copied = copy_vault(vault, Vault(f"memory://{tmp_path}/copy", keyring=keyring), nothing)
+    copied = copy_vault(vault, OfflineVault(f"memory://{tmp_path}/copy", keyring=keyring), nothing)
     assert copied.images == 2
     [problem] = copied.problems
     assert f"images/{first}/manifest is not copied" in problem
 
 
 def test_only_the_owning_cluster_may_write(url):
-    vault = Vault(url)
+    vault = OfflineVault(url)
     with pytest.raises(VaultUnavailable):
         prepare_for_writing(vault, "c1", True, 1)
     prepare_for_writing(vault, "c1", False, 1)
@@ -352,9 +356,9 @@ def test_empty_mount_point_is_not_a_healthy_vault(tmp_path):
     vault = VaultRef(VaultAccess("main", f"file://{tmp_path}"), is_known=True)
     for handler, request in (
         (vault_jobs.look, ListVault(vault=vault)),
-        (vault_jobs.verify, VerifyVault(vault=vault, depth="files", scratch=tmp_path)),
-        (vault_jobs.drill, RunDrill(vault=vault, scratch=tmp_path)),
-        (vault_jobs.hold, SetHolds(vault=vault, images=["a"], held=True)),
+        (vault_jobs.verify, VerifyVault(vault=vault, writer=OfflineTool(), depth="files", scratch=tmp_path)),
+        (vault_jobs.drill, RunDrill(vault=vault, writer=OfflineTool(), scratch=tmp_path)),
+        (vault_jobs.hold, SetHolds(vault=vault, writer=OfflineTool(), images=["a"], held=True)),
     ):
         with pytest.raises(VaultMissing):
             handler(request, NullPipe())
@@ -463,7 +467,7 @@ def test_wrong_block_content_is_found(vault, tmp_path):
 def test_rebuilt_rows_are_compared_block_by_block(tmp_path, history, monkeypatch):
     """A missing, extra or changed row is reported, however the rebuilt rows are read."""
     monkeypatch.setattr(capture_tables, "BLOCK_BYTES", 100)
-    vault = Vault(f"memory://{tmp_path}/compared")
+    vault = OfflineVault(f"memory://{tmp_path}/compared")
     history.steps(60)
     history.image(vault)
     [image] = list_contents(vault).images
@@ -499,7 +503,7 @@ def test_leftovers_of_a_killed_backup_are_noted(vault):
 
 def test_single_rows_are_read_from_their_blocks_only(tmp_path, history, monkeypatch):
     monkeypatch.setattr(capture_tables, "BLOCK_BYTES", 100)
-    vault = Vault(f"memory://{tmp_path}/searched")
+    vault = OfflineVault(f"memory://{tmp_path}/searched")
     history.steps(200)
     history.image(vault)
     [image] = list_contents(vault).images
@@ -526,13 +530,13 @@ def test_missing_block_is_a_problem_but_an_unreachable_vault_is_an_error(vault):
     image = list_contents(vault).images[0]
     block_name = next(table for table in image.tables if table.blocks).blocks[0].name
 
-    class Silent(Vault):
+    class Silent(OfflineVault):
         def get_stored(self, name, expected=None):
             if name == block_name:
                 raise VaultUnavailable("There was no answer.")
             return super().get_stored(name, expected)
 
-    class Losing(Vault):
+    class Losing(OfflineVault):
         """A vault whose block is deleted after the listing."""
 
         def get_stored(self, name, expected=None):
@@ -552,7 +556,7 @@ def test_failed_rebuild_is_a_problem_but_an_unreachable_vault_is_an_error(vault,
     block = next(table for table in first.tables if table.blocks).blocks[0].name
     reads = []
 
-    class Silent(Vault):
+    class Silent(OfflineVault):
         """A vault that stops responding when the rebuild starts."""
 
         def get_stored(self, name, expected=None):
@@ -573,7 +577,7 @@ def test_failed_rebuild_is_a_problem_but_an_unreachable_vault_is_an_error(vault,
 
 
 def test_read_only_vault_can_be_verified(vault, tmp_path):
-    class ReadOnly(Vault):
+    class ReadOnly(OfflineVault):
         def delete(self, name):
             raise VaultUnavailable("It may only be read.")
 
@@ -589,7 +593,7 @@ def test_read_only_vault_can_be_verified(vault, tmp_path):
 
 def test_drill_compares_the_newest_image_if_no_log_follows(tmp_path, history):
     """It also reports whether it could be compared with the log."""
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     history.steps(20)
     history.image(vault)
     only = to_builtins(drill(vault, tmp_path / "scratch", nothing))
@@ -612,14 +616,16 @@ def test_segment_removed_during_a_copy_fails_it(vault, tmp_path, keyring):
     """The copy would otherwise have an unreported gap."""
     lost = list_contents(vault).segments[1].name
 
-    class Losing(Vault):
+    class Losing(OfflineVault):
         def get_stored(self, name, expected=None):
             if name == lost:
                 self.delete(name)
             return super().get_stored(name, expected)
 
     with pytest.raises(NotInVault, match=lost):
-        copy_vault(Losing(vault.url, keyring=keyring), Vault(f"memory://{tmp_path}/copy", keyring=keyring), nothing)
+        copy_vault(
+            Losing(vault.url, keyring=keyring), OfflineVault(f"memory://{tmp_path}/copy", keyring=keyring), nothing
+        )
 
 
 def test_hold_needs_an_existing_image(vault):
@@ -629,7 +635,7 @@ def test_hold_needs_an_existing_image(vault):
 
 
 def test_table_on_only_one_side_is_reported_even_if_empty(tmp_path, history):
-    vault = Vault(f"memory://{tmp_path}/compared")
+    vault = OfflineVault(f"memory://{tmp_path}/compared")
     history.image(vault)
     [image] = list_contents(vault).images
     history.machine.checkpoint(tmp_path / "same")

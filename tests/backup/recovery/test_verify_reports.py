@@ -26,12 +26,13 @@ from rewinddb.backup.recovery.verify import (
     verify,
 )
 from rewinddb.backup.vaults.history_choice import AmbiguousHistory
-from rewinddb.backup.vaults.vault import LABEL, Vault
+from rewinddb.backup.vaults.vault import LABEL
 from rewinddb.backup.vaults.vault_contents import list_contents
 from rewinddb.model.errors import DiskFull, UnfitArchive
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from tests.backup.random_history import CLUSTER
 from tests.backup.scripted_history import RecordingPipe, ScriptedHistory, ignore_progress, put_row
+from tests.backup.vault_kit import OfflineVault
 
 
 @pytest.fixture
@@ -69,7 +70,7 @@ def test_gap_report_says_whether_a_later_image_bridges_it(past: ScriptedHistory)
 
 
 def test_foreign_files_and_open_permissions_are_noted(past: ScriptedHistory, tmp_path: Path) -> None:
-    past.vault = Vault(f"file://{tmp_path}/vault")
+    past.vault = OfflineVault(f"file://{tmp_path}/vault")
     past.image(1)
     _, cut = past.ship((2, 5), (6, 6))
     (tmp_path / "vault" / cut).write_bytes(b"cut")

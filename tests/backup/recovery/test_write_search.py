@@ -13,7 +13,6 @@ from rewinddb.backup.recovery import history_source, write_groups, write_search
 from rewinddb.backup.recovery.checkpoints import Checkpoint
 from rewinddb.backup.recovery.write_groups import MAX_GAP_MS
 from rewinddb.backup.vaults.plan import NoBaseImage
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model import origin
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Kind
 from rewinddb.model.formatting import format_time
@@ -36,6 +35,7 @@ from tests.backup.scripted_history import (
     rename_table,
     second,
 )
+from tests.backup.vault_kit import OfflineVault
 
 FUNCTION = {"function": [69, [[2, [1]], [170, [[10, [1]], "b"]]]]}
 
@@ -135,7 +135,7 @@ def test_origin_defined_before_time_range_is_known(
 ) -> None:
     monkeypatch.setattr(origin, "ENTRY_BYTES", origin.WINDOW_BYTES // 40)
     monkeypatch.setattr(history_source, "WINDOW_ENTRIES", 40)
-    server, vault, users = Server(tmp_path), Vault(f"file://{tmp_path}/vault"), {}
+    server, vault, users = Server(tmp_path), OfflineVault(f"file://{tmp_path}/vault"), {}
     more: dict[str, Any] = {}
     server.image(vault)
     for number in range(150):

@@ -14,7 +14,6 @@ from rewinddb.backup.dump_export import DumpExportOptions, export
 from rewinddb.backup.recovery.restore_plan import plan_from_vault
 from rewinddb.backup.recovery.target_scan import NotFoundAtTarget
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.dump.archive_format import CONTENTS, MANIFEST, parse_info
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.migration.restore_into.vault_tables import rebuilt_tables
@@ -23,6 +22,7 @@ from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.selection import TableName
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
 from tests.backup.service.fake_server import SYSTEM
+from tests.backup.vault_kit import OfflineVault
 from tests.terminal import terminal
 
 
@@ -51,7 +51,7 @@ def source(world):
 
 def exported(world, tmp_path, *names, codec="gz", to="latest"):
     """Exports, and returns the summary and the text of each archive member by name."""
-    vault = Vault(world.url("main"))
+    vault = OfflineVault(world.url("main"))
     planned = plan_from_vault(vault, parse_recovery_target(to, world.now_ms), names=names)
     temp = tmp_path / "temp"
     temp.mkdir(exist_ok=True)
@@ -112,7 +112,7 @@ def test_partial_export_has_neither_other_tables_nor_users(source, tmp_path, cod
 
 def test_closed_output_fails_the_export(source, monkeypatch):
     """No compression threads are left behind."""
-    planned = plan_from_vault(Vault(source.url("main")), parse_recovery_target("latest", source.now_ms))
+    planned = plan_from_vault(OfflineVault(source.url("main")), parse_recovery_target("latest", source.now_ms))
     reader, writer = os.pipe()
     os.close(reader)
     with os.fdopen(writer, "wb", buffering=0) as pipe, terminal(), ProgressBar("reading", None) as bar:
@@ -140,6 +140,6 @@ def test_invalid_stored_function_is_neither_exported_nor_restored(source, tmp_pa
     source.shipped()
     with pytest.raises(UnfitArchive, match=r"write hook of test\.u"):
         exported(source, tmp_path)
-    planned = plan_from_vault(Vault(source.url("main")), parse_recovery_target("latest", source.now_ms))
+    planned = plan_from_vault(OfflineVault(source.url("main")), parse_recovery_target("latest", source.now_ms))
     with pytest.raises(UnfitArchive, match=r"write hook of test\.u"), rebuilt_tables(planned, [], nothing):
         pass

@@ -5,8 +5,8 @@ from rethinkdb import r
 
 from rewinddb.backup.service.archiver import BROKEN
 from rewinddb.backup.service.documents import VAULTS
-from rewinddb.backup.vaults.vault import Vault
 from tests.backup.service.fake_server import SYSTEM
+from tests.backup.vault_kit import OfflineVault
 
 UNKNOWN = {"age": None}  # of the newest backup
 
@@ -129,7 +129,7 @@ def test_failed_task_is_reported_until_one_succeeds(backed):
 
 
 def test_refused_vault_of_another_cluster_is_reported(world):
-    Vault(world.url("old")).claim("lost", 1)
+    OfflineVault(world.url("old")).claim("lost", 1)
     world.ask(SYSTEM.table("vaults").insert({"id": "old", "url": world.url("old")}))
     world.until(lambda: world.vault("old")["state"] == "refused")
     world.ask(SYSTEM.table("vaults").get("old").delete())

@@ -8,9 +8,9 @@ from rethinkdb import r
 from twisted.internet.defer import Deferred
 
 from rewinddb.backup.vaults import archive_job
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model.documents import put_effect
 from tests.backup.service.fake_server import SYSTEM
+from tests.backup.vault_kit import OfflineVault
 
 
 def refusal(world, **row):
@@ -77,7 +77,7 @@ def test_same_location_by_another_url_is_detected_by_its_label(world, monkeypatc
     world.ask(r.table_create("t"))
     world.shipped()
     assert world.vault()["state"] == "ok"
-    assert len(Vault(world.url("main")).names("writers")) == 1
+    assert len(OfflineVault(world.url("main")).names("writers")) == 1
     world = world.again()
     world.until(lambda: world.vault("other")["state"] == "refused" and world.vault()["state"] == "ok")
 
@@ -98,7 +98,7 @@ def test_copy_without_its_label_is_a_separate_vault(world, monkeypatch):
     world.ask(r.table("t").insert({"id": 1}))
     for name in ("main", "copy"):
         world.shipped(name)
-    labels = [Vault(world.url(name)).label()["id"] for name in ("main", "copy")]
+    labels = [OfflineVault(world.url(name)).label()["id"] for name in ("main", "copy")]
     assert labels[0] != labels[1]
     assert world.do("backups")["state"] == "successful"
 

@@ -18,6 +18,7 @@ from rewinddb.backup.vault_requests import (
 )
 from rewinddb.backup.vaults.access import VaultMissing, VaultRef
 from rewinddb.backup.vaults.retention import RetentionPolicy
+from rewinddb.backup.vaults.writers import ServerJob
 from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.errors import RewindError
 from rewinddb.server.jobs.documents import Timestamp
@@ -100,7 +101,7 @@ def test_requests_carry_the_fields_of_the_task_and_its_vault(server, tmp_path, v
     server.start("release", *vaults, images=["i"])
     server.start("sync", *vaults, to="far")
     server.start("verify", *vaults, depth="rows", part=[1, 2])
-    target = {"vault": VaultRef(server.vault().access, False, "c1"), "data_dir": tmp_path}
+    target = {"vault": VaultRef(server.vault().access, False, "c1"), "writer": ServerJob(tmp_path)}
     policy = {"retention": RetentionPolicy(keep_images=2), "now_ms": RETENTION_MS}
     images = {"images": ["i"], "skip_missing": len(vaults) > 1}
     *requests, verify = [worker.request for worker in server.workers]
@@ -108,7 +109,9 @@ def test_requests_carry_the_fields_of_the_task_and_its_vault(server, tmp_path, v
         ExpireImages(**target, **policy, dry_run=True, running_since_ms=2000),
         DeleteImages(**target, **policy, **images),
         SetHolds(**target, **images, held=False),
-        SyncVault(**target, to=server.vault("far").ref, running_since_ms=2000),
+        SyncVault(
+            **target, to=VaultRef(server.vault("far").access, False, server.context.cluster_id), running_since_ms=2000
+        ),
     ]
     assert (verify.depth, verify.part, verify.scratch.parent) == ("rows", (1, 2), server.context.work_dir)
 

@@ -6,7 +6,8 @@ import pytest
 from fsspec.asyn import AsyncFileSystem
 
 from rewinddb.backup.stores import deadlines
-from rewinddb.backup.vaults.vault import MAX_TIMEOUTS, Vault, VaultUnavailable
+from rewinddb.backup.vaults.vault import MAX_TIMEOUTS, VaultUnavailable
+from tests.backup.vault_kit import OfflineVault
 
 
 class Cloud(AsyncFileSystem):
@@ -48,7 +49,7 @@ def cloud(monkeypatch):
 
 
 def vault():
-    return Vault("abfs://container/vault", retry_delays_s=(0, 0, 0))
+    return OfflineVault("abfs://container/vault", retry_delays_s=(0, 0, 0))
 
 
 def test_frozen_store_is_unavailable(cloud, monkeypatch):

@@ -23,9 +23,10 @@ from rewinddb.backup.stores.directory import DirectoryStore
 from rewinddb.backup.stores.factory import open_store
 from rewinddb.backup.stores.fsspec_store import FsspecStore
 from rewinddb.backup.vaults.lease import LEASE_TIMEOUT_S
-from rewinddb.backup.vaults.vault import NotInVault, Vault, VaultUnavailable
+from rewinddb.backup.vaults.vault import NotInVault, VaultUnavailable
 from rewinddb.model.errors import BadSetting, UnfitArchive
 from tests.backup.sftp_server import PASSWORD, SftpServer
+from tests.backup.vault_kit import OfflineVault
 
 NO_SPACE = OSError(errno.ENOSPC, "No space left on device")
 
@@ -46,12 +47,12 @@ def options(sftp, tmp_path):
 
 @pytest.fixture
 def far(sftp, options, tmp_path):
-    return Vault(sftp.url(f"{tmp_path}/vault"), options)
+    return OfflineVault(sftp.url(f"{tmp_path}/vault"), options)
 
 
 @pytest.fixture(params=["folder", "sftp"])
 def vault(request, tmp_path):
-    return Vault(f"file://{tmp_path}/vault") if request.param == "folder" else request.getfixturevalue("far")
+    return OfflineVault(f"file://{tmp_path}/vault") if request.param == "folder" else request.getfixturevalue("far")
 
 
 def files_in(folder):
@@ -104,13 +105,13 @@ def test_only_the_owner_can_read_a_vault(vault, tmp_path):
 
 def test_uncreatable_directory_gives_the_os_error():
     with pytest.raises(VaultUnavailable, match="No such file or directory"):
-        Vault("file:///proc/no/vault").put_stored("log/a", b"")
+        OfflineVault("file:///proc/no/vault").put_stored("log/a", b"")
 
 
 @pytest.mark.parametrize("call", ["replace", "fsync"])
 def test_failed_rename_leaves_no_final_object(tmp_path, monkeypatch, call):
     """A fallback copy could be interrupted and leave a partial object that is never rewritten."""
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     vault.put_stored("log/before", b"")
 
     def fail(*paths, **more):
@@ -137,7 +138,7 @@ def test_write_returns_only_when_durable(tmp_path, monkeypatch):
     assert folders == [tmp_path, tmp_path / "vault", tmp_path / "vault/images"]
     assert part.name.startswith("0.part-") and last == tmp_path / "vault/images/one"
     synced.clear()
-    Vault(f"file://{tmp_path}/vault").put_stored("images/one/0", b"rows")
+    OfflineVault(f"file://{tmp_path}/vault").put_stored("images/one/0", b"rows")
     assert synced == [last]
 
 
@@ -166,7 +167,7 @@ def test_unlistable_directory_is_not_empty():
 
 
 def test_file_deleted_during_a_listing_hides_no_other(tmp_path, monkeypatch):
-    vault, real_stat = Vault(f"file://{tmp_path}/vault"), os.stat
+    vault, real_stat = OfflineVault(f"file://{tmp_path}/vault"), os.stat
     for number in range(20):
         vault.put_stored(f"log/{number}", b"")
         vault.put_stored(f"log/{number}-goes", b"")
@@ -214,12 +215,12 @@ def test_non_atomic_store_renames_complete_objects(broken, monkeypatch):
 
 
 def test_vault_of_a_newer_format_is_refused(tmp_path):
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     vault.claim("c", 1)
     label = json.loads((tmp_path / "vault" / "vault.json").read_bytes())
     (tmp_path / "vault" / "vault.json").write_text(json.dumps({**label, "format": label["format"] + 1}))
     with pytest.raises(UnfitArchive, match=f"has vault format {label['format'] + 1}; this version reads"):
-        Vault(f"file://{tmp_path}/vault").label()
+        OfflineVault(f"file://{tmp_path}/vault").label()
 
 
 def test_sftp_syncs_and_renames(far, sftp, tmp_path):
@@ -241,7 +242,7 @@ def test_reconnect_uses_the_current_credentials(sftp, options, tmp_path):
         asked.append(dict(options))
         return asked[-1]
 
-    vault = Vault(sftp.url(f"{tmp_path}/vault"), now, retry_delays_s=(0.1,))
+    vault = OfflineVault(sftp.url(f"{tmp_path}/vault"), now, retry_delays_s=(0.1,))
     vault.put_stored("log/a", b"entries")
     sftp.cut()
     assert vault.get_stored("log/a") == b"entries"
@@ -249,22 +250,22 @@ def test_reconnect_uses_the_current_credentials(sftp, options, tmp_path):
     sftp.cut()
     vault.put_stored("log/b", b"entries")
     assert [found["password"] for found in asked] == [PASSWORD, PASSWORD, "another"]
-    assert pickle.loads(pickle.dumps(Vault(sftp.url(f"{tmp_path}/vault"), options))).exists("log/b")
+    assert pickle.loads(pickle.dumps(OfflineVault(sftp.url(f"{tmp_path}/vault"), options))).exists("log/b")
 
 
 def test_unknown_host_key_is_refused(sftp, options, tmp_path, monkeypatch):
     url = sftp.url(f"{tmp_path}/vault")
     monkeypatch.setenv("HOME", str(tmp_path))
     with pytest.raises(BadSetting, match=r"not trusted.*known_hosts"):
-        Vault(url, {"password": PASSWORD})
+        OfflineVault(url, {"password": PASSWORD})
     (tmp_path / ".ssh").mkdir()
     (tmp_path / ".ssh" / "known_hosts").write_text(sftp.known_hosts())
-    assert not Vault(url, {"password": PASSWORD}).exists("log/a")
+    assert not OfflineVault(url, {"password": PASSWORD}).exists("log/a")
     other = SftpServer().known_hosts().partition(" ")[2]
     Path(options["known_hosts"]).write_text(f"[127.0.0.1]:{sftp.port} {other}")
     with pytest.raises(BadSetting, match="not trusted"):
-        Vault(url, options)
-    assert not Vault(url, {**options, "known_hosts": None}).exists("log/a")
+        OfflineVault(url, options)
+    assert not OfflineVault(url, {**options, "known_hosts": None}).exists("log/a")
 
 
 def test_unlistable_sftp_directory_is_not_empty(far, sftp):
@@ -292,7 +293,7 @@ def s3():
 
 @pytest.mark.slow
 def test_s3_listings_are_not_cached(s3):
-    one, other = (Vault("s3://bucket/vault", s3) for _ in range(2))
+    one, other = (OfflineVault("s3://bucket/vault", s3) for _ in range(2))
     assert one.label() is None and one.names("log") == other.names("log") == []
     one.claim("c", 1)
     one.put_stored("log/a", b"entries")
@@ -370,7 +371,7 @@ def test_s3_write_times_out_before_the_lease_does():
     ],
 )
 def test_clock_skew_error_gets_a_hint(tmp_path, monkeypatch, said):
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
 
     def refuse(store, path):
         raise PermissionError(said)
@@ -382,7 +383,7 @@ def test_clock_skew_error_gets_a_hint(tmp_path, monkeypatch, said):
 
 def test_object_is_synced_at_once_and_its_name_on_sync(tmp_path, monkeypatch):
     """Even an object that fits in a buffer. The directory is not synced for each object."""
-    vault, synced = Vault(f"file://{tmp_path}"), []
+    vault, synced = OfflineVault(f"file://{tmp_path}"), []
     (tmp_path / "log").mkdir()
 
     def sync(handle):
@@ -407,7 +408,7 @@ def test_parent_directories_get_default_permissions(tmp_path):
     """Other OS users may have their own vaults in them."""
     before = os.umask(0o022)
     try:
-        Vault(f"file://{tmp_path}/all/vault").put_stored("log/a", b"")
+        OfflineVault(f"file://{tmp_path}/all/vault").put_stored("log/a", b"")
     finally:
         os.umask(before)
     assert [stat.S_IMODE((tmp_path / name).stat().st_mode) for name in ("all", "all/vault")] == [0o755, 0o700]
@@ -461,7 +462,7 @@ def test_sftp_without_fsync_is_accepted_but_a_failed_fsync_is_not(far, sftp, tmp
 def test_missing_sftp_package_is_named(sftp, options, monkeypatch):
     monkeypatch.setattr(factory, "find_spec", lambda name: None)
     with pytest.raises(BadSetting, match=r"^Vaults on SFTP servers need the package sshfs"):
-        Vault(sftp.url("/vault"), options)
+        OfflineVault(sftp.url("/vault"), options)
 
 
 @pytest.mark.parametrize("protocol", ["place", ("place", "memory")])
@@ -562,6 +563,6 @@ def test_async_file_system_uses_find_only_if_native(has_own_find):
 
 
 def test_sftp_client_options_are_passed_on(sftp, options, tmp_path):
-    latin = Vault(sftp.url(f"{tmp_path}/ä"), {**options, "sftp_client_kwargs": {"path_encoding": "latin-1"}})
+    latin = OfflineVault(sftp.url(f"{tmp_path}/ä"), {**options, "sftp_client_kwargs": {"path_encoding": "latin-1"}})
     latin.put_stored("log/a", b"")
     assert os.fsdecode(b"\xe4") in [path.name for path in tmp_path.iterdir()]

@@ -18,9 +18,8 @@ from rewinddb.backup.vaults.access import (
     prepare_for_writing,
     stored_access,
 )
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model.errors import BadSetting
-from tests.backup.vault_kit import CLUSTER, new_vault
+from tests.backup.vault_kit import CLUSTER, OfflineVault, new_vault
 
 ROW = {"name": "a", "url": "memory://small"}
 
@@ -123,7 +122,7 @@ def test_damaged_label_is_ignored_without_an_expected_cluster():
 
 def test_new_vault_is_claimed_once():
     new_vault().delete("vault.json")
-    vault = Vault(ROW["url"])
+    vault = OfflineVault(ROW["url"])
     prepare_for_writing(vault, CLUSTER, False, 77)
     label = vault.label()
     assert label == {"format": 1, "id": label["id"], "cluster_id": CLUSTER, "created_ms": 77}

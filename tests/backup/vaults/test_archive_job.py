@@ -26,14 +26,13 @@ from rewinddb.backup.vaults.compaction import HistoryMismatch
 from rewinddb.backup.vaults.lease import MAX_MISSED_RENEWALS, LeaseHeld, LeaseToken, WriterLease, list_tokens
 from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_segment
 from rewinddb.backup.vaults.sealing import Keyring, UnknownKey, key_id, new_key
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import list_contents, list_marks, list_segments
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry
 from rewinddb.model.effect import encode
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.wal.log_tail import EntriesGone, Known, LogTail
-from tests.backup.vault_kit import InlineExecutor, new_vault, put_segment
+from tests.backup.vault_kit import InlineExecutor, OfflineVault, new_vault, put_segment
 
 
 class Over(Exception):
@@ -127,7 +126,7 @@ def server(tmp_path, monkeypatch):
 def shipped(server, keyring=None):
     """Returns the last archived entry, and checks that there is no gap before it."""
     have = 0
-    for segment in list_segments(Vault(server.url, keyring=keyring)):
+    for segment in list_segments(OfflineVault(server.url, keyring=keyring)):
         assert segment.first_index <= have + 1
         have = max(have, segment.last_index)
     return have
@@ -137,7 +136,7 @@ def test_reports_its_position_and_archives_new_entries(server):
     server.idle_ms = 7000
     assert server.run(None, silence, server.write, None) is None
     [ready] = server.events(ArchiveReady)
-    vault = Vault(server.url)
+    vault = OfflineVault(server.url)
     assert (ready.index, ready.label, ready.warning) == (0, vault.label(), "")
     assert [event.index for event in server.events(SegmentArchived)] == [5, 10]
     assert all(event.bytes > 0 for event in server.events(SegmentArchived))
@@ -152,7 +151,7 @@ def test_reports_its_position_and_archives_new_entries(server):
 def test_new_vault_starts_after_the_given_entry(server):
     server.job = {"start_after": 3}
     server.run(None)
-    assert list_segments(Vault(server.url))[0].first_index == 4
+    assert list_segments(OfflineVault(server.url))[0].first_index == 4
 
 
 def test_released_entries_are_reported_as_missed(server):
@@ -164,7 +163,7 @@ def test_released_entries_are_reported_as_missed(server):
     server.run(None, None)
     assert server.events(EntriesMissed) == [EntriesMissed(6, first - 1)]
     assert server.events(SegmentArchived)[-1].index == 305
-    contents = list_contents(Vault(server.url))
+    contents = list_contents(OfflineVault(server.url))
     assert [segment.first_index for segment in contents.segments][:2] == [1, first]
 
 
@@ -196,7 +195,7 @@ def test_entries_released_during_a_read_are_retried(server, monkeypatch, is_ente
 
 def test_late_segment_of_a_former_lease_holder_is_deleted(server):
     server.run(None)
-    vault = Vault(server.url)
+    vault = OfflineVault(server.url)
 
     def arrive():
         entries = [(at, 2, 0, encode([], at * 1000 + 1)) for at in (6, 7)]
@@ -219,7 +218,7 @@ def test_new_key_is_used_immediately(server, tmp_path):
         server.write()
 
     assert server.run(None, rotate, None) is None
-    vault = Vault(server.url, keyring=Keyring(keys))
+    vault = OfflineVault(server.url, keyring=Keyring(keys))
     used = [vault.get_stored(segment.name)[6:14] for segment in list_segments(vault)]
     assert used == [key_id(keys[0]), key_id(keys[1])]
     assert len(server.events(ArchiveReady)) == 2 and shipped(server, vault.keyring) == 10
@@ -255,7 +254,7 @@ def test_vault_replaced_by_an_older_copy_is_refilled(server, tmp_path):
 
 def test_lost_segments_are_repaired_at_startup_and_periodically(server):
     server.run(None, server.write, server.write, server.write)
-    vault = Vault(server.url)
+    vault = OfflineVault(server.url)
 
     def lose(at):
         vault.delete(list_segments(vault)[at].name)
@@ -307,7 +306,9 @@ def test_other_lease_holder_is_reported_until_it_stops(server, tmp_path, monkeyp
     other.mkdir()
     (other / "lock").touch()
     clock = [0.0]
-    lease = WriterLease(Vault(server.url), other, lambda key, token: None, lambda: clock[0], lambda seconds: None)
+    lease = WriterLease(
+        OfflineVault(server.url), other, lambda key, token: None, lambda: clock[0], lambda seconds: None
+    )
     for _ in range(60):
         clock[0] += 3.0
         try:
@@ -350,7 +351,7 @@ def test_history_mismatch_names_the_last_writer(server, tmp_path):
 
 def test_location_of_another_vault_is_refused(server):
     server.run(None)
-    label = Vault(server.url).label()
+    label = OfflineVault(server.url).label()
     server.job |= {"older_labels": {"first": label}}
     server.write()
     before = set(Path(server.url.removeprefix("file://")).rglob("*"))
@@ -385,7 +386,7 @@ def upon(server, event_type, act):
 
 def test_idle_log_is_marked_and_merged_periodically(server, clock, monkeypatch):
     """The lease is renewed even without writes, or another server would take over."""
-    vault, seen, merged_s = Vault(server.url), [], []
+    vault, seen, merged_s = OfflineVault(server.url), [], []
     monkeypatch.setattr(archive_job.Shipper, "merge", lambda shipper, should_yield: merged_s.append(clock.s))
 
     def at(now_s, is_quiet=True):
@@ -402,7 +403,7 @@ def test_idle_log_is_marked_and_merged_periodically(server, clock, monkeypatch):
 
 
 def test_only_a_restart_starts_a_new_lease_epoch(server, clock):
-    vault = Vault(server.url)
+    vault = OfflineVault(server.url)
 
     def lose():
         vault.delete(list_segments(vault)[-1].name)
@@ -417,7 +418,7 @@ def test_only_a_restart_starts_a_new_lease_epoch(server, clock):
 def test_leftovers_of_an_earlier_process_are_removed(server, clock):
     """They include late entries beyond the end of this server's log."""
     server.run(None, server.write)
-    vault = Vault(server.url)
+    vault = OfflineVault(server.url)
     late = [(at, 2, 0, encode([], at * 1000)) for at in range(6, 13)]
     vault.put(SliceName(6, 12, 6000, 12_000).name, encode_segment(ArchivedSegment("c1", late)))
     for folder in ("log", "marks"):
@@ -430,7 +431,7 @@ def test_leftovers_of_an_earlier_process_are_removed(server, clock):
 
 def test_lost_lease_is_reacquired_and_archiving_resumes_after_the_other_writer(server, clock, monkeypatch):
     monkeypatch.setattr(archive_job, "POLL_INTERVAL_S", 3.0)
-    vault = Vault(server.url)
+    vault = OfflineVault(server.url)
 
     def take_over():
         vault.delete(list_tokens(vault)[0].name)
@@ -454,7 +455,7 @@ def test_known_vault_is_not_claimed_again(server, clock, monkeypatch):
     monkeypatch.setattr(archive_job, "MAX_RETRY_DELAY_S", 30.0)
     server.is_known = True
     server.run(None, None, None, None)
-    assert clock.slept == [0.5, 1.0, 2.0, 4.0] and Vault(server.url).label() is None
+    assert clock.slept == [0.5, 1.0, 2.0, 4.0] and OfflineVault(server.url).label() is None
 
 
 def test_key_added_during_a_backlog_seals_the_next_segment_and_token(server, clock, tmp_path, monkeypatch):
@@ -464,7 +465,7 @@ def test_key_added_during_a_backlog_seals_the_next_segment_and_token(server, clo
     server.fields = {"key_file": str(file)}
     upon(server, SegmentArchived, lambda: file.write_bytes(b"\n".join(map(base64.b64encode, keys))))
     server.run(None, None)
-    vault = Vault(server.url)
+    vault = OfflineVault(server.url)
     used = [vault.get_stored(one.name)[6:14] for one in (*list_segments(vault), *list_tokens(vault))]
     assert used == [key_id(keys[0]), *[key_id(keys[1])] * 3]
 

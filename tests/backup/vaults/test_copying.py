@@ -6,12 +6,13 @@ from rewinddb.backup.vaults.access import VaultMissing
 from rewinddb.backup.vaults.copying import CopyResult, copy_vault
 from rewinddb.backup.vaults.holds import hold
 from rewinddb.backup.vaults.plan import IdleMark
-from rewinddb.backup.vaults.vault import NotInVault, Vault
+from rewinddb.backup.vaults.vault import NotInVault
 from rewinddb.backup.vaults.vault_contents import expired_index, list_contents, mark_name, record_expired_index
 from rewinddb.model.errors import UnfitArchive
 from tests.backup.faults import at_operation, make_faulty
 from tests.backup.vault_kit import (
     CLUSTER,
+    OfflineVault,
     corrupt_object,
     new_vault,
     no_progress,
@@ -35,7 +36,7 @@ def source():
 
 @pytest.fixture
 def target(source):
-    return Vault("memory://copy")
+    return OfflineVault("memory://copy")
 
 
 @pytest.mark.parametrize(
@@ -73,7 +74,7 @@ def test_each_object_is_read_back(source, target):
     """Each read of the target fails once. The first two and the last are of its label."""
     count = len(objects(source))
     for number in range(3, 3 + count):
-        faulty = make_faulty(Vault(f"{target.url}{number}"), at_operation(number, "flip", ("read",)))
+        faulty = make_faulty(OfflineVault(f"{target.url}{number}"), at_operation(number, "flip", ("read",)))
         with pytest.raises(UnfitArchive, match="does not read back"):
             copy_vault(source, faulty, no_progress)
 
@@ -103,7 +104,7 @@ def test_conflicting_block_fails_the_copy(source, target):
 
 
 def test_segment_archived_by_the_target_meanwhile_is_kept_and_not_counted(source, target):
-    name, own = segment_name(5, 6).name, Vault(target.url, level=0)
+    name, own = segment_name(5, 6).name, OfflineVault(target.url, level=0)
     copied = copy_vault(source, target, lambda *step: own.put(name, source.get(name)))
     assert copied.objects == len(objects(source)) - 1 and objects(target).keys() == objects(source).keys()
 

@@ -23,13 +23,13 @@ from rewinddb.backup.vaults.manifest import (
 from rewinddb.backup.vaults.plan import IdleMark
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.shipping import Shipper
-from rewinddb.backup.vaults.vault import NotInVault, Vault
+from rewinddb.backup.vaults.vault import NotInVault
 from rewinddb.backup.vaults.vault_contents import VaultContents, list_contents, list_segments, read_segment
 from rewinddb.model.effect import encode as encode_batch
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.wal.log_tail import Known
 from rewinddb.wal.record import Kind, Record
-from tests.backup.vault_kit import image_at, segment_name
+from tests.backup.vault_kit import OfflineVault, image_at, segment_name
 
 FORK = 12
 
@@ -70,7 +70,7 @@ class Server:
 @pytest.fixture
 def vault():
     MemoryFileSystem.store.clear()
-    return Vault("memory://mixed")
+    return OfflineVault("memory://mixed")
 
 
 @pytest.fixture

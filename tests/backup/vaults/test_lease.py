@@ -32,7 +32,7 @@ from rewinddb.backup.vaults.lease import (
 )
 from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
 from tests.backup.faults import make_faulty
-from tests.backup.vault_kit import new_vault, segment_name
+from tests.backup.vault_kit import OfflineVault, new_vault, segment_name
 
 
 class World:
@@ -43,7 +43,7 @@ class World:
         self.url = url
         self.directories = tmp_path
         self.reported = []
-        Vault(url).claim("c1", 1)
+        OfflineVault(url).claim("c1", 1)
 
     def folder(self, name):
         folder = self.directories / name
@@ -61,7 +61,7 @@ class World:
             self.s += seconds
 
         return WriterLease(
-            vault or Vault(self.url), folder, lambda *token: self.reported.append(token), lambda: self.s, sleep
+            vault or OfflineVault(self.url), folder, lambda *token: self.reported.append(token), lambda: self.s, sleep
         )
 
     def wait(self, waiting, seconds, *writing):
@@ -97,13 +97,13 @@ def test_copy_waits_while_the_original_writes_and_then_takes_over(world, origina
     assert world.wait(copy, 300, original) is None
     assert world.error.is_seen and "data directory" in str(world.error) and "--as-new-cluster" in str(world.error)
     with pytest.raises(LeaseHeld):
-        check_lease(Vault(world.url), world.directories / "b")
-    check_lease(Vault(world.url), world.directories / "a")
+        check_lease(OfflineVault(world.url), world.directories / "b")
+    check_lease(OfflineVault(world.url), world.directories / "a")
     assert world.wait(copy, 50) is None, "the original may have been paused"
     original.check()
     took_s = world.wait(copy, 2 * CONTESTED_LEASE_TIMEOUT_S)
     assert CONTESTED_LEASE_TIMEOUT_S - RENEW_INTERVAL_S <= took_s <= CONTESTED_LEASE_TIMEOUT_S + 3 * POLL_INTERVAL_S
-    check_lease(Vault(world.url), world.directories / "b")
+    check_lease(OfflineVault(world.url), world.directories / "b")
     world.s += RENEW_INTERVAL_S
     with pytest.raises(LeaseHeld, match="taken over"):
         original.check()
@@ -112,11 +112,11 @@ def test_copy_waits_while_the_original_writes_and_then_takes_over(world, origina
 def test_same_data_directory_resumes_at_once_on_any_host(world, original, monkeypatch):
     monkeypatch.setattr("socket.gethostname", lambda: "another-container")
     assert not world.server(world.directories / "a").acquire()
-    assert len(list_tokens(Vault(world.url))) == 1
+    assert len(list_tokens(OfflineVault(world.url))) == 1
 
 
 def test_emptied_vault_gets_no_token_and_can_be_recreated(world, original):
-    vault = Vault(world.url)
+    vault = OfflineVault(world.url)
     for name in ("vault.json", *(token.name for token in list_tokens(vault))):
         vault.delete(name)
     world.s += RENEW_INTERVAL_S
@@ -150,7 +150,7 @@ def test_snapshot_is_outdated_as_soon_if_the_holder_renews_rarely(world, monkeyp
 
 def test_takeover_during_a_renewal_is_noticed_before_the_write(world, original):
     """The new holder has deleted the old token, and does not know of the next one."""
-    vault, heir = Vault(world.url), LeaseToken(9, "f" * 16, 0)
+    vault, heir = OfflineVault(world.url), LeaseToken(9, "f" * 16, 0)
 
     def take_over(key, name):
         vault.delete_many(token.name for token in list_tokens(vault))
@@ -168,14 +168,16 @@ def test_takeover_during_a_renewal_is_noticed_before_the_write(world, original):
 
 def test_other_thread_verifies_the_lease_across_a_renewal(small):
     renewals = []
-    lease = small.server(small.folder("a"), make_faulty(Vault(small.url), lambda name: renewals and renewals.pop()()))
+    lease = small.server(
+        small.folder("a"), make_faulty(OfflineVault(small.url), lambda name: renewals and renewals.pop()())
+    )
     lease.acquire()
     small.s += RENEW_INTERVAL_S
     renewals.append(lambda: lease.check() and None)  # deletes the token that is about to be read
     lease.verify()
-    [token] = list_tokens(Vault(small.url))
+    [token] = list_tokens(OfflineVault(small.url))
     assert token.renewal == 1
-    Vault(small.url).delete(token.name)
+    OfflineVault(small.url).delete(token.name)
     with pytest.raises(LeaseHeld):
         lease.verify()
 
@@ -227,25 +229,24 @@ def test_simultaneous_takeover_has_one_winner(world, original):
             break
         attempt(other)
     assert [first, *outcomes].count(True) == 1
-    assert len(list_tokens(Vault(world.url))) == 1
+    assert len(list_tokens(OfflineVault(world.url))) == 1
 
 
-def test_unreachable_vault_does_not_count_as_idle_time(world, original):
-    vault = Vault(world.url)
+def test_unreachable_vault_does_not_count_as_idle_time(monkeypatch, world, original):
+    vault = OfflineVault(world.url)
     copy = world.server(world.copy("a", "b"), vault)
     with pytest.raises(LeaseHeld):
         copy.acquire()
-    names = vault.names
 
-    def unreachable(folder):
+    def unreachable(vault, folder):
         raise VaultUnavailable("no route")
 
-    for _ in range(40):  # two minutes
-        world.s += POLL_INTERVAL_S
-        vault.names = unreachable
-        with pytest.raises(VaultUnavailable):
-            copy.acquire()
-    vault.names = names
+    with monkeypatch.context() as patched:
+        patched.setattr(Vault, "names", unreachable)
+        for _ in range(40):  # two minutes
+            world.s += POLL_INTERVAL_S
+            with pytest.raises(VaultUnavailable, match="no route"):
+                copy.acquire()
     assert world.wait(copy, LEASE_TIMEOUT_S - POLL_INTERVAL_S) is None
 
 
@@ -260,7 +261,7 @@ def test_suspended_time_does_not_count_as_idle_time(world, original):
 
 def test_writer_without_leases_is_detected_by_its_marks(world):
     """Such a version marks the end of the log every ten seconds."""
-    vault = Vault(world.url)
+    vault = OfflineVault(world.url)
     vault.put("marks/0000000000000005-000000000001", b"")
     copy = world.server(world.folder("b"))
     for number in range(2, 12):
@@ -282,7 +283,7 @@ def test_simultaneous_tokens_are_resolved_after_the_visibility_delay(world, orig
 
     def take_over(name, folder):
         clock = [0.0]
-        lease = WriterLease(Vault(world.url), folder, lambda *token: decided.wait(), lambda: clock[0], settle)
+        lease = WriterLease(OfflineVault(world.url), folder, lambda *token: decided.wait(), lambda: clock[0], settle)
         try:
             while True:
                 clock[0] += POLL_INTERVAL_S
@@ -303,11 +304,11 @@ def test_simultaneous_tokens_are_resolved_after_the_visibility_delay(world, orig
         thread.join(60)
     assert {type(outcome) for outcome in outcomes.values()} == {bool, LeaseHeld}
     assert pauses == [VISIBILITY_DELAY_S] * 2
-    assert len(list_tokens(Vault(world.url))) == 1
+    assert len(list_tokens(OfflineVault(world.url))) == 1
 
 
 def test_deleted_tokens_are_rewritten_by_the_same_server(world, original):
-    vault = Vault(world.url)
+    vault = OfflineVault(world.url)
     for name, _ in vault.names("writers"):
         vault.delete(name)
     assert not world.server(world.directories / "a").acquire()
@@ -335,7 +336,7 @@ def test_one_of_two_running_clones_keeps_the_lease(world, lag, monkeypatch):
     original = world.server(world.folder("a"))
     original.acquire()
     clone = copy.copy(original)
-    clone._last_token = LastToken(world.copy("a", "b"), Vault(world.url).label())
+    clone._last_token = LastToken(world.copy("a", "b"), OfflineVault(world.url).label())
     clone.check()
     outcomes = []
     for server, beats in ((original, 1 + lag), (clone, 1)):
@@ -358,7 +359,7 @@ def test_clones_that_write_the_same_token_leave_one_holder(world, monkeypatch, i
     original = world.server(world.folder("a"))
     original.acquire()
     clone = copy.copy(original)
-    clone._last_token = LastToken(world.copy("a", "b"), Vault(world.url).label())
+    clone._last_token = LastToken(world.copy("a", "b"), OfflineVault(world.url).label())
     world.s += RENEW_INTERVAL_S
     if is_refused:
         original._on_token = lambda *token: clone.check()
@@ -390,7 +391,7 @@ def small(tmp_path):
 
 def test_tokens_are_ordered_numerically_and_other_names_are_ignored(small):
     assert TOKEN.name == "writers/0000001a-abababababababab-00000010" and parse_token(TOKEN.name) == TOKEN
-    vault, tokens = Vault(small.url), [LeaseToken(9, "f" * 16, 99), replace(TOKEN, renewal=15), TOKEN]
+    vault, tokens = OfflineVault(small.url), [LeaseToken(9, "f" * 16, 99), replace(TOKEN, renewal=15), TOKEN]
     for name in (*(token.name for token in tokens), "writers/notes", f"{TOKEN.name}.old"):
         vault.put(name, b"")
     assert list_tokens(vault) == tokens
@@ -410,7 +411,7 @@ def test_tokens_are_ordered_numerically_and_other_names_are_ignored(small):
 )
 def test_owner_of_the_newest_token(small, newest, is_remembered, is_token_passed):
     """It is recognized from the data directory, or from the token that the leader passes to a job."""
-    vault, folder, empty = Vault(small.url), small.folder("a"), small.folder("b")
+    vault, folder, empty = OfflineVault(small.url), small.folder("a"), small.folder("b")
     lease = small.server(folder)
 
     def may_write(*how):
@@ -442,7 +443,7 @@ def test_owner_of_the_newest_token(small, newest, is_remembered, is_token_passed
 
 @pytest.mark.parametrize("text", ["", "{", "{}", "[]", '{"sign": 5}', '{"sign": "none", "folder": %d}'])
 def test_unreadable_saved_token_matches_nothing(small, text):
-    vault, folder = Vault(small.url), small.folder("a")
+    vault, folder = OfflineVault(small.url), small.folder("a")
     last_token = LastToken(folder, vault.label())
     last_token.save(TOKEN)
     assert last_token.matches(TOKEN) and LastToken(folder, dict(reversed(vault.label().items()))).matches(TOKEN)
@@ -456,7 +457,7 @@ def test_unreadable_saved_token_matches_nothing(small, text):
 
 
 def test_renewal_replaces_the_last_token(small):
-    vault, lease = Vault(small.url), small.server(small.folder("a"))
+    vault, lease = OfflineVault(small.url), small.server(small.folder("a"))
     for call in (lease.check, lease.verify):
         with pytest.raises(LeaseHeld, match="does not hold the lease") as refused:
             call()
@@ -483,7 +484,7 @@ def test_renewal_replaces_the_last_token(small):
 @pytest.mark.parametrize("kind", ["before", "after"])
 def test_token_of_a_failed_write_is_followed_by_the_next(small, kind):
     faults = []
-    vault = make_faulty(Vault(small.url), lambda name: faults.pop() if faults and name == "write" else None)
+    vault = make_faulty(OfflineVault(small.url), lambda name: faults.pop() if faults and name == "write" else None)
     lease = small.server(small.folder("a"), vault)
     lease.acquire()
     small.s += RENEW_INTERVAL_S
@@ -495,7 +496,7 @@ def test_token_of_a_failed_write_is_followed_by_the_next(small, kind):
 
 
 def test_superseded_holder_deletes_its_token_and_stops(small):
-    vault, lease = Vault(small.url), small.server(small.folder("a"))
+    vault, lease = OfflineVault(small.url), small.server(small.folder("a"))
     lease.acquire()
     vault.put(TOKEN.name, b'{"host": "far", "data_dir": "/data"}')
     small.s += RENEW_INTERVAL_S
@@ -510,7 +511,7 @@ def test_superseded_holder_deletes_its_token_and_stops(small):
 
 @pytest.mark.parametrize("name", ["writers/new", "marks/new", segment_name(8, 9).name])
 def test_any_change_restarts_and_lengthens_the_wait(small, name):
-    vault, lease = Vault(small.url), small.server(small.folder("a"))
+    vault, lease = OfflineVault(small.url), small.server(small.folder("a"))
     for old in (TOKEN, segment_name(1, 4), segment_name(5, 7)):
         vault.put(old.name, b"")
     assert small.wait(lease, LEASE_TIMEOUT_S - POLL_INTERVAL_S) is None
@@ -527,7 +528,7 @@ def test_any_change_restarts_and_lengthens_the_wait(small, name):
 
 
 def test_vault_without_tokens_is_waited_for(small):
-    Vault(small.url).put(segment_name(1, 7).name, b"")
+    OfflineVault(small.url).put(segment_name(1, 7).name, b"")
     lease = small.server(small.folder("a"))
     assert small.wait(lease, LEGACY_WRITER_TIMEOUT_S) is None and "without writer leases" in str(small.error)
     small.s += POLL_INTERVAL_S

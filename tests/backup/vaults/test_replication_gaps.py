@@ -17,12 +17,12 @@ from rewinddb.backup.vaults.replication_gaps import (
     format_gap_lines,
     gaps_field,
 )
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import PUT_ROW, Kind
 from rewinddb.model.keys import primary_key_bytes
 from tests.backup.history_requests import diff_targets, find_versions, read_catalog, read_tables
 from tests.backup.random_history import History
+from tests.backup.vault_kit import OfflineVault
 
 
 def put(key, **document):
@@ -121,7 +121,7 @@ def test_many_gaps_are_summarized_in_one_line():
 
 def test_results_report_the_gaps_that_affect_them(tmp_path):
     """For restores, surveys, diffs and version listings."""
-    vault, history = Vault(f"file://{tmp_path}/vault"), History(tmp_path, random.Random(1))
+    vault, history = OfflineVault(f"file://{tmp_path}/vault"), History(tmp_path, random.Random(1))
     history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
     history.write((int(Kind.CREATE_TABLE), 1, "t1", "d", "orders", "id", {}))
     history.image(vault)
@@ -155,7 +155,7 @@ def test_results_report_the_gaps_that_affect_them(tmp_path):
 
 
 def test_drill_reports_gaps(tmp_path):
-    vault, history = Vault(f"file://{tmp_path}/vault"), History(tmp_path / "server", random.Random(1))
+    vault, history = OfflineVault(f"file://{tmp_path}/vault"), History(tmp_path / "server", random.Random(1))
     history.write((int(Kind.CREATE_DATABASE), "d", "shop"))
     for table_id, name in ((1, "orders"), (2, "notes")):
         history.write((int(Kind.CREATE_TABLE), table_id, f"t{table_id}", "d", name, "id", {}))

@@ -8,12 +8,20 @@ from rewinddb.backup.vaults.copying import copy_vault
 from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_segment
 from rewinddb.backup.vaults.plan import StopPoint, plan_restore
 from rewinddb.backup.vaults.segment_reader import SegmentReader
-from rewinddb.backup.vaults.vault import NotInVault, Vault
+from rewinddb.backup.vaults.vault import NotInVault
 from rewinddb.backup.vaults.vault_contents import list_segments, read_segment
 from rewinddb.model.effect import encode
 from rewinddb.model.errors import UnfitArchive
 from tests.backup.faults import make_faulty
-from tests.backup.vault_kit import corrupt_object, image_at, new_vault, no_progress, put_image, put_segment
+from tests.backup.vault_kit import (
+    OfflineVault,
+    corrupt_object,
+    image_at,
+    new_vault,
+    no_progress,
+    put_image,
+    put_segment,
+)
 
 
 @pytest.fixture
@@ -30,7 +38,7 @@ def merge(vault, first, last):
     vault.delete_many(parts)
 
 
-class Compacted(Vault):
+class Compacted(OfflineVault):
     """Its segments are merged just before the first of them is read."""
 
     is_merged = False
@@ -38,8 +46,8 @@ class Compacted(Vault):
     def get_stored(self, name, expected=None):
         if name.startswith("log/") and not self.is_merged:
             self.is_merged = True
-            merge(Vault(self.url), 1, 6)
-            merge(Vault(self.url), 7, 12)
+            merge(OfflineVault(self.url), 1, 6)
+            merge(OfflineVault(self.url), 7, 12)
         return super().get_stored(name, expected)
 
 
@@ -87,6 +95,6 @@ def test_verification_accepts_segments_that_are_merged_meanwhile(vault, monkeypa
 
 
 def test_copy_takes_the_segments_that_replaced_the_listed_ones(vault):
-    target = Vault("memory://copy")
+    target = OfflineVault("memory://copy")
     copy_vault(Compacted(vault.url), target, no_progress)
     assert [(one.first_index, one.last_index) for one in list_segments(target)] == [(1, 6), (7, 12)]

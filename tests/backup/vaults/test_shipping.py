@@ -18,7 +18,7 @@ from rewinddb.backup.vaults.sealing import ZSTD, Keyring, UnknownKey, new_key
 from rewinddb.backup.vaults.segment_listing import MAX_LATE_WRITE_MS, REFRESH_INTERVAL_S
 from rewinddb.backup.vaults.segment_ranges import covered_segments, gaps_between
 from rewinddb.backup.vaults.shipping import LastSegmentMissing, ShippedSegment, Shipper
-from rewinddb.backup.vaults.vault import Vault, VaultUnavailable
+from rewinddb.backup.vaults.vault import VaultUnavailable
 from rewinddb.backup.vaults.vault_contents import list_contents, list_marks, list_segments, mark_name, read_segment
 from rewinddb.model.effect import PUT_ROW, PUT_ROWS, encode
 from rewinddb.model.errors import UnfitArchive
@@ -26,7 +26,15 @@ from rewinddb.model.packed_rows import pack_rows
 from rewinddb.wal.log_tail import EntriesGone, Known
 from rewinddb.wal.record import Kind, Record
 from tests.backup.faults import READS, WRITES, Killed, at_operation, make_faulty
-from tests.backup.vault_kit import corrupt_object, new_vault, objects, put_segment, replace_stored, segment_name
+from tests.backup.vault_kit import (
+    OfflineVault,
+    corrupt_object,
+    new_vault,
+    objects,
+    put_segment,
+    replace_stored,
+    segment_name,
+)
 
 names = count()
 
@@ -119,11 +127,11 @@ def shipped_entries(vault):
 @pytest.mark.parametrize("encrypted", [False, True])
 def test_log_is_archived_and_resumed(url, log, encrypted):
     keyring = Keyring([new_key()]) if encrypted else None
-    vault = Vault(url, keyring=keyring)
+    vault = OfflineVault(url, keyring=keyring)
     ship_all(begun(vault, log), log)
     assert shipped_entries(vault) == 20
     log.write(5)
-    again = shipper_to(Vault(url, keyring=keyring), log)
+    again = shipper_to(OfflineVault(url, keyring=keyring), log)
     again.begin(True, 0, log.known)
     assert again.shipped_index == 20
     ship_all(again, log)
@@ -135,7 +143,9 @@ def test_any_single_fault_is_recovered_from(url, log, kind):
     """Each operation in turn fails once. Nothing is lost, duplicated or miscounted."""
     for number in operations(url, 40):
         place = place_for(url)
-        vault = make_faulty(Vault(place), at_operation(number, kind, READS if kind == "flip" else WRITES + READS))
+        vault = make_faulty(
+            OfflineVault(place), at_operation(number, kind, READS if kind == "flip" else WRITES + READS)
+        )
         shipper = shipper_to(vault, log)
         for _ in range(40):
             try:
@@ -143,8 +153,8 @@ def test_any_single_fault_is_recovered_from(url, log, kind):
                 ship_all(shipper, log)
                 break
             except (VaultUnavailable, UnfitArchive):
-                assert shipped_entries(Vault(place)) >= shipper.shipped_index
-        assert shipper.shipped_index == shipped_entries(Vault(place)) == 20
+                assert shipped_entries(OfflineVault(place)) >= shipper.shipped_index
+        assert shipper.shipped_index == shipped_entries(OfflineVault(place)) == 20
 
 
 @pytest.mark.parametrize("kind", ["kill", "killed"])
@@ -152,7 +162,7 @@ def test_next_process_resumes_after_a_crash_at_any_point(url, log, kind):
     for number in operations(url, 60):
         place = place_for(url)
         keyring = Keyring([new_key()])
-        vault = make_faulty(Vault(place, keyring=keyring), at_operation(number, kind))
+        vault = make_faulty(OfflineVault(place, keyring=keyring), at_operation(number, kind))
         counted = 0
         try:
             shipper = begun(vault, log)
@@ -160,7 +170,7 @@ def test_next_process_resumes_after_a_crash_at_any_point(url, log, kind):
                 counted = shipped.last_index
         except Killed:
             pass
-        after = Vault(place, keyring=keyring)
+        after = OfflineVault(place, keyring=keyring)
         assert shipped_entries(after) >= counted
         ship_all(begun(after, log), log)
         after.sweep("log")
@@ -169,7 +179,7 @@ def test_next_process_resumes_after_a_crash_at_any_point(url, log, kind):
 
 @pytest.mark.parametrize("keys", [[], [new_key()]])
 def test_packed_rows_are_not_compressed_again(tmp_path, keys):
-    vault, log = Vault(f"file://{tmp_path}/vault", keyring=Keyring(keys)), Log()
+    vault, log = OfflineVault(f"file://{tmp_path}/vault", keyring=Keyring(keys)), Log()
     rows = pack_rows([b"%06d" % at for at in range(500)], [b'{"id":%d}' % at for at in range(500)])
     log.records = [
         Record(int(Kind.ENTRY), 1, 1, encode([(PUT_ROWS, 7, rows)], 1000)),
@@ -184,24 +194,24 @@ def test_packed_rows_are_not_compressed_again(tmp_path, keys):
 
 
 def test_other_history_is_refused(url, log):
-    ship_all(begun(Vault(url), log), log)
+    ship_all(begun(OfflineVault(url), log), log)
     younger = Log()
     younger.write(10)
     with pytest.raises(HistoryMismatch):
-        begun(Vault(url), younger)
+        begun(OfflineVault(url), younger)
     other = Log()
     other.write(19)
     other.records.append(Record(int(Kind.ENTRY), 2, 20, encode([], 1)))
     with pytest.raises(HistoryMismatch):
-        shipper_to(Vault(url), other).begin(True, 0, other.known)
+        shipper_to(OfflineVault(url), other).begin(True, 0, other.known)
     with pytest.raises(UnfitArchive, match="belongs to the cluster"):
-        Shipper(Vault(url), log, "c2", Time().ms, Time()).begin(False, 0, log.known)
+        Shipper(OfflineVault(url), log, "c2", Time().ms, Time()).begin(False, 0, log.known)
 
 
 @pytest.mark.parametrize("is_same", [True, False])
 def test_identical_entries_from_an_earlier_process_count(url, is_same):
     """Sealing the same entries again gives different bytes."""
-    vault, log, other = Vault(url, keyring=Keyring([new_key()])), Log(), Log()
+    vault, log, other = OfflineVault(url, keyring=Keyring([new_key()])), Log(), Log()
     log.write(3)
     other.write(3)
     shipper, earlier = begun(vault, log), begun(vault, other)
@@ -221,7 +231,7 @@ def test_identical_entries_from_an_earlier_process_count(url, is_same):
 
 def test_truncated_segment_is_rewritten(tmp_path, log):
     """An interrupted copy leaves one, and the WAL still has all its entries."""
-    vault, place = Vault(f"file://{tmp_path}/vault"), tmp_path / "vault"
+    vault, place = OfflineVault(f"file://{tmp_path}/vault"), tmp_path / "vault"
     shipper = begun(vault, log)
     ship_all(shipper, log)
 
@@ -242,7 +252,7 @@ def test_truncated_segment_is_rewritten(tmp_path, log):
 
 
 def test_partial_segment_of_this_attempt_is_rewritten(tmp_path, log):
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     shipper = begun(vault, log)
     shipper.ship(log.known)
     whole = vault._open
@@ -271,14 +281,14 @@ def test_partial_segment_of_this_attempt_is_rewritten(tmp_path, log):
 
 def test_location_without_its_label_is_not_a_new_vault(url, log):
     with pytest.raises(VaultUnavailable, match="mounted"):
-        shipper_to(Vault(url), log).begin(True, 0, log.known)
+        shipper_to(OfflineVault(url), log).begin(True, 0, log.known)
 
 
 @pytest.mark.parametrize("is_writing", [False, True])
 def test_writes_to_an_unmounted_vault_do_not_count(tmp_path, log, is_writing):
     """A volume that is unmounted between or during writes has no gap once it returns."""
     place, elsewhere = tmp_path / "vault", tmp_path / "elsewhere"
-    vault = Vault(f"file://{place}")
+    vault = OfflineVault(f"file://{place}")
     shipper = begun(vault, log)
     shipper.ship(log.known)
     counted = shipper.shipped_index
@@ -302,16 +312,16 @@ def test_writes_to_an_unmounted_vault_do_not_count(tmp_path, log, is_writing):
         place.rename(tmp_path / "mount point")
     assert not place.exists()
     elsewhere.rename(place)
-    again = shipper_to(Vault(f"file://{place}"), log)
+    again = shipper_to(OfflineVault(f"file://{place}"), log)
     again.begin(True, 0, log.known)
     ship_all(again, log)
-    assert shipped_entries(Vault(f"file://{place}")) == 20
+    assert shipped_entries(OfflineVault(f"file://{place}")) == 20
 
 
 @pytest.mark.parametrize("is_quiet", [False, True])
 def test_older_copy_of_the_vault_is_refilled(tmp_path, log, is_quiet):
     """This happens before the next mark, which would hide the missing entries."""
-    place, vault = tmp_path / "vault", Vault(f"file://{tmp_path}/vault")
+    place, vault = tmp_path / "vault", OfflineVault(f"file://{tmp_path}/vault")
     shipper = begun(vault, log)
     for _ in range(3):
         shipper.ship(log.known)
@@ -334,7 +344,7 @@ def test_older_copy_of_the_vault_is_refilled(tmp_path, log, is_quiet):
 def test_merge_of_the_newest_segment_is_no_loss(url):
     log, time = Log(), Time()
     log.write(MIN_MERGE_SEGMENTS)
-    vault = Vault(place_for(url))
+    vault = OfflineVault(place_for(url))
     shipper = begun(vault, log, time=time, slice_bytes=10)
     ship_all(shipper, log)
     for _ in range(3):
@@ -359,12 +369,12 @@ LOSSES = {
 def test_lost_segments_in_the_middle_are_repaired(tmp_path, befell):
     log, time = Log(), Time()
     log.write(MIN_MERGE_SEGMENTS + 5)
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     shipper = begun(vault, log, time=time, slice_bytes=10)
     ship_all(shipper, log)
     assert shipper.mend(log.known) is None
     for at in (3, 4, 30):
-        path = tmp_path / "vault" / list_segments(Vault(vault.url))[at - (befell == "deleted" and at > 3)].name
+        path = tmp_path / "vault" / list_segments(OfflineVault(vault.url))[at - (befell == "deleted" and at > 3)].name
         content = LOSSES[befell](path.read_bytes())
         path.unlink() if content is None else path.write_bytes(content)
     for _ in range(6):
@@ -380,7 +390,7 @@ def test_lost_segments_in_the_middle_are_repaired(tmp_path, befell):
 
 
 def test_only_entries_in_the_wal_are_repaired(tmp_path, log):
-    vault, time = Vault(f"file://{tmp_path}/vault"), Time()
+    vault, time = OfflineVault(f"file://{tmp_path}/vault"), Time()
     shipper = begun(vault, log, time=time, slice_bytes=10)
     ship_all(shipper, log)
     for piece in list_segments(vault)[4:12]:  # entries 5 to 12
@@ -402,10 +412,10 @@ def test_undecryptable_segment_is_neither_replaced_nor_merged(tmp_path):
     """It may hold another history. Archiving continues."""
     log, old = Log(), Keyring([new_key()])
     log.write(MIN_MERGE_SEGMENTS)
-    vault = Vault(f"file://{tmp_path}/vault", keyring=old)
+    vault = OfflineVault(f"file://{tmp_path}/vault", keyring=old)
     shipper = begun(vault, log, slice_bytes=10)
     ship_all(shipper, log)
-    foreign = Vault(vault.url, keyring=Keyring([new_key()]))
+    foreign = OfflineVault(vault.url, keyring=Keyring([new_key()]))
     piece = list_segments(vault)[5]
     text = vault.get(piece.name)
     vault.delete(piece.name)
@@ -423,7 +433,7 @@ def test_undecryptable_segment_is_neither_replaced_nor_merged(tmp_path):
 
 def test_vault_whose_newest_segment_is_undecryptable_is_left_alone(url, log):
     """Even the same entries are not rewritten, since the existing object may hold another history."""
-    vault, other = (Vault(url, keyring=Keyring([new_key()])) for _ in range(2))
+    vault, other = (OfflineVault(url, keyring=Keyring([new_key()])) for _ in range(2))
     shipper, late = begun(vault, log, slice_bytes=10_000), begun(other, log, slice_bytes=10_000)
     shipper.ship(log.known)
     [piece] = list_segments(vault)
@@ -436,7 +446,7 @@ def test_vault_whose_newest_segment_is_undecryptable_is_left_alone(url, log):
 
 
 def test_log_is_archived_from_the_start_if_all_segments_are_damaged(url, log):
-    vault = Vault(url)
+    vault = OfflineVault(url)
     shipper = begun(vault, log, slice_bytes=10_000)
     shipper.ship(log.known)
     [piece] = list_segments(vault)
@@ -449,7 +459,7 @@ def test_log_is_archived_from_the_start_if_all_segments_are_damaged(url, log):
 def test_damaged_start_is_rewritten_from_where_the_vault_began(url):
     log = Log(first=50)
     log.write(10)
-    vault = Vault(url)
+    vault = OfflineVault(url)
     shipper = shipper_to(vault, log, slice_bytes=10_000)
     shipper.begin(False, 49, log.known)
     shipper.ship(log.known)
@@ -465,7 +475,7 @@ def test_damaged_start_is_rewritten_from_where_the_vault_began(url):
 def test_archiving_resumes_after_a_gap(url):
     log = Log(first=50)
     log.write(10)
-    shipper = begun(Vault(url), log)
+    shipper = begun(OfflineVault(url), log)
     with pytest.raises(EntriesGone):
         shipper.ship(log.known)
     shipper.skip_to(50)
@@ -474,7 +484,7 @@ def test_archiving_resumes_after_a_gap(url):
 
 
 def test_mark_replaces_the_previous_one(url, log):
-    vault = Vault(url)
+    vault = OfflineVault(url)
     shipper = begun(vault, log)
     shipper.mark(20, 5000)
     assert list_marks(vault) == ()
@@ -491,27 +501,27 @@ def test_merging_leaves_a_contiguous_chain_at_every_step(url, kind):
     log.write(MIN_MERGE_SEGMENTS + 5)
     for number in operations(url, 2 if kind is None else 9):
         place = place_for(url)
-        ship_all(begun(Vault(place), log, slice_bytes=10), log)
+        ship_all(begun(OfflineVault(place), log, slice_bytes=10), log)
         time = Time()
         fault = (lambda name: None) if kind is None else at_operation(number, kind, WRITES)
-        vault = make_faulty(Vault(place), fault)
+        vault = make_faulty(OfflineVault(place), fault)
         shipper = begun(vault, log, time=time)
         for _ in range(4):
             try:
                 shipper.merge()
             except (Killed, VaultUnavailable):
-                shipper = begun(Vault(place), log, time=time)
+                shipper = begun(OfflineVault(place), log, time=time)
             time.s += REMOVAL_DELAY_S
-            assert shipped_entries(Vault(place)) == MIN_MERGE_SEGMENTS + 5
+            assert shipped_entries(OfflineVault(place)) == MIN_MERGE_SEGMENTS + 5
         for _ in range(3):
             shipper.merge()
             time.s += REMOVAL_DELAY_S
-        assert len(list_segments(Vault(place))) == 1
+        assert len(list_segments(OfflineVault(place))) == 1
 
 
 def merged_log(url):
     """Many small segments and their merge."""
-    log, time, vault = Log(), Time(), Vault(url)
+    log, time, vault = Log(), Time(), OfflineVault(url)
     log.write(MIN_MERGE_SEGMENTS)
     shipper = begun(vault, log, time=time, slice_bytes=10)
     ship_all(shipper, log)
@@ -533,7 +543,7 @@ def test_damaged_merged_segment_is_recreated_from_its_parts(url, befell):
 
 
 def test_parts_are_kept_beside_an_undecryptable_merged_segment(url):
-    vault = Vault(url, keyring=Keyring([new_key()]))
+    vault = OfflineVault(url, keyring=Keyring([new_key()]))
     log, time = Log(), Time()
     log.write(MIN_MERGE_SEGMENTS)
     shipper = begun(vault, log, time=time, slice_bytes=10)
@@ -541,7 +551,7 @@ def test_parts_are_kept_beside_an_undecryptable_merged_segment(url):
     merged = shipper.merge()
     text = vault.get(merged.name)
     vault.delete(merged.name)
-    Vault(url, keyring=Keyring([new_key()])).put(merged.name, text)
+    OfflineVault(url, keyring=Keyring([new_key()])).put(merged.name, text)
     stored = vault.get_stored(merged.name)
     for _ in range(6):
         shipper.merge()
@@ -575,7 +585,7 @@ def test_segments_of_two_servers_are_not_merged(url):
     log = Log()
     log.write(MIN_MERGE_SEGMENTS)
     log.records[7] = log.records[7]._replace(raft_term=2)
-    vault = Vault(url)
+    vault = OfflineVault(url)
     shipper = begun(vault, log, slice_bytes=10)
     ship_all(shipper, log)
     assert shipper.merge() is None and len(list_segments(vault)) == MIN_MERGE_SEGMENTS
@@ -593,7 +603,7 @@ def go_on(log, raft_term, entries):
 @pytest.mark.parametrize("late_entries", [1, 2, 9])
 def test_late_segment_of_a_former_lease_holder_is_deleted(url, log, late_entries):
     """A request to S3 was in flight during a takeover. Its segment would fail the new holder's next start."""
-    vault, mine = Vault(url), go_on(log, 3, 5)
+    vault, mine = OfflineVault(url), go_on(log, 3, 5)
     former = begun(vault, log, slice_bytes=1000)
     ship_all(former, log)
     heir = shipper_to(vault, mine)
@@ -601,7 +611,7 @@ def test_late_segment_of_a_former_lease_holder_is_deleted(url, log, late_entries
     ship_all(heir, mine)
     log.records = go_on(log, 2, late_entries).records
     ship_all(former, log)
-    again = shipper_to(Vault(url), mine)
+    again = shipper_to(OfflineVault(url), mine)
     if late_entries > 5:
         with pytest.raises(HistoryMismatch):
             again.begin(True, 0, mine.known)
@@ -612,7 +622,7 @@ def test_late_segment_of_a_former_lease_holder_is_deleted(url, log, late_entries
 
 
 def test_segments_of_another_cluster_are_not_merged(url):
-    vault, log = Vault(url), Log()
+    vault, log = OfflineVault(url), Log()
     log.write(MIN_MERGE_SEGMENTS + 5)
     shipper = begun(vault, log, slice_bytes=10)
     ship_all(shipper, log)
@@ -655,7 +665,7 @@ class Turn:
 
 
 def test_nothing_is_written_or_deleted_without_the_lease(url):
-    vault, time, log = Vault(url), Time(), Log()
+    vault, time, log = OfflineVault(url), Time(), Log()
     log.write(MIN_MERGE_SEGMENTS + 5)
     turn = Turn(vault)
     shipper = Shipper(vault, log, "c1", time.ms, time, 10, turn)
@@ -675,7 +685,7 @@ def test_nothing_is_written_or_deleted_without_the_lease(url):
 
 
 def test_only_the_lease_holder_deletes_late_segments(url, log):
-    vault, mine, time = Vault(url), go_on(log, 3, 5), Time()
+    vault, mine, time = OfflineVault(url), go_on(log, 3, 5), Time()
     turn = Turn(vault)
     former = begun(vault, log, slice_bytes=1000)
     ship_all(former, log)
@@ -689,7 +699,7 @@ def test_only_the_lease_holder_deletes_late_segments(url, log):
 
 
 def test_late_segment_is_kept_while_its_counterpart_is_damaged(url, log):
-    vault, mine = Vault(url), go_on(log, 3, 5)
+    vault, mine = OfflineVault(url), go_on(log, 3, 5)
     former = begun(vault, log, slice_bytes=1000)
     ship_all(former, log)
     heir = shipper_to(vault, mine, slice_bytes=1000)
@@ -707,7 +717,7 @@ def test_late_segment_is_kept_while_its_counterpart_is_damaged(url, log):
 
 def test_old_history_is_kept(url, log):
     """Versions without leases let two servers write to one vault."""
-    vault, mine = Vault(url), go_on(log, 3, 5)
+    vault, mine = OfflineVault(url), go_on(log, 3, 5)
     ship_all(begun(vault, log), log)
     for part in (mine, go_on(log, 2, 5), go_on(mine, 4, MAX_LATE_WRITE_MS // 1000 + 1)):
         shipper = shipper_to(vault, part, slice_bytes=1 << 20)
@@ -814,7 +824,7 @@ def test_larger_of_two_segments_with_the_same_end_is_checked(log):
 
 
 def test_segment_that_does_not_read_back_is_removed(log):
-    class Spoiling(Vault):
+    class Spoiling(OfflineVault):
         def put_stored(self, name, stored, *more):
             super().put_stored(name, stored[:-1], *more)
 
@@ -934,7 +944,7 @@ def test_unreadable_segment_does_not_block_later_merges(few, log, befell):
     name = segment_name(1, 2).name
     if befell == "locked":
         few.delete(name)
-        put_segment(Vault(few.url, keyring=Keyring([new_key()])), 1, 2)
+        put_segment(OfflineVault(few.url, keyring=Keyring([new_key()])), 1, 2)
     else:
         corrupt_object(few, name) if befell == "damaged" else replace_stored(few, name, b"")
     shipper = shipper_to(few, log)

@@ -7,10 +7,10 @@ import pytest
 
 from rewinddb.backup.vaults import vault as module
 from rewinddb.backup.vaults.sealing import digest
-from rewinddb.backup.vaults.vault import DamagedLabel, NotInVault, Vault, VaultUnavailable
+from rewinddb.backup.vaults.vault import DamagedLabel, NotInVault, VaultUnavailable
 from rewinddb.model.errors import BadSetting, UnfitArchive
 from tests.backup.faults import make_faulty
-from tests.backup.vault_kit import CLUSTER, corrupt_object, new_vault, objects, replace_stored
+from tests.backup.vault_kit import CLUSTER, OfflineVault, corrupt_object, new_vault, objects, replace_stored
 
 PAUSES_S = (0.25, 4.0)
 CALLS = {
@@ -34,7 +34,7 @@ def slept(monkeypatch):
 def test_failure_is_retried_on_a_new_connection(slept, what, failures):
     new_vault().put("log/a", b"entries")
     opened, faults = [], ["before"] * failures
-    vault = Vault("memory://small", lambda: opened.append(1), retry_delays_s=PAUSES_S)
+    vault = OfflineVault("memory://small", lambda: opened.append(1), retry_delays_s=PAUSES_S)
     make_faulty(vault, lambda name: faults.pop() if faults else None)
     opened.clear()
     if failures > len(PAUSES_S):
@@ -78,7 +78,7 @@ def test_stale_failure_keeps_the_new_connection():
             return "before"
         return kind
 
-    vault = make_faulty(Vault("memory://small", lambda: opened.append(1)), fault)
+    vault = make_faulty(OfflineVault("memory://small", lambda: opened.append(1)), fault)
     opened.clear()
     with pytest.raises(VaultUnavailable):
         vault.exists("log/a")
@@ -87,7 +87,7 @@ def test_stale_failure_keeps_the_new_connection():
 
 def test_url_with_a_password_is_rejected():
     with pytest.raises(BadSetting, match="password"):
-        Vault("memory://ann:secret@small")
+        OfflineVault("memory://ann:secret@small")
 
 
 @pytest.mark.parametrize("name", ["", "/a", "a/", "a//b", "a b", "..", "log/../../a", "../a.part-1", "a\n"])
@@ -105,7 +105,7 @@ def test_listing_is_sorted_and_sweep_removes_only_partial_uploads(tmp_path):
     for name in ("c", "inner/d", "a", "copy of a", *unfinished):
         (log / name).write_text(name)
     (tmp_path / "other.part-3").touch()
-    vault = Vault(f"file://{tmp_path}/")
+    vault = OfflineVault(f"file://{tmp_path}/")
     assert vault.names("log") == [("log/a", 1), ("log/c", 1), ("log/inner/d", 7)]
     assert (vault.sweep("log"), vault.sweep("log")) == (3, 0)
     left = sorted(path.name for path in tmp_path.rglob("*") if path.is_file())
@@ -150,5 +150,5 @@ def test_label_is_unencrypted_and_unique():
 def test_any_permission_for_others_gives_a_warning(tmp_path, mode):
     (tmp_path / "vault").mkdir()
     (tmp_path / "vault").chmod(0o2000 | mode)
-    warning = Vault(f"file://{tmp_path}/vault").permissions_warning()
+    warning = OfflineVault(f"file://{tmp_path}/vault").permissions_warning()
     assert f"(mode {mode:04o})" in warning if mode & 0o077 else warning == ""

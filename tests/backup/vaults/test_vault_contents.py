@@ -12,7 +12,6 @@ from msgspec import to_builtins
 from rewinddb.backup.vaults.inventory import list_vault
 from rewinddb.backup.vaults.plan import IdleMark
 from rewinddb.backup.vaults.sealing import Keyring, UnknownKey, new_key, seal
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import (
     VaultContents,
     check_keys,
@@ -24,13 +23,22 @@ from rewinddb.backup.vaults.vault_contents import (
     unfinished_images,
 )
 from tests.backup.random_history import History
-from tests.backup.vault_kit import new_vault, objects, put_block, put_image, put_segment, replace_stored, segment_name
+from tests.backup.vault_kit import (
+    OfflineVault,
+    new_vault,
+    objects,
+    put_block,
+    put_image,
+    put_segment,
+    replace_stored,
+    segment_name,
+)
 
 
 @pytest.fixture
 def vault(tmp_path):
     """A base backup and the log after it."""
-    vault, history = Vault(f"file://{tmp_path}/vault"), History(tmp_path / "server", random.Random(1))
+    vault, history = OfflineVault(f"file://{tmp_path}/vault"), History(tmp_path / "server", random.Random(1))
     vault.claim("c1", 1)
     history.steps(10)
     history.image(vault)
@@ -127,7 +135,7 @@ def test_missing_or_resized_blocks_are_reported():
 
 def test_missing_key_is_reported_even_beside_a_damaged_image():
     vault = new_vault()
-    put_image(Vault(vault.url, keyring=Keyring([new_key()])), 1)
+    put_image(OfflineVault(vault.url, keyring=Keyring([new_key()])), 1)
     vault.put("images/torn/manifest", b"")
     with pytest.raises(UnknownKey):
         list_contents(vault)
@@ -160,7 +168,7 @@ def test_newest_object_decides_which_key_writers_need(images, log, is_refused):
     mine, other = Keyring([new_key()]), Keyring([new_key()])
     gone = []
 
-    class Losing(Vault):
+    class Losing(OfflineVault):
         def names(self, folder):
             return sorted([*super().names(folder), *((name, 99) for name in gone if name.startswith(folder))])
 

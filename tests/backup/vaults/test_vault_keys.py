@@ -30,12 +30,13 @@ from rewinddb.backup.vaults.sealing import (
     new_key,
     unseal,
 )
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import list_contents
+from rewinddb.backup.vaults.writers import OfflineTool, ServerJob
 from rewinddb.model.errors import BadSetting, UnfitArchive
 from tests.backup.random_history import CLUSTER
 from tests.backup.recovery.test_verify import history  # noqa: F401  (a fixture)
 from tests.backup.test_vault_jobs import Pipe
+from tests.backup.vault_kit import OfflineVault
 
 
 def no_progress(*_):
@@ -62,14 +63,16 @@ def take(history, tmp_path, vault, name="one"):  # noqa: F811
     """Takes a base backup with the worker's handler."""
     place = tmp_path / f"checkpoint-{name}"
     history.machine.checkpoint(place)
-    request = CaptureImage(vault=VaultRef(parse_access(vault), True), cluster_id=CLUSTER, label=None, data_dir=tmp_path)
+    request = CaptureImage(
+        vault=VaultRef(parse_access(vault), True), cluster_id=CLUSTER, label=None, writer=ServerJob(tmp_path)
+    )
     return vault_jobs.capture(request, Pipe(WriteImage(place, CaptureRequest(name, CLUSTER, 1, 5, "1"), hold=False)))
 
 
 @pytest.fixture
 def filled(history, tmp_path, key):  # noqa: F811
     """A vault with a base backup and some log."""
-    vault = open_vault(parse_access(access(tmp_path)))
+    vault = OfflineTool().attach(open_vault(parse_access(access(tmp_path))))
     vault.claim(CLUSTER, 1)
     history.steps(5)
     take(history, tmp_path, access(tmp_path))
@@ -99,7 +102,7 @@ def test_no_image_is_written_without_the_key(history, filled, tmp_path, key, bef
     before = files(tmp_path)
     with pytest.raises(UnknownKey, match=f"encrypted with key {key_id(key).hex()}.*\n?.*vault key --add"):
         take(history, tmp_path, access(tmp_path, **changes), "two")
-    common = {"vault": VaultRef(parse_access(access(tmp_path, **changes))), "data_dir": tmp_path}
+    common = {"vault": VaultRef(parse_access(access(tmp_path, **changes))), "writer": ServerJob(tmp_path)}
     for handler, request in (
         (vault_jobs.hold, SetHolds(**common, images=["one"], held=True)),
         (vault_jobs.expire, ExpireImages(**common, retention=RetentionPolicy(), now_ms=1)),
@@ -134,7 +137,7 @@ def test_appended_key_encrypts_and_both_keys_decrypt(history, filled, tmp_path, 
     (tmp_path / "key").write_bytes(key_line(key) + key_line(added))
     history.steps(3)
     take(history, tmp_path, access(tmp_path), "two")
-    vault = open_vault(parse_access(access(tmp_path)))
+    vault = OfflineTool().attach(open_vault(parse_access(access(tmp_path))))
     history.ship(vault)
     assert vault.get_stored("images/two/manifest")[6:14] == key_id(added)
     assert [image.image for image in list_contents(vault).images] == ["one", "two"]
@@ -153,12 +156,12 @@ def test_contents_are_unreadable_without_the_key(filled, tmp_path):
 
 def test_plain_vault_is_encrypted_once_it_has_a_key(history, tmp_path):  # noqa: F811
     plain = {"name": "main", "url": f"file://{tmp_path}/vault"}
-    Vault(plain["url"]).claim(CLUSTER, 1)
+    OfflineVault(plain["url"]).claim(CLUSTER, 1)
     history.steps(5)
     take(history, tmp_path, plain, "one")
     (tmp_path / "key").write_bytes(key_line(new_key()))
     take(history, tmp_path, access(tmp_path), "two")
-    vault = open_vault(parse_access(access(tmp_path)))
+    vault = OfflineTool().attach(open_vault(parse_access(access(tmp_path))))
     assert [image.image for image in list_contents(vault).images] == ["one", "two"]
     with pytest.raises(UnknownKey):
         take(history, tmp_path, plain, "three")
@@ -166,11 +169,11 @@ def test_plain_vault_is_encrypted_once_it_has_a_key(history, tmp_path):  # noqa:
 
 def test_copy_needs_the_key_at_the_target(filled, tmp_path):
     for keys in ([], [new_key()]):
-        target = Vault(f"file://{tmp_path}/far{len(keys)}", keyring=Keyring(keys))
+        target = OfflineVault(f"file://{tmp_path}/far{len(keys)}", keyring=Keyring(keys))
         with pytest.raises(UnknownKey):
             copy_vault(filled, target, no_progress)
         assert [path.name for path in (tmp_path / f"far{len(keys)}").rglob("*")] == ["vault.json"]
-    target = Vault(f"file://{tmp_path}/same", keyring=filled.keyring)
+    target = OfflineVault(f"file://{tmp_path}/same", keyring=filled.keyring)
     copy_vault(filled, target, no_progress)
     assert verify(target, "files", no_progress).problems == []
 
@@ -236,7 +239,7 @@ def test_undecryptable_image_does_not_count_for_retention(filled):
     """Otherwise older backups would be deleted."""
     images = list_contents(filled).images
     with pytest.raises(UnknownKey):
-        find_damaged(Vault(filled.url, keyring=Keyring([new_key()])), images, no_progress)
+        find_damaged(OfflineVault(filled.url, keyring=Keyring([new_key()])), images, no_progress)
     assert filled.names("checks") == []
 
 

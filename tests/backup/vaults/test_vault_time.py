@@ -8,12 +8,11 @@ from rewinddb.backup.images.expire import delete_images, expire
 from rewinddb.backup.vaults.manifest import ArchivedSegment, ImageManifest, SliceName, encode, encode_segment
 from rewinddb.backup.vaults.plan import IdleMark
 from rewinddb.backup.vaults.retention import DAY_MS, RetentionPolicy, StillRequired
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import list_segments, mark_name
 from rewinddb.backup.vaults.vault_time import listing_end_ms, log_end_ms, with_corrected_times
 from rewinddb.model.clock_steps import ClockStep, step_effects
 from rewinddb.model.effect import encode as batch
-from tests.backup.vault_kit import image_at, new_vault
+from tests.backup.vault_kit import OfflineVault, image_at, new_vault
 
 NOW_MS = 20_000 * DAY_MS
 HOUR_MS = DAY_MS // 24
@@ -33,7 +32,7 @@ def put_slice(vault, first, times):
 @pytest.fixture
 def vault(tmp_path):
     """Base backups of the last hours, and the log up to now."""
-    vault = Vault(f"file://{tmp_path}/vault")
+    vault = OfflineVault(f"file://{tmp_path}/vault")
     vault.claim("c", 1)
     for index in (10, 20, 30):
         vault.put(f"images/i{index}/manifest", encode(image(index, 4 - index // 10)))

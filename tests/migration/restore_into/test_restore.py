@@ -8,7 +8,6 @@ from rethinkdb import r
 
 from rewinddb.backup.recovery.restore_plan import plan_from_vault
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.dump.driver_client import MAX_ATTEMPTS, ConnectionParams, DriverSession
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.migration.restore_into import restore, target_tables
@@ -21,6 +20,7 @@ from rewinddb.model.errors import ToolFailed
 from rewinddb.model.keys import key_from_bytes, primary_key_bytes
 from rewinddb.model.selection import Selection, TableName
 from tests.backup.service.fake_server import FakeServer
+from tests.backup.vault_kit import OfflineVault
 from tests.migration.fake_remote_server import FakeRemoteServer
 from tests.whole_server import in_thread, whole_server
 
@@ -51,7 +51,7 @@ def vault(tmp_path, monkeypatch):
     world.add_vault()
     world.do("backups")
     world.shipped()
-    yield Vault(world.url("main"))
+    yield OfflineVault(world.url("main"))
     world.stop()
 
 

@@ -12,7 +12,6 @@ from rewinddb.app.point_in_time_server import PointInTimeOptions, serve_point_in
 from rewinddb.backup.recovery.restore_plan import plan_from_vault
 from rewinddb.backup.recovery.target_scan import NotFoundAtTarget
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.migration.restore_into.vault_tables import RebuiltRows, rebuilt_tables
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.row_digests import row_digest
@@ -22,6 +21,7 @@ from rewinddb.server.host.event_loop import RECURSION_LIMIT
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
+from tests.backup.vault_kit import OfflineVault
 
 
 def nothing(*_):
@@ -42,7 +42,7 @@ def source(world):
 
 
 def planned(world):
-    return plan_from_vault(Vault(world.url("main")), parse_recovery_target("latest", world.now_ms))
+    return plan_from_vault(OfflineVault(world.url("main")), parse_recovery_target("latest", world.now_ms))
 
 
 def test_rows_by_key_and_in_order(source):

@@ -8,7 +8,6 @@ from rethinkdb import r
 from rewinddb.backup.recovery import write_search
 from rewinddb.backup.recovery.history import OLDER_TABLES_UNKNOWN
 from rewinddb.backup.vaults.manifest import ArchivedSegment, SliceName, encode_segment
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.backup.vaults.vault_contents import list_segments
 from rewinddb.consensus.messages import EntryKind
 from rewinddb.model.clock_steps import CLOCK_STEPS, ClockStep, step_effects
@@ -17,6 +16,7 @@ from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from tests.backup.service.fake_server import SYSTEM
+from tests.backup.vault_kit import OfflineVault
 
 
 def fill(world, *vaults):
@@ -389,7 +389,7 @@ def test_history_queries_read_damaged_segment_locally(world):
     name = str(world.log.applied_index + 1)
     world.ask(r.table("t").get(5).update({"n": 1}))
     world.shipped()
-    newest = max(list_segments(Vault(world.url("main"))), key=lambda segment: segment.last_index)
+    newest = max(list_segments(OfflineVault(world.url("main"))), key=lambda segment: segment.last_index)
     damage(world, "main", newest.name)
     versions = world.ask(SYSTEM.table("history").get(["test", "t", 5]))["versions"]
     assert [version["row"] for version in versions] == [{"id": 5}, {"id": 5, "n": 1}]
@@ -441,7 +441,7 @@ def test_drop_after_gap_uses_name_from_vault(world):
 def test_entries_written_by_clone_are_ignored(world, has_both):
     """A server that was started from a copy of the data directory has archived its own entries."""
     fill(world, "main")
-    vault, index = Vault(world.url("main")), world.log.applied_index
+    vault, index = OfflineVault(world.url("main")), world.log.applied_index
     if has_both:
         world.ask(r.table("t").get(6).update({"n": 1}))
         world.shipped()

@@ -12,7 +12,6 @@ from rewinddb.backup.recovery.target_scan import NotFoundAtTarget
 from rewinddb.backup.service.time_travel import rebuild_jobs
 from rewinddb.backup.service.time_travel.rows import PointInTimeRows, open_storage
 from rewinddb.backup.vaults.access import access_for_url
-from rewinddb.backup.vaults.vault import Vault
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import NoSpace
@@ -32,6 +31,7 @@ from tests.backup.scripted_history import (
     put_packed,
     put_row,
 )
+from tests.backup.vault_kit import OfflineVault
 from tests.storage.scans import index_entries
 
 FIELD_V = {"function": [69, [[2, [1]], [170, [[10, [1]], "v"]]]], "multi": False, "geo": False}
@@ -122,7 +122,7 @@ def test_tables_may_come_from_different_sources(tmp_path):
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_tables_match_model(tmp_path, seed):
-    history = random_history(tmp_path, Vault(f"file://{tmp_path}/vault"), seed, entries=200)
+    history = random_history(tmp_path, OfflineVault(f"file://{tmp_path}/vault"), seed, entries=200)
     vault = access_for_url(f"file://{tmp_path}/vault").as_plain()
     for index in history.rng.sample(range(150, 200), 3):
         job = {"to": f"index:{index}", "now_ms": 0, "vault": vault}
@@ -147,7 +147,7 @@ def test_tables_match_model(tmp_path, seed):
 
 
 def test_rows_are_readable_by_key_and_index(tmp_path):
-    history = random_history(tmp_path, Vault(f"file://{tmp_path}/vault"), 6, entries=200)
+    history = random_history(tmp_path, OfflineVault(f"file://{tmp_path}/vault"), 6, entries=200)
     vault = access_for_url(f"file://{tmp_path}/vault").as_plain()
     index = next(at for at in range(199, 0, -1) if any(one.indexes for one in history.states[at].tables.values()))
     job = {"to": f"index:{index}", "now_ms": 0, "vault": vault}
@@ -169,7 +169,7 @@ def test_rows_are_readable_by_key_and_index(tmp_path):
 
 
 def test_full_rebuild_matches_model(tmp_path):
-    history = random_history(tmp_path, Vault(f"file://{tmp_path}/vault"), 5, entries=200)
+    history = random_history(tmp_path, OfflineVault(f"file://{tmp_path}/vault"), 5, entries=200)
     vault = access_for_url(f"file://{tmp_path}/vault").as_plain()
     index = next(at for at in range(199, 0, -1) if any(one.indexes for one in history.states[at].tables.values()))
     folder, then = tmp_path / "then", history.states[index]
@@ -190,7 +190,7 @@ def test_full_rebuild_matches_model(tmp_path):
 
 
 def test_rebuild_is_refused_without_free_space(tmp_path, monkeypatch):
-    history = random_history(tmp_path, Vault(f"file://{tmp_path}/vault"), 4, entries=50)
+    history = random_history(tmp_path, OfflineVault(f"file://{tmp_path}/vault"), 4, entries=50)
     [table_id, *_] = history.model.tables
     folder = tmp_path / "copy"
     job = {"to": "latest", "now_ms": 0, "vault": access_for_url(f"file://{tmp_path}/vault").as_plain()}

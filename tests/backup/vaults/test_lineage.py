@@ -2,7 +2,7 @@
 
 import pytest
 
-from rewinddb.app.new_cluster.lineage import AmbiguousLineage, ClusterArchive, cluster_location, current_archive
+from rewinddb.backup.vaults.lineage import AmbiguousLineage, ClusterArchive, cluster_location, current_archive
 
 URL = "s3://b/prod"
 A, B, C = "aaaaaaaa-1", "bbbbbbbb-2", "cccccccc-3"

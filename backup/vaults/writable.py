@@ -1,0 +1,82 @@
+"""The only type through which a vault's objects can be written or deleted.
+
+Invariant: every write is preceded by a call of its `WritePermit`. `writers` has the permits of jobs and tools, and
+`lease.WriterLease` is that of the log archiver.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from operator import methodcaller
+from typing import Protocol
+
+from rewinddb.backup.stores.store import PARTIAL_MARKER, ObjectStore
+from rewinddb.backup.vaults.sealing import seal
+from rewinddb.backup.vaults.vault import Vault
+from rewinddb.model.errors import UnfitArchive
+
+
+class WritePermit(Protocol):
+    def confirm(self) -> None:
+        """Raises LeaseHeld unless its holder may write now."""
+
+
+class WritableVault(Vault):
+    """An open vault with the permit to write to it. Each method also raises the errors of the permit."""
+
+    def __init__(self, vault: Vault, permit: WritePermit) -> None:
+        vars(self).update(vars(vault))
+        self.permit = permit
+
+    def put(self, name: str, content: bytes, threads: int = 0) -> tuple[str, int]:
+        """Seals and stores an object, and returns its stored hash and size. Never overwrites."""
+        sealed = seal(name, content, self.keyring, self.level, threads)
+        self.put_stored(name, sealed.stored)
+        return sealed.sha256, len(sealed.stored)
+
+    def put_stored(self, name: str, stored: bytes, sync_directory: bool = True, is_new: bool = False) -> None:
+        """Stores sealed bytes. Unless `sync_directory`, a power loss before `sync` may lose the object.
+
+        `is_new` states that nobody else writes this name, which saves a remote store the request that checks it.
+        """
+        path = self._path(name)
+
+        def put(store: ObjectStore) -> None:
+            if (is_new and not store.traits.is_local) or store.size(path) is None:
+                store.write(path, stored, sync_directory)
+            elif store.read(path) != stored:
+                raise UnfitArchive(f"{name} exists in {self.url} with other content; objects are written once.")
+            elif sync_directory:  # retry of an upload that may have stopped before the directory was synced
+                store.sync(path.rpartition("/")[0])
+
+        self._write(f"write {name}", put)
+
+    def sync(self, directory: str) -> None:
+        """Makes the objects in a directory durable."""
+        self._write(f"sync {directory}", lambda store: store.sync(self._path(directory)))
+
+    def delete(self, name: str) -> None:
+        """Deletes an object if it exists."""
+        self._write(f"delete {name}", lambda store: store.delete(self._path(name)))
+
+    def delete_many(self, names: Iterable[str]) -> None:
+        """Deletes those of the objects that exist, in as few requests as the store allows."""
+        paths, limit = [(name, self._path(name)) for name in names], self.traits.max_deletes
+        for at in range(0, len(paths), limit):
+            batch = paths[at : at + limit]
+            self._write(f"delete {batch[0][0]}", methodcaller("delete", *(path for _, path in batch)))
+
+    def sweep(self, directory: str) -> int:
+        """Deletes the leftovers of interrupted uploads and returns their number."""
+        left = [name for name, _ in self._listed(directory) if PARTIAL_MARKER in name]
+        for name in left:
+            self.delete(name)
+        return len(left)
+
+    def delete_empty(self, directory: str) -> None:
+        """Recursively removes empty directories, including `directory` itself."""
+        self._write(f"remove {directory}", lambda store: store.delete_empty(self._path(directory)))
+
+    def _write(self, what: str, request: Callable[[ObjectStore], object]) -> None:
+        self.permit.confirm()
+        self._with_retries(what, request)
