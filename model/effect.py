@@ -86,6 +86,8 @@ _ENCODER: Final = msgspec.msgpack.Encoder()
 _PACKED_HEADER: Final = bytes((0x93, PACKED_FORMAT_VERSION))  # of an array of three items, in MessagePack
 _DECODER: Final = msgspec.msgpack.Decoder(tuple[int, int, list[tuple[Any, ...]]])
 _HEADER_DECODER: Final = msgspec.msgpack.Decoder(tuple[int, int, msgspec.Raw])
+_RAW_DECODER: Final = msgspec.msgpack.Decoder(tuple[int, int, list[msgspec.Raw]])
+_ROW_KINDS: Final = tuple(bytes((kind,)) for kind in (PUT_ROW, DELETE_ROW, PUT_ROWS))  # as encoded
 _MAX_BUFFER_BYTES: Final = 1 << 20  # larger buffers are not pooled
 
 
@@ -181,16 +183,15 @@ def packed_contents(effect: Effect) -> tuple[list[bytes], list[bytes]]:
 
 
 def has_row_effects(payload: bytes) -> bool:
-    """Whether a payload holds row effects, without decoding them. Raises Corrupt.
+    """Whether a payload holds row effects and nothing else, without decoding them. Raises Corrupt.
 
-    Only the first effect is checked: if it is a row effect, all are.
+    Only the first and the last effect are checked: an entry with rows has its other effects before or after them.
     """
     try:
-        effects = memoryview(_HEADER_DECODER.decode(payload)[2])
+        effects = _RAW_DECODER.decode(payload)[2]
     except UNDECODABLE as error:
         raise Corrupt(f"a log entry of {len(payload)} bytes is not a valid batch: {error}") from error
-    first = {0xDC: 3, 0xDD: 5}.get(effects[0], 1)  # skip the MessagePack array header
-    return len(effects) > first + 1 and effects[first + 1] in (PUT_ROW, DELETE_ROW, PUT_ROWS)
+    return bool(effects) and all(bytes(memoryview(one)[1:2]) in _ROW_KINDS for one in (effects[0], effects[-1]))
 
 
 def time_of(payload: bytes) -> int:

@@ -5,7 +5,7 @@ Terms use nothing else. `app/assembly` provides the implementations; tests use f
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Hashable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from typing import Any, Final, Protocol, TypeVar, cast
 
 from rewinddb.model.catalog import Catalog
@@ -14,12 +14,12 @@ from rewinddb.model.clocks import MonotonicSeconds, WallSeconds
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.origin import WritingQuery
+from rewinddb.reql.commit import RowBatch, Subscribe
 from rewinddb.reql.disk import Disk
 from rewinddb.reql.permissions import ADMIN, PermissionsCache
 from rewinddb.reql.profile import Trace
 from rewinddb.reql.responses import DoneCallback, Fibers
 from rewinddb.reql.traffic import TableCounters
-from rewinddb.reql.unique import UniqueChecks
 
 T = TypeVar("T")
 
@@ -62,24 +62,11 @@ class Data(RowReader, Protocol):
     def newest_soft(self) -> tuple[int, int]:
         """(log index, Raft term) of the newest soft write that was acknowledged; it may not be applied yet."""
 
-    @property
-    def reserved_tables(self) -> Collection[int]:
-        """The tables that an atomic query has reserved. Call `wait_until_writable` before writing to one."""
-
-    def wait_until_writable(self, table_id: int) -> None:
-        """Waits until the table's reservation has ended."""
-
-    def run_atomically(
-        self, execute: Callable[[Any], T], may_write: bool
-    ) -> tuple[T, Callable[[DoneCallback], object] | None]:
+    def run_atomically(self, execute: Callable[[Any], T], may_write: bool) -> tuple[T, Subscribe | None]:
         """Calls `execute(data)`, repeatedly after conflicts, and proposes all that it committed as one entry.
 
-        `data` reads one state and its own writes. Returns the last result, and what `promise` returned.
+        `data` reads one state and its own writes. Returns the last result, and how to wait for the entry.
         """
-
-    @property
-    def unique(self) -> UniqueChecks:
-        """Every write to a table with unique indexes must pass these checks, unless it is part of an atomic query."""
 
     def finish_unique(
         self, table_id: int, index_id: int, query: WritingQuery, pause: Callable[[float], None], may_read: bool
@@ -106,21 +93,31 @@ class Data(RowReader, Protocol):
         """
 
     def get_pending(self, table_id: int, key: bytes) -> bytes | None:
-        """Returns a row including all proposed writes. Leader only; the caller must `commit` before it yields."""
+        """Returns a row including all proposed writes. Leader only; call it with a batch open."""
 
     def get_pending_many(self, table_id: int, keys: Sequence[bytes]) -> list[bytes | None]:
         """`get_pending` for many keys."""
 
-    def commit(self, effects: list[Effect], durability: str, query: WritingQuery, new: int = 0) -> None:
-        """Appends the effects as one log entry. Returns once they are applied ("hard") or in the log ("soft").
+    def writing(self, table_id: int, query: WritingQuery, prepare: Callable[[], object] | None = None) -> RowBatch:
+        """Waits until a table may be written, and opens a batch for it. Raises TableDropped.
 
-        `new` is the number of rows that did not exist before.
+        `prepare` is called after each wait. It may yield, which the caller must not do until it commits the batch.
         """
 
-    def promise(
-        self, effects: list[Effect], durability: str, query: WritingQuery, new: int = 0
-    ) -> Callable[[DoneCallback], object] | None:
-        """Like `commit`, but returns a `begin(done)` to wait with, or None if there is nothing to wait for."""
+    def write_row(
+        self,
+        table_id: int,
+        key: bytes,
+        old: bytes | None,
+        new: bytes | None,
+        durability: str,
+        query: WritingQuery,
+        is_last: bool,
+    ) -> Subscribe | None:
+        """A batch of one row that is admitted at once or raises WriteDeclined.
+
+        It ends with `RowBatch.promise` if it `is_last`, and otherwise with `RowBatch.commit`.
+        """
 
     def confirm(self) -> None:
         """Waits until the results of `get_pending` can no longer be lost. For a write that changed nothing."""

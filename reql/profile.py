@@ -9,9 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, Final
+from functools import partial
+from typing import Any, Final, NoReturn
 
 from rewinddb.model.clocks import WallClock
+from rewinddb.model.origin import WritingQuery
+from rewinddb.reql.commit import JobEffects, RowBatch, WriteDeclined
 from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import MISSING, Node
 from rewinddb.reql.registry import TERMS
@@ -93,6 +96,25 @@ def describe(node: Node) -> str:
     return f"Evaluating {'datum' if spec is None else spec.name}."
 
 
+class _TimedBatch(RowBatch):
+    """Passes the commit of `batch` to `timed`, with its number of rows."""
+
+    def __init__(self, batch: RowBatch, timed: Callable[[int, Callable[[], None]], None]) -> None:
+        self._batch = batch
+        self._timed = timed
+        self.effects, self.rows, self.size, self.new = batch.effects, batch.rows, 0, 0
+
+    def put(self, key: bytes, old: bytes | None, new: bytes | None) -> None:
+        self._batch.put(key, old, new)
+        self.size, self.new = self._batch.size, self._batch.new
+
+    def commit(self, durability: str = "hard", job: JobEffects | None = None) -> None:
+        self._timed(len(self.effects), partial(self._batch.commit, durability, job))
+
+    def promise(self, durability: str) -> None:
+        self.commit(durability)
+
+
 class TimedData:
     """Wraps `Data` and times its row reads and writes."""
 
@@ -131,11 +153,14 @@ class TimedData:
     def hold(self) -> TimedData:
         return TimedData(self._data.hold(), self._trace)
 
-    def commit(self, effects: list[Any], durability: str, query: Any, new: int = 0) -> None:
-        """All effects of a commit are about the rows of one table."""
-        table = self._table(effects[0][1])
-        _, task = self._trace.access(WRITE, table, None, lambda: self._data.commit(effects, durability, query, new))
-        task["rows"] += len(effects)
+    def writing(self, table_id: int, query: WritingQuery, prepare: Callable[[], object] | None = None) -> RowBatch:
+        return _TimedBatch(self._data.writing(table_id, query, prepare), partial(self._write, table_id))
+
+    def write_row(self, table_id: int, *write: Any) -> NoReturn:
+        raise WriteDeclined  # so that it is timed as a batch
+
+    def _write(self, table_id: int, rows: int, commit: Callable[[], None]) -> None:
+        self._trace.access(WRITE, self._table(table_id), None, commit)[1]["rows"] += rows
 
     def _one(self, table_id: int, work: Callable[[], Any]) -> bytes | None:
         row, task = self._trace.access(READ, self._table(table_id), None, work)

@@ -11,12 +11,11 @@ from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model import order
-from rewinddb.model.constraints import UNIQUE
 from rewinddb.model.datum_types import TIME
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
 from rewinddb.model.errors import (
     ReqlError,
     ReqlOpFailedError,
+    ReqlOpIndeterminateError,
     ReqlQueryLogicError,
     ReqlResourceLimitError,
     ReqlRuntimeError,
@@ -25,11 +24,11 @@ from rewinddb.model.exact_bytes import compact_copy
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.pseudo_time import make_time
 from rewinddb.reql.atomic import abort_if_atomic
+from rewinddb.reql.commit import RowBatch, TableDropped
 from rewinddb.reql.env import Env
 from rewinddb.reql.no_fibers import ATOMIC
 from rewinddb.reql.prefetch import prefetch_old_rows
 from rewinddb.reql.stored_tables import StoredTable
-from rewinddb.reql.unique import UniqueGuard, duplicate_error
 from rewinddb.reql.values import Func, Table, begin_row
 
 RowUpdate = Callable[[Any], Any]
@@ -188,12 +187,9 @@ class RowWriter:
         self._disk = env.world.disk
         self._loaded: Container[bytes] = ()  # the keys of the last `prefetch`
         self._hook = write_hook(env, source) if use_hook else None
-        self._effects: list[Effect] = []
-        self._pending: dict[bytes, bytes | None] = {}
-        self._bytes = 0
-        self._reported_inserts = stats.counts["inserted"]  # inserted rows already reported to the log
-        self._fibers: Any = None
-        self._guard: UniqueGuard | None = None  # of the open batch
+        self._batch: RowBatch | None = None  # the open one
+        self._pending: dict[bytes, bytes | None] = {}  # its rows
+        self._fibers = env.fibers  # `env` has a stand-in while a batch is open
         self._ahead: dict[bytes, bytes | None] = {}  # prefetched rows; cleared at every flush
 
     def require_permission(self) -> None:
@@ -212,8 +208,9 @@ class RowWriter:
         stats.was_used = True
         if key not in self._ahead and self._disk.is_slow:
             self._prefetch_row(key)
-        if self._fibers is None:
-            self._begin()
+        batch = self._batch
+        if batch is None:
+            batch = self._begin()
         old_text = self._old_text(key)
         old = None if old_text is None else d.loads(old_text)
         new: Any = attempted
@@ -227,13 +224,11 @@ class RowWriter:
             else:
                 new_text = None
             has_changed = is_changed(old, old_text, new, new_text)
-            if self._guard is not None and has_changed:
-                self._claim(self._guard, key, old_text, new_text)
+            if has_changed:
+                batch.put(key, old_text, new_text)
         except ReqlRuntimeError as error:
             self._fail(old, new, error)
             return
-        if has_changed:
-            self._put(key, new_text)
         if old is None:
             name = "skipped" if new is None else "inserted"
         elif new is None:
@@ -244,36 +239,41 @@ class RowWriter:
         if stats.return_changes and (has_changed or stats.return_changes == ALWAYS_CHANGES):
             stats.add_change({"old_val": old, "new_val": new})
 
-    def _begin(self) -> None:
-        """Starts a batch and disables fiber switches."""
-        if self._fibers is None:
-            if self._table_id in self._env.data.reserved_tables:
-                self._env.data.wait_until_writable(self._table_id)
-            self.require_permission()
-            self._guard = None
-            if UNIQUE in self._source.table.options and not self._env.is_atomic:  # which is checked when it commits
-                self._env.data.unique.wait_until_ready(self._table_id)
-                self._guard = self._env.data.unique.guard(self._table_id)
-            self._fibers, self._env.fibers = self._env.fibers, ATOMIC
+    def _begin(self) -> RowBatch:
+        """Opens a batch and disables fiber switches."""
+        env = self._env
+        try:
+            batch = env.data.writing(self._table_id, env.query)
+        except TableDropped:
+            raise self._dropped_error() from None
+        self.require_permission()
+        self._batch, self._pending = batch, batch.rows
+        self._fibers, env.fibers = env.fibers, ATOMIC
+        return batch
 
-    def _claim(self, guard: UniqueGuard, key: bytes, old_text: bytes | None, new_text: bytes | None) -> None:
-        """Raises ReqlOpFailedError if the write would violate a unique index."""
-        duplicate = guard.claim(key, old_text, new_text)
-        if duplicate is not None:
-            raise duplicate_error(duplicate.index_name, self._old_text(duplicate.holder), new_text)
+    def _dropped_error(self) -> ReqlError:
+        problem = f"Table `{self._source.db_name}.{self._source.table.name}` was dropped or replaced during the query."
+        if self._env.query.entry:
+            return ReqlOpIndeterminateError(f"{problem}  Some of its writes were made before that.")
+        return ReqlOpFailedError(problem)
 
     def _prefetch_row(self, key: bytes) -> None:
         """Waits for a row that is not cached. No query may wait within a batch, so an open one is committed first."""
         if key not in self._loaded and key not in self._pending and not self._disk.is_cached(self._table_id, key):
-            if self._fibers is not None:
+            if self._batch is not None:
                 self.flush()
             self.prefetch([key])
 
     def prefetch(self, keys: list[bytes]) -> None:
         """Loads the rows for the next writes from the disk, in parallel. Does nothing within a batch."""
-        if self._fibers is None and self._disk.is_slow:
+        if self._batch is None and self._disk.is_slow:
             self.require_permission()
-            prefetch_old_rows(self._env, self._source.table, keys)
+            try:
+                prefetch_old_rows(self._env, self._source.table, keys)
+            except ReqlOpFailedError:
+                if self._table_id in self._env.data.catalog.tables:
+                    raise
+                raise self._dropped_error() from None
             self._loaded = set(keys)
 
     def _old_text(self, key: bytes) -> bytes | None:
@@ -292,7 +292,8 @@ class RowWriter:
     def read_ahead(self, keys: list[bytes]) -> None:
         """Reads the rows for the next writes in one call."""
         self.prefetch(keys)
-        self._begin()
+        if self._batch is None:
+            self._begin()
         self._ahead = dict(zip(keys, self._env.data.get_pending_many(self._table_id, keys), strict=True))
 
     def insert_new(self, key: bytes, row: dict[str, Any]) -> bool:
@@ -302,21 +303,19 @@ class RowWriter:
         """
         if key not in self._ahead and self._disk.is_slow:
             self._prefetch_row(key)
-        if self._fibers is None:
-            self._begin()
+        batch = self._batch
+        if batch is None:
+            batch = self._begin()
         if self._old_text(key) is not None:
             return False
         stats = self._stats
         stats.was_used = True
         try:
-            text = stored_text(row)
-            if self._guard is not None:
-                self._claim(self._guard, key, None, text)
+            batch.put(key, None, stored_text(row))
         except ReqlRuntimeError as error:
             self._fail(None, row, error)
             return True
         stats.counts["inserted"] += 1
-        self._put(key, text)
         return True
 
     def _fail(self, old: Any, new: Any, error: ReqlError) -> None:
@@ -324,14 +323,6 @@ class RowWriter:
         self._stats.add_error(error.message)
         if self._stats.return_changes == ALWAYS_CHANGES:
             self._stats.add_change({"old_val": old, "new_val": old, "error": error.message})
-
-    def _put(self, key: bytes, text: bytes | None) -> None:
-        if text is None:
-            self._effects.append((DELETE_ROW, self._table_id, key))
-        else:
-            self._effects.append((PUT_ROW, self._table_id, key, text))
-            self._bytes += len(text)
-        self._pending[key] = text
 
     def _apply_hook(self, old: Any, new: Any) -> Any:
         assert self._hook is not None
@@ -354,10 +345,9 @@ class RowWriter:
     @property
     def is_full(self) -> bool:
         """Whether the batch should be committed before the next row."""
-        return (
-            len(self._effects) >= MAX_BATCH_ROWS
-            or self._bytes >= MAX_BATCH_BYTES
-            or (self._fibers is not None and self._fibers.run_s() >= MAX_BATCH_S)
+        batch = self._batch
+        return batch is not None and (
+            len(batch.effects) >= MAX_BATCH_ROWS or batch.size >= MAX_BATCH_BYTES or self._fibers.run_s() >= MAX_BATCH_S
         )
 
     def flush(self, is_last: bool = False) -> None:
@@ -368,28 +358,22 @@ class RowWriter:
 
         With `is_last`, nothing more is written, so the wait may be left to the sender of the response.
         """
-        has_read = self._fibers is not None
-        if has_read:
-            self._env.fibers, self._fibers = self._fibers, None
-        if self._ahead:
-            self._ahead = {}
-        if self._effects:
-            effects, self._effects = self._effects, []
-            self._pending.clear()
-            self._bytes = 0
-            self._source.traffic.written += len(effects)
-            inserted = self._stats.counts["inserted"]
-            new, self._reported_inserts = inserted - self._reported_inserts, inserted
-            if is_last and self._env.may_defer_response:
-                self._env.promise = self._env.data.promise(effects, self._durability, self._env.query, new)
+        env, batch = self._env, self._batch
+        if batch is None:
+            return
+        env.fibers, self._batch, self._pending, self._ahead = self._fibers, None, {}, {}
+        if batch.effects:
+            self._source.traffic.written += len(batch.effects)
+            if is_last and env.may_defer_response:
+                env.promise = batch.promise(self._durability)
             else:
-                self._env.data.commit(effects, self._durability, self._env.query, new)
-                self._env.read_prepared = False  # a soft commit may not be applied yet
-                self._env.fibers.maybe_yield()  # a soft commit may not have waited
-        elif has_read and self._durability == "hard":
-            self._env.data.confirm()
-        elif has_read:
-            self._env.prepare_read()
+                batch.commit(self._durability)
+                env.read_prepared = False  # a soft commit may not be applied yet
+                env.fibers.maybe_yield()  # a soft commit may not have waited
+        elif self._durability == "hard":
+            env.data.confirm()
+        else:
+            env.prepare_read()
 
 
 def write_hook(env: Env, source: StoredTable) -> Func | None:

@@ -13,11 +13,10 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from rewinddb.model import datum as d
-from rewinddb.model.constraints import UNIQUE
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import WritingQuery
+from rewinddb.reql.commit import WriteDeclined
 from rewinddb.reql.env import Env, World
 from rewinddb.reql.ids import Term
 from rewinddb.reql.no_fibers import ATOMIC
@@ -89,8 +88,6 @@ def insert_runner(node: Node) -> Run:
             return None
         generated_key = None
         table_id = source.table.table_id
-        if table_id in env.data.reserved_tables:
-            return None
         try:
             require_table(env, "write", table)
             if source.primary_key not in row:
@@ -100,11 +97,10 @@ def insert_runner(node: Node) -> Run:
             if _needs_disk(env, table_id, key) or env.data.get_pending(table_id, key) is not None:
                 return None
             text = stored_text(row)
-            if UNIQUE in source.table.options and not _is_unique(env, table_id, key, None, text):
-                return None
         except ReqlError:
             return None
-        _commit(env, source, (PUT_ROW, table_id, key, text), durability, 1)
+        if not _commit(env, source, key, None, text, durability):
+            return None
         return _INSERTED if generated_key is None else {**_INSERTED, "generated_keys": [generated_key]}
 
     if has_constant_name(target):
@@ -139,34 +135,29 @@ def change_runner(node: Node, rule_of: Callable[[Any], Callable[[Any], Any]]) ->
         ):
             return None
         table_id = source.table.table_id
-        if table_id in env.data.reserved_tables:
-            return None
-        effect: Effect | None = None
-        new: Any = None
+        text: bytes | None = None
         fibers, env.fibers = env.fibers, ATOMIC
         try:
             require_table(env, "write", table)
             rule = rule_of(env)
             key = primary_key_bytes(row_key)
             old_text = None if _needs_disk(env, table_id, key) else env.data.get_pending(table_id, key)
-            if old_text is not None:
-                old = d.loads(old_text)
-                new = rule(old)
-                if new is None:
-                    effect = (DELETE_ROW, table_id, key)
-                elif _preserves_primary_key(source.primary_key, old, new):
-                    text = stored_text(new)
-                    if is_changed(old, old_text, new, text) and (
-                        UNIQUE not in source.table.options or _is_unique(env, table_id, key, old_text, text)
-                    ):
-                        effect = (PUT_ROW, table_id, key, text)
+            if old_text is None:
+                return None
+            old = d.loads(old_text)
+            new = rule(old)
+            if new is not None:
+                if not _preserves_primary_key(source.primary_key, old, new):
+                    return None
+                text = stored_text(new)
+                if not is_changed(old, old_text, new, text):
+                    return None
         except ReqlError:
-            pass
+            return None
         finally:
             env.fibers = fibers
-        if effect is None:
+        if not _commit(env, source, key, old_text, text, durability):
             return None
-        _commit(env, source, effect, durability, 0)
         source.traffic.read += 1
         return _DELETED if new is None else _REPLACED
 
@@ -179,12 +170,6 @@ def change_runner(node: Node, rule_of: Callable[[Any], Callable[[Any], Any]]) ->
 def _needs_disk(env: Env, table_id: int, key: bytes) -> bool:
     disk = env.world.disk
     return disk.is_slow and not disk.is_cached(table_id, key)
-
-
-def _is_unique(env: Env, table_id: int, key: bytes, old: bytes | None, new: bytes) -> bool:
-    """Whether the table's unique indexes allow the write. Raises ReqlError if it would have to wait for them."""
-    guard = None if env.is_atomic else env.data.unique.guard(table_id)
-    return guard is None or guard.claim(key, old, new) is None
 
 
 def _with_fallback(write: Run, general: Run) -> Run:
@@ -215,12 +200,16 @@ def _durability(node: Node) -> Any:
     return given.constant
 
 
-def _commit(env: Env, source: StoredTable, effect: Effect, durability: str | None, new: int) -> None:
-    durability = durability or source.table.options.get("durability") or "hard"
-    if env.may_defer_response:
-        env.promise = env.data.promise([effect], durability, env.query, new)
-        source.traffic.written += 1  # afterwards, since a rejected write is retried by the general path
-    else:
-        source.traffic.written += 1
-        env.data.commit([effect], durability, env.query, new)
-        env.read_prepared = False  # a soft commit may not be applied yet
+def _commit(
+    env: Env, source: StoredTable, key: bytes, old: bytes | None, new: bytes | None, durability: str | None
+) -> bool:
+    """Returns False if the general path has to make the write."""
+    table = source.table
+    durability = durability or table.options.get("durability") or "hard"
+    try:
+        env.promise = env.data.write_row(table.table_id, key, old, new, durability, env.query, env.may_defer_response)
+    except WriteDeclined:
+        return False
+    source.traffic.written += 1
+    env.read_prepared = False  # a soft commit may not be applied yet
+    return True

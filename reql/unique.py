@@ -1,4 +1,4 @@
-"""The query engine's side of unique indexes: what writers call, and the error of a violation.
+"""The query engine's side of unique indexes: what a batch calls, and the error of a violation.
 
 `server/data/unique` does the checks, and docs/unique-indexes.md describes them.
 """
@@ -6,17 +6,43 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.keys import key_from_bytes
+
+MAX_SHOWN_CHARS: Final = 200
 
 
 class Duplicate(NamedTuple):
-    """A write was refused because the row with the primary key `holder` has one of its keys in an index."""
+    """The row with the primary key `refused` cannot have `index_key`, because the row `holder` has it."""
 
     index_name: str
+    index_key: bytes
     holder: bytes
+    refused: bytes
+
+
+class DuplicateKey(ReqlOpFailedError):
+    """A write violates a unique index. The message shows no field of the other row, which the user may not read."""
+
+    duplicate: Duplicate
+
+    @classmethod
+    def of(cls, duplicate: Duplicate) -> DuplicateKey:
+        error = cls(
+            f"Duplicate key in unique index `{duplicate.index_name}`: {shown_key(duplicate.index_key)} belongs to the "
+            f"row with primary key {shown_key(duplicate.holder)}."
+        )
+        error.duplicate = duplicate
+        return error
+
+
+def shown_key(key: bytes) -> str:
+    """Formats an encoded key for a message."""
+    text = d.dumps(key_from_bytes(key)).decode()
+    return text if len(text) <= MAX_SHOWN_CHARS else f"{text[:MAX_SHOWN_CHARS]}..."
 
 
 class UniqueGuard(Protocol):
@@ -39,18 +65,5 @@ class UniqueGuard(Protocol):
         Must be the only call on this guard.
         """
 
-
-class UniqueChecks(Protocol):
-    """The unique indexes of a server. After a restore or a failover, it may have to build them first."""
-
-    def wait_until_ready(self, table_id: int) -> None:
-        """Waits for a limited time."""
-
-    def guard(self, table_id: int) -> UniqueGuard | None:
-        """None if there is nothing to check. Raises ReqlOpFailedError if an index is not built yet."""
-
-
-def duplicate_error(index: str, existing: bytes | None, new: bytes | None) -> ReqlOpFailedError:
-    """Has the form of RethinkDB's error for a duplicate primary key."""
-    rows = (d.print_datum(d.loads(row)) for row in (existing, new) if row is not None)
-    return ReqlOpFailedError("\n".join((f"Duplicate key in unique index `{index}`:", *rows)))
+    def forget_rows(self) -> None:
+        """Must be called before the guard is used again after the fiber has yielded."""

@@ -48,7 +48,7 @@ class PendingWrites:
         self.batched: dict[RowId, bytes | None] = {}
         self._rows: dict[RowId, tuple[int, bytes | None]] = {}  # (the last log index that changed it, the row)
         self._packed: dict[int, list[tuple[int, list[RowId], bytes]]] = {}  # table_id -> (log_index, names, rows)
-        self._dropped: dict[int, int] = {}  # table_id -> log_index
+        self.dropped: dict[int, int] = {}  # table_id -> log_index
         self._catalog_effects: list[tuple[int, Effect]] = []
         self._catalog: Catalog | None = None
         self._catalog_of: tuple[int, int, int] = (0, 0, 0)  # cache key of `_catalog`
@@ -61,7 +61,7 @@ class PendingWrites:
             if row is not _NOT_BATCHED:
                 return row
         if self._batches:
-            if table_id in self._dropped:
+            if table_id in self.dropped:
                 raise self._dropped_error(table_id)
             if table_id in self._packed:
                 self._unpack(table_id)
@@ -76,7 +76,7 @@ class PendingWrites:
             return self._store.get_many(table_id, keys)
         if table_id in self._packed:
             self._unpack(table_id)
-        if table_id in self._dropped:
+        if table_id in self.dropped:
             raise self._dropped_error(table_id)
         staged, batched = self._rows, self.batched
         found = self._store.get_many(table_id, keys)
@@ -96,7 +96,7 @@ class PendingWrites:
         """The newest log index that changes this row and is not applied; 0 if there is none."""
         if table_id in self._packed:
             self._unpack(table_id)
-        return max(self._rows.get((table_id, key), _NOT_STAGED)[0], self._dropped.get(table_id, 0))
+        return max(self._rows.get((table_id, key), _NOT_STAGED)[0], self.dropped.get(table_id, 0))
 
     def copy_staged(self) -> dict[RowId, tuple[int, bytes | None]]:
         """A copy of the unapplied rows in the log, without `batched`: (log index, row or None if deleted)."""
@@ -143,7 +143,7 @@ class PendingWrites:
                 dropped += [table.table_id for table in self._tables_of(effect[1])]
             self._catalog_effects.append((log_index, effect))
         for table_id in dropped:
-            self._dropped[table_id] = log_index
+            self.dropped[table_id] = log_index
             self._packed.pop(table_id, None)
             for name in [name for name in self._rows if name[0] == table_id]:
                 self._rows[name] = (log_index, None)
@@ -168,8 +168,8 @@ class PendingWrites:
                 if rows.get(name, _NOT_STAGED)[0] == log_index:
                     del rows[name]
             for table_id in dropped:
-                if self._dropped.get(table_id) == log_index:
-                    del self._dropped[table_id]
+                if self.dropped.get(table_id) == log_index:
+                    del self.dropped[table_id]
         if self._packed:
             self._forget_packed(applied_index)
         while self._catalog_effects and self._catalog_effects[0][0] <= applied_index:
@@ -188,7 +188,7 @@ class PendingWrites:
         self.batched.clear()
         self._rows.clear()
         self._packed.clear()
-        self._dropped.clear()
+        self.dropped.clear()
         self._catalog_effects.clear()
         self._batches.clear()
         self._catalog = None

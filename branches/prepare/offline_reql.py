@@ -100,7 +100,14 @@ class OfflineWorld:
         self._fibers: Any = InlineFibers(lambda: ReqlOpFailedError("This cannot be done while a branch is prepared."))
         pending = PendingWrites(machine.store)
         log: Any = ImmediateLog(machine, pending)
-        self.data: Data = Replica(log, machine.store, pending, self._fibers, lambda: round(1000 * time.time()))
+        self.data: Data = Replica(
+            log,
+            machine.store,
+            pending,
+            self._fibers,
+            lambda: round(1000 * time.time()),
+            require_feature=lambda feature: None,  # a branch is a single server of this version
+        )
         self.server_uuid = str(uuid4())
         self.system: Any = SystemTables(
             ServerInfo(self.server_uuid, "", "", VERSION, os.getpid(), (), time.time(), 0.0)

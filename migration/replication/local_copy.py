@@ -6,16 +6,16 @@ A log entry contains a key at most once, so that every replicated version is vis
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
-from typing import Final
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final, NamedTuple
 
 from rewinddb.backup.service.restore.writing import MAX_IN_FLIGHT, PipelinedData
 from rewinddb.migration.replication.worker.merge import RowWrites, is_between
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, packed_contents, with_rows
 from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.model.origin import Origin, WritingQuery
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.reql.responses import Fibers
+from rewinddb.server.data.commit import GatedBatch
 
 BATCH_ROWS: Final = 250  # a larger entry would block other queries for more than 2 ms
 BATCH_BYTES: Final = 256 << 10
@@ -26,6 +26,13 @@ Scan = Callable[[int, bytes | None, bytes | None, int], tuple[list[bytes], list[
 """(table_id, low, high, limit) -> (keys, rows) of the applied state."""
 
 
+class _Proposal(NamedTuple):
+    wait: Callable[[], None]
+    table_id: int
+    keys: Iterable[bytes]
+    rows: Iterable[bytes | None]
+
+
 class RowWriter:
     """Proposes rows to the log, with several entries in flight. Use it in a fiber."""
 
@@ -33,28 +40,30 @@ class RowWriter:
         self._data = data
         self._origin = origin
         self._fibers = fibers
-        self._pending: deque[tuple[Callable[[], None], list[Effect]]] = deque()
+        self._pending: deque[_Proposal] = deque()
         self.ended: str | None = None  # once set, writes fail with this message: the tables may have a new owner
 
     def write(self, table_id: int, writes: RowWrites) -> None:
         """Proposes the rows. `drain` waits for them."""
-        effects: list[Effect] = []
-        keys: set[bytes] = set()
+        rows: dict[bytes, bytes | None] = {}
         size = 0
         for key, row in writes:
-            if effects and (key in keys or len(effects) >= BATCH_ROWS or size >= BATCH_BYTES):
-                self._commit(effects)
-                effects, keys, size = [], set(), 0
-            effects.append((DELETE_ROW, table_id, key) if row is None else (PUT_ROW, table_id, key, row))
-            keys.add(key)
+            if rows and (key in rows or len(rows) >= BATCH_ROWS or size >= BATCH_BYTES):
+                self._write_rows(table_id, rows)
+                rows, size = {}, 0
+            rows[key] = row
             size += 0 if row is None else len(row)
-        if effects:
-            self._commit(effects)
+        if rows:
+            self._write_rows(table_id, rows)
+
+    def _write_rows(self, table_id: int, rows: dict[bytes, bytes | None]) -> None:
+        wait = self._commit(table_id, lambda batch: batch.put_all(rows))
+        self._pending.append(_Proposal(wait, table_id, rows, rows.values()))
 
     def write_packed(self, table_id: int, packed: bytes, keys: list[bytes], rows: list[bytes]) -> None:
         """Proposes an already packed block of rows as one entry."""
-        effect = (PUT_ROWS, table_id, packed)
-        self._commit([effect], [with_rows(effect, keys, rows)])
+        wait = self._commit(table_id, lambda batch: batch.put_packed(packed, keys, rows))
+        self._pending.append(_Proposal(wait, table_id, keys, rows))
 
     def drain(self) -> None:
         """Waits until all proposals are durable and applied. Raises the error of a failed one."""
@@ -65,37 +74,33 @@ class RowWriter:
         """Waits for the oldest proposal. Returns False if there is none."""
         if not self._pending:
             return False
-        self._pending[0][0]()
+        self._pending[0].wait()
         self._pending.popleft()
         return True
 
     def pending_keys(self, table_id: int) -> dict[bytes, bool]:
         """Maps each key that may not be applied yet to whether it will exist."""
-        found: dict[bytes, bool] = {}
-        for _, effects in self._pending:
-            for effect in effects:
-                if effect[1] != table_id:
-                    continue
-                if effect[0] == PUT_ROWS:
-                    found |= dict.fromkeys(packed_contents(effect)[0], True)
-                else:
-                    found[effect[2]] = effect[0] == PUT_ROW
-        return found
+        return {
+            key: row is not None
+            for proposal in self._pending
+            if proposal.table_id == table_id
+            for key, row in zip(proposal.keys, proposal.rows, strict=True)
+        }
 
-    def _commit(self, effects: list[Effect], unpacked_effects: list[Effect] | None = None) -> None:
+    def _commit(self, table_id: int, fill: Callable[[GatedBatch], None]) -> Callable[[], None]:
         while len(self._pending) >= MAX_IN_FLIGHT:
             self.wait_oldest()
         while True:
-            if self.ended is not None:
-                raise RewindError(self.ended)
+            batch = self._data.writing(table_id, WritingQuery(*self._origin), self._check_not_ended)
+            fill(batch)
             try:
-                query = WritingQuery(*self._origin)
-                self._pending.append(
-                    (self._data.commit_later(effects, query, unpacked_effects), unpacked_effects or effects)
-                )
-                return
+                return batch.commit_later()
             except Overloaded:
                 self._fibers.sleep(OVERLOAD_RETRY_S)
+
+    def _check_not_ended(self) -> None:
+        if self.ended is not None:
+            raise RewindError(self.ended)
 
 
 class LocalCopy:

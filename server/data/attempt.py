@@ -7,7 +7,7 @@ is recorded in `reads`.
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, NoReturn
@@ -17,6 +17,7 @@ from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
 from rewinddb.model.errors import ReqlQueryLogicError, ReqlResourceLimitError
 from rewinddb.model.origin import WritingQuery
 from rewinddb.reql.atomic import AtomicAbort
+from rewinddb.reql.commit import JobEffects, RowBatch
 from rewinddb.server.data.log_snapshot import LogSnapshot
 from rewinddb.server.data.overlay import PRIMARY, EntriesOf, Layer, Pair, Span
 from rewinddb.server.data.read_set import ReadSet, RowId
@@ -46,7 +47,6 @@ class AttemptData:
     __slots__ = ("catalog",)
 
     catalog: Catalog
-    reserved_tables: Final[frozenset[int]] = frozenset()  # an attempt waits for reservations when it commits
 
     @abstractmethod
     def get(self, table_id: int, key: bytes) -> bytes | None: ...
@@ -97,15 +97,15 @@ class AttemptData:
         raise ReqlQueryLogicError("This operation cannot be part of an atomic query.")
 
     # The compiler refuses the terms that need these.
-    change_catalog = promise = read_log = replaced = require_feature = run_atomically = sync = view = reject
+    change_catalog = read_log = replaced = require_feature = run_atomically = sync = view = reject
 
 
 class Attempt(AttemptData):
-    """An attempt. `durability` and `query` describe its writes, once it has any."""
+    """An attempt. `durability`, `query` and `job` describe its writes, once it has any."""
 
     __slots__ = (
-        "_bytes", "_documents", "_holds", "_limits", "_originals", "_writes", "added", "durability", "entries_of",
-        "maybe_yield", "query", "reads", "snapshot",
+        "_bytes", "_holds", "_limits", "_originals", "_writes", "added", "durability", "entries_of",
+        "job", "maybe_yield", "query", "reads", "snapshot",
     )  # fmt: skip
 
     def __init__(
@@ -124,11 +124,11 @@ class Attempt(AttemptData):
         self.maybe_yield = maybe_yield
         self.durability = "soft"
         self.query: WritingQuery | None = None
+        self.job: JobEffects | None = None
         self.added: dict[int, int] = {}  # the change of each table's row count
         self._limits = limits
         self._writes: dict[int, Layer] = {}
         self._originals: dict[RowId, bytes | None] = {}  # the snapshot's version of each written row
-        self._documents: list[Effect] = []
         self._bytes = 0
         self._holds: list[HeldAttempt] = []
 
@@ -147,6 +147,7 @@ class Attempt(AttemptData):
         return layer.rows[key] if layer is not None and key in layer.rows else self.snapshot.get(table_id, key)
 
     def scan(self, table_id: int, span: Span) -> list[Pair]:
+        self.reads.tables.add(table_id)  # first, so that a table newer than the snapshot is a conflict, not an error
         below = partial(self.snapshot.scan, table_id, entries_of=self.entries_of, maybe_yield=self.maybe_yield)
         layer = self._writes.get(table_id)
         found = below(span) if layer is None else layer.scan(span, below, self.entries_of, self.maybe_yield)
@@ -174,18 +175,31 @@ class Attempt(AttemptData):
         self._holds.append(held := HeldAttempt(self, self._holds.remove))
         return held
 
-    def commit(self, effects: list[Effect], durability: str, query: WritingQuery, new: int = 0) -> None:
-        """Buffers the effects until the query ends. Raises AtomicAbort beyond the limits."""
+    def writing(self, table_id: int, query: WritingQuery, prepare: Callable[[], object] | None = None) -> RowBatch:
+        """Neither waits nor checks, because the attempt does both when it commits."""
+        if prepare is not None:
+            prepare()
+        return _AttemptBatch(self, table_id, query)
+
+    def write_row(
+        self,
+        table_id: int,
+        key: bytes,
+        old: bytes | None,
+        new: bytes | None,
+        durability: str,
+        query: WritingQuery,
+        is_last: bool,
+    ) -> None:
+        self.buffer(table_id, {key: new}, durability, query)
+
+    def buffer(self, table_id: int, rows: Mapping[bytes, bytes | None], durability: str, query: WritingQuery) -> None:
+        """Keeps writes until the query ends. Raises AtomicAbort beyond the limits."""
         self.query = query
         if durability == "hard":
             self.durability = durability
-        for effect in effects:
-            if effect[0] == PUT_ROW:
-                self._put(effect[1], effect[2], effect[3])
-            elif effect[0] == DELETE_ROW:
-                self._put(effect[1], effect[2], None)
-            else:
-                self._documents.append(effect)
+        for key, row in rows.items():
+            self._put(table_id, key, row)
         if len(self._originals) > self._limits.rows:
             raise limit_exceeded(f"write {self._limits.rows:,} rows", "atomic_rows")
         if self._bytes > self._limits.bytes:
@@ -216,7 +230,25 @@ class Attempt(AttemptData):
             if row != original:
                 effect = (DELETE_ROW, table_id, key) if row is None else (PUT_ROW, table_id, key, row)
                 (new if original is None else others).append(effect)
-        return new + others + self._documents, len(new)
+        return new + others, len(new)
+
+
+class _AttemptBatch(RowBatch):
+    __slots__ = ("_attempt", "_query")
+
+    def __init__(self, attempt: Attempt, table_id: int, query: WritingQuery) -> None:
+        super().__init__(table_id, None)
+        self._attempt = attempt
+        self._query = query
+
+    def commit(self, durability: str = "hard", job: JobEffects | None = None) -> None:
+        if job is not None:
+            self._attempt.job = job
+        if self.rows:
+            self._attempt.buffer(self._table_id, self.rows, durability, self._query)
+
+    def promise(self, durability: str) -> None:
+        self.commit(durability)
 
 
 class HeldAttempt(AttemptData):

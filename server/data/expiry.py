@@ -13,12 +13,12 @@ from typing import Final
 
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.constraints import EXPIRY_USER, constraints_of, indexes_by_id, qualified_name
-from rewinddb.model.effect import DELETE_ROW, Effect
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.issue import Issue
 from rewinddb.model.keys import TIME_KEY, after_prefix, double_key
 from rewinddb.model.origin import WritingQuery
 from rewinddb.proxy.fibers import FiberPool
+from rewinddb.reql.commit import RowBatch, TableDropped
 from rewinddb.reql.disk import Disk
 from rewinddb.reql.index_functions import index_function
 from rewinddb.server.data.replica import Replica
@@ -81,6 +81,8 @@ class RowExpiry:
                 table_id = next(iter(self._queue))
                 try:
                     self._visit(table_id, self._queue.pop(table_id))
+                except TableDropped:
+                    continue
                 except (ReqlError, RewindError) as error:
                     if self._data.can_write() and self._last_error != error.message:  # it may repeat every second
                         log.warning("row expiry is delayed: %s", error.message)
@@ -101,38 +103,37 @@ class RowExpiry:
         if not found:
             return
         options, keys = table.options, list(dict.fromkeys(found))
+        query = query or WritingQuery(EXPIRY_USER, "", f"expiry of {qualified_name(data.catalog, table)}")
         if self._disk.is_slow and (load := self._disk.plan_rows(table_id, keys, False, True)) is not None:
             self._fibers.wait_for(load)
-        data.wait_until_writable(table_id)
+        batch = data.writing(table_id, query)
         if data.catalog.tables.get(table_id) is not table or table.options is not options or data.is_altered(table_id):
             return
-        effects, is_complete = self._deletions(table, expiry.index_id, keys, low, high)
-        if effects:
-            query = query or WritingQuery(EXPIRY_USER, "", f"expiry of {qualified_name(data.catalog, table)}")
-            data.commit(effects, "hard", query)
+        is_complete = self._delete_due(batch, table, expiry.index_id, keys, low, high)
+        if batch.rows:
+            batch.commit()
             self._last_error = ""
         else:
             data.confirm()  # until the writes that saved these rows are applied, the index names them again
         if len(found) == self._batch_rows or not is_complete:
             self._queue[table_id] = query
-        self._fibers.sleep(len(effects) / self._rows_per_second)
+        self._fibers.sleep(len(batch.rows) / self._rows_per_second)
 
-    def _deletions(
-        self, table: Table, index_id: int, keys: list[bytes], low: bytes, high: bytes
-    ) -> tuple[list[Effect], bool]:
-        """Returns the deletions of the rows that still have a time in [low, high), and whether all were examined."""
+    def _delete_due(
+        self, batch: RowBatch, table: Table, index_id: int, keys: list[bytes], low: bytes, high: bytes
+    ) -> bool:
+        """Deletes the rows that still have a time in [low, high). Returns whether all were examined."""
         function = index_function(table, indexes_by_id(table)[index_id])
         decode = function.decoder(function.fields)
-        effects: list[Effect] = []
         size = 0
         for key in keys:
-            if effects and (size >= BATCH_BYTES or self._fibers.run_s() >= BATCH_S):
-                return effects, False
+            if batch.rows and (size >= BATCH_BYTES or self._fibers.run_s() >= BATCH_S):
+                return False
             row = self._data.get_pending(table.table_id, key)
             if row is not None and any(low <= time < high for time in function.keys_of(decode([row]))[0]):
-                effects.append((DELETE_ROW, table.table_id, key))
+                batch.put(key, row, None)
                 size += len(row)
-        return effects, True
+        return True
 
 
 def paused_issues(catalog: Catalog, identifier_format: str) -> Iterator[Issue]:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from typing import Any, Protocol
 
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.reql.env import RowReader
 from rewinddb.reql.responses import DoneCallback
@@ -74,6 +75,12 @@ class PendingRows(Protocol):
 
     batched: dict[tuple[int, bytes], bytes | None]
 
+    @property
+    def dropped(self) -> Container[int]:
+        """The tables whose drop is not applied yet. It is always the same object."""
+
+    @property
+    def catalog(self) -> Catalog: ...
     def get(self, table_id: int, key: bytes) -> bytes | None: ...
     def get_many(self, table_id: int, keys: Sequence[bytes]) -> list[bytes | None]: ...
     def staged_at(self, table_id: int, key: bytes) -> int: ...

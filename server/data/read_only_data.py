@@ -35,7 +35,6 @@ class ReadOnlyData(DirectReads, ABC):
     """Rejects everything that writes or needs the log with `unsupported_error`."""
 
     newest_soft: Final = (0, 0)
-    reserved_tables: Final[frozenset[int]] = frozenset()
 
     @abstractmethod
     def unsupported_error(self) -> Exception: ...
@@ -46,6 +45,5 @@ class ReadOnlyData(DirectReads, ABC):
     def reject(self, *args: Any, **kwargs: Any) -> NoReturn:
         raise self.unsupported_error()
 
-    read_log = replaced = commit = promise = change_catalog = reject
-    finish_unique = require_feature = run_atomically = wait_until_writable = reject
-    unique: Any = property(reject)
+    read_log = replaced = writing = write_row = change_catalog = reject
+    finish_unique = require_feature = run_atomically = reject

@@ -1,7 +1,8 @@
 """The server's data access for queries: reads from the applied state, and writes through the Raft log.
 
 Invariant: every write sees all writes before it in the log. It is evaluated against the applied state plus all pending
-writes, and then immediately proposed or added to the batch that becomes the next entry.
+writes, and then immediately proposed or added to the batch that becomes the next entry. Rows get there only through the
+commit gate (`commit`).
 
 Runs on the reactor thread, inside fibers.
 """
@@ -12,23 +13,27 @@ from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
 from itertools import count
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind, encode
 from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlOpFailedError
 from rewinddb.model.origin import UNKNOWN_MARK, OriginMarks, WritingQuery, catalog_mark
+from rewinddb.reql.commit import Subscribe
 from rewinddb.reql.env import CatalogChange
 from rewinddb.reql.historical_permissions import with_permission_effects
 from rewinddb.reql.responses import DoneCallback
 from rewinddb.server.data.attempt import DEFAULT_LIMITS, AtomicLimits
 from rewinddb.server.data.catalog_lock import CatalogLock
+from rewinddb.server.data.commit import CommitGate, refuse_row_effects
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows, ReplicatedLog, RetainedEntries, SnapshotRows
 from rewinddb.server.data.read_only_data import DirectReads
-from rewinddb.server.data.transactions import Subscribe, Transactions, attempt_seconds
+from rewinddb.server.data.transactions import Transactions, attempt_seconds
 from rewinddb.server.data.unique import UniqueIndexes
 from rewinddb.server.data.unique_builds import UniqueBuilds
+
+T = TypeVar("T")
 
 MAX_SOFT_UNAPPLIED_BYTES: Final = 32 << 20  # with more unapplied bytes, a soft write waits like a hard one
 
@@ -125,28 +130,6 @@ class WriteBatch:
             subscribe(done)
 
 
-class CommitOutcome:
-    """The outcome of a commit, which can be awaited before or after it completes."""
-
-    __slots__ = ("_callback", "_outcome")
-
-    def __init__(self) -> None:
-        self._outcome: tuple[Exception | None] | None = None
-        self._callback: DoneCallback | None = None
-
-    def done(self, error: Exception | None = None) -> None:
-        """Records the outcome."""
-        self._outcome = (error,)
-        if self._callback is not None:
-            self._callback(error)
-
-    def when_done(self, callback: DoneCallback) -> None:
-        """Calls `callback` when the commit completes, or immediately if it already has."""
-        self._callback = callback
-        if self._outcome is not None:
-            callback(*self._outcome)
-
-
 class Replica:
     """Implements the evaluator's `Data` interface on this server's log and applied state."""
 
@@ -158,12 +141,12 @@ class Replica:
         fibers: FiberWaiter,
         now_ms: Callable[[], int],
         *,
+        require_feature: Callable[[str], None],
         on_proposed: Callable[[int, bytes, tuple[int, list[Effect]]], None] | None = None,
         past: RetainedEntries | None = None,
         on_catalog_changed: Callable[[], None] | None = None,
         on_soft_write: Callable[[int], None] | None = None,
         followed: Collection[int] = frozenset(),
-        require_feature: Callable[[str], None] = lambda feature: None,
         atomic_limits: AtomicLimits = DEFAULT_LIMITS,
         seconds: MonotonicClock = attempt_seconds,
     ) -> None:
@@ -204,10 +187,13 @@ class Replica:
         self.is_leaving = False  # a leadership transfer is imminent, so no query may start writing
         self.require_feature = require_feature
         self.transactions = Transactions(self, rows, pending, fibers, atomic_limits, seconds)
-        self.unique = UniqueIndexes(rows, pending, fibers)
+        self._unique = UniqueIndexes(rows, pending, fibers)
+        self.transactions.commit_checks.append(self._unique.check_attempt)
+        self._gate = gate = CommitGate(
+            rows, pending, fibers, self.transactions, self._unique, submit=self._submit, submit_alone=self._submit_alone
+        )
         self.unique_builds = UniqueBuilds(self, fibers)
         self.finish_unique = self.unique_builds.finish
-        self.transactions.commit_checks.append(self.unique.check_attempt)
         # Bind the methods to save a call per row read. Their objects are never replaced.
         self.catalog: Catalog = rows.catalog
         self.can_read = log.can_read
@@ -222,9 +208,9 @@ class Replica:
         self.replaced = rows.replaced
         self.get_pending = pending.get
         self.get_pending_many = pending.get_many
-        self.run_atomically = self.transactions.run
-        self.reserved_tables = self.transactions.reserved_tables
-        self.wait_until_writable = self.transactions.wait_until_writable
+        self.writing = gate.writing
+        self.previewing = gate.previewing
+        self.write_row = gate.write_row
         self._attempts = self.transactions.running
 
     @property
@@ -300,59 +286,35 @@ class Replica:
             raise _not_leader_error()
         self._fibers.wait_for(self._log.read_index)
 
-    def commit(self, effects: list[Effect], durability: str, query: WritingQuery | None = None, new: int = 0) -> None:
-        """Writes `effects` in one log entry.
+    def run_atomically(self, execute: Callable[[Any], T], may_write: bool) -> tuple[T, Subscribe | None]:
+        """See `Data.run_atomically`."""
+        return self.transactions.run(execute, may_write, self._gate.commit_attempt)
 
-        A hard write returns once it is on disk and applied, a soft write once it is appended. Hard writes of a single
-        row share an entry with those of other queries in the same reactor iteration.
+    def _submit(
+        self, effects: list[Effect], durability: str, query: WritingQuery, new: int, is_last: bool
+    ) -> Subscribe | None:
+        """Proposes what the gate has admitted. Returns how to wait for it, or None if there is no need.
 
-        Args:
-            query: The query to record as the origin.
-            new: How many of the rows did not exist before.
+        A hard write is awaited until it is on disk and applied, and shares an entry with others of the same reactor
+        iteration if it has a single row. A query's last soft write is awaited if changefeeds must get it first.
         """
-        begin = self._begin(effects, durability, query, new, may_write_more=True)
-        if begin is not None:
-            self._fibers.wait_for(begin)
-
-    def promise(
-        self, effects: list[Effect], durability: str, query: WritingQuery | None = None, new: int = 0
-    ) -> Callable[[DoneCallback], object] | None:
-        """Like `commit` without waiting: returns `begin(done)` to await the write, or None if there is no need.
-
-        For a query's last write, which its response follows. Changefeeds on the table get the change first.
-        """
-        begin = self._begin(effects, durability, query, new, may_write_more=False)
-        if begin is None and self.followed and any(effect[1] in self.followed for effect in effects):
-            return partial(self._log.when_applied, *self.newest_soft)
-        return begin
-
-    def _begin(
-        self, effects: list[Effect], durability: str, query: WritingQuery | None, new: int, may_write_more: bool
-    ) -> Callable[[DoneCallback], object] | None:
         may_batch = len(effects) == 1 and durability == "hard" and effects[0][0] in ROW_EFFECTS
         if self.read_only.reasons:
             self.read_only.check(effects, self._fibers.current)
         is_open = not self.refusal and not self.shortage and not self.is_leaving
         if may_batch and is_open and self._log.accepts_proposals:  # otherwise `_propose` rejects it right away
-            return self._add_to_batch(effects[0], query, new, may_write_more)
-        position = self._propose(effects, query, new, may_write_more)
+            return self._add_to_batch(effects[0], query, new, not is_last)
+        position = self._propose(effects, query, new, not is_last)
         if durability == "soft" and self._unapplied_bytes < MAX_SOFT_UNAPPLIED_BYTES:
             self.newest_soft = position
             if self.on_soft_write is not None:
                 self.on_soft_write(position[0])
-            return None
+            if not (is_last and self.followed and any(effect[1] in self.followed for effect in effects)):
+                return None
         return partial(self._log.when_applied, *position)
 
-    def commit_later(
-        self, effects: list[Effect], query: WritingQuery | None = None, unpacked: list[Effect] | None = None
-    ) -> Callable[[], None]:
-        """Starts a hard commit. Returns a function that waits for it and raises any error.
-
-        `unpacked` is the same effects with their rows unpacked for applying (`model.effect.with_rows`).
-        """
-        settled = CommitOutcome()
-        self._log.when_applied(*self._propose(effects, query, unpacked=unpacked), settled.done)
-        return lambda: self._fibers.wait_for(settled.when_done)
+    def _submit_alone(self, effects: list[Effect], query: WritingQuery, unpacked: list[Effect] | None) -> Subscribe:
+        return partial(self._log.when_applied, *self._propose(effects, query, unpacked=unpacked))
 
     def confirm(self) -> None:
         """Waits until the pending writes that were read are committed. Raises NotLeader if they may be lost."""
@@ -374,15 +336,36 @@ class Replica:
 
     def change_catalog(self, change: CatalogChange, query: WritingQuery | None = None) -> Any:
         """Runs `change` under the catalog lock and commits its effects. Returns its result once they are applied."""
+
+        def propose() -> tuple[tuple[int, int] | None, Any]:
+            effects, result = change(self.catalog, count(self.catalog.next_id).__next__)
+            if not effects:
+                return None, result
+            refuse_row_effects(effects)
+            return self._propose(with_permission_effects(self.catalog, effects), query, are_rows=False), result
+
+        return self._under_catalog_lock(propose)
+
+    def erase_rows(self, plan: Callable[[Catalog], list[Effect]], query: WritingQuery, is_inherited: bool) -> None:
+        """Like `change_catalog`, for an entry that also deletes rows. It is the next entry when `plan` returns.
+
+        An erasure that a branch inherits is written even if the branch is read-only.
+        """
+
+        def effects() -> list[Effect]:
+            self._close_batch()
+            return plan(self.catalog)
+
+        def propose() -> tuple[tuple[int, int], None]:
+            admitted = self._gate.admit_deletions(effects)
+            return self._propose(admitted, query, are_rows=False, is_exempt=is_inherited), None
+
+        self._under_catalog_lock(propose)
+
+    def _under_catalog_lock(self, propose: Callable[[], tuple[tuple[int, int] | None, T]]) -> T:
         self.catalog_lock.acquire()
         try:
-            unused = count(self.catalog.next_id)
-            effects, result = change(self.catalog, unused.__next__)
-            position = (
-                self._propose(with_permission_effects(self.catalog, effects), query, are_rows=False)
-                if effects
-                else None
-            )
+            position, result = propose()
         except BaseException:
             self.catalog_lock.release()
             raise
@@ -437,7 +420,7 @@ class Replica:
         self._unapplied_bytes = 0
         self._shared.clear()
         self._pending.drop()
-        self.unique.forget()
+        self._unique.forget()
         self._marks.begin_window()
         batch, self._batch = self._batch, None
         if batch is not None:
@@ -452,8 +435,9 @@ class Replica:
         may_write_more: bool = True,
         are_rows: bool = True,
         unpacked: list[Effect] | None = None,
+        is_exempt: bool = False,
     ) -> tuple[int, int]:
-        if self.refusal or not self._log.can_serve:
+        if (self.refusal and not is_exempt) or not self._log.can_serve:
             raise self._refusal()
         if self.read_only.reasons:
             self.read_only.check(effects, self._fibers.current)
@@ -483,9 +467,7 @@ class Replica:
         # The server may be the leader again in a later term, before its pending writes are complete.
         return ReqlOpFailedError(self.refusal) if self.refusal else _not_leader_error()
 
-    def _add_to_batch(
-        self, effect: Effect, query: WritingQuery | None, new: int, may_write_more: bool
-    ) -> Callable[[DoneCallback], object]:
+    def _add_to_batch(self, effect: Effect, query: WritingQuery | None, new: int, may_write_more: bool) -> Subscribe:
         """Adds a hard single-row write to the batch, which is proposed next iteration or before any other entry."""
         if self._attempts:
             self.transactions.before_write((effect,))

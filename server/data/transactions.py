@@ -26,6 +26,7 @@ from rewinddb.model.index_function import IndexFunction
 from rewinddb.model.origin import WritingQuery
 from rewinddb.os_calls import monotonic_seconds
 from rewinddb.reql.atomic import AtomicAbort
+from rewinddb.reql.commit import JobEffects, Subscribe
 from rewinddb.reql.index_functions import index_function
 from rewinddb.reql.responses import DoneCallback
 from rewinddb.server.data.attempt import AtomicLimits, Attempt, Conflict, limit_exceeded
@@ -41,8 +42,8 @@ IDLE_WEIGHT: Final = 1 / 3  # see `attempt_seconds`
 
 T = TypeVar("T")
 
-Subscribe = Callable[[DoneCallback], object]
-"""Arranges for `done` to be called once the writes are applied, or with the error."""
+Propose = Callable[[list[Effect], str, WritingQuery, int, JobEffects | None], Subscribe | None]
+"""See `CommitGate.commit_attempt`."""
 
 CommitCheck = Callable[[Attempt, list[Effect]], None]
 """Checks a constraint on an attempt's net effects, and raises ReqlError to abort the query.
@@ -66,9 +67,6 @@ class Leader(Protocol):
 
     def prepare_attempt(self) -> None: ...
     def confirm(self) -> None: ...
-    def promise(
-        self, effects: list[Effect], durability: str, query: WritingQuery | None = None, new: int = 0
-    ) -> Subscribe | None: ...
 
 
 @dataclass(slots=True)
@@ -97,7 +95,7 @@ class Transactions:
 
     Attributes:
         running: The attempts that must learn of every write through `before_write`.
-        reserved_tables: Writers must call `wait_until_writable` before they read a row of these tables.
+        reserved_tables: The commit gate holds back writes to these tables.
         commit_checks: Run for every attempt that has writes.
     """
 
@@ -125,7 +123,7 @@ class Transactions:
         self._holder: _Run | None = None
         self._blocked: list[DoneCallback] = []  # writers that wait for the reservation to end
 
-    def run(self, execute: Callable[[Any], T], may_write: bool) -> tuple[T, Subscribe | None]:
+    def run(self, execute: Callable[[Any], T], may_write: bool, propose: Propose) -> tuple[T, Subscribe | None]:
         """Calls `execute(data)` until its writes can be proposed as one entry. See `Data.run_atomically`."""
         run = _Run(self._fibers.current)
         tables: set[int] = set()
@@ -135,7 +133,7 @@ class Transactions:
                     self._reserve(run, tables)
                 attempt = self._begin(run, may_write)
                 try:
-                    return self._attempt(run, attempt, execute)
+                    return self._attempt(run, attempt, execute, propose)
                 except Conflict:
                     self.counters.conflicts += 1
                     tables |= attempt.reads.tables
@@ -168,7 +166,9 @@ class Transactions:
         self.counters.attempts += 1
         return attempt
 
-    def _attempt(self, run: _Run, attempt: Attempt, execute: Callable[[Any], T]) -> tuple[T, Subscribe | None]:
+    def _attempt(
+        self, run: _Run, attempt: Attempt, execute: Callable[[Any], T], propose: Propose
+    ) -> tuple[T, Subscribe | None]:
         try:
             result = execute(attempt)
             effects, new = attempt.net_effects()
@@ -190,7 +190,7 @@ class Transactions:
         self._end(attempt)
         assert attempt.query is not None
         attempt.query.is_atomic = True
-        return result, self._leader.promise(effects, attempt.durability, attempt.query, new)
+        return result, propose(effects, attempt.durability, attempt.query, new, attempt.job)
 
     def _validate(self, run: _Run, attempt: Attempt, effects: list[Effect]) -> None:
         """Raises Conflict unless the attempt may be proposed now."""

@@ -21,7 +21,7 @@ from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.keys import after_prefix
 from rewinddb.reql.index_functions import index_function
 from rewinddb.reql.responses import WaitTimeout
-from rewinddb.reql.unique import Duplicate, duplicate_error
+from rewinddb.reql.unique import Duplicate, DuplicateKey
 from rewinddb.server.data.attempt import Attempt, Conflict
 from rewinddb.server.data.overlay import Span
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows
@@ -29,6 +29,7 @@ from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows
 BUILD_WAIT_S: Final = 60  # how long a write waits for a new leader to build a unique index
 POLL_S: Final = 0.05
 ITEM_BYTES: Final = 250  # the memory of a key in a guard, excluding its bytes
+MAX_CACHED_KEYS: Final = 1 << 17  # of the stored rows that a guard has decoded, besides the newest
 SPARE_HINTS: Final = 256  # outdated hints that `_PendingKeys` may have beyond the number of current ones
 
 IndexKey = tuple[int, bytes]
@@ -54,6 +55,9 @@ class _EnforcedIndexes:
         if row is None:
             return set()
         return {(index_id, key) for index_id, decode, keys_of in self._functions for key in keys_of(decode([row]))[0]}
+
+    def duplicate(self, index_key: IndexKey, holder: bytes, refused: bytes) -> Duplicate:
+        return Duplicate(self.indexes[index_key[0]].name, index_key[1], holder, refused)
 
 
 class _PendingKeys:
@@ -111,7 +115,21 @@ class Guard:
         self._get = partial(pending.get, self._enforced.table.table_id)
         self._keys: dict[bytes, set[IndexKey]] = {}  # of the rows whose keys the accepted writes change
         self._holders: dict[IndexKey, bytes] = {}
+        self._stored: dict[bytes, set[IndexKey]] = {}  # a row with many keys is a candidate for each of them
+        self._stored_count = 0
         self.size = 0
+
+    def forget_rows(self) -> None:
+        self._stored, self._stored_count = {}, 0
+
+    def _stored_keys(self, key: bytes) -> set[IndexKey]:
+        index_keys = self._stored.get(key)
+        if index_keys is None:
+            if self._stored_count > MAX_CACHED_KEYS:
+                self.forget_rows()
+            index_keys = self._stored[key] = self._enforced.keys_of(self._get(key))
+            self._stored_count += 1 + len(index_keys)
+        return index_keys
 
     def claim(self, key: bytes, old: bytes | None, new: bytes | None) -> Duplicate | None:
         before, after = self._enforced.keys_of(old), self._enforced.keys_of(new)
@@ -139,11 +157,14 @@ class Guard:
                 self._set(key, after)
             stack = [] if duplicate is None else [(key, duplicate)]
             while stack:  # a refused row keeps its old keys, so the rows that took them are refused as well
-                kept, refused[kept] = stack.pop()
+                kept, duplicate = stack.pop()
+                if kept in refused:
+                    continue
+                refused[kept] = duplicate
                 for index_key in changes[kept][0] - changes[kept][1]:
                     taker = self._holders.get(index_key, kept)
                     if taker != kept and taker not in refused and index_key not in changes[taker][0]:
-                        stack.append((taker, Duplicate(self._enforced.indexes[index_key[0]].name, kept)))
+                        stack.append((taker, self._enforced.duplicate(index_key, kept, taker)))
                 self._set(kept, changes[kept][0])
                 maybe_yield()
             maybe_yield()
@@ -167,10 +188,10 @@ class Guard:
             applied = _holders(lambda low, high: self._scan(index_id, low, high, 1)[1], encoded)
             for candidate in (*self._pending_keys.holders(index_key), *applied):
                 is_decided = candidate == key or candidate in self._keys
-                if not is_decided and index_key in self._enforced.keys_of(self._get(candidate)):
+                if not is_decided and index_key in self._stored_keys(candidate):
                     holder = candidate
                     break
-        return None if holder is None else Duplicate(self._enforced.indexes[index_key[0]].name, holder)
+        return None if holder is None else self._enforced.duplicate(index_key, holder, key)
 
 
 def _holders(first_in: Callable[[bytes, bytes], Sequence[bytes]], encoded: bytes) -> Iterator[bytes]:
@@ -182,7 +203,7 @@ def _holders(first_in: Callable[[bytes, bytes], Sequence[bytes]], encoded: bytes
 
 
 class UniqueIndexes:
-    """Implements `reql.unique.UniqueChecks`."""
+    """The unique indexes of a server. After a restore or a failover, it may have to build them first."""
 
     def __init__(self, rows: LiveRows, pending: PendingRows, fibers: FiberWaiter) -> None:
         self._rows = rows
@@ -209,6 +230,7 @@ class UniqueIndexes:
         return known is None or all(map(self._rows.index_ready, known.enforced.indexes))
 
     def wait_until_ready(self, table_id: int) -> None:
+        """Waits for a limited time."""
         for _ in range(round(BUILD_WAIT_S / POLL_S)):
             if self._is_ready(table_id):
                 return
@@ -216,6 +238,7 @@ class UniqueIndexes:
                 self._fibers.wait_for(lambda done: None, POLL_S)
 
     def guard(self, table_id: int) -> Guard | None:
+        """None if there is nothing to check. Raises ReqlOpFailedError if an index is not built yet."""
         known = self._of(table_id)
         if known is None:
             return None
@@ -250,4 +273,5 @@ def _check_row(attempt: Attempt, enforced: _EnforcedIndexes, key: bytes, row: by
     for index_id, encoded in sorted(enforced.keys_of(row) - enforced.keys_of(attempt.snapshot.get(table_id, key))):
         for holder in _holders(partial(first_in, index_id), encoded):
             if holder != key:
-                raise duplicate_error(enforced.indexes[index_id].name, attempt.peek(table_id, holder), row)
+                raise DuplicateKey.of(enforced.duplicate((index_id, encoded), holder, key))
+        attempt.maybe_yield()

@@ -20,20 +20,19 @@ from typing import Any, Final
 from msgspec.structs import replace
 from twisted.python.failure import Failure
 
-from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.constraints import Unique, constraints_of, drop_index_effects, indexes_by_id, qualified_name
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.keys import key_end, key_from_bytes
+from rewinddb.model.keys import key_end
 from rewinddb.model.origin import WritingQuery
 from rewinddb.reql.env import Data, RowReader
 from rewinddb.reql.responses import WaitTimeout
+from rewinddb.reql.unique import shown_key
 
 log = logging.getLogger("rewinddb.server")
 
 MAX_EXAMPLES: Final = 5
-MAX_EXAMPLE_CHARS: Final = 200
 SCAN_ENTRIES: Final = 256
 POLL_S: Final = 0.02
 RESUME_QUERY: Final = "completion of a unique index"  # the query text in the log
@@ -145,17 +144,14 @@ def find_duplicates(rows: RowReader, index_id: int, maybe_yield: Callable[[], ob
             if not (previous and entry.startswith(previous)):  # no key is a prefix of another
                 previous, first_holder = entry[: key_end(entry)], holder
             elif holder != first_holder and previous not in examples:
-                examples[previous] = f"{_shown(previous)} in the rows {_shown(first_holder)} and {_shown(holder)}"
+                examples[previous] = (
+                    f"{shown_key(previous)} in the rows {shown_key(first_holder)} and {shown_key(holder)}"
+                )
         if len(entries) < SCAN_ENTRIES:
             break
         low = entries[-1] + b"\0"
         maybe_yield()
     return list(examples.values())[:MAX_EXAMPLES]
-
-
-def _shown(key: bytes) -> str:
-    text = d.dumps(key_from_bytes(key)).decode()
-    return text if len(text) <= MAX_EXAMPLE_CHARS else f"{text[:MAX_EXAMPLE_CHARS]}..."
 
 
 def duplicates_message(index: str, examples: list[str]) -> str:

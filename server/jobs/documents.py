@@ -91,6 +91,7 @@ class SystemDocuments:
         self._propose = propose
         self._lock = lock
         self._event_numbers = count()
+        self.watchers: dict[str, Callable[[], None]] = {}  # by collection; called soon after a change of it is applied
 
     def get(self, collection: Collection[DocumentT], key: str) -> DocumentT | None:
         return collection.get(self.catalog(), key)

@@ -1,14 +1,16 @@
 """Runs the jobs of one system table in sequence, committing each state: queued, running, then successful or failed.
 
-A job succeeds only if its work returns normally. Anything else, including a server crash, fails it with a reason. After
-a leader change, scheduled jobs are started again and resumable jobs continue.
+Invariant: a job's row agrees with the data. A job commits its state in the entry that has its effect (`Job.record`,
+`Job.finish`), and can do so only while the log still has its row. Deleting the row therefore cancels the job.
+
+A job succeeds only if its work returns normally or has committed its success. Anything else, including a server crash,
+fails it with a reason. After a leader change, scheduled jobs are started again and resumable jobs continue.
 """
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Coroutine, Iterator
-from functools import partial
 from typing import Any, Final, Generic, Self, TypeVar
 from uuid import uuid4
 
@@ -20,7 +22,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.documents import Collection, Document, Number, Row, replace
 from rewinddb.model.effect import Effect
-from rewinddb.model.errors import RewindError
+from rewinddb.model.errors import NotLeader, RewindError
 from rewinddb.server.jobs.documents import LogEvent, SystemDocuments, Timestamp
 
 log = logging.getLogger("rewinddb.backup")
@@ -71,6 +73,10 @@ class JobDocument(Document, frozen=True, kw_only=True):
         job = replace(self, state=QUEUED, percent=0, rows=0, bytes=0, rows_per_s=0, log_index=None, error=None)
         return replace(job, started=None, finished=None, seconds=None)
 
+    def describe_failure(self, reason: str) -> str:
+        """Returns the error of a job that ends in this state. Subclasses add what it has changed nevertheless."""
+        return reason
+
 
 JobT = TypeVar("JobT", bound=JobDocument)
 
@@ -85,6 +91,8 @@ class Job(Generic[JobT]):
     Attributes:
         cancelled: the reason why it was cancelled, or "".
         on_cancel: set by the work in order to be interrupted; called with the reason.
+        can_cancel: False from the point of no return on.
+        outcome: the final document, once `finish` has been called.
     """
 
     def __init__(self, row: JobT, queue: JobQueue[JobT], began_s: float) -> None:
@@ -92,13 +100,15 @@ class Job(Generic[JobT]):
         self.began_s = began_s
         self.cancelled = ""
         self.on_cancel: Callable[[str], None] | None = None
+        self.can_cancel = True
+        self.outcome: JobT | None = None
+        self.is_stored = False  # whether the log has its state as running
         self._row = row
         self._queue = queue
-        self._can_cancel = True
 
     @property
     def row(self) -> JobT:
-        """The document that the table shows. A new value is not committed until the job ends."""
+        """The document that the table shows. A new value is not committed by itself."""
         return self._row
 
     @row.setter
@@ -106,30 +116,46 @@ class Job(Generic[JobT]):
         self._row = row
         self._queue.wake_feeds()
 
-    @property
-    def is_deleted(self) -> bool:
-        """Whether its row is being deleted, so that it must not be written again."""
-        return self._queue.is_deleted(self.id)
-
     def progress(self, percent: float, rows: int, size: int) -> None:
         rows_per_s = round(rows / max(self._queue.seconds() - self.began_s, 0.001))
         self.row = replace(self.row, percent=round(min(percent, 99.9), 1), rows=rows, bytes=size, rows_per_s=rows_per_s)
 
     def check_cancelled(self) -> None:
         """Raises RewindError if the job was cancelled."""
+        self._queue.cancel_if_lost(self, self._queue.documents.catalog())
         if self.cancelled:
             raise RewindError(self.cancelled)
 
     def disable_cancel(self) -> None:
-        """Marks the point of no return. Raises RewindError if the job was cancelled before it."""
+        """Marks the point of no return, after which the row cannot be deleted. Raises RewindError if cancelled."""
         self.check_cancelled()
-        self._can_cancel = False
+        self.can_cancel = False
 
     def cancel(self, reason: str) -> None:
-        if self._can_cancel:
+        if self.can_cancel and not self.cancelled:
             self.cancelled = reason
             if self.on_cancel is not None:
                 self.on_cancel(reason)
+
+    def record(self, row: JobT, catalog: Catalog) -> list[Effect]:
+        """Returns the effects that store the job's progress. Raises RewindError if the job was cancelled.
+
+        Pass it as `job` to the commit of a batch, or call it in a change of the catalog.
+        """
+        self._require_row(catalog)
+        return [self._queue.collection.put(catalog, self.id, row)]
+
+    def finish(self, row: JobT, catalog: Catalog) -> list[Effect]:
+        """Like `record`, for the job's last effect: the same entry reports the job as successful."""
+        self._require_row(catalog)
+        self.can_cancel = False
+        self.outcome = self._queue.ended(self, row)
+        return list(self._queue.final_effects(self.outcome, catalog))
+
+    def _require_row(self, catalog: Catalog) -> None:
+        self._queue.cancel_if_lost(self, catalog)
+        if self.cancelled or not self._queue.has_row(self.row, catalog):
+            raise RewindError(self.cancelled or INTERRUPTED)
 
 
 class JobQueue(Generic[JobT]):
@@ -161,19 +187,20 @@ class JobQueue(Generic[JobT]):
         self._describe = describe
         self._is_resumable = is_resumable
         self._waiters: dict[str, list[Callable[..., None]]] = {}
-        self._deleted: set[str] = set()  # jobs whose rows are being deleted
+        self._deletion: tuple[str, str] = ("", "")  # the ID and the reason of the last cancellation
         self._woken_s = 0.0
         self._has_recovered = False  # whether the jobs that an earlier leader left running were handled
         self._is_stopped = False
+        documents.watchers[collection.name] = self._on_applied
 
     def jobs(self) -> list[JobT]:
         """Returns all jobs, with the live progress of the running one."""
-        job = self.running
+        job = self._unfinished()
         return [job.row if job and key == job.id else row for key, row in self.documents.all(self.collection).items()]
 
     def rows(self) -> list[Row]:
         """Like `jobs`, as table rows."""
-        catalog, job = self.documents.catalog(), self.running
+        catalog, job = self.documents.catalog(), self._unfinished()
         return [
             self.collection.row(catalog, key, job.row) if job and key == job.id else row
             for key, row in catalog.documents(self.collection.name).items()
@@ -192,11 +219,10 @@ class JobQueue(Generic[JobT]):
 
     def tick(self) -> None:
         """Starts the oldest queued job, if none is running."""
-        self._notify_finished()
+        self._on_applied()
         if self._is_stopped or not self.documents.is_leader():
             self._has_recovered = False
-            self._deleted.clear()  # the log decides whether the rows were deleted
-            if self.running is not None and not self.running.cancelled:
+            if self.running is not None:
                 self.running.cancel(STEPPED_DOWN)
             return
         if not self._has_recovered:
@@ -204,24 +230,24 @@ class JobQueue(Generic[JobT]):
             self._fail_interrupted()
         if self.running is None and not self.holds:
             rows = self.documents.all(self.collection).values()
-            if queued := [row for row in rows if row.state == QUEUED and row.id not in self._deleted]:
+            if queued := [row for row in rows if row.state == QUEUED]:
                 self._start(min(queued, key=lambda row: (row.requested.epoch_time, row.id)))
 
-    def mark_deleted(self, job_id: str) -> None:
-        """Must be called before a job's row is deleted, and be followed by `cancel` once it is."""
-        self._deleted.add(job_id)
+    def deletion_effects(self, job_id: str, user: str, catalog: Catalog) -> list[Effect]:
+        """Returns the effects that delete a job's row, which cancels the job once they are applied.
 
-    def is_deleted(self, job_id: str) -> bool:
-        return job_id in self._deleted
-
-    def cancel(self, job_id: str, reason: str) -> bool:
-        """Cancels a job and returns whether it was running. Waiters for a queued job get JobDeleted."""
-        if self.running is None or self.running.id != job_id:
-            self._deleted.discard(job_id)
-            self._notify(job_id, JobDeleted(reason), None)
-            return False
-        self.running.cancel(reason)
-        return True
+        Raises RewindError if the job is past its point of no return. The caller must hold the catalog lock.
+        """
+        effects, row, job = [self.collection.delete(job_id)], self.collection.get(catalog, job_id), self.running
+        if row is None or row.state not in ACTIVE:
+            return effects
+        if job is not None and job.id == job_id and not job.can_cancel and self.has_row(job.row, catalog):
+            raise RewindError(f"{row.name} has taken effect, and can no longer be cancelled.")
+        self._deletion = job_id, f"It was cancelled by {user}."
+        if not row.dry_run:
+            message = row.describe_failure(f"{row.name} was cancelled by {user}.").removesuffix(".")
+            effects += self.documents.log_event("cancelled", message, {"name": row.name})
+        return effects
 
     def stop(self) -> None:
         """Called at shutdown. A running job is treated as interrupted after the next startup."""
@@ -235,7 +261,61 @@ class JobQueue(Generic[JobT]):
             self._woken_s = now_s
             self.documents.changed()
 
+    # -- for `Job`
+
+    def has_row(self, started: JobT, catalog: Catalog) -> bool:
+        """Whether a job that has started still has its row: it was not deleted, queued again or ended."""
+        stored = self.collection.get(catalog, started.id)
+        return (
+            stored is not None and stored.started == started.started and stored.state != QUEUED and not stored.finished
+        )
+
+    def cancel_if_lost(self, job: Job[JobT], catalog: Catalog) -> None:
+        if job.is_stored and job.can_cancel and not self.has_row(job.row, catalog):
+            is_deleted = self._deletion[0] == job.id or job.id not in catalog.documents(self.collection.name)
+            job.cancel(self._deletion_reason(job.id) if is_deleted else STEPPED_DOWN)
+
+    def ended(self, job: Job[JobT], row: JobT, error: str | None = None) -> JobT:
+        """Returns the final document of a job that ends now."""
+        seconds = self.seconds() - job.began_s
+        row = replace(row, state=SUCCESSFUL, percent=100) if error is None else replace(row, state=FAILED)
+        rows_per_s = round(row.rows / max(seconds, 0.001))
+        return replace(row, error=error, seconds=round(seconds, 3), finished=self._now(), rows_per_s=rows_per_s)
+
+    def final_effects(self, row: JobT, catalog: Catalog, may_retry: bool = False) -> Iterator[Effect]:
+        """Yields the effects that report a job's outcome, and that store it if the job still has its row."""
+        yield from self.documents.log_event(*self._describe(row))
+        # Jobs dated in the future come from a clock that was ahead, and are deleted first.
+        now_s = self.documents.now_ms() / 1000
+        finished = [
+            old for old in self.collection.all(catalog).values() if old.state not in ACTIVE and old.id != row.id
+        ]
+        finished.sort(key=lambda old: (old.requested.epoch_time <= now_s, old.requested.epoch_time))
+        for old in finished[: max(len(finished) + 1 - MAX_FINISHED_JOBS, 0)]:
+            yield self.collection.delete(old.id)
+        if not self.has_row(row, catalog):
+            return
+        yield self.collection.put(catalog, row.id, row)
+        if row.schedule and may_retry:
+            attempt = (row.attempt or 1) + 1
+            retry = replace(row.without_progress(), id=str(uuid4()), requested=self._now(), attempt=attempt)
+            yield self.collection.put(catalog, retry.id, retry)
+            log.info("scheduled job %s was interrupted; starting attempt %d", row.name, attempt)
+
     # -- internals
+
+    def _unfinished(self) -> Job[JobT] | None:
+        """Returns the running job, unless the log has superseded its live row."""
+        job = self.running
+        return job if job and (not job.is_stored or self.has_row(job.row, self.documents.catalog())) else None
+
+    def _deletion_reason(self, job_id: str) -> str:
+        return self._deletion[1] if self._deletion[0] == job_id else DELETED
+
+    def _on_applied(self) -> None:
+        if self.running is not None:
+            self.cancel_if_lost(self.running, self.documents.catalog())
+        self._notify_finished()
 
     def _is_running(self, job_id: str) -> bool:
         return self.running is not None and self.running.id == job_id
@@ -248,7 +328,7 @@ class JobQueue(Generic[JobT]):
         for job_id in [job_id for job_id in self._waiters if not self._is_running(job_id)]:
             row = self.documents.get(self.collection, job_id)
             if row is None:
-                self._notify(job_id, JobDeleted(DELETED), None)
+                self._notify(job_id, JobDeleted(self._deletion_reason(job_id)), None)
             elif row.state not in ACTIVE:
                 self._notify(job_id, None, row)
 
@@ -261,91 +341,101 @@ class JobQueue(Generic[JobT]):
         for row in self.documents.all(self.collection).values():
             if row.state == RUNNING and not self._is_running(row.id):
                 failed = replace(row, state=FAILED, finished=self._now(), error=INTERRUPTED)
-                ensureDeferred(self._finish(failed)).addErrback(self._log_crash)
+                ensureDeferred(self._end(failed)).addErrback(self._log_crash)
 
     def _start(self, row: JobT) -> None:
         self.running = job = Job(replace(row, state=RUNNING, started=self._now()), self, self.seconds())
         self.documents.changed()
-        ensureDeferred(self._run(job)).addErrback(self._log_crash)
+        ensureDeferred(self._run(job, row)).addErrback(self._log_crash)
 
-    async def _run(self, job: Job[JobT]) -> None:
+    async def _run(self, job: Job[JobT], queued: JobT) -> None:
         try:
-            if not job.is_deleted:
-                await self.documents.update(self.collection, job.id, lambda stored: job.row)
+            row = await self._outcome(job, queued)
+            if row is not None and not self._is_stopped:
+                await self._end(row, job.outcome)
+        finally:
+            self.running = None
+        if not self._is_stopped:
+            self.documents.changed()
+            if row is not None:  # otherwise the log may refuse the next start as well
+                self.tick()
+
+    async def _outcome(self, job: Job[JobT], queued: JobT) -> JobT | None:
+        """Runs a job and returns its final document. None if it could not start."""
+        is_queued = False
+
+        def start(catalog: Catalog) -> Iterator[Effect]:
+            nonlocal is_queued
+            if is_queued := self.collection.get(catalog, job.id) == queued:
+                self._deletion = ("", "")
+                yield self.collection.put(catalog, job.id, job.row)
+
+        try:
+            await self.documents.change(start)
+        except RewindError as error:
+            self._has_recovered = False  # the entry may be applied after all
+            self._notify(job.id, error, None)
+            return None
+        if not is_queued:
+            return None
+        job.is_stored = True
+        try:
             job.check_cancelled()  # while that write was in flight, there was no work to interrupt yet
             row = await self._work(job)
             job.check_cancelled()
-            row = replace(row, state=SUCCESSFUL, percent=100, error=None)
         except Exception as error:
             if not isinstance(error, RewindError):
                 log.exception("a job in %s failed unexpectedly", self.collection.name)
-            row = replace(job.row, state=FAILED, error=job.cancelled or str(error))
-        seconds = self.seconds() - job.began_s
-        rows_per_s = round(row.rows / max(seconds, 0.001))
-        if self._is_stopped:
-            self.running = None
-            return
-        try:
-            await self._finish(replace(row, seconds=round(seconds, 3), finished=self._now(), rows_per_s=rows_per_s))
-        finally:
-            self.running = None
-            self._deleted.discard(job.id)
-        self.documents.changed()
-        self.tick()
+            return self.ended(job, job.row, job.cancelled or str(error))
+        return job.outcome or self.ended(job, row)
 
-    async def _finish(self, row: JobT) -> None:
-        """Commits a job's outcome and notifies its waiters."""
-        if self._is_resumable and _can_retry(row):
+    async def _end(self, row: JobT, proposed: JobT | None = None) -> None:
+        """Commits a job's outcome and notifies its waiters. The job may have committed `proposed` itself."""
+        may_retry = row.error in (INTERRUPTED, STEPPED_DOWN) and (row.attempt or 1) < MAX_ATTEMPTS
+        if self._is_resumable and may_retry:
             await self._requeue(row)
             return
-        if row.dry_run and row.id in self._deleted:  # a cancelled preview is not logged
-            self._notify(row.id, None, row)
-            return
-        event = self._describe(row)
-        (log.info if row.state == SUCCESSFUL else log.error)("%s", event.message)
+
+        def effects(catalog: Catalog) -> Iterator[Effect]:
+            nonlocal row
+            if not self.documents.is_leader():  # the log may have entries of the job that are not applied yet
+                raise NotLeader(STEPPED_DOWN)
+            stored = self.collection.get(catalog, row.id)
+            if stored is not None and stored.finished is not None and stored.started == row.started:
+                row = stored
+            elif not self.has_row(row, catalog) and (row.dry_run or row is proposed):
+                return  # a cancelled preview is not logged
+            else:
+                if row.error is not None:
+                    committed = stored if stored is not None and self.has_row(row, catalog) else row
+                    row = replace(row, error=committed.describe_failure(row.error))
+                yield from self.final_effects(row, catalog, may_retry)
+            (log.info if row.state == SUCCESSFUL else log.error)("%s", self._describe(row).message)
+
         try:
-            await self.documents.change(partial(self._final_effects, row, event))
+            await self.documents.change(effects)
         except RewindError as error:
-            self._has_recovered = False  # it still appears to be running; check again
+            self._has_recovered = False  # it may still appear to be running; check again
             self._notify(row.id, error, None)
         else:
             self._notify(row.id, None, row)
 
-    def _final_effects(self, row: JobT, event: LogEvent, catalog: Catalog) -> Iterator[Effect]:
-        rows = self.collection.all(catalog)
-        yield from self.documents.log_event(*event)
-        # Jobs dated in the future come from a clock that was ahead, and are deleted first.
-        now_s = self.documents.now_ms() / 1000
-        finished = [old for old in rows.values() if old.state not in ACTIVE]
-        finished.sort(key=lambda old: (old.requested.epoch_time <= now_s, old.requested.epoch_time))
-        for old in finished[: max(len(finished) + 1 - MAX_FINISHED_JOBS, 0)]:
-            yield self.collection.delete(old.id)
-        if row.id not in rows or row.id in self._deleted:
-            return
-        yield self.collection.put(catalog, row.id, row)
-        if row.schedule and _can_retry(row):
-            attempt = (row.attempt or 1) + 1
-            retry = replace(row.without_progress(), id=str(uuid4()), requested=self._now(), attempt=attempt)
-            yield self.collection.put(catalog, retry.id, retry)
-            log.info("scheduled job %s was interrupted; starting attempt %d", row.name, attempt)
-
     async def _requeue(self, row: JobT) -> None:
         """Queues a job again that a leader change interrupted, with the progress that it has committed."""
-        if self.documents.get(self.collection, row.id) is None or row.id in self._deleted:
-            return
-        attempt = (row.attempt or 1) + 1
+
+        def effects(catalog: Catalog) -> Iterator[Effect]:
+            if not self.documents.is_leader():
+                raise NotLeader(STEPPED_DOWN)
+            if (stored := self.collection.get(catalog, row.id)) is not None and self.has_row(row, catalog):
+                log.info("resuming %s: %s", row.name, row.error)
+                yield self.collection.put(
+                    catalog, row.id, replace(stored, state=QUEUED, attempt=(row.attempt or 1) + 1)
+                )
+
         try:
-            await self.documents.update(
-                self.collection, row.id, lambda stored: replace(stored, state=QUEUED, attempt=attempt)
-            )
+            await self.documents.change(effects)
         except RewindError:
             self._has_recovered = False  # retried here or by the next leader
-        else:
-            log.info("resuming %s: %s", row.name, row.error)
 
     def _log_crash(self, failure: Failure) -> None:
         log.error("could not finish a job in %s: %s", self.collection.name, failure.getTraceback())
-
-
-def _can_retry(row: JobDocument) -> bool:
-    return row.error in (INTERRUPTED, STEPPED_DOWN) and (row.attempt or 1) < MAX_ATTEMPTS

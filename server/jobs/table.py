@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from rewinddb.model.documents import Row, to_datum
-from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.server.jobs.queue import ACTIVE, FAILED, JobDeleted, JobQueue, JobT
+from rewinddb.model.errors import ReqlOpFailedError, RewindError
+from rewinddb.server.jobs.queue import FAILED, JobDeleted, JobQueue, JobT
 from rewinddb.server.system_tables import RowChange, SystemTable
 from rewinddb.server.system_tables.table import ListRows
 
@@ -35,7 +35,7 @@ def job_table(
     def write(change: RowChange) -> Row | None:
         if change.new is None:
             if change.old is not None:
-                delete(change, change.old)
+                delete(change)
             return None
         if change.old is not None:
             raise ReqlOpFailedError(f"A row of `{collection.name}` cannot be changed; delete it to cancel the job.")
@@ -60,17 +60,11 @@ def job_table(
             raise ReqlOpFailedError(f"{failed}: {job.error}")
         return job
 
-    def delete(change: RowChange, old: Row) -> None:
-        queue.mark_deleted(change.key)
-        change.effects.append(collection.delete(change.key))
-        if old["state"] in ACTIVE and not old.get("dry_run"):
-            message = f"{old['name']} was cancelled by {change.env.user}"
-            change.effects += queue.documents.log_event("cancelled", message, {"name": old["name"]})
-
-        def after() -> None:
-            queue.cancel(change.key, f"It was cancelled by {change.env.user}.")
-
-        change.after = after
+    def delete(change: RowChange) -> None:
+        try:
+            change.effects += queue.deletion_effects(change.key, change.env.user, change.catalog)
+        except RewindError as error:
+            raise ReqlOpFailedError(error.message) from error
 
     shown: ListRows = rows or (lambda env, identifier_format: queue.rows())
     return SystemTable(collection.name, shown, write=write, changes_catalog=True, is_open=is_open)

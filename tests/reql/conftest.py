@@ -116,7 +116,9 @@ class SmallWorld:
         self.machine = machine or Machine(MemoryEngine(), index_function)
         self.log = log = log or InstantLog(self.machine)
         self.fibers = fibers or InstantFibers()
-        self.data = Replica(log, self.machine.store, log.pending, self.fibers, now_ms)
+        self.data = Replica(
+            log, self.machine.store, log.pending, self.fibers, now_ms, require_feature=lambda feature: None
+        )
         server_info = ServerInfo(
             "51000000-0000-4000-8000-000000000000", "small", "host", "rethinkdb 2.4.4", 1, (), 0.0, 0.0
         )

@@ -12,7 +12,8 @@ def is_deferred(world, table):
     table("t", [{"id": 1, "n": 1}, {"id": 2, "n": 2}])
     table("u", [{"id": 1}])
     waited = []
-    world.data.commit = lambda effects, *how: waited.append(world.data.promise(effects, *how))
+    wait_for = world.fibers.wait_for
+    world.fibers.wait_for = lambda begin, timeout_s=None: waited.append(begin) or wait_for(begin)
 
     def start(query, **optargs):
         waited.clear()

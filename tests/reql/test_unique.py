@@ -54,7 +54,7 @@ def unique_server(rows=()):
 def test_violation_is_counted_like_a_duplicate_primary_key_and_aborts_an_atomic_query(run, write):
     result = run(write)
     assert (result["errors"], result["inserted"], result["replaced"]) == (1, 0, 0)
-    assert result["first_error"].startswith(f'{DUPLICATE}:\n{{\n\t"id":\t1,')
+    assert result["first_error"] == f'{DUPLICATE}: "a" belongs to the row with primary key 1.'
     with pytest.raises(ReqlOpFailedError, match=DUPLICATE):
         run(r.expr([T.insert({"id": 9, "u": "z"}), write]), atomic=True)
     assert values(run) == ["a", "b"]

@@ -10,6 +10,7 @@ from rewinddb.reql.evaluator import MAX_INLINE_QUERY_BYTES
 from rewinddb.reql.query_parser import LARGE_QUERY_BYTES
 from rewinddb.reql.row_code import FIRST_ROWS
 from rewinddb.reql.shapes import lift
+from tests.commit_kit import intercept_commits
 from tests.reql.conftest import SmallWorld
 
 ROWS = 300
@@ -101,15 +102,12 @@ def test_distinct_sorts_large_inputs():
     assert world.run(rows.distinct()["at"] == rows["at"].order_by(lambda at: at)) is True
 
 
-def test_large_query_yields_between_parsing_and_execution(monkeypatch):
+def test_large_query_yields_between_parsing_and_execution():
     world = SmallWorld()
     world.make_table("t", [])
     world.fibers = fibers = CountingFibers(world.fibers)
     written = []
-    commit = world.data.commit
-    monkeypatch.setattr(
-        world.data, "commit", lambda effects, *more: written.append(fibers.count) or commit(effects, *more)
-    )
+    intercept_commits(world.data, lambda effects, query, submit: written.append(fibers.count) or submit())
     world.run(r.table("t").insert([{"id": at, "text": "x" * 1000} for at in range(MAX_INLINE_QUERY_BYTES // 1000)]))
     assert written[0] == 1
     written.clear()

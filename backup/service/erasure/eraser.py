@@ -21,8 +21,10 @@ from rewinddb.backup.service.erasure.related_tables import (
     replaced_uuids,
     tables_with_uuids,
 )
+from rewinddb.backup.service.erasure.request import ErasureJob
 from rewinddb.backup.service.service import BackupService
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import replace
 from rewinddb.model.effect import DELETE_ROW, Effect
 from rewinddb.model.erasure import ERASURE_LIST, Erasure, KeyDigests, keyed_digest
 from rewinddb.model.errors import ReqlError, RewindError
@@ -30,7 +32,7 @@ from rewinddb.model.origin import WritingQuery
 from rewinddb.model.selection import parse_name
 from rewinddb.server.context import ServerContext
 from rewinddb.server.jobs.launcher import WorkerFailed
-from rewinddb.server.jobs.queue import JobQueue
+from rewinddb.server.jobs.queue import Job, JobQueue
 
 POLL_S: Final = 0.05
 SCAN_ROWS: Final = 500
@@ -87,25 +89,27 @@ class Eraser:
                 errors.append(f"The history in {named.name} could not be read: {error.message}")
         return graph, errors
 
-    async def commit(self, plan: Callable[[Catalog], Sequence[PlannedErasure]], query: WritingQuery) -> int:
-        """Commits the erasures that `plan` returns for the latest catalog. Returns their log index."""
+    async def commit(
+        self,
+        plan: Callable[[Catalog], Sequence[PlannedErasure]],
+        query: WritingQuery,
+        job: Job[ErasureJob] | None,
+    ) -> int:
+        """Commits the erasures that `plan` returns for the latest catalog. Returns their log index.
+
+        The entry also records that index in the row of `job`. There is no job if a branch inherits the erasures.
+        """
         server = self._server
         log_index = 0
 
         def effects(catalog: Catalog) -> list[Effect]:
             nonlocal log_index
-            planned = plan(catalog)
-            server.replica.unapplied_entries()  # proposes the open batch, so that the next entry is this one
             log_index = server.node.last_index + 1
-            return list(_effects(catalog, planned, server.directory.identity.cluster_id, log_index))
+            recorded = [] if job is None else job.record(replace(job.row, log_index=log_index, phase=None), catalog)
+            return [*_effects(catalog, plan(catalog), server.directory.identity.cluster_id, log_index), *recorded]
 
-        if server.replica.refusal and not query.client[0]:  # a read-only branch, in which no write is pending
-            await server.documents.change(effects)
-            return log_index
         try:
-            await server.fibers.run_task(
-                lambda: server.replica.change_catalog(lambda catalog, allocate_id: (effects(catalog), None), query)
-            )
+            await server.fibers.run_task(lambda: server.replica.erase_rows(effects, query, is_inherited=job is None))
         except ReqlError as error:
             raise RewindError(error.message) from error
         return log_index
@@ -123,7 +127,7 @@ class Eraser:
                 if errors:
                     raise RewindError(errors[0])
                 planned = await server.fibers.run_task(lambda: self._plan_inherited(graph, missing, erasures))
-                await self.commit(lambda catalog: planned, WritingQuery("", "", INHERITED_QUERY))
+                await self.commit(lambda catalog: planned, WritingQuery("", "", INHERITED_QUERY), None)
 
     def _plan_inherited(
         self, graph: TableGraph, missing: Sequence[Erasure], inherited: Sequence[Erasure]

@@ -64,6 +64,9 @@ class ErasureJob(JobDocument, frozen=True, kw_only=True):
     lost_since: Timestamp | None = None
     warnings: list[str] = []
 
+    def describe_failure(self, reason: str) -> str:
+        return reason if self.log_index is None else f"The rows are erased, but the job is incomplete. {reason}"
+
 
 ERASURES: Final = Collection("erasures", ErasureJob)
 

@@ -77,15 +77,15 @@ class ErasureRunner:
                 return replace(job.row, phase=None, warnings=[*job.row.warnings, *unread])
             job.check_cancelled()
             query = WritingQuery(row.requested_by, row.requested_from, f"erase {_subject(row)}")
-            log_index = await self._eraser.commit(lambda catalog: [self._plan(row, graph, keys, catalog)], query)
+            log_index = await self._eraser.commit(lambda catalog: [self._plan(row, graph, keys, catalog)], query, job)
         job.row = replace(job.row, log_index=log_index, phase="checking vaults and members")
         try:
             await self._check(job, log_index, unread)
             if row.purge:
                 await self._purge(job, log_index)
-        except RewindError as error:
+        except RewindError:
             job.row = replace(job.row, remains=list(self._remains()))
-            raise RewindError(f"The rows are erased, but the job is incomplete. {error.message}", error.hint) from error
+            raise
         return replace(job.row, phase=None)
 
     # -- planning

@@ -12,8 +12,9 @@ import logging
 import secrets
 import shutil
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 from msgspec import UNSET
 from twisted.python.failure import Failure
@@ -39,8 +40,8 @@ from rewinddb.backup.service.restore.request import (
 from rewinddb.backup.service.restore.row_receiver import RestorePorts, RowReceiver
 from rewinddb.backup.service.restore.writing import (
     TableRestore,
-    check_unique,
     expiry_warnings,
+    fill_batch,
     put_documents,
     require_features,
 )
@@ -63,6 +64,8 @@ from rewinddb.server.system_tables.db_config import drop_effects
 from rewinddb.storage.compactions import Compactions
 
 log = logging.getLogger("rewinddb.backup")
+
+T = TypeVar("T")
 
 COMPACTION_PAUSE_BYTES: Final = 1 << 30  # of rows: 16 level-0 files; writes slow down at 30
 READ_PERCENT: Final = 40  # percentage of the progress that reading stands for
@@ -113,7 +116,7 @@ class RestoreRunner:
             job.check_cancelled()
             job.row = replace(job.row, phase=f"reading from {name}")
             try:
-                return await self._from_source(job, scratch, source)
+                return await self._from_source(job, scratch, source, warnings)
             except WorkerFailed as error:
                 warnings.append(f"{name} could not be used: {error.message}")
                 raise
@@ -125,23 +128,14 @@ class RestoreRunner:
             row, found, read, targets = await history.try_sources(sources, from_source)
         except WorkerFailed as error:
             raise RewindError(job.cancelled or str(error)) from error
-        row = replace(
-            row,
-            log_index=read.log_index,
-            moment=format_time(read.time_ms) if read.time_ms else None,
-            plan=found.plan,
-            restored=[str(target.name) for target in targets],
-            warnings=[*warnings, *expiry_warnings(self._data.catalog, targets, row.keys is not None)],
-            not_in_step=read.not_in_step or UNSET,
-            phase=None,
-        )
         if row.dry_run:
             effects = await self._preview(row, targets, read)
             return replace(row, phase="planned", rows=0, lines=found.lines, effects=effects)
-        job.disable_cancel()  # a cancellation after the first write would report a failure for rows that are restored
-        return row if row.keys is None else await self._restore_documents(row, targets[0], read.documents)
+        return row if row.keys is None else await self._restore_documents(job, row, targets[0], read.documents)
 
-    async def _from_source(self, job: Job[RestoreJob], scratch: Path, source: HistorySource) -> _Attempt:
+    async def _from_source(
+        self, job: Job[RestoreJob], scratch: Path, source: HistorySource, warnings: Sequence[str]
+    ) -> _Attempt:
         """One attempt. Tables are written as they are read; single documents and dry runs are handled afterwards."""
         row, ports = job.row, self._ports
         writes_tables = not row.dry_run and row.keys is None
@@ -161,6 +155,7 @@ class RestoreRunner:
         try:
             found = await receiver.start(request, TablesFound, is_watched=row.keys is None)
             targets = validate_tables(row, found.tables, ports.data.catalog)
+            tables = None
             if writes_tables:
                 ports.compactions.pause()
                 if any(target.source.indexes for target in targets):
@@ -174,9 +169,22 @@ class RestoreRunner:
                     on_rows=progress.wrote,
                     query=restore_origin(row, targets),
                 )
-                rows, size = await receiver.write(tables.run)
-                row = replace(row, rows=rows, bytes=size, opened=tables.opened)
-            return _Attempt(row, found, await receiver.result(), targets)
+                rows, size = await receiver.write(tables.write)
+                row = replace(row, rows=rows, bytes=size)
+            read = await receiver.result()
+            row = replace(
+                row,
+                log_index=read.log_index,
+                moment=format_time(read.time_ms) if read.time_ms else None,
+                plan=found.plan,
+                restored=[str(target.name) for target in targets],
+                warnings=[*warnings, *expiry_warnings(self._data.catalog, targets, row.keys is not None)],
+                not_in_step=read.not_in_step or UNSET,
+                phase=None,
+            )
+            if tables is not None:
+                row = await receiver.write(partial(tables.publish, row))
+            return _Attempt(row, found, read, targets)
         finally:
             self._tables = None
             await receiver.close()
@@ -186,7 +194,9 @@ class RestoreRunner:
     ) -> list[TablePreview]:
         if row.keys is not None:
             if (table := find_table(self._data.catalog, targets[0].name)) is not None:
-                check_unique(self._data, table, _encoded(read.documents))
+                await self._in_fiber(
+                    lambda: fill_batch(self._data.previewing(table.table_id), _encoded(read.documents))
+                )
             return [preview_documents(self._data, targets[0], read.documents)]
         require_features(self._data, targets)
         names, first = [str(target.source.name) for target in targets], f"index:{read.log_index}"
@@ -195,16 +205,19 @@ class RestoreRunner:
         return [preview_table(self._data, target, diff.tables) for target in targets]
 
     async def _restore_documents(
-        self, row: RestoreJob, target: TableToRestore, documents: Sequence[PastDocument]
+        self, job: Job[RestoreJob], row: RestoreJob, target: TableToRestore, documents: Sequence[PastDocument]
     ) -> RestoreJob:
         """Restores single documents. Those that did not exist at the target are left alone and reported."""
         rows, query = _encoded(documents), restore_origin(row, [target])
+        missing = [document.key for document in documents if document.row is None]
+        row = replace(row, rows=len(rows), bytes=sum(len(text) for _, text in rows), not_there=missing)
+        return await self._in_fiber(lambda: put_documents(self._data, target, rows, query, job, row))
+
+    async def _in_fiber(self, work: Callable[[], T]) -> T:
         try:
-            opened = await self._ports.fibers.run_task(lambda: put_documents(self._data, target, rows, query))
+            return await self._ports.fibers.run_task(work)
         except ReqlError as error:
             raise RewindError(error.message) from error
-        missing = [document.key for document in documents if document.row is None]
-        return replace(row, rows=len(rows), bytes=sum(len(text) for _, text in rows), not_there=missing, opened=opened)
 
     # -- crash cleanup
 
@@ -225,7 +238,7 @@ class RestoreRunner:
 
 
 class _Attempt(NamedTuple):
-    row: RestoreJob  # with the totals of the tables that were written
+    row: RestoreJob  # final, if tables were written
     found: TablesFound
     read: TablesRead
     targets: Sequence[TableToRestore]

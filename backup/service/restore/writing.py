@@ -2,35 +2,36 @@
 
     restoring_<id>   tables, rows, indexes   ──one entry──►   final names, write hooks
 
-Invariant: all tables get their names at one log index, after they are complete. A restore that fails or is cancelled
-leaves nothing, and the next leader drops what a crash left.
+Invariant: all tables get their names at one log index, after they are complete, and the same entry reports the job as
+successful. A restore that fails or is cancelled leaves nothing, and the next leader drops what a crash left.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import partial
 from statistics import fmean
 from typing import Any, Final, NamedTuple, Protocol
 from uuid import uuid4
 
 from rewinddb.backup.service.restore.grants import TableCopy, exposure_warnings, grant_effects
 from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore, check_names_free, find_table
-from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.constraints import NO_CONSTRAINTS, Constraints, constraints_of, expiring_notice, paused_notice
 from rewinddb.model.documents import replace
-from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Effect, Kind, with_rows
+from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import BadSetting, Overloaded, ReqlError, RewindError
 from rewinddb.model.features import UNIQUE_INDEXES
-from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
 from rewinddb.reql.env import Data
 from rewinddb.reql.historical_permissions import HistoricalTable
 from rewinddb.reql.layouts import table_options
 from rewinddb.reql.responses import Fibers, WaitTimeout
+from rewinddb.reql.unique import DuplicateKey, shown_key
+from rewinddb.server.data.commit import GatedBatch, PreviewBatch
 from rewinddb.server.data.transactions import Transactions
 from rewinddb.server.jobs.queue import Job
 from rewinddb.server.system_tables.db_config import drop_effects
@@ -51,13 +52,14 @@ class ReceivedChunk(NamedTuple):
 
 
 class PipelinedData(Data, Protocol):
-    """`Data` with commits that can be awaited later."""
+    """The leader's own `Data`, with the whole interface of the commit gate."""
 
     transactions: Transactions
 
-    def commit_later(
-        self, effects: list[Effect], query: WritingQuery, made: list[Effect] | None = None
-    ) -> Callable[[], None]: ...
+    def writing(
+        self, table_id: int, query: WritingQuery, prepare: Callable[[], object] | None = None
+    ) -> GatedBatch: ...
+    def previewing(self, table_id: int) -> PreviewBatch: ...
     def unapplied_entries(self) -> list[tuple[int, bytes]]: ...
 
 
@@ -91,21 +93,30 @@ class TableRestore:
         self._query = query
         self._ids: dict[int, int] = {}  # table ID in the source -> new table ID
         self._sindexes: list[int] = []
-        self.opened: list[str] = []  # see `grants.exposure_warnings`
 
-    def run(self) -> tuple[int, int]:
-        """Restores the tables and returns (rows, bytes). On failure, drops what was written."""
+    def write(self) -> tuple[int, int]:
+        """Builds the tables in the scratch database, and returns (rows, bytes)."""
         self._data.change_catalog(self._begin, self._query)
-        try:
+        with self._dropping_on_failure():
             written = self._write_rows()
             self._job.row = replace(self._job.row, phase="indexes")
             self._build_indexes()
-            self._data.change_catalog(self._finish, self._query)
+        return written
+
+    def publish(self, row: RestoreJob) -> RestoreJob:
+        """Gives the tables their names, and commits `row` as the job's outcome. Returns it with `opened` set."""
+        with self._dropping_on_failure():
+            published: RestoreJob = self._data.change_catalog(partial(self._finish, row), self._query)
+        return published
+
+    @contextmanager
+    def _dropping_on_failure(self) -> Iterator[None]:
+        try:
+            yield
         except BaseException:
             with suppress(ReqlError, RewindError):  # the next leader drops any leftovers
                 self._data.change_catalog(self._rollback, self._query)
             raise
-        return written
 
     # -- steps
 
@@ -165,11 +176,11 @@ class TableRestore:
 
     def _commit(self, chunk: ReceivedChunk) -> Callable[[], None]:
         """Proposes a chunk, retrying while the log is overloaded. Returns a function that waits for the commit."""
-        effect = (PUT_ROWS, self._ids[chunk.table_id], chunk.packed)
-        made = with_rows(effect, chunk.keys, chunk.rows)
         while True:
+            batch = self._data.writing(self._ids[chunk.table_id], self._query)
+            batch.put_packed(chunk.packed, chunk.keys, chunk.rows)
             try:
-                return self._data.commit_later([effect], self._query, [made])
+                return batch.commit_later()
             except Overloaded:
                 self._job.check_cancelled()
                 self._pause()
@@ -193,10 +204,11 @@ class TableRestore:
                 effects.append((int(Kind.CREATE_INDEX), table_id, index_id, name, definition))
         return effects, None
 
-    def _finish(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
+    def _finish(
+        self, row: RestoreJob, catalog: Catalog, allocate_id: Callable[[], int]
+    ) -> tuple[list[Effect], RestoreJob]:
         """Renames all tables into place and drops those that they replace, in one entry."""
         self._check(catalog)
-        self._job.disable_cancel()
         effects: list[Effect] = []
         databases = {name: database.uuid for name, database in catalog.databases.items()}
         for target in self._targets:
@@ -220,8 +232,9 @@ class TableRestore:
             table_copy(target, databases[target.name.database], catalog.tables[self._ids[target.source.table_id]].uuid)
             for target in self._targets
         ]
-        grants, self.opened = grant_effects(catalog, copies, moved)
-        return [*effects, *grants], None
+        grants, opened = grant_effects(catalog, copies, moved)
+        row = replace(row, opened=opened)
+        return [*effects, *grants, *self._job.finish(row, catalog)], row
 
     def _rollback(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
         database = catalog.databases_by_uuid.get(self.scratch_uuid)
@@ -257,19 +270,17 @@ def expiry_warnings(catalog: Catalog, targets: Sequence[TableToRestore], are_key
     return [expiring_notice(str(targets[0].name))] if table is not None and constraints_of(table).is_expiring else []
 
 
-def check_unique(data: Data, table: Table, rows: Sequence[tuple[bytes, bytes]]) -> None:
-    """Raises BadSetting if restoring these documents would violate a unique index."""
+def fill_batch(batch: GatedBatch | PreviewBatch, rows: Sequence[tuple[bytes, bytes]]) -> None:
+    """Adds restored documents to a batch. Raises BadSetting if they would violate a unique index."""
     try:
-        guard = data.unique.guard(table.table_id) if constraints_of(table).unique else None
-    except ReqlError as error:
-        raise BadSetting(error.message) from error
-    for key, duplicate in ({} if guard is None else guard.claim_together(dict(rows), lambda: None)).items():
-        restored, holder = (d.dumps(key_from_bytes(one)).decode() for one in (key, duplicate.holder))
+        batch.put_all(dict(rows))
+    except DuplicateKey as error:
+        duplicate = error.duplicate
         raise BadSetting(
-            f"The document {restored} cannot be restored: {holder} has the same key in the unique index "
-            f"`{duplicate.index_name}`. Nothing was written.",
+            f"The document {shown_key(duplicate.refused)} cannot be restored: {shown_key(duplicate.holder)} has the "
+            f"same key in the unique index `{duplicate.index_name}`. Nothing was written.",
             "Change or delete that one first, or restore both.",
-        )
+        ) from error
 
 
 def _is_uuid(text: str) -> bool:
@@ -291,9 +302,14 @@ def table_copy(target: TableToRestore, database: str, table: str) -> TableCopy:
 
 
 def put_documents(
-    data: Data, target: TableToRestore, rows: Sequence[tuple[bytes, bytes]], query: WritingQuery
-) -> list[str]:
-    """Writes single documents back into a table in one entry, and returns the warnings of `grants.exposure_warnings`.
+    data: PipelinedData,
+    target: TableToRestore,
+    rows: Sequence[tuple[bytes, bytes]],
+    query: WritingQuery,
+    job: Job[RestoreJob],
+    row: RestoreJob,
+) -> RestoreJob:
+    """Writes single documents into a table, in one entry with `row` as the job's outcome. Returns it with `opened` set.
 
     Raises BadSetting if the table is missing or has another primary key.
     """
@@ -308,8 +324,9 @@ def put_documents(
             f"The primary key of {target.name} is `{table.primary_key}`; at the recovery target it was "
             f"`{target.source.primary_key}`."
         )
-    check_unique(data, table, rows)
-    effects: list[Effect] = [(PUT_ROW, table.table_id, key, row) for key, row in rows]
-    if effects:
-        data.commit(effects, "hard", query)
-    return exposure_warnings(data.catalog, [table_copy(target, table.database, table.uuid)])
+    batch = data.writing(table.table_id, query)
+    fill_batch(batch, rows)
+    row = replace(row, opened=exposure_warnings(data.catalog, [table_copy(target, table.database, table.uuid)]))
+    if rows:
+        batch.commit(job=partial(job.finish, row))
+    return row

@@ -14,12 +14,15 @@ from rewinddb.backup.recovery.undo_targets import too_large_for_one_entry
 from rewinddb.backup.service.restore.writing import ReceivedChunk
 from rewinddb.backup.service.undo.totals import duplicate_sample
 from rewinddb.backup.service.undo.writing import RowUndo, UndoBatch, UndoneTable
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
+from rewinddb.model.effect import Effect
 from rewinddb.model.errors import Overloaded
 from rewinddb.model.origin import QueryId
 from rewinddb.model.undo_rules import RowHistory, UndoResult
 from rewinddb.model.undo_units import undo_units, units_of
 from rewinddb.reql.env import Data
+from rewinddb.server.data.commit import PreviewBatch
 
 HISTORY_FACTOR: Final = 4  # a history holds a row before the query, after it and now, and what others changed
 MAX_LISTED: Final = 50  # queries in `kept`
@@ -33,7 +36,7 @@ class AtomicUndo(RowUndo):
         while chunks:
             try:
                 for chunk in {chunk.table_id: chunk for chunk in chunks}.values():
-                    self._wait_until_writable(chunk)
+                    self._open(chunk)  # only to wait for the table, outside the time limit
                 self._catch_up()  # most of the log, outside the time limit
                 batch, commit = self._data.run_atomically(partial(self._attempt, chunks), not self._job.row.dry_run)
             except Overloaded:
@@ -79,14 +82,21 @@ class AtomicUndo(RowUndo):
         results, kept = undo_units(histories, job.overwrite, job.delta, incomplete, self._fibers.maybe_yield, refuse)
         # The record of what was reverted is in the order of the entry, which begins with the new rows.
         for (table, key, now), result in sorted(zip(rows, results, strict=True), key=lambda one: one[0][2] is not None):
-            batch.add(data, table, key, now, result)
+            table_id = table.written_id
+            written = PreviewBatch(table_id, None) if job.dry_run else data.writing(table_id, self._query)
+            batch.add(data, written, table, key, now, result)
+            written.commit(job=partial(self._job_effects, batch))
             self._fibers.maybe_yield()
         listed = sorted(kept, key=QueryId.parse)[:MAX_LISTED]
         self._check()
         self._job.row = replace(self._job.row, kept=listed, more_kept=len(kept) - len(listed))
         batch.done = (chunks[-1].table_id, chunks[-1].keys[-1].hex())
-        self._commit(data, batch)
         return batch
+
+    def _job_effects(self, batch: UndoBatch, catalog: Catalog) -> list[Effect]:
+        effects = super()._job_effects(batch, catalog)
+        self._job.disable_cancel()
+        return effects
 
     def _find_duplicates(
         self, rows: list[tuple[UndoneTable, bytes, bytes | None]], batch: UndoBatch, results: list[UndoResult]
@@ -98,12 +108,10 @@ class AtomicUndo(RowUndo):
                 changed.setdefault(table.live.table_id, {})[key] = at
         refused = []
         for table_id, positions in changed.items():
-            if (guard := self._data.unique.guard(table_id)) is None:
-                continue
             new_rows = {key: results[at].row for key, at in positions.items()}
-            for key, duplicate in guard.claim_together(new_rows, self._fibers.maybe_yield).items():
+            for key, error in self._data.previewing(table_id).refusals(new_rows, self._fibers.maybe_yield).items():
                 table, row = rows[positions[key]][0], new_rows[key]
                 assert row is not None  # a deletion gains no key
-                batch.add_conflict(table, duplicate_sample(table.name, key, row, duplicate))
+                batch.add_conflict(table, duplicate_sample(table.name, key, row, error.duplicate))
                 refused.append(positions[key])
         return refused

@@ -114,6 +114,12 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
     done: tuple[int, str] | None = None
     reverted: str | UnsetType = UNSET
 
+    def describe_failure(self, reason: str) -> str:
+        done = self.changed + self.inserted + self.deleted
+        if self.undo is None or self.into is not None or not done:
+            return reason
+        return f"{reason} Rows that were already reverted: {done}. The same undo reverts the rest."
+
 
 UNDOS: Final = Collection("undos", UndoJob)
 

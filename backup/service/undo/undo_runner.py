@@ -31,7 +31,7 @@ from rewinddb.backup.service.undo.writing import RowUndo, UndoInput, current_tab
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.constraints import RESUME_HINT, constraints_of, expiring_notice, qualified_name
 from rewinddb.model.documents import replace
-from rewinddb.model.errors import BadSetting, ReqlOpFailedError, RewindError
+from rewinddb.model.errors import BadSetting, ReqlOpFailedError
 from rewinddb.model.features import ATOMIC_QUERIES
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
@@ -67,11 +67,9 @@ class UndoRunner:
         conflicts = self.conflicts.create(job.row.requested_by) if is_exported else None
         try:
             await self._run(job, conflicts)
-        except BaseException as error:
+        except BaseException:
             if conflicts is not None:
                 self.conflicts.discard(conflicts)
-            if isinstance(error, RewindError):
-                raise RewindError(f"{error}{_partial_undo_note(job.row)}") from error
             raise
         if conflicts is not None:
             self.conflicts.keep(job.id, conflicts)
@@ -81,7 +79,7 @@ class UndoRunner:
         scratch = self._history.scratch_dir / f"undo-{secrets.token_hex(6)}"
 
         async def from_source(name: str, source: HistorySource) -> None:
-            _stop_if_cancelled(job)
+            job.check_cancelled()
             try:
                 await self._from_source(job, scratch, source, conflicts)
             finally:
@@ -105,7 +103,7 @@ class UndoRunner:
             log = sources[0].source.log
             if log is not None and log.last_index >= applied:
                 return sources
-            _stop_if_cancelled(job)
+            job.check_cancelled()
             await self._ports.sleeper.sleep(POLL_S)
 
     async def _from_source(
@@ -126,7 +124,7 @@ class UndoRunner:
 
             def check() -> None:
                 """Permissions may be revoked, and the undo be cancelled, while it runs."""
-                _stop_if_cancelled(job)
+                job.check_cancelled()
                 catalog = ports.data.catalog
                 for written in found.tables.values():
                     if (table := current_table(catalog, written)) is not None:
@@ -193,11 +191,6 @@ def _expiry_warnings(row: UndoJob, found: TargetsFound, catalog: Catalog, expire
             yield expiring_notice(name)
 
 
-def _stop_if_cancelled(job: Job[UndoJob]) -> None:
-    if job.cancelled or job.is_deleted:
-        raise RewindError(job.cancelled or "It was cancelled.")
-
-
 def _check_filter(
     row: UndoJob, tables: Mapping[int, WrittenTable], present: Mapping[str, int], catalog: Catalog
 ) -> None:
@@ -221,14 +214,6 @@ def _unattributed_warning(name: str) -> str:
         f"The log does not say which query made the writes of {name}, as with an earlier version of RewindDB. "
         "They may be only a part of a query, or belong to several."
     )
-
-
-def _partial_undo_note(row: UndoJob) -> str:
-    """Returns the note to append to the error of an undo that failed after writing rows."""
-    done = row.changed + row.inserted + row.deleted
-    if row.undo is None or row.into is not None or not done:
-        return ""
-    return f" Rows that were already reverted: {done}. The same undo reverts the rest."
 
 
 def _history_start(row: UndoJob) -> str:

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Final, NamedTuple
 
 from msgspec import UNSET
@@ -23,18 +24,20 @@ from rewinddb.backup.service.table_successors import name_of, successor_of
 from rewinddb.backup.service.undo.concurrent_writes import ConcurrentWrites
 from rewinddb.backup.service.undo.conflict_files import ConflictFile
 from rewinddb.backup.service.undo.into_table import create_into_table, get_into_table
-from rewinddb.backup.service.undo.request import UNDOS, FieldSample, UndoJob
+from rewinddb.backup.service.undo.request import FieldSample, UndoJob
 from rewinddb.backup.service.undo.totals import UndoTotals, conflict_sample, duplicate_sample
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.constraints import pause_effects
 from rewinddb.model.documents import replace
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
+from rewinddb.model.effect import Effect
 from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.model.origin import QueryId, WritingQuery
 from rewinddb.model.undo_rules import Reverted, RowHistory, UndoResult, undo_row
+from rewinddb.reql.commit import RowBatch, TableDropped
 from rewinddb.reql.env import Data
 from rewinddb.reql.responses import Fibers, WaitTimeout
-from rewinddb.reql.unique import UniqueGuard
+from rewinddb.reql.unique import DuplicateKey
+from rewinddb.server.data.commit import PreviewBatch
 from rewinddb.server.jobs.queue import Job
 
 MAX_ROWS: Final = 500  # in one log entry
@@ -80,13 +83,16 @@ class UndoneTable(NamedTuple):
     name: str
     into: Table | None
 
+    @property
+    def written_id(self) -> int:
+        return (self.into or self.live).table_id
+
 
 class UndoBatch:
     """The rows of one log entry of an undo, and the undo's totals after it.
 
     Attributes:
-        reverted: what each effect reverts.
-        new: how many of the rows do not exist.
+        reverted: what each written row reverts.
         conflicts: by table UUID.
         done: see `UndoJob`.
     """
@@ -94,27 +100,32 @@ class UndoBatch:
     def __init__(self, job: UndoJob) -> None:
         self._job = job
         self.totals = UndoTotals(job)
-        self.effects: list[Effect] = []
         self.reverted: list[list[Reverted]] = []
-        self.new = 0
         self.conflicts: dict[str, list[FieldSample]] = {}
         self.done = job.done
 
-    def add(self, data: Data, table: UndoneTable, key: bytes, now: bytes | None, undone: UndoResult) -> None:
-        row, table_id = undone.row, table.live.table_id
+    def add(
+        self, data: Data, rows: RowBatch, table: UndoneTable, key: bytes, now: bytes | None, undone: UndoResult
+    ) -> None:
+        """Puts a row into `rows`. One that a unique index refuses stays as it is, and counts as a conflict."""
+        row = undone.row
+        if table.into is not None and row is not None:
+            if data.get_pending(table.into.table_id, key) is not None:
+                raise RewindError(f"Another query wrote to {self._job.into} while the undo was filling it.")
+            rows.put(key, None, row)
+        elif table.into is None and row != now:
+            try:
+                rows.put(key, now, row)
+            except DuplicateKey as error:
+                assert row is not None  # a deletion gains no key
+                self.add_conflict(table, duplicate_sample(table.name, key, row, error.duplicate))
+                row = now
+            else:
+                self.reverted.append(undone.reverted)
         for conflict in undone.conflicts:
             self.add_conflict(table, conflict_sample(table.name, key, conflict))
         if self._job.dry_run and row != now:
             self.totals.record_preview(table.name, key, now, row)
-        if table.into is not None and row is not None:
-            if data.get_pending(table.into.table_id, key) is not None:
-                raise RewindError(f"Another query wrote to {self._job.into} while the undo was filling it.")
-            self.effects.append((PUT_ROW, table.into.table_id, key, row))
-            self.new += 1
-        elif table.into is None and row != now:
-            self.effects.append((DELETE_ROW, table_id, key) if row is None else (PUT_ROW, table_id, key, row))
-            self.reverted.append(undone.reverted)
-            self.new += now is None
         self.totals.counts[_change_kind(now, row)] += 1
 
     def add_conflict(self, table: UndoneTable, sample: FieldSample) -> None:
@@ -155,7 +166,7 @@ class RowUndo:
         self._check = check
         self._on_rows = on_rows
         self._conflicts = conflicts
-        self._preview_guard: tuple[int, UniqueGuard] | None = None  # with its table ID
+        self._preview: tuple[int, PreviewBatch] | None = None  # with its table ID
 
     def run(self) -> None:
         """Runs the undo. On failure, the rows already written stay."""
@@ -175,9 +186,6 @@ class RowUndo:
             begin = 0
             while begin < len(chunk.keys):
                 try:
-                    self._wait_until_writable(chunk)
-                    self._catch_up()
-                    self._check()
                     begin = self._undo_rows(chunk, begin)
                 except Overloaded:
                     self._pause()
@@ -192,7 +200,7 @@ class RowUndo:
         if self._job.row.into is not None:  # an erasure follows such copies
             self._job.row = replace(self._job.row, into_from=next(iter(self._source.tables.values())).uuid)
         made += pause_effects(current_tables(catalog, self._source.expired))
-        return [UNDOS.put(catalog, self._job.id, self._job.row), *made], None
+        return [*self._job.record(self._job.row, catalog), *made], None
 
     def _make_into(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], list[str]]:
         row = self._job.row
@@ -203,13 +211,6 @@ class RowUndo:
             for past_table in self._source.tables.values()
         }
         return create_into_table(catalog, allocate_id, row.into, tables.values(), row.requested_by, self._data.count)
-
-    def _wait_until_writable(self, chunk: ReceivedChunk) -> None:
-        table_id = self._source.successors.get(self._source.tables[chunk.table_id].uuid)
-        if table_id is not None:
-            self._data.unique.wait_until_ready(table_id)
-        if table_id is not None and not self._job.row.dry_run:
-            self._data.wait_until_writable(table_id)
 
     def _catch_up(self) -> None:
         self._source.later.catch_up(self._pending_keys(), self._fibers.maybe_yield)
@@ -229,37 +230,56 @@ class RowUndo:
 
     def _undo_rows(self, chunk: ReceivedChunk, begin: int) -> int:
         """Undoes rows from index `begin` on, and returns the index that it reached in one time slice."""
-        data, job, batch = self._data, self._job.row, UndoBatch(self._job.row)
+        rows = self._open(chunk)
+        data, job = self._data, self._job.row
+        batch = UndoBatch(job)
         table = self._table_of(chunk, batch, len(chunk.keys) - begin)
         end = len(chunk.keys) if table is None else begin
-        if table is not None:
-            keys, guard = chunk.keys[begin : begin + MAX_ROWS], self._guard(table)
+        if table is not None and rows is not None:
+            keys = chunk.keys[begin : begin + MAX_ROWS]
             for key, now in zip(keys, data.get_pending_many(table.live.table_id, keys), strict=True):
                 history = self._history(table, key, chunk.rows[end], now)
-                undone = undo_row(history, job.overwrite, job.delta)
-                if guard is not None and (duplicate := guard.claim(key, now, undone.row)) and undone.row:
-                    batch.add_conflict(table, duplicate_sample(table.name, key, undone.row, duplicate))
-                    undone = UndoResult(now, undone.conflicts, [])
-                batch.add(data, table, key, now, undone)
+                batch.add(data, rows, table, key, now, undo_row(history, job.overwrite, job.delta))
                 end += 1
                 if not end % TIME_CHECK_ROWS and self._fibers.run_s() > TIME_SLICE_S:
                     break
         batch.done = (chunk.table_id, chunk.keys[end - 1].hex())
-        self._commit(data, batch)
+        if rows is not None:
+            rows.commit(job=partial(self._job_effects, batch) if rows.effects else None)
         self._finish(batch)
         return end
 
-    def _guard(self, table: UndoneTable) -> UniqueGuard | None:
-        """Returns the check of unique indexes for a batch. In a dry run, it also knows the earlier batches."""
+    def _open(self, chunk: ReceivedChunk) -> RowBatch | None:
+        """Opens a batch for the rows of a chunk, with the log read to its end. None if their table is gone."""
+
+        def prepare() -> None:
+            self._catch_up()
+            self._check()
+
+        while (table := self._table_of(chunk, UndoBatch(self._job.row), 0)) is not None:
+            try:
+                if not self._job.row.dry_run:
+                    return self._data.writing(table.written_id, self._query, prepare)
+                rows = self._preview_batch(table)
+            except TableDropped:
+                self._data.confirm()  # until the catalog shows what became of the table
+                continue
+            prepare()
+            return rows
+        prepare()
+        return None
+
+    def _preview_batch(self, table: UndoneTable) -> RowBatch:
+        """Returns the batch of a dry run. It knows the unique keys of the earlier ones, since they were not written."""
         job, table_id = self._job.row, table.live.table_id
-        if self._preview_guard is not None and self._preview_guard[0] == table_id:
-            if self._preview_guard[1].size < MAX_PREVIEW_BYTES:
-                return self._preview_guard[1]
+        if job.into is not None:
+            return PreviewBatch(table_id, None)  # the new table has no unique index
+        if self._preview is not None and self._preview[0] == table_id:
+            if self._preview[1].memory_bytes < MAX_PREVIEW_BYTES:
+                return self._preview[1]
             self._job.row = replace(job, warnings=list(dict.fromkeys([*job.warnings, PREVIEW_WARNING])))
-        guard = None if job.into is not None else self._data.unique.guard(table_id)
-        if guard is not None and job.dry_run:
-            self._preview_guard = table_id, guard
-        return guard
+        self._preview = table_id, self._data.previewing(table_id)
+        return self._preview[1]
 
     def _table_of(self, chunk: ReceivedChunk, batch: UndoBatch, rows: int) -> UndoneTable | None:
         """Returns the table that a chunk belongs to now. If there is none, counts `rows` as skipped."""
@@ -280,11 +300,9 @@ class RowUndo:
         history.replace(now)
         return history
 
-    def _commit(self, data: Data, batch: UndoBatch) -> None:
-        if batch.effects and not self._job.row.dry_run:
-            reverted = encode_reverted(batch.reverted) if batch.reverted else UNSET
-            logged = replace(batch.applied_to(self._job.row), reverted=reverted)
-            data.commit([*batch.effects, UNDOS.put(data.catalog, logged.id, logged)], "hard", self._query, batch.new)
+    def _job_effects(self, batch: UndoBatch, catalog: Catalog) -> list[Effect]:
+        reverted = encode_reverted(batch.reverted) if batch.reverted else UNSET
+        return self._job.record(replace(batch.applied_to(self._job.row), reverted=reverted), catalog)
 
     def _finish(self, batch: UndoBatch) -> None:
         """Publishes the outcome of a batch that was committed."""

@@ -3,10 +3,12 @@
 import pytest
 
 from rewinddb.migration.replication.local_copy import BATCH_ROWS, SCAN_ROWS, LocalCopy, RowWriter
+from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS
 from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.model.origin import Origin
 from rewinddb.model.packed_rows import pack_rows
+from tests.commit_kit import gate_before
 
 ORIGIN = Origin("", "db1", "copied from db1")
 
@@ -16,8 +18,11 @@ class Data:
         self.entries = []
         self.waited = 0
         self.refusals = 0
+        self.catalog = Catalog()
+        self.catalog.tables = {table_id: Table(table_id, "t", "d", "t", "id", {}) for table_id in (7, 8)}
+        self.writing = gate_before(self).writing
 
-    def commit_later(self, effects, query, made=None):
+    def propose(self, effects, unpacked):
         if self.refusals:
             self.refusals -= 1
             raise Overloaded("the log is full")

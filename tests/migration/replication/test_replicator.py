@@ -17,6 +17,7 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.model.row_digests import row_digest
 from rewinddb.server.data.replica import WriteRestrictions
+from tests.commit_kit import gate_before
 
 TABLE = messages.TableSchema("22222222-2222-4222-8222-222222222222", "shop", "users")
 SHOP = "11111111-1111-4111-8111-111111111111"
@@ -37,6 +38,7 @@ class Copy:
         self.read_only = WriteRestrictions()
         self.rows = {}
         self.entries = 0
+        self.writing = gate_before(self).writing
 
     def change_catalog(self, change, query):
         effects, result = change(self.catalog, count(self.catalog.next_id).__next__)
@@ -44,7 +46,7 @@ class Copy:
             self.catalog.apply(effect)
         return result
 
-    def commit_later(self, effects, query, made=None):
+    def propose(self, effects, unpacked):
         self.entries += 1
         for effect in expand_packed(effects[0]) if effects[0][0] == PUT_ROWS else effects:
             if effect[0] == PUT_ROW:
@@ -252,7 +254,7 @@ def test_table_does_not_become_in_sync_after_stop(copy, source, replicator):
     source.deliver(messages.FeedClosed(TABLE.id, 1, "a failover"))
     assert table.since_ms is None
     source.rows[key_of(1)] = row_of(1, "new")
-    copy.commit_later = lambda *_: lambda: replicator.end("stopped")  # while it waits for the disk
+    copy.propose = lambda *_: lambda: replicator.end("stopped")  # while it waits for the disk
 
     source.deliver(messages.FeedOpened(TABLE.id, 2, 5))
     source.answer()

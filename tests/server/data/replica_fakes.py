@@ -2,7 +2,7 @@
 
 from greenlet import getcurrent, greenlet
 
-from rewinddb.model.catalog import Catalog
+from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import PUT_ROW, Kind, decode
 from rewinddb.server.data.replica import Replica
 
@@ -62,10 +62,11 @@ class SlowLog:
 
 
 class NoRows:
-    """An applied state with a catalog and nothing else."""
+    """An applied state with table 1 in its catalog, and nothing else."""
 
     def __init__(self):
         self.catalog = Catalog()
+        self.catalog.tables[1] = Table(1, "t", "d", "t", "id", {})
         self.replaced = self.get = self.get_many = self.scan_rows = self.scan_index_chunk = self.scan_index_rows = None
         self.count = self.index_ready = self.index_progress = None
 
@@ -74,6 +75,7 @@ class FakePendingWrites:
     def __init__(self):
         self.staged = []
         self.batched = {}
+        self.dropped = set()
         self.get = self.get_many = None
 
     def stage(self, log_index, effects):
@@ -147,7 +149,7 @@ ROW = [(PUT_ROW, 1, b"k", b"{}")]
 def make_fake_replica():
     rows, pending, fibers = NoRows(), FakePendingWrites(), FakeFibers()
     log = SlowLog(rows.catalog, fibers)
-    replica = Replica(log, rows, pending, fibers, lambda: 1000)
+    replica = Replica(log, rows, pending, fibers, lambda: 1000, require_feature=lambda feature: None)
     log.on_applied = replica.settle
     return log, pending, replica
 

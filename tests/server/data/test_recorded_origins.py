@@ -6,6 +6,7 @@ from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, decode_stored
 from rewinddb.model.errors import Overloaded
 from rewinddb.model.origin import UNKNOWN, Origin, OriginReader, QueryId, WritingQuery
 from rewinddb.model.packed_rows import pack_rows
+from tests.commit_kit import commit, commit_later
 from tests.server.data.replica_fakes import Run, create, make_fake_replica
 
 ANNA, BOB = Origin("anna", "10.0.0.1", "insert"), Origin("bob", "::1", "delete")
@@ -36,10 +37,10 @@ def logged_writes(log):
 
 def test_batched_writes_keep_their_origins(world):
     log, _, replica = world
-    Run(replica.commit, [put(b"a")], "hard", query(ANNA), 1)
-    Run(replica.commit, [put(b"b")], "hard")
-    Run(replica.commit, [(DELETE_ROW, 1, b"c")], "hard", query(BOB), 0)
-    Run(replica.commit, [put(b"d"), put(b"e")], "hard", query(ANNA), 2)
+    Run(commit, replica, [put(b"a")], "hard", query(ANNA), 1)
+    Run(commit, replica, [put(b"b")], "hard")
+    Run(commit, replica, [(DELETE_ROW, 1, b"c")], "hard", query(BOB), 0)
+    Run(commit, replica, [put(b"d"), put(b"e")], "hard", query(ANNA), 2)
     assert logged_writes(log) == [
         ("1", ANNA, 1, [b"a"]),
         ("1.1", UNKNOWN, 0, [b"b"]),
@@ -53,12 +54,12 @@ def test_query_has_one_id_across_entries(world):
     long = query(ANNA)
 
     def run():
-        replica.commit([put(b"b")], "hard", long, 1)
-        replica.commit([put(b"c"), put(b"d")], "soft", long, 1)
+        commit(replica, [put(b"b")], "hard", long, 1)
+        commit(replica, [put(b"c"), put(b"d")], "soft", long, 1)
         replica.change_catalog(create("x"), long)
-        replica.commit([put(b"e")], "hard", long)
+        commit(replica, [put(b"e")], "hard", long)
 
-    Run(replica.commit, [put(b"a")], "hard", query(BOB))
+    Run(commit, replica, [put(b"a")], "hard", query(BOB))
     running = Run(run)
     for _ in range(4):
         log.apply()
@@ -76,21 +77,21 @@ def test_query_has_one_id_across_entries(world):
 def test_origin_is_redefined_after_a_rejected_entry(world, effects):
     log, _, replica = world
     log.refusal = Overloaded("the log is full")
-    Run(replica.commit, effects, "hard", query(ANNA))
+    Run(commit, replica, effects, "hard", query(ANNA))
     log.turn()
     log.refusal = None
-    Run(replica.commit, effects, "hard", query(ANNA))
+    Run(commit, replica, effects, "hard", query(ANNA))
     log.turn()
     assert {origin for _, origin, _, _ in logged_writes(log)} == {ANNA}
 
 
 def test_origins_are_redefined_after_losing_leadership(world):
     log, _, replica = world
-    Run(replica.commit, [put(b"a")], "hard", query(ANNA))
+    Run(commit, replica, [put(b"a")], "hard", query(ANNA))
     log.apply()
-    Run(replica.commit, [put(b"b")], "hard", query(BOB))
+    Run(commit, replica, [put(b"b")], "hard", query(BOB))
     replica.drop()  # the second write is lost with the leadership
-    Run(replica.commit, [put(b"c")], "hard", query(ANNA))
+    Run(commit, replica, [put(b"c")], "hard", query(ANNA))
     log.turn()
     marks = [decode_stored(payload).effects[0][4] for payload in log.entries]
     assert marks[0] == marks[1] == [[1, "anna", "10.0.0.1"], [1, "insert"]]
@@ -100,7 +101,7 @@ def test_packed_rows_have_no_origin_mark(world):
     log, _, replica = world
     packed = (PUT_ROWS, 1, pack_rows([b"k"], [b"{}"]))
     restore = query(ANNA)
-    Run(replica.commit_later, [packed], restore, None)
+    Run(commit_later, replica, [packed], restore)
     assert decode_stored(log.entries[0]).effects == [packed]
     assert (restore.entry, restore.position) == (1, 0)
 

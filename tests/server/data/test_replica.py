@@ -8,6 +8,7 @@ from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Kind, decode, d
 from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlOpFailedError
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.server.data.replica import MAX_SOFT_UNAPPLIED_BYTES, Replica, WriteRestrictions
+from tests.commit_kit import commit, commit_later, promise
 from tests.server.data.replica_fakes import (
     ROW,
     FakeFibers,
@@ -27,7 +28,7 @@ def world():
 
 def test_hard_write_waits_until_applied(world):
     log, pending, replica = world
-    query = Run(replica.commit, ROW, "hard")
+    query = Run(commit, replica, ROW, "hard")
     log.turn()
     assert pending.staged == [(1, ROW)]
     assert not query.ended
@@ -40,7 +41,7 @@ def test_hard_write_waits_until_applied(world):
 
 def test_commit_later_can_be_awaited(world):
     log, pending, replica = world
-    first, second = Run(replica.commit_later, ROW), Run(replica.commit_later, ROW)
+    first, second = Run(commit_later, replica, ROW), Run(commit_later, replica, ROW)
     assert first.ended
     assert second.ended
     assert len(pending.staged) == 2
@@ -59,10 +60,12 @@ def test_unpacked_rows_bypass_the_log():
     rows, pending, fibers = NoRows(), FakePendingWrites(), FakeFibers()
     proposed = []
     log = SlowLog(rows.catalog, fibers)
-    replica = Replica(log, rows, pending, fibers, lambda: 1000, on_proposed=lambda *what: proposed.append(what))
+    replica = Replica(
+        log, rows, pending, fibers, lambda: 1000, require_feature=str, on_proposed=lambda *what: proposed.append(what)
+    )
     effects = [(PUT_ROWS, 1, pack_rows([b"k"], [b"{}"]))]
     made = [with_rows(effects[0], [b"k"], [b"{}"])]
-    Run(replica.commit_later, effects, None, made)
+    Run(commit_later, replica, effects)
     assert pending.staged == [(1, effects)]
     assert proposed == [(1, log.entries[0], (1000, made))]
     assert decode_stored(log.entries[0]).effects == effects
@@ -71,7 +74,7 @@ def test_unpacked_rows_bypass_the_log():
 
 def test_promise_completes_when_applied(world):
     log, pending, replica = world
-    begin = replica.promise(ROW, "hard")
+    begin = promise(replica, ROW, "hard")
     log.turn()
     assert pending.staged == [(1, ROW)]
     outcomes = []
@@ -83,22 +86,22 @@ def test_promise_completes_when_applied(world):
 
 def test_soft_promise_waits_only_over_the_backlog_limit(world):
     log, _, replica = world
-    assert replica.promise(ROW, "soft") is None
+    assert promise(replica, ROW, "soft") is None
     reader = Run(replica.prepare_read, "single")
     assert not reader.ended
     log.apply()
     assert reader.ended
-    assert replica.promise([(PUT_ROW, 1, b"k", bytes(MAX_SOFT_UNAPPLIED_BYTES))], "soft") is not None
+    assert promise(replica, [(PUT_ROW, 1, b"k", bytes(MAX_SOFT_UNAPPLIED_BYTES))], "soft") is not None
 
 
 def test_soft_write_response_follows_feed_delivery(world):
     log, _, replica = world
     replica.followed = {2}
-    assert replica.promise(ROW, "soft") is None
+    assert promise(replica, ROW, "soft") is None
     replica.followed = {1}
     outcomes = []
-    replica.promise(ROW, "soft")(outcomes.append)
-    assert Run(replica.commit, ROW, "soft").ended  # more of the query follows
+    promise(replica, ROW, "soft")(outcomes.append)
+    assert Run(commit, replica, ROW, "soft").ended  # more of the query follows
     assert outcomes == []
     log.apply()
     assert outcomes == [None]
@@ -106,7 +109,7 @@ def test_soft_write_response_follows_feed_delivery(world):
 
 def test_reads_wait_for_soft_writes(world):
     log, _, replica = world
-    assert Run(replica.commit, ROW, "soft").ended
+    assert Run(commit, replica, ROW, "soft").ended
     single, majority, outdated = (Run(replica.prepare_read, mode) for mode in ("single", "majority", "outdated"))
     assert [single.ended, majority.ended, outdated.ended] == [False, False, False]
     log.reads[0](None)
@@ -121,7 +124,7 @@ def test_reads_wait_for_soft_writes(world):
 
 def test_outdated_get_waits_only_for_its_own_row(world):
     log, _, replica = world
-    assert Run(replica.commit, ROW, "soft").ended
+    assert Run(commit, replica, ROW, "soft").ended
     assert not Run(replica.prepare_get, "outdated", 1, b"k").ended
     assert Run(replica.prepare_get, "outdated", 1, b"another").result is False
     log.can_serve = False  # the write may be lost, and there is no leader to confirm it
@@ -132,16 +135,16 @@ def test_outdated_get_waits_only_for_its_own_row(world):
 def test_soft_writes_wait_over_the_backlog_limit(world):
     log, _, replica = world
     big = [(PUT_ROW, 1, b"k", bytes(MAX_SOFT_UNAPPLIED_BYTES))]
-    waiting = Run(replica.commit, big, "soft")
+    waiting = Run(commit, replica, big, "soft")
     assert not waiting.ended
     log.apply()
     assert waiting.ended
-    assert Run(replica.commit, ROW, "soft").ended
+    assert Run(commit, replica, ROW, "soft").ended
 
 
 def test_lost_soft_writes_do_not_block_reads(world):
     log, _, replica = world
-    Run(replica.commit, ROW, "soft")
+    Run(commit, replica, ROW, "soft")
     reader = Run(replica.prepare_read, "single")
     log.apply(error=LeadershipLost("gone"))
     assert (reader.ended, reader.result) == (True, None)
@@ -150,7 +153,7 @@ def test_lost_soft_writes_do_not_block_reads(world):
 def test_get_waits_only_for_its_own_row(world):
     log, _, replica = world
     assert Run(replica.prepare_get, "single", 1, b"other").result is True
-    Run(replica.commit, [(PUT_ROW, 1, b"k", b"{}")], "soft")
+    Run(commit, replica, [(PUT_ROW, 1, b"k", b"{}")], "soft")
     assert Run(replica.prepare_get, "single", 1, b"other").result is False
     assert Run(replica.prepare_get, "single", 2, b"k").result is False
     own = Run(replica.prepare_get, "single", 1, b"k")
@@ -164,7 +167,7 @@ def test_get_waits_only_for_its_own_row(world):
 def test_get_does_not_wait_for_later_soft_writes(world):
     log, _, replica = world
     for key in (b"k", b"other", b"k2"):
-        Run(replica.commit, [(PUT_ROW, 1, key, b"{}")], "soft")
+        Run(commit, replica, [(PUT_ROW, 1, key, b"{}")], "soft")
     own, last = (Run(replica.prepare_get, "single", 1, key) for key in (b"k", b"k2"))
     log.apply(1)
     assert own.result is False and not last.ended
@@ -174,10 +177,10 @@ def test_get_does_not_wait_for_later_soft_writes(world):
 
 def test_drop_discards_pending_writes(world):
     _, pending, replica = world
-    Run(replica.commit, [(PUT_ROW, 1, b"k", bytes(MAX_SOFT_UNAPPLIED_BYTES))], "soft")
+    Run(commit, replica, [(PUT_ROW, 1, b"k", bytes(MAX_SOFT_UNAPPLIED_BYTES))], "soft")
     replica.drop()
     assert pending.staged == []
-    assert Run(replica.commit, ROW, "soft").ended
+    assert Run(commit, replica, ROW, "soft").ended
 
 
 def test_non_leader_serves_only_outdated_reads(world):
@@ -190,7 +193,7 @@ def test_non_leader_serves_only_outdated_reads(world):
 def test_sync_waits_for_all_proposals(world):
     log, _, replica = world
     assert Run(replica.sync, 1).ended
-    Run(replica.commit, ROW, "soft")
+    Run(commit, replica, ROW, "soft")
     query = Run(replica.sync, 1)
     assert not query.ended
     log.apply()
@@ -261,7 +264,7 @@ def test_expired_lease_serves_no_reads(world):
 def test_writers_are_tracked(world):
     log, _, replica = world
     log.fibers.current = "fiber"
-    replica.commit(ROW, "soft")
+    commit(replica, ROW, "soft")
     assert replica.writers == {"fiber"}
 
 
@@ -276,24 +279,24 @@ def test_leaving_leader_accepts_only_active_writers(world, durability):
     log, _, replica = world
     amid, new = Fiber(), Fiber()
     log.fibers.current = amid
-    replica.commit(ROW, "soft")
+    commit(replica, ROW, "soft")
     replica.is_leaving = True
-    assert not isinstance(Run(replica.promise, ROW, durability).result, NotLeader)
+    assert not isinstance(Run(promise, replica, ROW, durability).result, NotLeader)
     assert len(log.entries) == 2
     log.fibers.current = new
-    assert isinstance(Run(replica.promise, ROW, durability).result, NotLeader)
+    assert isinstance(Run(promise, replica, ROW, durability).result, NotLeader)
     assert isinstance(Run(replica.change_catalog, create("d")).result, NotLeader)
     assert replica.writers == {amid}
     assert replica.has_active_writers
     amid.item = None  # its query has ended
     assert not replica.has_active_writers
     replica.is_leaving = False
-    assert not isinstance(Run(replica.promise, ROW, durability).result, NotLeader)
+    assert not isinstance(Run(promise, replica, ROW, durability).result, NotLeader)
 
 
 def test_confirm_waits_for_pending_writes(world):
     log, _, replica = world
-    writer = Run(lambda: replica.commit(ROW, "hard"))
+    writer = Run(lambda: commit(replica, ROW, "hard"))
     idle = Run(replica.confirm)
     assert not idle.ended
     log.apply()
@@ -305,7 +308,7 @@ def test_confirm_waits_for_pending_writes(world):
 def test_confirm_raises_if_pending_writes_are_lost(world):
     log, _, replica = world
     log.fibers.current = "another"
-    replica.commit(ROW, "soft")
+    commit(replica, ROW, "soft")
     log.fibers.current = "this one"
     idle = Run(replica.confirm)
     log.apply(error=LeadershipLost("gone"))

@@ -84,6 +84,7 @@ class Server:
             self.log.pending,
             self.pool,
             lambda: 0,
+            require_feature=lambda feature: None,
             atomic_limits=AtomicLimits(**limits),
             seconds=self.clock.seconds,
         )
@@ -202,7 +203,7 @@ def test_atomic_query_equals_the_plain_query_run_alone_at_its_place_in_the_log(s
         server.step()
         if rng.random() < 0.1:
             server.log.catch_up()
-        if rng.random() < 0.1 and server.transactions.running and not server.data.reserved_tables:
+        if rng.random() < 0.1 and server.transactions.running and not server.transactions.reserved_tables:
             server.start(random_row_write(rng))
     server.run_until(lambda: not server.turns.calls)
     server.log.catch_up()
@@ -217,7 +218,7 @@ def test_atomic_query_equals_the_plain_query_run_alone_at_its_place_in_the_log(s
     assert answers == [server.finish(call)]
     assert server.run(T.coerce_to("array")) == alone.run(T)
     assert not server.transactions.running
-    assert not server.data.reserved_tables
+    assert not server.transactions.reserved_tables
 
 
 @pytest.mark.parametrize(

@@ -48,7 +48,7 @@ def test_view_is_unaffected_by_later_writes(machine, views):
 def test_view_is_read_only(views):
     views.open("v", "ann")
     data = views.data("v")
-    for attempt in (lambda: data.commit([], "hard"), lambda: data.change_catalog(None), data.view):
+    for attempt in (lambda: data.writing(1, None), lambda: data.change_catalog(None), data.view):
         with pytest.raises(ReqlOpFailedError):
             attempt()
 

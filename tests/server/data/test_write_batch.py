@@ -5,6 +5,7 @@ import pytest
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, decode
 from rewinddb.model.errors import NotLeader, Overloaded
 from rewinddb.server.data.replica import MAX_BATCH_BYTES, MAX_BATCH_ROWS
+from tests.commit_kit import commit, commit_later, promise
 from tests.server.data.replica_fakes import ROW, Run, create, make_fake_replica
 
 
@@ -25,14 +26,14 @@ def effects_of(log):
 def test_writes_of_one_iteration_share_an_entry(world):
     log, pending, replica = world
     gone = (DELETE_ROW, 1, b"b")
-    queries = [Run(replica.commit, [effect], "hard") for effect in (put(b"a"), gone, put(b"a", b"[]"))]
+    queries = [Run(commit, replica, [effect], "hard") for effect in (put(b"a"), gone, put(b"a", b"[]"))]
     assert log.entries == []
     assert pending.batched == {(1, b"a"): b"[]", (1, b"b"): None}
     log.turn()
     assert effects_of(log) == [[put(b"a"), gone, put(b"a", b"[]")]]
     assert pending.batched == {}
     assert not any(query.ended for query in queries)
-    later = Run(replica.commit, [put(b"c")], "hard")
+    later = Run(commit, replica, [put(b"c")], "hard")
     log.turn()
     log.apply(1)
     assert [query.result for query in queries] == [None] * 3
@@ -43,11 +44,11 @@ def test_writes_of_one_iteration_share_an_entry(world):
 def test_shared_entries_are_tracked_until_applied(world):
     log, _, replica = world
     for effects in ([put(b"a")], [put(b"b")]):
-        Run(replica.commit, effects, "hard")
+        Run(commit, replica, effects, "hard")
     log.turn()
-    Run(replica.commit, [put(b"c")], "hard")
+    Run(commit, replica, [put(b"c")], "hard")
     log.turn()
-    Run(replica.commit, [put(b"d"), put(b"e")], "hard")
+    Run(commit, replica, [put(b"d"), put(b"e")], "hard")
     assert [replica.is_shared(log_index) for log_index in (1, 2, 3)] == [True, False, False]
     log.apply()
     assert not replica.is_shared(1)
@@ -55,7 +56,7 @@ def test_shared_entries_are_tracked_until_applied(world):
 
 def test_late_waiter_gets_the_outcome(world):
     log, _, replica = world
-    begin, outcomes = replica.promise(ROW, "hard"), []
+    begin, outcomes = promise(replica, ROW, "hard"), []
     log.turn()
     log.apply()
     begin(outcomes.append)
@@ -65,15 +66,15 @@ def test_late_waiter_gets_the_outcome(world):
 @pytest.mark.parametrize(
     "other",
     [
-        lambda replica: replica.commit([put(b"soft")], "soft"),
-        lambda replica: replica.commit([put(b"one"), put(b"two")], "hard"),
-        lambda replica: replica.commit_later([put(b"later")]),
+        lambda replica: commit(replica, [put(b"soft")], "soft"),
+        lambda replica: commit(replica, [put(b"one"), put(b"two")], "hard"),
+        lambda replica: commit_later(replica, [put(b"later")]),
         lambda replica: replica.change_catalog(create("a")),
     ],
 )
 def test_other_proposals_follow_the_open_batch(world, other):
     log, _, replica = world
-    first = Run(replica.commit, [put(b"first")], "hard")
+    first = Run(commit, replica, [put(b"first")], "hard")
     Run(other, replica)
     assert effects_of(log)[0] == [put(b"first")]
     assert len(log.entries) == 2
@@ -85,7 +86,7 @@ def test_other_proposals_follow_the_open_batch(world, other):
 @pytest.mark.parametrize("wait", [lambda replica: replica.confirm(), lambda replica: replica.sync(1)])
 def test_confirm_and_sync_wait_for_the_open_batch(world, wait):
     log, _, replica = world
-    Run(replica.commit, ROW, "hard")
+    Run(commit, replica, ROW, "hard")
     waiting = Run(wait, replica)
     assert len(log.entries) == 1
     assert not waiting.ended
@@ -97,8 +98,8 @@ def test_confirm_and_sync_wait_for_the_open_batch(world, wait):
 @pytest.mark.parametrize("error", [NotLeader("it moved"), Overloaded("too much"), MemoryError()])
 def test_rejected_batch_fails_all_its_writes(world, error):
     log, pending, replica = world
-    queries = [Run(replica.commit, [put(key)], "hard") for key in (b"a", b"b")]
-    late = replica.promise([put(b"c")], "hard")
+    queries = [Run(commit, replica, [put(key)], "hard") for key in (b"a", b"b")]
+    late = promise(replica, [put(b"c")], "hard")
     log.refusal = error
     log.turn()
     log.fibers.run_ready()
@@ -108,7 +109,7 @@ def test_rejected_batch_fails_all_its_writes(world, error):
     assert outcomes == [error]
     assert pending.batched == {}
     log.refusal = None
-    again = Run(replica.commit, [put(b"a")], "hard")
+    again = Run(commit, replica, [put(b"a")], "hard")
     log.apply()
     assert again.ended
     assert again.result is None
@@ -118,7 +119,7 @@ def test_rejected_batch_fails_all_its_writes(world, error):
 @pytest.mark.parametrize(
     "other",
     [
-        lambda replica: replica.commit([put(b"one"), put(b"two")], "hard"),
+        lambda replica: commit(replica, [put(b"one"), put(b"two")], "hard"),
         lambda replica: replica.change_catalog(create("a")),
         lambda replica: replica.confirm(),
         lambda replica: replica.sync(1),
@@ -126,7 +127,7 @@ def test_rejected_batch_fails_all_its_writes(world, error):
 )
 def test_query_that_saw_a_rejected_batch_fails(world, other):
     log, _, replica = world
-    query = Run(replica.commit, ROW, "hard")
+    query = Run(commit, replica, ROW, "hard")
     log.refusal = Overloaded("too much")
     seen = Run(other, replica)
     log.fibers.run_ready()
@@ -137,7 +138,7 @@ def test_query_that_saw_a_rejected_batch_fails(world, other):
 
 def test_drop_rejects_the_open_batch(world):
     log, pending, replica = world
-    query = Run(replica.commit, ROW, "hard")
+    query = Run(commit, replica, ROW, "hard")
     replica.drop()
     log.fibers.run_ready()
     assert isinstance(query.result, NotLeader)
@@ -148,7 +149,7 @@ def test_drop_rejects_the_open_batch(world):
 
 def test_batch_is_rejected_after_losing_leadership(world):
     log, _, replica = world
-    query = Run(replica.commit, ROW, "hard")
+    query = Run(commit, replica, ROW, "hard")
     log.can_serve = False
     log.turn()
     log.fibers.run_ready()
@@ -159,7 +160,7 @@ def test_batch_is_rejected_after_losing_leadership(world):
 @pytest.mark.parametrize(("row", "count"), [(b"{}", MAX_BATCH_ROWS), (bytes(MAX_BATCH_BYTES // 2), 2)])
 def test_full_batch_is_proposed_immediately(world, row, count):
     log, _, replica = world
-    queries = [Run(replica.commit, [put(b"%d" % n, row)], "hard") for n in range(count + 1)]
+    queries = [Run(commit, replica, [put(b"%d" % n, row)], "hard") for n in range(count + 1)]
     assert [len(effects) for effects in effects_of(log)] == [count]
     log.turn()
     assert [len(effects) for effects in effects_of(log)] == [count, 1]
@@ -172,7 +173,7 @@ def test_writes_are_not_batched_during_a_leadership_transfer(world):
     log.fibers.current = "fiber"
     log.accepts_proposals = False
     log.refusal = NotLeader("handed over")
-    query = Run(replica.commit, ROW, "hard")
+    query = Run(commit, replica, ROW, "hard")
     assert query.result is log.refusal
     assert pending.batched == {}
     assert replica.writers == set()
@@ -183,8 +184,8 @@ def test_rejected_writer_is_not_tracked(world):
     for name in ("before", "only here"):
         log.fibers.current = name
         if name == "before":
-            replica.commit(ROW, "soft")
-        Run(replica.commit, ROW, "hard")
+            commit(replica, ROW, "soft")
+        Run(commit, replica, ROW, "hard")
     assert replica.writers == {"before", "only here"}
     log.refusal = NotLeader("it moved")
     log.turn()
@@ -193,7 +194,7 @@ def test_rejected_writer_is_not_tracked(world):
 
 def test_confirm_does_not_count_as_a_write(world):
     log, _, replica = world
-    Run(replica.commit, ROW, "hard")
+    Run(commit, replica, ROW, "hard")
     log.fibers.current = "idle"
     assert not Run(replica.confirm).ended
     assert len(log.entries) == 1

@@ -54,6 +54,9 @@ class LateLog:
         """Applies effects immediately, as if another leader had committed them."""
         for effect in effects:
             self.catalog.apply(to_datum(effect))
+        for effect in effects:
+            if watcher := self.documents.watchers.get(effect[1]):
+                watcher()
 
     def put(self, collection, document):
         """Stores a typed document under its ID immediately."""

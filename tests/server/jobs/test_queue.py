@@ -3,6 +3,7 @@
 import pytest
 from twisted.internet.defer import Deferred
 
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Collection, put_effect, replace, to_datum
 from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.server.jobs import queue as queue_module
@@ -16,6 +17,7 @@ from rewinddb.server.jobs.queue import (
     RUNNING,
     STEPPED_DOWN,
     SUCCESSFUL,
+    Job,
     JobDeleted,
     JobDocument,
     JobQueue,
@@ -71,10 +73,8 @@ class Server(LateLog):
         self.apply_all()
 
     def delete(self, job_id):
-        """Deletes a row as the system table does."""
-        self.queue.mark_deleted(job_id)
-        self.apply(JOBS.delete(job_id))
-        return self.queue.cancel(job_id, "cancelled")
+        """Deletes a row as the system table does. The entry stays in flight."""
+        self.documents.change(lambda catalog: self.queue.deletion_effects(job_id, "eve", catalog))
 
     def states(self):
         return {key: job.state for key, job in self.all(JOBS).items()}
@@ -205,30 +205,77 @@ def test_nothing_is_committed_or_started_after_stop(server):
     assert server.states() == {"a": RUNNING, "b": QUEUED}
 
 
-def test_cancelled_job_fails_even_if_its_work_completes(server):
+def test_job_is_cancelled_when_the_deletion_of_its_row_is_applied(server):
+    server.add("a")
+    server.wait_for("a")
+    job, reasons = server.queue.running, []
+    job.on_cancel = reasons.append
+    server.delete("a")
+    assert reasons == []
+    server.apply_all()
+    assert reasons == ["It was cancelled by eve."]
+    with pytest.raises(RewindError, match="cancelled by eve"):
+        job.disable_cancel()
+    server.finish()
+    assert (server.states(), server.events(), server.outcomes) == ({}, ["cancelled", FAILED], [FAILED])
+
+
+@pytest.mark.parametrize("step", [Job.record, Job.finish])
+@pytest.mark.parametrize("later", [None, QUEUED, FAILED], ids=["deleted", "inserted again", "ended by another leader"])
+def test_job_commits_nothing_once_the_log_has_lost_its_row(server, step, later):
+    """The catalog at the end of the log decides, which is ahead of the applied one."""
     server.add("a")
     server.tick()
-    assert server.queue.cancel("a", "enough")
-    with pytest.raises(RewindError, match="enough"):
-        server.queue.running.disable_cancel()
-    server.finish()
-    assert server.all(JOBS)["a"].error == "enough"
+    job, ahead = server.queue.running, Catalog()
+    if later is not None:
+        row = document("a") if later == QUEUED else replace(job.row, state=FAILED, finished=Timestamp.at(1))
+        ahead.apply(JOBS.put(ahead, "a", row))
+    with pytest.raises(RewindError):
+        step(job, job.row, ahead)
 
 
-def test_job_past_its_point_of_no_return_is_not_cancelled(server):
+def test_job_past_its_point_of_no_return_cannot_be_deleted(server):
     server.add("a")
     server.tick()
     server.queue.running.disable_cancel()
-    server.queue.cancel("a", "enough")
+    with pytest.raises(RewindError, match="no longer be cancelled"):
+        server.queue.deletion_effects("a", "eve", server.catalog)
     server.finish()
-    assert server.states() == {"a": SUCCESSFUL}
+    assert (server.states(), server.events()) == ({"a": SUCCESSFUL}, [SUCCESSFUL])
 
 
-def test_job_cancelled_before_its_start_is_applied_does_no_work(server):
+@pytest.mark.parametrize("then", ["returns", "raises", "crashes", "is deleted"])
+def test_success_committed_with_the_effect_is_final_and_logged_once(server, then):
     server.add("a")
-    server.queue.tick()
-    server.queue.cancel("a", "enough")
-    assert (server.states(), server.started) == ({"a": FAILED}, [])
+    server.tick()
+    job = server.queue.running
+    server.apply(*job.finish(replace(job.row, rows=5), server.catalog))
+    assert [(row["state"], row["rows"]) for row in server.queue.rows()] == [(SUCCESSFUL, 5)]
+    if then == "crashes":
+        server.restart()
+        server.tick()
+    else:
+        if then == "is deleted":
+            server.delete("a")
+        server.finish(RewindError("the leader stepped down") if then == "raises" else None)
+    assert (server.states(), server.events()) == ({} if then == "is deleted" else {"a": SUCCESSFUL}, [SUCCESSFUL])
+
+
+def test_success_that_the_log_refused_is_a_failure(server):
+    server.add("a")
+    server.tick()
+    server.queue.running.finish(server.queue.running.row, server.catalog)
+    server.finish(RewindError("the disk is full"))
+    assert (server.all(JOBS)["a"].error, server.events()) == ("the disk is full", [FAILED])
+
+
+@pytest.mark.parametrize("is_deleted_first", [False, True])
+def test_job_deleted_while_it_starts_does_no_work(server, is_deleted_first):
+    server.add("a")
+    for step in (server.queue.tick, lambda: server.delete("a"))[:: -1 if is_deleted_first else 1]:
+        step()
+    assert server.states() == {}
+    assert all(job.cancelled for job, _ in server.started) and not (is_deleted_first and server.started)
 
 
 def test_waiters_for_a_deleted_job_get_an_error(server):
@@ -237,7 +284,8 @@ def test_waiters_for_a_deleted_job_get_an_error(server):
         server.add(name, at_ms=at)
     server.wait_for("deleted here")
     server.wait_for("deleted elsewhere")
-    assert not server.delete("deleted here")
+    server.delete("deleted here")
+    server.apply_all()
     server.apply(JOBS.delete("deleted elsewhere"))
     server.tick(is_leader=False)
     assert server.outcomes == [JobDeleted] * 3
@@ -256,9 +304,10 @@ def test_waiter_is_notified_of_a_job_that_another_leader_ran(server):
 def test_deleted_row_is_not_recreated_and_its_key_can_be_reused(server, is_dry_run):
     server.add("a", dry_run=is_dry_run)
     server.tick()
-    assert server.delete("a")
+    server.delete("a")
+    server.apply_all()
     server.finish()
-    assert (server.states(), server.events()) == ({}, [] if is_dry_run else [FAILED])
+    assert (server.states(), server.events()) == ({}, [] if is_dry_run else ["cancelled", FAILED])
     server.add("a")
     server.tick()
     server.finish()
@@ -269,15 +318,15 @@ def test_row_whose_deletion_is_in_flight_is_not_written(server):
     server.add("running", at_ms=1)
     server.add("queued", at_ms=2)
     server.tick()
-    server.queue.mark_deleted("running")
-    server.queue.mark_deleted("queued")
+    server.delete("running")
+    server.delete("queued")
     server.finish()
-    assert server.states() == {"running": RUNNING, "queued": QUEUED}
+    assert server.states() == {}
 
 
 def test_job_runs_if_its_deletion_was_lost_in_a_leader_change(server):
     server.add("a")
-    server.queue.mark_deleted("a")
+    server.queue.deletion_effects("a", "eve", server.catalog)
     server.tick(is_leader=False)
     server.tick()
     assert server.started_ids() == ["a"]
@@ -336,7 +385,7 @@ def test_resumable_job_does_not_continue_once_deleted(is_applied):
     server.tick()
     server.tick(is_leader=False)
     server.tick()
-    server.apply(JOBS.delete("a")) if is_applied else server.queue.mark_deleted("a")
+    server.apply(JOBS.delete("a")) if is_applied else server.delete("a")
     proposals = server.proposals
     server.finish(RewindError("killed"))
     assert (server.proposals, len(server.started)) == (proposals, 1)

@@ -146,7 +146,7 @@ def test_unsupported_operations_are_forwarded():
     for ask in (
         lambda: data.index_ready(2),
         lambda: data.prepare_read("majority"),
-        lambda: data.commit([], "hard"),
+        lambda: data.writing(1, None),
         lambda: data.get_pending(1, b"k"),
         lambda: data.read_log(1, 2, 3),
         lambda: ServerOnlyComponent().anything,

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from twisted.internet.defer import Deferred, DeferredLock, ensureDeferred
+from twisted.internet.defer import Deferred, DeferredLock, ensureDeferred, succeed
 from twisted.internet.task import Clock
 
 from rewinddb.backup.recovery.chunk_transfer import ChunksTaken, send_chunks
@@ -54,8 +55,6 @@ class Job:
     def check_cancelled(self) -> None:
         if self.cancelled:
             raise RewindError(self.cancelled)
-
-    disable_cancel = check_cancelled
 
 
 class Server:
@@ -133,7 +132,10 @@ class Server:
         raise WaitTimeout
 
     def run_task(self, work):
+        if isinstance(work, partial):  # the publication of the tables
+            return succeed(replace(work.args[0], opened=["ann may read it"]))
         self.tasks += 1
+        self.work = work
         self.written = getattr(work, "__self__", None)
         return self.writing
 
@@ -341,7 +343,6 @@ def test_progress_and_result(server: Server) -> None:
         step()
         shown.append(tuple(getattr(server.running.row, name) for name in ("percent", "rows", "bytes")))
     assert shown == [(0, 0, 0), (20, 0, 0), (20, 0, 0), (40, 5, 50), (100, 25, 250)]
-    server.written.opened = ["ann may read it"]
     server.done.callback(RESULT)
     server.writing.callback((25, 250))
     assert not scratch.exists()
@@ -361,13 +362,14 @@ def test_progress_and_result(server: Server) -> None:
     )
 
 
-def test_document_restore_is_unwatched_and_reports_missing_keys(server: Server) -> None:
+def test_document_restore_is_unwatched_and_reports_missing_keys(server: Server, monkeypatch) -> None:
+    monkeypatch.setattr("rewinddb.backup.service.restore.restore_runner.put_documents", lambda *given: given[-1])
     ended = server.begin(keys=[1, 2])
     server.clock.pump([1.0] * 100)
     server.send_tables()
     server.done.callback(replace(RESULT, time_ms=0, documents=DOCUMENTS))
-    server.writing.callback(["ann may read it"])
-    reported = {"rows": 1, "bytes": 8, "not_there": [2], "opened": ["ann may read it"], "moment": None}
+    server.writing.callback(server.work())
+    reported = {"rows": 1, "bytes": 8, "not_there": [2], "moment": None}
     assert to_datum(ended[0]).items() >= reported.items() and "pause" not in server.calls
 
 

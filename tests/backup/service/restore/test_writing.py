@@ -40,6 +40,8 @@ from rewinddb.storage.catalog_documents import copy_catalog
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
+from tests.commit_kit import gate_before
+from tests.storage.scans import stored_rows
 from tests.user_documents import user_effect
 
 SETTINGS = RocksSettings(cache_bytes=8 << 20, memtable_bytes=1 << 20)
@@ -59,6 +61,7 @@ class DirectData:
         self.fail_at: int | None = None
         self.index_ready = self.machine.store.index_ready
         self.index_progress = self.machine.store.index_progress
+        self.writing = gate_before(self).writing
 
     @property
     def catalog(self):
@@ -75,11 +78,11 @@ class DirectData:
             self.machine.note_proposed(index, payload, (index, made))
         self.machine.apply([(index, payload)])
 
-    def commit_later(self, effects, query, made=None):
+    def propose(self, effects, made):
         """Commits at once, but reports errors to the waiter, as the log does."""
         error = None
         try:
-            self.commit(effects, "hard", query, made)
+            self.commit(effects, "hard", None, made)
         except NotLeader as failure:
             error = failure
 
@@ -134,7 +137,9 @@ class Job:
         if self.cancelled:
             raise RewindError(self.cancelled)
 
-    disable_cancel = check_cancelled
+    def finish(self, row: RestoreJob, catalog) -> list:
+        self.check_cancelled()
+        return []
 
 
 def some_rows(number: int) -> dict[bytes, bytes]:
@@ -177,6 +182,11 @@ class Restoring(TableRestore):
             return next(chunks, None)
 
         super().__init__(data, data, targets=targets, take=take, job=job or Job(replace), on_rows=on_rows, query=QUERY)
+
+    def run(self) -> tuple[int, int]:
+        written = self.write()
+        self.opened = self.publish(self._job.row).opened
+        return written
 
 
 def target(table_id: int, name: str, to: str | None = None, **changes) -> TableToRestore:
@@ -256,7 +266,7 @@ def test_failure_at_any_commit_changes_nothing(data: DirectData, tmp_path: Path)
         with pytest.raises(NotLeader):
             restore(data, *tables)
         assert (data.catalog.databases["shop"], sorted(data.catalog.databases), sorted(data.catalog.tables)) == before
-        assert data.machine.store.count(7) == 0
+        assert not stored_rows(data.machine, 7)
     data.fail_at = None
     for at in (1, 3, 7):
         with pytest.raises(UnfitArchive, match="damaged"):
@@ -267,15 +277,15 @@ def test_failure_at_any_commit_changes_nothing(data: DirectData, tmp_path: Path)
 
 
 def test_overloaded_log_is_retried(data: DirectData) -> None:
-    whole, refused = data.commit_later, []
+    whole, refused = data.propose, []
 
-    def commit_later(effects, query, made):
+    def propose(effects, made):
         if len(refused) < 3:
             refused.append(effects)
             raise Overloaded("too much waits for the disk")
-        return whole(effects, query, made)
+        return whole(effects, made)
 
-    data.commit_later = commit_later
+    data.propose = propose
     (rows, _), _ = restore(data, target(7, "shop.orders"))
     assert rows == 3000 and len(refused) == 3
     assert data.rows(TableName("shop", "orders")) == some_rows(3000)
@@ -291,12 +301,12 @@ def test_waits_can_be_cancelled(data: DirectData, waits_for: str) -> None:
         if len(polls) == 3:
             job.cancelled = "It was cancelled by admin."
 
-    def full(effects, query, made):
+    def full(effects, made):
         poll()
         raise Overloaded("too much waits for the disk")
 
     if waits_for == "the log":
-        data.commit_later = full
+        data.propose = full
     else:
         data.index_ready = lambda index_id: poll()
     with pytest.raises(RewindError, match="cancelled by admin"):
@@ -312,11 +322,11 @@ def test_writes_in_flight_are_bounded(
     monkeypatch.setattr("rewinddb.backup.service.restore.writing.MAX_BYTES_IN_FLIGHT", bytes_allowed)
     seen = []
     under_way = 0
-    whole = data.commit_later
+    whole = data.propose
 
-    def commit_later(effects, query, made):
+    def propose(effects, made):
         nonlocal under_way
-        wait = whole(effects, query, made)
+        wait = whole(effects, made)
         under_way += 1
         seen.append(under_way)
 
@@ -327,7 +337,7 @@ def test_writes_in_flight_are_bounded(
 
         return waited
 
-    data.commit_later = commit_later
+    data.propose = propose
     restore(data, target(7, "shop.orders"))
     assert seen == [min(at, most) for at in range(1, 6)]
     assert under_way == 0
@@ -558,7 +568,10 @@ def test_denial_applies_when_replacing_namesake(data: DirectData) -> None:
     for user in ("pat", "kim"):
         grant(data, user, "shop.orders", read=True, write=True)
     reported = "User `kim` may read shop.orders, but not the older table of that name, where its rows come from."
-    assert put_documents(data, target(7, "shop.orders"), [], QUERY) == [reported.replace("kim", "pat"), reported]
+    assert put_documents(data, target(7, "shop.orders"), [], QUERY, Job(), Job().row).opened == [
+        reported.replace("kim", "pat"),
+        reported,
+    ]
     restoring = Restoring(data, [target(7, "shop.orders")], replace=True)
     restoring.run()
     assert [may(data, user, "shop.orders") for user in ("pat", "kim")] == [["write"], ["read", "write"]]
@@ -586,7 +599,9 @@ def test_newly_exposed_copy_is_reported(data: DirectData) -> None:
     restoring.run()
     reported = "User `eve` may read open.orders, but not private.orders, where its rows come from."
     assert restoring.opened == [reported]
-    assert put_documents(data, target(7, "private.orders", "open.orders"), [], QUERY) == [reported]
+    assert put_documents(data, target(7, "private.orders", "open.orders"), [], QUERY, Job(), Job().row).opened == [
+        reported
+    ]
 
 
 def test_foreign_original_gives_no_warning(data: DirectData) -> None:
@@ -599,18 +614,18 @@ def test_foreign_original_gives_no_warning(data: DirectData) -> None:
 
 def test_put_documents(data: DirectData) -> None:
     data.commit([(int(Kind.CREATE_TABLE), 1, "t", "d1", "orders", "id", {})], "hard")
-    put_documents(data, target(7, "shop.orders"), [(primary_key_bytes(5), b'{"id":5}')], QUERY)
+    put_documents(data, target(7, "shop.orders"), [(primary_key_bytes(5), b'{"id":5}')], QUERY, Job(), Job().row)
     assert data.rows(TableName("shop", "orders")) == {primary_key_bytes(5): b'{"id":5}'}
     commits = data.commits
-    put_documents(data, target(7, "shop.orders"), [], QUERY)
+    put_documents(data, target(7, "shop.orders"), [], QUERY, Job(), Job().row)
     assert data.commits == commits
     with pytest.raises(BadSetting, match="does not exist"):
-        put_documents(data, target(7, "gone.orders"), [], QUERY)
+        put_documents(data, target(7, "gone.orders"), [], QUERY, Job(), Job().row)
     with pytest.raises(BadSetting, match="does not exist"):
-        put_documents(data, target(7, "shop.gone"), [(primary_key_bytes(5), b'{"id":5}')], QUERY)
+        put_documents(data, target(7, "shop.gone"), [(primary_key_bytes(5), b'{"id":5}')], QUERY, Job(), Job().row)
     data.commit([(int(Kind.CREATE_TABLE), 2, "u", "d1", "named", "name", {})], "hard")
     with pytest.raises(BadSetting, match="primary key"):
-        put_documents(data, target(7, "shop.named"), [(primary_key_bytes(5), b'{"id":5}')], QUERY)
+        put_documents(data, target(7, "shop.named"), [(primary_key_bytes(5), b'{"id":5}')], QUERY, Job(), Job().row)
 
 
 def test_table_options_are_sanitized() -> None:

@@ -10,6 +10,7 @@ from rewinddb.model.effect import PUT_ROW
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.server.data.attempt import AtomicLimits
 from tests.backup.service.fake_server import SYSTEM
+from tests.commit_kit import commit
 
 ACCOUNTS, LEDGER = r.table("accounts"), r.table("ledger")
 
@@ -140,7 +141,7 @@ def test_write_while_the_undo_decides_is_a_conflict(bank, monkeypatch):
 
     def write_meanwhile(*arguments):
         monkeypatch.setattr(atomic, "undo_units", undo_units)
-        bank.data.commit([(PUT_ROW, table_id, primary_key_bytes(1), b'{"balance":1,"id":1}')], "hard")
+        commit(bank.data, [(PUT_ROW, table_id, primary_key_bytes(1), b'{"balance":1,"id":1}')], "hard")
         return undo_units(*arguments)
 
     monkeypatch.setattr(atomic, "undo_units", write_meanwhile)

@@ -5,6 +5,7 @@ from contextlib import closing
 from rewinddb.backup.service.undo.concurrent_writes import ConcurrentWrites
 from rewinddb.model.effect import PUT_ROW
 from rewinddb.model.undo_rules import HistoryBuilder, undo_row
+from tests.commit_kit import commit
 from tests.server.data.replica_fakes import Run, make_fake_replica
 
 OLD, WRONG = b'{"a":1}', b'{"a":2}'
@@ -13,9 +14,9 @@ OLD, WRONG = b'{"a":1}', b'{"a":2}'
 def test_unapplied_change_and_reversal_are_seen(tmp_path):
     log, _, replica = make_fake_replica()
     with closing(ConcurrentWrites(replica, log.applied_index, tmp_path / "later")) as later:
-        Run(replica.commit, [(PUT_ROW, 1, b"k", b'{"a":3}')], "soft")
+        Run(commit, replica, [(PUT_ROW, 1, b"k", b'{"a":3}')], "soft")
         later.catch_up({1: b""}, lambda: None)
-        Run(replica.commit, [(PUT_ROW, 1, b"k", WRONG)], "hard")
+        Run(commit, replica, [(PUT_ROW, 1, b"k", WRONG)], "hard")
         later.catch_up({1: b""}, lambda: None)
         assert log.applied_index == 0
         for key, expected in ((b"k", WRONG), (b"other", OLD)):

@@ -12,6 +12,7 @@ from rewinddb.model.errors import Overloaded, ReqlPermissionError, RewindError
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.server.jobs.queue import Job
 from tests.backup.service.fake_server import SYSTEM
+from tests.commit_kit import commit, intercept_commits
 
 ITEMS = r.table("items")
 ROWS = 60
@@ -181,16 +182,16 @@ def test_undo_by_user_and_time(shop):
 
 def begin(world, *queries, rows=20, asker="admin", **fields):
     """Starts an undo on a slow disk, and waits until it has written some rows."""
-    commit = world.data.commit
 
-    def slow(effects, durability, query, new=0):
-        commit(effects, durability, query, new)
+    def slow(effects, query, submit):
+        applied = submit()
         if query.text.startswith("undo"):
             synced = Deferred()
             world.clock.callLater(0.2, synced.callback, None)
             world.fibers.wait(synced)
+        return applied
 
-    world.data.commit = slow
+    intercept_commits(world.data, slow)
     said = world.ask(SYSTEM.table("undos").insert({"id": "u", "queries": list(queries), **fields}), asker)
     assert said["inserted"] == 1, said
     world.until(lambda: (job := world.service.job_queues["undos"].running) and job.row.rows >= rows)
@@ -237,26 +238,13 @@ def test_repeated_undo_finishes_cancelled_one(shop):
     assert shop.rows("items") == right(shop)
 
 
-def test_undo_stops_writing_once_deletion_is_proposed(shop):
-    """Each entry also writes the undo's document, which would reappear."""
-    begin(shop, shop.wrong)
-    job_queue, index = shop.service.job_queues["undos"], shop.log.applied_index
-    left = shop.ask(ITEMS.filter({"price": 0}).count())
-    assert shop.log.applied_index == index
-    job_queue.mark_deleted("u")
-    shop.until(lambda: job_queue.running is None)
-    assert shop.ask(ITEMS.filter({"price": 0}).count()) == left > 0
-
-
 def test_failure_before_first_row_reports_no_reverted_rows(shop):
-    commit = shop.data.commit
-
-    def refusing(effects, *more):
+    def refusing(effects, query, submit):
         if effects[0][0] == PUT_ROW:
             raise RewindError("The disk is full.")
-        return commit(effects, *more)
+        return submit()
 
-    shop.data.commit = refusing
+    intercept_commits(shop.data, refusing)
     assert undo(shop, shop.wrong) == "undo failed: The disk is full."
 
 
@@ -275,16 +263,21 @@ def test_failure_reports_reverted_rows(shop):
 
 def test_overloaded_log_is_retried(shop):
     """The retry sees a concurrent write."""
-    commit, refused = shop.data.commit, []
+    refused = []
 
-    def overloaded(effects, durability, query, new=0):
-        if query.text.startswith("undo") and len(refused) < 3:
+    def overloaded(effects, query, submit):
+        if query and query.text.startswith("undo") and len(refused) < 3:
             refused.append(query)
-            commit([(PUT_ROW, effects[0][1], primary_key_bytes(8), b'{"id":8,"price":0,"stock":1}')], "hard", None)
+            commit(
+                shop.data,
+                [(PUT_ROW, effects[0][1], primary_key_bytes(8), b'{"id":8,"price":0,"stock":1}')],
+                "hard",
+                None,
+            )
             raise Overloaded("the log is full")
-        commit(effects, durability, query, new)
+        return submit()
 
-    shop.data.commit = overloaded
+    intercept_commits(shop.data, overloaded)
     done = undo(shop, shop.wrong)
     expected = right(shop)
     expected[8]["stock"] = 1

@@ -1,0 +1,266 @@
+"""The commit gate: the only way by which a row write enters the log.
+
+    batch = data.writing(table_id, query)    waits for unique indexes and reservations, and checks that the table exists
+    batch.put(key, old, new)                 checks unique indexes
+    batch.commit()                           proposes the entry, with the state of a job if one is given
+
+Invariant: a row effect is proposed only for a table that exists at the end of the log, within its unique indexes, and
+with no other write between those checks and the proposal. An atomic query buffers its batches, and `transactions` makes
+the same checks for all of them at its end.
+
+Runs on the reactor thread.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import Final, Protocol
+
+from rewinddb.model.constraints import UNIQUE
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, with_rows
+from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.origin import WritingQuery
+from rewinddb.reql.commit import TABLE_DROPPED, JobEffects, RowBatch, Subscribe, TableDropped, WriteDeclined
+from rewinddb.reql.responses import DoneCallback
+from rewinddb.reql.unique import DuplicateKey, UniqueGuard
+from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows
+from rewinddb.server.data.transactions import Transactions
+from rewinddb.server.data.unique import UniqueIndexes
+
+_ROW_KINDS: Final = frozenset((PUT_ROW, DELETE_ROW, PUT_ROWS))
+
+Submit = Callable[[list[Effect], str, WritingQuery, int, bool], Subscribe | None]
+"""Proposes (effects, durability, query, number of new rows, whether it is the query's last write)."""
+
+
+class SubmitAlone(Protocol):
+    """Proposes effects as an entry of their own. `unpacked` has them in the form that is applied."""
+
+    def __call__(self, effects: list[Effect], query: WritingQuery, unpacked: list[Effect] | None, /) -> Subscribe: ...
+
+
+def refuse_row_effects(effects: Iterable[Effect]) -> None:
+    """Guards the ways into the log that bypass the gate."""
+    if any(effect[0] in _ROW_KINDS for effect in effects):
+        raise AssertionError("rows must be written through the commit gate")
+
+
+class CommitGate:
+    """Admits the row writes of one server."""
+
+    def __init__(
+        self,
+        rows: LiveRows,
+        pending: PendingRows,
+        fibers: FiberWaiter,
+        transactions: Transactions,
+        unique: UniqueIndexes,
+        *,
+        submit: Submit,
+        submit_alone: SubmitAlone,
+    ) -> None:
+        self._catalog = rows.catalog
+        self._pending = pending
+        self._dropped = pending.dropped
+        self._fibers = fibers
+        self._transactions = transactions
+        self._reserved = transactions.reserved_tables
+        self._unique = unique
+        self._submit = submit
+        self._submit_alone = submit_alone
+        self._open: GatedBatch | None = None  # the only batch whose checks still hold
+
+    def writing(self, table_id: int, query: WritingQuery, prepare: Callable[[], object] | None = None) -> GatedBatch:
+        """See `Data.writing`."""
+        table = self._catalog.tables.get(table_id)
+        if table is not None and UNIQUE in table.options:
+            self._unique.wait_until_ready(table_id)
+        while True:
+            if table_id in self._reserved:
+                self._transactions.wait_until_writable(table_id)
+            if prepare is None:
+                break
+            prepare()
+            if table_id not in self._reserved:
+                break
+        self._open = batch = GatedBatch(self, table_id, self._guard(table_id), query)
+        return batch
+
+    def previewing(self, table_id: int) -> PreviewBatch:
+        """Returns a batch for a dry run. Raises what `writing` would."""
+        self._unique.wait_until_ready(table_id)
+        return PreviewBatch(table_id, self._guard(table_id))
+
+    def _guard(self, table_id: int) -> UniqueGuard | None:
+        table = self._catalog.tables.get(table_id)
+        if table is None or table_id in self._dropped:
+            raise TableDropped(TABLE_DROPPED)
+        return self._unique.guard(table_id) if UNIQUE in table.options else None
+
+    def write_row(
+        self,
+        table_id: int,
+        key: bytes,
+        old: bytes | None,
+        new: bytes | None,
+        durability: str,
+        query: WritingQuery,
+        is_last: bool,
+    ) -> Subscribe | None:
+        """See `Data.write_row`."""
+        try:
+            guard = self._guard(table_id)
+        except ReqlOpFailedError:
+            raise WriteDeclined from None
+        if table_id in self._reserved or (guard is not None and guard.claim(key, old, new) is not None):
+            raise WriteDeclined
+        self._open = None
+        effect = (DELETE_ROW, table_id, key) if new is None else (PUT_ROW, table_id, key, new)
+        applied = self._submit([effect], durability, query, 1 if old is None else 0, is_last)
+        if is_last or applied is None:
+            return applied
+        self._fibers.wait_for(applied)
+        return None
+
+    def admit_deletions(self, plan: Callable[[], list[Effect]]) -> list[Effect]:
+        """Calls `plan` until it deletes no row of a reserved table. The caller must propose its effects at once."""
+        has_waited = False
+        while True:
+            effects = plan()
+            refuse_row_effects(effect for effect in effects if effect[0] != DELETE_ROW)
+            tables = {effect[1] for effect in effects if effect[0] == DELETE_ROW}
+            if has_waited or tables.isdisjoint(self._reserved):
+                break
+            self._transactions.wait_until_writable(min(tables & self._reserved))
+            has_waited = True
+        if any(table_id not in self._catalog.tables or table_id in self._dropped for table_id in tables):
+            raise TableDropped(TABLE_DROPPED)
+        self._open = None
+        return effects
+
+    def commit_attempt(
+        self, effects: list[Effect], durability: str, query: WritingQuery, new: int, job: JobEffects | None
+    ) -> Subscribe | None:
+        """Proposes the writes of an atomic query, which `Transactions` has just validated."""
+        self._open = None
+        return self._submit(self._with_job(effects, job), durability, query, new, True)
+
+    def _close(self, batch: GatedBatch) -> None:
+        if self._open is not batch:
+            raise AssertionError("a batch must be committed once, and before its fiber yields")
+        self._open = None
+
+    def _with_job(self, effects: list[Effect], job: JobEffects | None) -> list[Effect]:
+        if job is None:
+            return effects
+        documents = job(self._pending.catalog)
+        refuse_row_effects(documents)
+        return [*effects, *documents]
+
+
+class GatedBatch(RowBatch):
+    """A batch of writes to the live data."""
+
+    __slots__ = ("_gate", "_query", "_unpacked")
+
+    def __init__(self, gate: CommitGate, table_id: int, guard: UniqueGuard | None, query: WritingQuery) -> None:
+        super().__init__(table_id, guard)
+        self._gate = gate
+        self._query = query
+        self._unpacked: list[Effect] | None = None
+
+    def put_all(self, rows: Mapping[bytes, bytes | None]) -> None:
+        """Fills an empty batch with rows that may swap their unique keys. Raises DuplicateKey."""
+        assert not self.effects
+        _check_together(self._guard, rows)
+        table_id = self._table_id
+        self.effects += [
+            (DELETE_ROW, table_id, key) if row is None else (PUT_ROW, table_id, key, row) for key, row in rows.items()
+        ]
+
+    def put_packed(self, packed: bytes, keys: list[bytes], rows: list[bytes]) -> None:
+        """Like `put_all`, for rows that are also given in the form of `model/packed_rows`. Use `commit_later`."""
+        assert not self.effects
+        if self._guard is not None:
+            _check_together(self._guard, dict(zip(keys, rows, strict=True)))
+        effect = (PUT_ROWS, self._table_id, packed)
+        self.effects.append(effect)
+        self._unpacked = [with_rows(effect, keys, rows)]
+
+    def commit(self, durability: str = "hard", job: JobEffects | None = None) -> None:
+        gate = self._gate
+        gate._close(self)
+        effects = gate._with_job(self.effects, job)
+        if effects and (applied := gate._submit(effects, durability, self._query, self.new, False)) is not None:
+            gate._fibers.wait_for(applied)
+
+    def promise(self, durability: str) -> Subscribe | None:
+        self._gate._close(self)
+        return self._gate._submit(self.effects, durability, self._query, self.new, True) if self.effects else None
+
+    def commit_later(self) -> Callable[[], None]:
+        """Starts a hard commit. Returns a function that waits for it and raises any error."""
+        gate, outcome = self._gate, _CommitOutcome()
+        gate._close(self)
+        gate._submit_alone(self.effects, self._query, self._unpacked)(outcome.done)
+        return lambda: gate._fibers.wait_for(outcome.when_done)
+
+
+class PreviewBatch(RowBatch):
+    """The batch of a dry run, which makes the checks of a real one and writes nothing.
+
+    It may stay open while the fiber yields and after `commit`, so that it checks later rows against earlier ones.
+    """
+
+    __slots__ = ()
+
+    @property
+    def memory_bytes(self) -> int:
+        """The size of the unique keys that it remembers."""
+        return 0 if self._guard is None else self._guard.size
+
+    def put_all(self, rows: Mapping[bytes, bytes | None]) -> None:
+        """See `GatedBatch.put_all`."""
+        _check_together(self._guard, rows)
+
+    def refusals(
+        self, rows: Mapping[bytes, bytes | None], maybe_yield: Callable[[], object]
+    ) -> dict[bytes, DuplicateKey]:
+        """Returns the rows without which `put_all` would succeed. Must be the only call on this batch."""
+        refused = {} if self._guard is None else self._guard.claim_together(rows, maybe_yield)
+        return {key: DuplicateKey.of(duplicate) for key, duplicate in refused.items()}
+
+    def commit(self, durability: str = "hard", job: JobEffects | None = None) -> None:
+        self.effects.clear()
+        self.rows.clear()
+        if self._guard is not None:
+            self._guard.forget_rows()
+
+    def promise(self, durability: str) -> None:
+        self.commit()
+
+
+def _check_together(guard: UniqueGuard | None, rows: Mapping[bytes, bytes | None]) -> None:
+    if guard is not None and (refused := guard.claim_together(rows, lambda: None)):
+        raise DuplicateKey.of(next(iter(refused.values())))
+
+
+class _CommitOutcome:
+    """The outcome of a commit, which can be awaited before or after it completes."""
+
+    __slots__ = ("_callback", "_outcome")
+
+    def __init__(self) -> None:
+        self._outcome: tuple[Exception | None] | None = None
+        self._callback: DoneCallback | None = None
+
+    def done(self, error: Exception | None = None) -> None:
+        self._outcome = (error,)
+        if self._callback is not None:
+            self._callback(error)
+
+    def when_done(self, callback: DoneCallback) -> None:
+        """Calls `callback` when the commit completes, or immediately if it already has."""
+        self._callback = callback
+        if self._outcome is not None:
+            callback(*self._outcome)
