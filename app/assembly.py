@@ -60,6 +60,7 @@ from rewinddb.reql.evaluator import ReqlEvaluator
 from rewinddb.reql.feeds.hub import FeedHub
 from rewinddb.server import VERSION
 from rewinddb.server.alerts.startup import start_alerting
+from rewinddb.server.cluster.catalog_confirmation import LeaderConfirmation
 from rewinddb.server.cluster.join import server_name
 from rewinddb.server.cluster.join_protocol import TOKEN_PREFIX
 from rewinddb.server.cluster.members import split_address
@@ -307,6 +308,7 @@ class Assembly:
             query_count=lambda: self.clients.queries_total,
         )
         self.system_tables.add(views_table(self.views), *self.cluster_service.tables())
+        readers = () if self.publisher is None else self.publisher.running
         self.drivers = DriverService(
             settings,
             server_info=lambda: self.system_tables.server_info,
@@ -316,10 +318,11 @@ class Assembly:
             fibers=self.fibers,
             timers=self.timers,
             catalog=catalog,
-            latest_catalog=lambda: catalog,
+            confirmation=LeaderConfirmation(self.node, self.timers, self.cluster_service.cluster.has_known_leader),
             others=NO_PEER_PROCESSES if self.publisher is None else self.publisher.running,
             memory=self.memory_plan.process,
             auth_servers=SourceLogins(lambda: self.machine.catalog),
+            forwarders=lambda: [self.evaluator, *(reader.forwarder for reader in readers)],
         )
         self.clients: Clients = self.drivers.clients
         self.recent_log = RecentLog(started_s=self.system_tables.server_info.started)
@@ -391,7 +394,7 @@ class Assembly:
             self.memory_plan,
             self.directory,
             server_info=lambda: self.system_tables.server_info,
-            make_forwarder=forwarder_factory(self.evaluator, self.fibers),
+            make_forwarder=forwarder_factory(self.evaluator, self.fibers, self.machine.catalog),
             make_peer=scans.peer,
         )
         readers = ReaderSupervisor(

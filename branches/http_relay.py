@@ -20,6 +20,7 @@ from twisted.protocols.basic import Int32StringReceiver
 
 from rewinddb.branches.branch import Branch
 from rewinddb.model.errors import ReqlOpFailedError, ReqlOpIndeterminateError
+from rewinddb.model.users import Login
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.frames import error_frame
 from rewinddb.proxy.http_reql import HttpConnection, Reply, split_request
@@ -87,7 +88,7 @@ class RelayServer(_Messages):
     """The branch's end, which runs the queries."""
 
     def __init__(self, clients: Clients, address: tuple[str, int]) -> None:
-        self._connection = HttpConnection(clients, ADMIN, address, self.close)
+        self._connection = HttpConnection(clients, Login(ADMIN), address, self.close)
         self._pending: dict[int, tuple[int, Reply]] = {}
 
     def stringReceived(self, string: bytes) -> None:

@@ -100,14 +100,47 @@ class User(StoredCredential, frozen=True, kw_only=True, omit_defaults=True):
         has_password: False if the password is empty.
         is_locked: No password matches until one is set.
         copied_salt: The salt of a password that equalled the source's at a cutover. Only `admin` has it.
+        first_salt: The salt that the user was created with, once the password has changed.
     """
 
     has_password: bool
     is_locked: bool = False
     copied_salt: str | None = None
+    first_salt: str | None = None
     max_connections: int | None = None
     max_query_seconds: int | None = None
     permissions: UserGrants = NO_GRANTS
+
+    @property
+    def incarnation(self) -> str:
+        """Distinguishes this user from earlier and later ones of the same name. A salt is random, and every version
+        stores one.
+        """
+        return self.first_salt or self.salt
+
+
+class Login(msgspec.Struct, array_like=True, weakref=True):
+    """The user that a connection belongs to.
+
+    Attributes:
+        incarnation: That of the user. None for `admin`, who cannot be deleted, and for a user without a document.
+        unconfirmed_key: The StoredKey that the password was checked against, until a leader has confirmed it.
+    """
+
+    user: str
+    incarnation: str | None = None
+    unconfirmed_key: str | None = None
+
+    @property
+    def is_bound(self) -> bool:
+        """Whether any change of the user's document can invalidate it."""
+        return self.incarnation is not None or self.unconfirmed_key is not None
+
+    def matches(self, user: User | None) -> bool:
+        """Whether it is valid while `user` is the document under its name."""
+        if user is None:
+            return not self.is_bound
+        return self.incarnation in (None, user.incarnation) and self.unconfirmed_key in (None, user.stored_key)
 
 
 USERS: Final = Collection("users", User)
@@ -115,7 +148,7 @@ USERS: Final = Collection("users", User)
 
 def with_credential(user: User | None, credential: StoredCredential, has_password: bool = True) -> User:
     """Returns `user`, unlocked and with another password, or a new user."""
-    kept = {} if user is None else msgspec.structs.asdict(user)
+    kept = {} if user is None else msgspec.structs.asdict(user) | {"first_salt": user.incarnation}
     return User(**{**kept, **msgspec.structs.asdict(credential), "has_password": has_password, "is_locked": False})
 
 

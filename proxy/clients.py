@@ -25,6 +25,7 @@ from rewinddb.proxy.fibers import FiberPool, Timers
 from rewinddb.proxy.frames import MAX_QUERY_BYTES
 from rewinddb.proxy.handshake import Authenticator
 from rewinddb.proxy.latencies import LatencyHistogram
+from rewinddb.proxy.logins import Logins
 from rewinddb.proxy.query_log import QueryLog
 from rewinddb.proxy.scan_throttle import ScanThrottle
 from rewinddb.proxy.session import KILLED, MAX_RUNNING, Query, Session
@@ -129,6 +130,7 @@ class Clients:
         waited_s: Callable[[], float] = lambda: 0.0,
         query_log: QueryLog | None = None,
         limits_of: UserLimitsLookup = no_limits,
+        logins: Logins | None = None,
         other_servers: AuthServers = NO_AUTH_SERVERS,
         others: PeerProcessClients = NO_PEER_PROCESSES,
         feed_target: Callable[[], Any] | None = None,
@@ -144,6 +146,7 @@ class Clients:
         self.slow_s = self.query_log.slow_s
         self.evaluator = evaluator
         self.login = login
+        self.logins = logins or Logins()
         self.other_servers = other_servers
         self.fibers = fibers
         self.timers = timers

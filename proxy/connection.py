@@ -15,6 +15,7 @@ import msgspec
 from twisted.internet import threads
 
 from rewinddb.model.errors import ReqlResourceLimitError
+from rewinddb.model.users import Login
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.delegated_login import DelegatedLogin, LoginClient
 from rewinddb.proxy.fibers import DelayedCall
@@ -55,7 +56,7 @@ class HandoffState(msgspec.Struct, frozen=True, array_like=True):
         rest: A query that was received but not started.
     """
 
-    user: str
+    login: Login
     one_at_a_time: bool
     since_s: float = 0.0
     address: tuple[str, int] | None = None
@@ -95,6 +96,9 @@ class Connection(SessionRunner, asyncio.Protocol):
         self._wire: Any = None
         self._own_host: Callable[[], str] = str
         self._handshake: Handshake | DelegatedLogin | None = None
+        self._is_catalog_confirmed: bool | None = None  # None until the login has begun and waited for that
+        self._unread_handshake = b""  # received during that wait
+        self._pending_login: Login | None = None  # the user whose password is being checked elsewhere
         self._timer: DelayedCall | None = None
         self._is_processing = False
         self._is_scheduled_run = False
@@ -189,7 +193,8 @@ class Connection(SessionRunner, asyncio.Protocol):
         """Resumes a connection handed over by another process."""
         self.clients.enter(self, is_new=False)
         self.since_s = state.since_s or self.since_s
-        self._open_session(state.user, state.one_at_a_time, state.one_at_a_time)
+        self.clients.logins.is_current()  # a reader catches up with the process that created the login
+        self._open_session(state.login, state.one_at_a_time, state.one_at_a_time)
         if self.clients.is_draining:
             self.finish(None)
         elif state.rest:
@@ -209,7 +214,7 @@ class Connection(SessionRunner, asyncio.Protocol):
             return False
         if wire.get_write_buffer_size():
             return False
-        state = HandoffState(self.user, self._context.returns_empty_batches, self.since_s, rest=rest)
+        state = HandoffState(self.login, self._context.returns_empty_batches, self.since_s, rest=rest)
         is_tls = hasattr(wire, "open_tunnel")  # TLS session keys cannot leave this process
         if is_tls or (self.handoff_state is not None and self.handoff_state.address is not None):
             state = msgspec.structs.replace(state, address=self.address, is_local_client=self._has_local_address())
@@ -234,6 +239,11 @@ class Connection(SessionRunner, asyncio.Protocol):
         self._wire.abort()
         self.connection_lost(None)
 
+    def revoke(self) -> None:
+        """Discards later responses too: in a reader, the query being evaluated may have applied the change."""
+        self._wire.abort()
+        super().revoke()
+
     # -- handshake ------------------------------------------------------------------------------------------------
 
     def _make_handshake(self, is_upstream_user: Callable[[str], bool]) -> Handshake:
@@ -244,12 +254,34 @@ class Connection(SessionRunner, asyncio.Protocol):
             self.address[0],
             server_version=clients.server_version,
             refusal=clients.users.refusal,
+            password_refusal=clients.logins.refusal,
             is_upstream_user=is_upstream_user,
         )
 
     def _receive_handshake(self, data: bytes) -> None:
-        if self._handshake is not None:
+        if self._handshake is None:
+            return
+        if self._is_catalog_confirmed is not None:
             self._handle(self._handshake.receive(data))
+            return
+        is_waiting = bool(self._unread_handshake)
+        self._unread_handshake += data
+        if is_waiting:
+            return
+        if self.clients.logins.is_current():
+            self._begin_handshake(True)
+        else:
+            self._pause(True)
+            self.clients.logins.confirm(self._begin_handshake)
+
+    def _begin_handshake(self, is_confirmed: bool) -> None:
+        self._is_catalog_confirmed = is_confirmed
+        data, self._unread_handshake = self._unread_handshake, b""
+        self._pause(False)
+        self._receive_handshake(data)
+
+    def _create_login(self, user: str) -> Login:
+        return self.clients.logins.create(user, bool(self._is_catalog_confirmed))
 
     def _handle(self, events: list[HandshakeEvent]) -> None:
         """Handles handshake events. Consecutive messages are sent in one write."""
@@ -278,6 +310,7 @@ class Connection(SessionRunner, asyncio.Protocol):
 
     def _delegate_login(self, event: DelegateLogin) -> None:
         clients, user, address = self.clients, event.user, self.address[0]
+        self._pending_login = self._create_login(user)
         client = LoginClient(
             self._pause,
             self._handle,
@@ -290,6 +323,7 @@ class Connection(SessionRunner, asyncio.Protocol):
 
     def _authenticate_locally(self, received: bytes) -> None:
         """Falls back to local authentication if no upstream server can check. The greeting was already sent."""
+        self._pending_login = None
         self._handshake = handshake = self._make_handshake(lambda user: False)
         self._pause(False)
         self._handle(handshake.receive(received)[1:])
@@ -301,6 +335,7 @@ class Connection(SessionRunner, asyncio.Protocol):
 
     def _check_key(self, event: CheckKey) -> None:
         login = self.clients.login
+        self._pending_login = self._create_login(event.user)
         if login.is_cheap_to_verify(event.user):
             self._key_checked(login.verify_key(event.user, event.key))
             return
@@ -318,7 +353,8 @@ class Connection(SessionRunner, asyncio.Protocol):
 
     def _begin_session(self, event: HandshakeDone) -> None:
         self._end_handshake()
-        self._open_session(event.user, event.one_at_a_time, returns_empty_batches=event.one_at_a_time)
+        login = self._pending_login or self._create_login(event.user)
+        self._open_session(login, event.one_at_a_time, returns_empty_batches=event.one_at_a_time)
         if event.rest:
             self.data_received(event.rest)
 

@@ -9,7 +9,7 @@ leader fails those that it does not know, and stops those that are not listed.
 
 Messages are MessagePack arrays; the follower assigns each query its `number`:
 
-    follower ─► leader   [START, number, user, host, port, flags, body]
+    follower ─► leader   [START, number, user, host, port, flags, body, login]     older leaders get no login
                          [MORE, number]              fetch the next batch of an open stream
                          [STOP, number]              cancel the query
                          [OPEN, 0, numbers]          all open queries; no query has number 0, so older leaders ignore it
@@ -27,6 +27,7 @@ from uuid import UUID, uuid5
 import msgspec
 
 from rewinddb.model import errors
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import (
     NO_LEADER,
@@ -37,10 +38,12 @@ from rewinddb.model.errors import (
     ReqlOpIndeterminateError,
     ReqlResourceLimitError,
 )
+from rewinddb.model.users import USERS, Login
 from rewinddb.os_calls import monotonic_seconds
 from rewinddb.proxy.clients import RunningQuery
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.frames import as_atom
+from rewinddb.proxy.logins import login_revoked
 from rewinddb.proxy.query_analysis import is_emergency_repair, may_write, rewrite_for_any_member
 from rewinddb.proxy.query_start import QueryEntryPoint
 from rewinddb.proxy.session import KILLED
@@ -84,6 +87,9 @@ class MemberChannel(Protocol):
     def send(self, member: int, payload: bytes) -> bool:
         """Sends to a member. Returns False if the link is full or down in either direction."""
 
+    def checks_logins(self, member: int) -> bool:
+        """Whether a member's version accepts a START with a login."""
+
 
 class LinkLost(Exception):
     """The link broke while a query was running on the other server."""
@@ -96,6 +102,7 @@ class Forwarder:
         leader: Returns the ID of the known leader, or None.
         silent_ms: Returns the time since a leader was last heard from.
         pool: Runs the queries forwarded by other members.
+        catalog: The applied catalog. A forwarded query runs only while its login is valid there.
     """
 
     def __init__(
@@ -107,8 +114,10 @@ class Forwarder:
         leader: Callable[[], int | None],
         silent_ms: Callable[[], int],
         pool: FiberPool,
+        catalog: Catalog,
         seconds: MonotonicClock = monotonic_seconds,
     ) -> None:
+        self._catalog = catalog
         self.seconds = seconds
         self._local = local
         self.try_inline = local.try_inline
@@ -159,11 +168,18 @@ class Forwarder:
 
     def forward(self, leader: int, body: bytes, context: QueryContext) -> Response:
         """Runs a query on another server. Raises NotLeader (no effect), LinkLost or the query's ReqlError."""
+        login = context.login
+        checked: tuple[Login, ...] = ()
+        if login is not None and login.is_bound:
+            if self._channel.checks_logins(leader):
+                checked = (login,)
+            elif login.unconfirmed_key is not None:
+                raise NotLeader("the login has to be confirmed first")
         self._last_number += 1
         query = _ForwardedQuery(self, leader, self._last_number, context)
         flags = RETURNS_EMPTY * context.returns_empty_batches | NOREPLY * context.noreply
         host, port = context.address
-        return query.exchange((START, query.number, context.user, host, port, flags, body))
+        return query.exchange((START, query.number, context.user, host, port, flags, body, *checked))
 
     # -- for links
 
@@ -222,6 +238,16 @@ class Forwarder:
                 return True
         return False
 
+    def check_logins(self) -> None:
+        """Cancels the queries served for logins that are no longer valid. Call after a change of users."""
+        for served in list(self._serving.values()):
+            login = served.login
+            if login is not None and not self._is_valid(login):
+                served.kill(login_revoked(login.user))
+
+    def _is_valid(self, login: Login) -> bool:
+        return login.matches(USERS.get(self._catalog, login.user))
+
     # -- link failures
 
     def lost(self, member: int) -> None:
@@ -270,7 +296,13 @@ class Forwarder:
                 query.fail(LinkLost())
 
     def _serve(self, member: int, message: list[Any]) -> None:
-        _, number, user, host, port, flags, body = message
+        _, number, user, host, port, flags, body, *checked = message
+        login = Login(*checked[0]) if checked else None
+        if login is not None and not self._is_valid(login):
+            # One of the two catalogs is behind. The sender retries until this one catches up, or its own does and
+            # it closes the connection.
+            self.answer(member, (ERROR, number, *encode_error(NotLeader(login_revoked(user)))))
+            return
         context = QueryContext(
             user,
             (host, port),
@@ -279,6 +311,7 @@ class Forwarder:
             returns_empty_batches=bool(flags & RETURNS_EMPTY),
             noreply=bool(flags & NOREPLY),
             accepts_deferred=True,
+            login=login,
         )
         text = _ServedQuery(self, member, number, body, context).start(number, body, context)
         if text is not None:
@@ -366,6 +399,7 @@ class _ServedQuery(QueryEntryPoint):
         self._number = number
         self._body = body
         self._context = context
+        self.login = context.login
         self._cursor: Cursor | None = None
         self._is_stopped = False
         self._kill_error: ReqlError | None = None  # set when the query is killed

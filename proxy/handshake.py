@@ -146,16 +146,19 @@ class Handshake:
         *,
         server_version: str = "2.4.4",
         refusal: Callable[[str], str | None] = lambda user: None,
+        password_refusal: Callable[[str], str | None] = lambda user: None,
         is_upstream_user: Callable[[str], bool] = lambda user: False,
     ) -> None:
         """Starts in the state that expects the magic number.
 
         Args:
             refusal: Returns the reason to reject an authenticated user, or None.
+            password_refusal: Returns why a user's password cannot be checked here, or None.
             is_upstream_user: Returns whether an upstream server authenticates the user.
         """
         self._authenticator = authenticator
         self._refusal = refusal
+        self._password_refusal = password_refusal
         self._is_upstream_user = is_upstream_user
         self._random_bytes = random_bytes
         self._address = address
@@ -334,6 +337,8 @@ class Handshake:
         return [DelegateLogin(self._user, orjson.dumps(message) + b"\0", rest)]
 
     def _challenge(self) -> list[HandshakeEvent]:
+        if (refusal := self._password_refusal(self._user)) is not None:
+            raise _HandshakeError(20, refusal)
         self._step = self._final_message
         return [_success(self._server_first_message())]
 

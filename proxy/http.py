@@ -62,6 +62,7 @@ class _Request(server.Request):
 
     is_rejected = False
     is_disconnected = False
+    is_catalog_confirmed = False  # whether its credentials are checked against a current catalog
     content: Any
     channel: Any
 
@@ -114,10 +115,13 @@ class _Request(server.Request):
                 has_login = self.requestHeaders.hasHeader(b"authorization")
                 self._reject(as_http_error(outcome).status if has_login else 413)
 
+        def check(_is_confirmed: bool) -> Any:
+            if self.is_disconnected or self._is_received:
+                return None
+            return login.user(_web_request(self, login.origin(self), may_change=True))
+
         transport.pauseProducing()
-        defer.maybeDeferred(lambda: login.user(_web_request(self, login.origin(self), may_change=True))).addBoth(
-            decided
-        )
+        self._root.confirm_catalog().addCallback(check).addBoth(decided)
 
     def _reject(self, status: int) -> None:
         """Rejects the request before its body is complete, and closes the connection."""
@@ -181,6 +185,34 @@ class Root(resource.Resource):
             page = self._files.get(request.path)
             if page is not None and _is_browser_request(request):
                 return _send_static_file(page, request)
+        except HttpError as refused:
+            return error_response(request, refused)
+        confirming = self.confirm_catalog()
+        confirming.addCallback(self._authenticate_and_finish, request, origin, address)
+        confirming.addErrback(request.processingFailed)
+        return server.NOT_DONE_YET
+
+    def confirm_catalog(self) -> defer.Deferred[bool]:
+        """Fires with whether the catalog is current. Every check of credentials waits for this."""
+        logins = self._clients.logins
+        if logins.is_current():
+            return defer.succeed(True)
+        confirming: defer.Deferred[bool] = defer.Deferred()
+        logins.confirm(confirming.callback)
+        return confirming
+
+    def _authenticate_and_finish(
+        self, is_confirmed: bool, request: Any, origin: RequestOrigin, address: tuple[str, int]
+    ) -> None:
+        if request.is_disconnected:
+            return
+        request.is_catalog_confirmed = is_confirmed
+        body = self._authenticate(request, origin, address)
+        if body is not server.NOT_DONE_YET:
+            finish_request(request, body)
+
+    def _authenticate(self, request: Any, origin: RequestOrigin, address: tuple[str, int]) -> Any:
+        try:
             if request.path == SESSION_PATH:
                 return self._sessions.render(request, origin)
             user = self.login.user(_web_request(request, origin, request.method not in (b"GET", b"HEAD")))
@@ -192,6 +224,8 @@ class Root(resource.Resource):
         return server.NOT_DONE_YET
 
     def _serve_later(self, user: str, request: Any, address: tuple[str, int]) -> None:
+        if request.is_disconnected:
+            return
         body = self._serve(user, request, address)
         if body is not server.NOT_DONE_YET:
             finish_request(request, body)
@@ -225,7 +259,7 @@ class Root(resource.Resource):
             request.setHeader("content-type", "text/plain")
             if names := request.args.get(b"branch"):
                 return self._open_in_branch(user, names[0].decode("latin-1"), request, address)
-            return connections.create(user, address).encode()
+            return connections.create(user, address, request.is_catalog_confirmed).encode()
         keys = request.args.get(b"conn_id")
         if not keys:
             return error_response(request, HttpError(400, 'Required parameter "conn_id" missing'))
@@ -256,6 +290,8 @@ class Root(resource.Resource):
     def _open_in_branch(self, user: str, name: str, request: Any, address: tuple[str, int]) -> Any:
         if user != ADMIN:
             return error_response(request, HttpError(403, "Only `admin` can open a branch."))
+        if not request.is_catalog_confirmed:  # a branch is writable, and cannot check the login later
+            return error_response(request, HttpError(503, "No leader has confirmed the login. Try again shortly."))
         key = self._connections.create_in_branch(self._pages.connect_to_branch, name, address)
         if key is None:
             return error_response(request, HttpError(404, f"Branch `{name}` does not exist or is not available."))

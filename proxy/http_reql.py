@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 from rewinddb.model.errors import ReqlClientError, ReqlError
+from rewinddb.model.users import Login
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.fibers import DelayedCall
 from rewinddb.proxy.frames import answer_frame, error_frame, unpack_header
@@ -56,7 +57,7 @@ def not_open_frame(token: int) -> bytes:
 class HttpConnection(SessionRunner):
     """A session without a socket. It expires when it is not used."""
 
-    def __init__(self, clients: Clients, user: str, address: tuple[str, int], on_close: Callable[[], None]) -> None:
+    def __init__(self, clients: Clients, login: Login, address: tuple[str, int], on_close: Callable[[], None]) -> None:
         """`on_close` is called when the connection has ended."""
         super().__init__(clients)
         self.address = address
@@ -65,8 +66,8 @@ class HttpConnection(SessionRunner):
         self._is_closed = False
         self._last_used_s = clients.seconds()
         self._timer: DelayedCall = clients.timers.callLater(TIMEOUT_S, self._check_idle)
-        self._open_session(user, one_at_a_time=False, returns_empty_batches=True)
         clients.enter(self)
+        self._open_session(login, one_at_a_time=False, returns_empty_batches=True)
 
     @property
     def is_full(self) -> bool:
@@ -175,10 +176,11 @@ class HttpConnections:
             return "Too many connections."
         return self._clients.refusal() or self._clients.users.refusal(user)
 
-    def create(self, user: str, address: tuple[str, int]) -> str:
-        """Opens a connection and returns its ID."""
+    def create(self, user: str, address: tuple[str, int], is_confirmed: bool) -> str:
+        """Opens a connection and returns its ID. `is_confirmed`: the user was authenticated by a current catalog."""
         key = self._new_key()
-        self._by_key[key] = HttpConnection(self._clients, user, address, lambda: self._drop(key))
+        login = self._clients.logins.create(user, is_confirmed)
+        self._by_key[key] = HttpConnection(self._clients, login, address, lambda: self._drop(key))
         self._slots.acquire(user)
         return key
 

@@ -14,8 +14,10 @@ from collections.abc import Callable
 from typing import Any, cast
 
 from rewinddb.model.errors import ReqlError
+from rewinddb.model.users import Login
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.frames import ChunkedFrame, datum_frame, frame
+from rewinddb.proxy.logins import login_revoked
 from rewinddb.proxy.query_start import QueryEntryPoint
 from rewinddb.proxy.scan_throttle import ThrottledCursor
 from rewinddb.proxy.session import (
@@ -106,6 +108,7 @@ class ChangefeedResponder:
 class SessionRunner(QueryEntryPoint):
     """A client with a session, once it has logged in."""
 
+    login: Login  # from `_open_session` on
     is_local_user = True  # False for a user authenticated by an upstream server
     reports_shutdown = True  # whether queries cancelled by a shutdown get an error response
 
@@ -130,10 +133,10 @@ class SessionRunner(QueryEntryPoint):
         """Queries so far."""
         return self.inline_count + (0 if self.session is None else self.session.serial)
 
-    def _open_session(self, user: str, one_at_a_time: bool, returns_empty_batches: bool) -> Session:
-        clients = self.clients
+    def _open_session(self, login: Login, one_at_a_time: bool, returns_empty_batches: bool) -> Session:
+        clients, user = self.clients, login.user
         clients.users.entered(user)
-        self.user = user
+        self.user, self.login = user, login
         self._context = QueryContext(
             user,
             self.address,
@@ -141,6 +144,7 @@ class SessionRunner(QueryEntryPoint):
             clients.fibers,
             returns_empty_batches=returns_empty_batches,
             accepts_deferred=True,
+            login=login,
         )
         self._noreply_context = self._context.without_reply()
         limits = clients.limits
@@ -151,6 +155,8 @@ class SessionRunner(QueryEntryPoint):
             limits.max_query_bytes,
             self._upstream_stream_relay(),
         )
+        if not clients.logins.admit(login):
+            self.revoke()
         return self.session
 
     def _upstream_stream_relay(self) -> Callable[[int, bytes], bool]:
@@ -215,6 +221,10 @@ class SessionRunner(QueryEntryPoint):
             self._finish(message)
         except Exception:
             self.abort_after_error()
+
+    def revoke(self) -> None:
+        """Closes the connection because its login is no longer valid."""
+        self.finish(login_revoked(self.user))
 
     def abort_after_error(self) -> None:
         """Logs the current exception, and aborts the connection outside the failed call."""

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
@@ -138,18 +138,22 @@ class UserConnections:
             return receiving
         return max((other for other in parts if other.user == user), key=parts.__getitem__)
 
-    def close_user_connections(self, user: str) -> None:
-        """Closes the connections of a deleted user, so that a new user of the same name does not inherit them."""
-        ended = [other for other in self._logged_in() if other.user == user and other.is_local_user]
-        for connection in ended:
-            self._close(connection, f"The user `{user}` was deleted.")
-        if ended:
-            log.info("closed %d connections of the deleted user %r", len(ended), user)
-
-    def keep_only(self, users: Mapping[str, Any]) -> None:
-        """Closes the connections of all users that are not in `users`."""
-        for user in self.counts.keys() - users.keys():
-            self.close_user_connections(user)
+    def check_logins(self, user: str | None = None) -> None:
+        """Closes the connections that a change of a user, or with None of all users, has invalidated."""
+        if user is not None and user not in self.counts:
+            return
+        closed: Counter[str] = Counter()
+        for connection in self._logged_in():
+            if user not in (None, connection.user):
+                continue
+            login, document = connection.login, self._clients.logins.user_of(connection.user)
+            if connection.is_local_user and (document is None or not login.matches(document)):
+                connection.revoke()
+                closed[connection.user] += 1
+            elif not connection.is_local_user or login.incarnation is None:  # an upstream server authenticated it
+                login.incarnation = self._clients.logins.create(connection.user, is_confirmed=True).incarnation
+        for name, count in closed.items():
+            log.info("closed %d connections of the deleted or changed user %r", count, name)
 
     def cancel_overdue_queries(self) -> None:
         """Cancels queries that exceed their user's time limit. Must be called periodically."""

@@ -128,6 +128,7 @@ class WebLogin:
         configured_names: frozenset[str] = frozenset(),
     ) -> None:
         self._login = clients.login
+        self._password_refusal = clients.logins.refusal
         self._timers = clients.timers
         self._own_names = own_names | {"localhost"}
         self._configured_names = configured_names
@@ -167,6 +168,8 @@ class WebLogin:
                 raise _unknown_host_error()
             if origin.is_proxied and user == ADMIN:
                 raise HttpError(403, "Set a password for `admin` before logging in through a proxy.")
+        if (refusal := self._password_refusal(user)) is not None:
+            raise HttpError(503, refusal)
         address = origin.address
         refusal = self._login.refusal(address, user, MAX_LOGIN_DELAY_S)
         if refusal is not None:
@@ -181,7 +184,9 @@ class WebLogin:
     def _check(self, address: str, user: str, password: bytes) -> Any:
         if self._login.is_cheap_to_verify(user):
             return self._on_password_checked(self._login.verify_key(user, password), address, user)
+        credential = self._login.verifier(user)
         checking = threads.deferToThread(self._login.verify_key, user, password)
+        checking.addCallback(lambda is_valid: is_valid and self._login.verifier(user) == credential)  # still the same
         return checking.addCallback(self._on_password_checked, address, user)
 
     def _on_password_checked(self, is_valid: bool, address: str, user: str) -> str:

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Any, Final, Protocol
 
 from rewinddb.model.errors import ReqlError
+from rewinddb.model.users import Login
 
 ATOM: Final = "atom"
 ARRAY: Final = "array"
@@ -180,6 +181,7 @@ class QueryContext:
             and HTTP).
         noreply: The response is discarded, so a stream is evaluated for its first batch and then dropped.
         accepts_deferred: A write may return a `DeferredResponse`, so that no fiber has to wait for the log.
+        login: Checked by a process to which the query is forwarded. None for internal queries.
     """
 
     __slots__ = (
@@ -189,6 +191,7 @@ class QueryContext:
         "connection_id",
         "deadline",
         "fibers",
+        "login",
         "noreply",
         "queries",
         "returns_empty_batches",
@@ -205,8 +208,10 @@ class QueryContext:
         returns_empty_batches: bool = False,
         noreply: bool = False,
         accepts_deferred: bool = False,
+        login: Login | None = None,
     ) -> None:
         self.user = user
+        self.login = login
         self.address = address
         self.client = (user, address[0])  # identifies the writer in the log
         self.queries: Any = None  # the evaluator's state for this client's writes
@@ -228,6 +233,7 @@ class QueryContext:
             self.returns_empty_batches,
             noreply=True,
             accepts_deferred=self.accepts_deferred,
+            login=self.login,
         )
 
 

@@ -20,6 +20,7 @@ from rewinddb.migration.upstream.streams import QueryFrame, QueryStream
 from rewinddb.migration.upstream.switch import UpstreamSwitch
 from rewinddb.migration.upstream.upstream_connection import UpstreamConnection, is_write, query_kind
 from rewinddb.model.errors import ReqlClientError, ReqlOpFailedError
+from rewinddb.model.users import Login
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.connection import Connection, ConnectionTransport
 from rewinddb.proxy.delegated_login import DelegatedLogin
@@ -233,7 +234,10 @@ class RelayedConnection(Connection):
 
     def _local_session(self) -> Session:
         is_old = self._login.is_one_at_a_time
-        return self.session or self._open_session(self.user, one_at_a_time=is_old, returns_empty_batches=is_old)
+        if self.session is not None:
+            return self.session
+        login = self.clients.logins.create(self.user, is_confirmed=True)  # the upstream server checked the password
+        return self._open_session(login, one_at_a_time=is_old, returns_empty_batches=is_old)
 
     def _send(self, data: bytes) -> None:
         noreply_wait = self._waits.pop(unpack_header(data[:12])[0], None) if self._waits else None
@@ -376,8 +380,8 @@ class RelayedConnection(Connection):
         super()._begin_session(event)
         self._switch_sides()
 
-    def _open_session(self, user: str, one_at_a_time: bool, returns_empty_batches: bool) -> Session:
-        session = super()._open_session(user, one_at_a_time, returns_empty_batches)
+    def _open_session(self, login: Login, one_at_a_time: bool, returns_empty_batches: bool) -> Session:
+        session = super()._open_session(login, one_at_a_time, returns_empty_batches)
         session.set_held(self._is_local and (self._switch.is_held or not self._switch.is_local))
         return session
 

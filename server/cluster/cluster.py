@@ -210,6 +210,10 @@ class Cluster:
         conf = self.conf
         return conf.voters == (self.member_id,) and not conf.voters_outgoing
 
+    def has_known_leader(self) -> bool:
+        """Whether this server has known a leader, possibly itself, since it started."""
+        return self._previous_leader is not None
+
     def now_ms(self) -> int:
         """Returns the wall clock time."""
         return time.time_ns() // 1_000_000

@@ -81,6 +81,8 @@ still allows 100 MiB/s at a round-trip time of 10 ms.
 """
 LOW_DISK_SEGMENTS: Final = 4  # the leader steps down when there is room for fewer WAL segments than this
 POLL_INTERVAL_S: Final = 0.05
+CHECKS_LOGINS: Final = "forwarded logins"
+LINK_FEATURES: Final = (FORMAT, CHECKS_LOGINS)
 MAX_RENAME_ATTEMPTS: Final = 20  # attempts, one per second; there may be no leader yet
 
 
@@ -176,7 +178,7 @@ class ClusterService:
         secret = bytes.fromhex(identity.cluster_secret)
         self._data_loss_guard = DataLossGuard(settings.cluster, directory, on_fatal)
         self.links: ClusterLinks = ClusterLinks(
-            LinkIdentity(identity.cluster_id, identity.member_id, identity.server_id, secret, features=(FORMAT,)),
+            LinkIdentity(identity.cluster_id, identity.member_id, identity.server_id, secret, features=LINK_FEATURES),
             lambda: self._linked_node,
             reactor=reactor,
             contents=self.snapshots,
@@ -221,6 +223,7 @@ class ClusterService:
             leader=lambda: node.leader_id,
             silent_ms=lambda: node.silent_ms,
             pool=fibers,
+            catalog=self._machine.catalog,
         )
         probe = LatencyProbe(node, self._timers)
         self._linked_node = LinkedNode(
@@ -476,6 +479,9 @@ class LinkChannel:
     def send(self, member: int, payload: bytes) -> bool:
         """Sends to a member. Returns False unless both directions are connected."""
         return self._links.has_incoming(member) and self._links.send_query(member, payload)
+
+    def checks_logins(self, member: int) -> bool:
+        return self._links.has_feature(member, CHECKS_LOGINS)
 
 
 def server_details(server_info: ServerInfo) -> dict[str, Any]:

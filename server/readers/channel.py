@@ -37,6 +37,7 @@ class MessageKind(IntEnum):
     USERS = 10  # {user: number of connections in other processes}
     STOP_ACCEPTING = 11  # number: stop accepting on the listening sockets shared up to this number
     RENEW_CHECKPOINT = 12  # request a newer checkpoint
+    CONFIRMED = 13  # [number, whether the server's catalog is current, its applied index]
     # from a reader
     READY = 20  # the reader accepts connections
     STATUS = 21  # `messages.ReaderStatus`
@@ -46,6 +47,7 @@ class MessageKind(IntEnum):
     RESPONSE = 26  # [number, value]
     DRAINED = 27
     LOGGED = 28  # [level, message]: a record that it has logged
+    CONFIRM = 29  # number: a login waits for a current catalog
     # both directions
     QUERY = 40  # a message of proxy/forward.py
     PART = 41  # a message of `scan_peer`
@@ -118,3 +120,6 @@ class QueryChannel:
 
     def send(self, member: int, payload: bytes) -> bool:
         return self._channel.send(MessageKind.QUERY, payload)
+
+    def checks_logins(self, member: int) -> bool:
+        return True

@@ -8,7 +8,7 @@ Driver handling that both need belongs here; each passes in its own components.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any
 
@@ -22,6 +22,8 @@ from rewinddb.proxy.clients import ClientLimits, Clients, PeerProcessClients
 from rewinddb.proxy.connection import SendConnection
 from rewinddb.proxy.delegated_login import NO_AUTH_SERVERS, AuthServers
 from rewinddb.proxy.fibers import Fiber, FiberPool, Timers
+from rewinddb.proxy.forward import Forwarder
+from rewinddb.proxy.logins import CatalogConfirmation, Logins
 from rewinddb.proxy.query_guard import CHECK_INTERVAL_S, MemoryUsage, QueryGuard
 from rewinddb.proxy.query_log import QueryLog
 from rewinddb.reql.feeds.hub import FeedHub
@@ -68,7 +70,8 @@ class DriverService:
     Args:
         server_info: Returns this server's `ServerInfo`.
         catalog: The catalog as applied in this process.
-        latest_catalog: Returns the same catalog, brought up to date for a login.
+        confirmation: Brings it up to date for a login.
+        forwarders: Returns those that run queries for other processes.
         others: The connections of the other processes.
         feed_target: See `Clients`.
     """
@@ -84,20 +87,21 @@ class DriverService:
         fibers: FiberPool,
         timers: Timers,
         catalog: Catalog,
-        latest_catalog: Callable[[], Catalog],
+        confirmation: CatalogConfirmation,
         others: PeerProcessClients,
         memory: ProcessMemory,
         feed_target: Callable[[], SendConnection | None] | None = None,
         auth_servers: AuthServers = NO_AUTH_SERVERS,
+        forwarders: Callable[[], Iterable[Forwarder]] = tuple,
     ) -> None:
         self._site = server_info
         self._feeds = feeds
         self._catalog = catalog
+        self._forwarders = forwarders
+        user_of = partial(USERS.get, catalog)
         self.clients = Clients(
             evaluator,
-            UserDirectory(
-                CredentialCache(lambda user: USERS.get(latest_catalog(), user)).lookup, bytes.fromhex(login_secret)
-            ),
+            UserDirectory(CredentialCache(user_of).lookup, bytes.fromhex(login_secret)),
             fibers,
             timers,
             server_info().server_id,
@@ -106,7 +110,8 @@ class DriverService:
             server_version=RETHINKDB_VERSION,
             waited_s=cpu_wait_s,
             query_log=query_log_of(settings, catalog),
-            limits_of=lambda user: USERS.get(catalog, user),
+            limits_of=user_of,
+            logins=Logins(user_of, confirmation),
             other_servers=auth_servers,
             others=others,
             feed_target=feed_target,
@@ -114,6 +119,7 @@ class DriverService:
         self.slices = TimeSliceTuner()
         self.tasks = (
             self.clients.users.cancel_overdue_queries,
+            self.clients.logins.tick,
             self.slices.update,
             HeapTrimmer(memory.used_bytes).tick,
             self._free_large_queries,
@@ -136,20 +142,25 @@ class DriverService:
     def catalog_changed(self, effect: Effect) -> None:
         """Handles an applied catalog effect."""
         kind = effect[0]
+        if kind in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM) and effect[1] == USERS.name:
+            self._check_logins(effect[2])
         if affects_permissions(effect):
             self._feeds.recheck()
         if kind == Kind.DROP_TABLE:
             self._feeds.on_table_dropped(effect[1])
-        elif kind == Kind.DELETE_SYSTEM and effect[1] == USERS.name:
-            self.clients.users.close_user_connections(effect[2])
         elif kind in (Kind.PUT_SYSTEM, Kind.DELETE_SYSTEM) and effect[1] == SERVERS.name:
             self.update_server_name()
 
     def state_replaced(self) -> None:
         """Handles a replacement of the whole applied state, such as by a snapshot."""
         self.update_server_name()
-        self.clients.users.keep_only(self._catalog.documents(USERS.name))
+        self._check_logins(None)
         self._feeds.recheck()
+
+    def _check_logins(self, user: str | None) -> None:
+        self.clients.users.check_logins(user)
+        for forwarder in self._forwarders():
+            forwarder.check_logins()
 
     def update_server_name(self) -> None:
         """Updates the server name reported to drivers."""

@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Final, NoReturn
 
+from rewinddb.model.catalog import Catalog
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import Forwarder
 from rewinddb.proxy.query_analysis import accepts_outdated
@@ -100,10 +101,21 @@ class ReaderForwarder(Forwarder):
     """
 
     def __init__(
-        self, evaluator: ReaderEvaluator, channel: ReaderChannel, pool: FiberPool, on_forwarded: Callable[[int], None]
+        self,
+        evaluator: ReaderEvaluator,
+        channel: ReaderChannel,
+        pool: FiberPool,
+        catalog: Catalog,
+        on_forwarded: Callable[[int], None],
     ) -> None:
         super().__init__(
-            evaluator, QueryChannel(channel), own_id=READER, leader=lambda: SERVER, silent_ms=lambda: 0, pool=pool
+            evaluator,
+            QueryChannel(channel),
+            own_id=READER,
+            leader=lambda: SERVER,
+            silent_ms=lambda: 0,
+            pool=pool,
+            catalog=catalog,
         )
         self._noreply_in_flight = evaluator.noreply_in_flight
         self._on_forwarded = on_forwarded

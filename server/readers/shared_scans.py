@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
+from rewinddb.model.catalog import Catalog
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import Forwarder
 from rewinddb.reql.env import World
@@ -54,8 +55,8 @@ class SharedScans:
         )
 
 
-def forwarder_factory(evaluator: Evaluator, fibers: FiberPool) -> ForwarderFactory:
+def forwarder_factory(evaluator: Evaluator, fibers: FiberPool, catalog: Catalog) -> ForwarderFactory:
     """Returns a factory of the objects that run queries forwarded by a reader."""
     return lambda channel: Forwarder(
-        evaluator, channel, own_id=SERVER, leader=lambda: None, silent_ms=lambda: 0, pool=fibers
+        evaluator, channel, own_id=SERVER, leader=lambda: None, silent_ms=lambda: 0, pool=fibers, catalog=catalog
     )

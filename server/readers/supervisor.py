@@ -355,6 +355,12 @@ class ReaderSupervisor:
             log.info("reader %d requested a new checkpoint: %s", reader.pid, body)
             self._awaiting_checkpoint.append(reader)
             self._schedule_maintenance(INITIAL_BACKOFF_S)
+        elif kind == MessageKind.CONFIRM:
+            self.clients.logins.confirm(
+                lambda is_confirmed: reader.channel.send(
+                    MessageKind.CONFIRMED, (body, is_confirmed, self._machine.applied_index)
+                )
+            )
         elif kind == MessageKind.DRAINED and (draining := self._draining.pop(reader, None)):
             draining.callback(None)
 

@@ -8,6 +8,7 @@ from twisted.internet import defer
 from twisted.internet.task import Clock
 
 from rewinddb.model.errors import LeadershipLost
+from rewinddb.model.users import Login
 from rewinddb.proxy.auth import UserDirectory, make_credential, passwordless_admin
 from rewinddb.proxy.clients import ClientLimits, Clients
 from rewinddb.proxy.connection import Connection, HandoffState
@@ -367,7 +368,7 @@ def test_one_user_cannot_take_all_connections(world):
     def log_in(user):
         refusal = w.clients.users.refusal(user)
         if refusal is None:
-            Connection(w.clients, HandoffState(user, False)).connected(FakeTransport(), ("10.0.0.7", 4711))
+            Connection(w.clients, HandoffState(Login(user), False)).connected(FakeTransport(), ("10.0.0.7", 4711))
         return refusal
 
     while (refusal := log_in("greedy")) is None:
@@ -385,7 +386,7 @@ def test_one_user_cannot_take_all_connections(world):
 def test_per_user_connection_limit(world):
     limits = {"bob": new_user(max_connections=1)}
     w = world(limits_of=limits.get)
-    connection = Connection(w.clients, HandoffState("bob", False))
+    connection = Connection(w.clients, HandoffState(Login("bob"), False))
     connection.connected(FakeTransport(), ("10.0.0.7", 4711))
     assert "max_connections" in w.clients.users.refusal("bob")
     assert w.clients.users.refusal("admin") is None
@@ -434,14 +435,14 @@ def test_connections_are_listed_closed_and_end_with_their_user(world, frame):
     assert not w.clients.users.close("another")
     assert w.clients.users.close(row.connection_id)
     assert wire.is_closed
-    bob, bobs = Connection(w.clients, HandoffState("bob", False)), FakeTransport()
+    bob, bobs = Connection(w.clients, HandoffState(Login("bob"), False)), FakeTransport()
     bob.connected(bobs, ("10.0.0.7", 4711))
-    w.clients.users.close_user_connections("ann")
+    w.clients.users.check_logins("ann")
     assert not bobs.is_closed
-    w.clients.users.keep_only({"admin": {}})
-    assert bobs.is_closed
-    w.reactor.advance(2)
+    w.clients.users.check_logins("bob")
     assert bobs.is_aborted
+    bob.connection_lost(None)
+    w.reactor.advance(2)
     assert w.clients.users.counts == {}
 
 
@@ -869,7 +870,7 @@ def test_connection_resumes_after_handoff(movable, world, frame):
     w, connection, wire, send, sent = movable
     connection.data_received(frame(1, b"[1,5]"))
     assert connection.move(send)
-    assert sent == [(7, HandoffState("admin", False))]
+    assert sent == [(7, HandoffState(Login("admin"), False))]
     assert (wire.is_aborted, w.clients.connections) == (True, {})
     other = world()
     resumed, same_wire = Connection(other.clients, sent[0][1]), FakeTransport()
@@ -912,6 +913,6 @@ def test_unauthenticated_connection_is_not_handed_off(world, movable):
 def test_handoff_to_a_draining_server_closes_the_connection(world):
     w = world()
     w.clients.drain(10.0)
-    connection, wire = Connection(w.clients, HandoffState("admin", False)), FakeTransport()
+    connection, wire = Connection(w.clients, HandoffState(Login("admin"), False)), FakeTransport()
     connection.connected(wire, ("10.0.0.7", 4711))
     assert wire.is_closed

@@ -5,9 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+import msgspec
 import pytest
 from twisted.internet.task import Clock
 
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import to_datum
 from rewinddb.model.errors import (
     NotLeader,
     ReqlNonExistenceError,
@@ -15,9 +18,11 @@ from rewinddb.model.errors import (
     ReqlOpIndeterminateError,
     ReqlResourceLimitError,
 )
+from rewinddb.model.users import USERS, Login, User
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import LEADERLESS_AFTER_MS, LIST_OPEN_EVERY_TICKS, Forwarder
 from rewinddb.reql.responses import ATOM, PARTIAL, SEQUENCE, DeferredResponse, QueryContext, Response
+from tests.user_documents import new_user
 
 READ = b'[1,[15,["t"]],{}]'
 WRITE = b'[1,[56,[[15,["t"]],{}]],{}]'
@@ -68,7 +73,8 @@ class Pair:
         self.locals = {1: Local(), 2: Local()}
         self.leader: int | None = 2
         self.silent_ms = 0
-        self.linked = True
+        self.linked = self.checks_logins = True
+        self.catalog = Catalog()
         self.wire: list[tuple[int, int, bytes]] = []
         self.servers = {me: self._server(me) for me in (1, 2)}
         self.locals[2].is_leader = True
@@ -82,6 +88,9 @@ class Pair:
                     self.wire.append((me, member, payload))
                 return self.linked
 
+            def checks_logins(link, member: int) -> bool:
+                return self.checks_logins
+
         return Forwarder(
             self.locals[me],
             Link(),
@@ -89,6 +98,7 @@ class Pair:
             leader=lambda: self.leader,
             silent_ms=lambda: self.silent_ms,
             pool=self.pool,
+            catalog=self.catalog,
             seconds=self.clock.seconds,
         )
 
@@ -103,8 +113,8 @@ class Pair:
         self.pool.run(lambda item: work(), Item(), lambda item, result, error: out.append(error or result))
         return out
 
-    def start(self, body: bytes) -> list[Any]:
-        context = QueryContext("jane", ("10.0.0.1", 5), 1, self.pool)
+    def start(self, body: bytes, login: Login | None = None) -> list[Any]:
+        context = QueryContext("jane", ("10.0.0.1", 5), 1, self.pool, login=login)
         return self.run(lambda: self.servers[1].start(body, context))
 
 
@@ -354,11 +364,11 @@ def test_promised_write_is_retried_after_not_leader(pair: Pair, is_inline: bool)
     assert not pair.servers[2].running()
 
 
-def open_stream(pair: Pair) -> tuple[Stream, Any]:
+def open_stream(pair: Pair, login: Login | None = None) -> tuple[Stream, Any]:
     """Returns a stream on the leader, and the follower's cursor for it."""
     stream = Stream()
     pair.locals[2].answer = lambda: Response(PARTIAL, [b"2"], [1], cursor=stream)
-    out = pair.start(READ)
+    out = pair.start(READ, login)
     pair.deliver()
     return stream, out[0].cursor
 
@@ -411,3 +421,45 @@ def test_listing_keeps_open_streams_and_unsent_responses(pair: Pair) -> None:
     batch = pair.run(cursor.next_batch)
     pair.deliver()
     assert (written[0].items, batch[0].items) == ([b"1"], [b"1"])
+
+
+def create_jane(pair: Pair) -> User:
+    """Puts a new user into the leader's catalog."""
+    user = new_user()
+    pair.catalog.system[USERS.name] = {"jane": to_datum(user)}
+    return user
+
+
+def test_leader_runs_no_query_of_an_earlier_user_or_password(pair: Pair) -> None:
+    earlier, jane = create_jane(pair), create_jane(pair)
+    stale = [Login("jane", earlier.incarnation), Login("jane", jane.incarnation, earlier.stored_key)]
+    refused = [pair.start(WRITE, login) for login in stale]
+    accepted = pair.start(WRITE, Login("jane", jane.incarnation, jane.stored_key))
+    while not all(refused):
+        pair.deliver()
+        pair.clock.advance(1)
+    assert [type(out[0]) for out in (*refused, accepted)] == [ReqlOpFailedError, ReqlOpFailedError, Response]
+    assert pair.locals[2].users == ["jane"]
+
+
+def test_leader_ends_the_streams_of_a_recreated_user(pair: Pair) -> None:
+    stream, cursor = open_stream(pair, Login("jane", create_jane(pair).incarnation))
+    pair.servers[2].check_logins()
+    assert not stream.is_closed
+    create_jane(pair)
+    pair.servers[2].check_logins()
+    out = pair.run(cursor.next_batch)
+    pair.deliver()
+    assert stream.is_closed
+    assert isinstance(out[0], ReqlOpIndeterminateError)
+
+
+def test_older_leader_gets_a_query_once_its_login_is_confirmed(pair: Pair) -> None:
+    pair.checks_logins = False
+    login = Login("jane", "salt", "key")
+    pair.start(WRITE, login)
+    assert pair.wire == []
+    login.unconfirmed_key = None
+    pair.clock.advance(1)
+    [(_, _, start)] = pair.wire
+    assert len(msgspec.msgpack.decode(start)) == 7

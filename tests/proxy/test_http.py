@@ -653,7 +653,7 @@ class Bench:
         self.responses = []
 
     def create(self):
-        return self.connections.find(self.connections.create("admin", ("10.0.0.1", 1)), "admin")
+        return self.connections.find(self.connections.create("admin", ("10.0.0.1", 1), True), "admin")
 
     def reply(self, frame):
         self.responses.append(json.loads(frame[12:])["r"])

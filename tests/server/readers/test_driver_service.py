@@ -1,6 +1,7 @@
 """Effects of catalog changes on a process's connections and changefeeds."""
 
 import json
+import struct
 from types import SimpleNamespace
 
 import pytest
@@ -10,14 +11,17 @@ from twisted.internet.task import Clock
 from rewinddb.conf.settings import Settings
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlError
-from rewinddb.model.users import USERS
+from rewinddb.model.users import USERS, with_credential
+from rewinddb.proxy.auth import make_credential
 from rewinddb.proxy.clients import NO_PEER_PROCESSES
 from rewinddb.proxy.connection import Connection, HandoffState
 from rewinddb.proxy.fibers import FiberPool
+from rewinddb.proxy.handshake import MAGIC_V0_4, MAGIC_V1_0, WIRE_JSON
 from rewinddb.reql.feeds.hub import FeedHub
 from rewinddb.server.host.memory import ProcessMemory
 from rewinddb.server.readers.driver_service import DriverService
 from rewinddb.server.system_tables.server_info import SERVERS
+from tests.proxy.test_connection import FakeTransport
 from tests.reql.conftest import SmallWorld
 from tests.user_documents import user_effect
 
@@ -30,6 +34,7 @@ class Served(SmallWorld):
     def __init__(self):
         super().__init__()
         watched, clock, catalog = self.machine.watched, Clock(), self.machine.catalog
+        self.confirming, self.knows_leader = [], True
         self.feeds = FeedHub(watched.add, watched.discard, lambda wake: wake())
         self.service = DriverService(
             Settings(),
@@ -40,7 +45,7 @@ class Served(SmallWorld):
             fibers=FiberPool(clock, clock.seconds),
             timers=clock,
             catalog=catalog,
-            latest_catalog=lambda: catalog,
+            confirmation=self,
             others=NO_PEER_PROCESSES,
             memory=ProcessMemory(1 << 30),
         )
@@ -50,11 +55,34 @@ class Served(SmallWorld):
         for user in ("admin", "ann"):
             self.apply(user_effect(user))
 
-    def connect(self, user):
+    def is_current(self):
+        return False
+
+    def has_known_leader(self):
+        return self.knows_leader
+
+    def confirm(self, done):
+        self.confirming.append(done)
+
+    def set_password(self, user, password):
+        catalog = self.machine.catalog
+        changed = with_credential(USERS.get(catalog, user), make_credential(password, 1).to_document())
+        self.apply(USERS.put(catalog, user, changed))
+
+    def begin_login(self, key):
+        """A driver that has sent the password of `admin`."""
+        wire = FakeTransport()
+        connection = Connection(self.service.clients)
+        connection.connected(wire, ("10.0.0.7", 4711))
+        connection.data_received(struct.pack("<II", MAGIC_V0_4, len(key)) + key + struct.pack("<I", WIRE_JSON))
+        return wire
+
+    def connect(self, user, login=None):
         """The open connection of a driver."""
+        login = login or self.service.clients.logins.create(user, is_confirmed=True)
         wire = SimpleNamespace(is_closed=False, write=lambda data: None, get_write_buffer_size=lambda: 0)
         wire.close = wire.abort = lambda: setattr(wire, "is_closed", True)
-        Connection(self.service.clients, HandoffState(user, False)).connected(
+        Connection(self.service.clients, HandoffState(login, False)).connected(
             wire, ("10.0.0.7", 4711), lambda: "10.0.0.1"
         )
         return wire
@@ -120,3 +148,55 @@ def test_state_replacement_rechecks_names_users_and_permissions(served):
     assert not admin.is_closed
     with pytest.raises(ReqlError, match="permission"):
         cursor.first_batch()
+
+
+def test_connection_outlives_a_password_but_not_its_user(served):
+    ann = served.connect("ann")
+    served.set_password("ann", "second")
+    served.set_password("ann", "third")
+    served.service.state_replaced()
+    assert not ann.is_closed
+    served.machine.on_catalog = None
+    served.apply((Kind.DELETE_SYSTEM, USERS.name, "ann"), user_effect("ann"))
+    served.service.state_replaced()
+    assert ann.is_closed
+
+
+def test_connection_of_a_user_recreated_during_its_handoff_is_closed(served):
+    login = served.service.clients.logins.create("ann", is_confirmed=True)
+    served.apply((Kind.DELETE_SYSTEM, USERS.name, "ann"), user_effect("ann"))
+    assert served.connect("ann", login).is_closed
+
+
+def test_login_waits_for_a_current_catalog(served):
+    old, new = served.begin_login(b""), served.begin_login(b"new")
+    assert old.written == new.written == b""
+    served.set_password("admin", "new")
+    for done in served.confirming:
+        done(True)
+    assert old.written.startswith(b"ERROR")
+    assert new.written == b"SUCCESS\0"
+
+
+@pytest.mark.parametrize("is_confirmed_later", [False, True])
+def test_password_change_closes_only_unconfirmed_logins(served, is_confirmed_later):
+    wire = served.begin_login(b"")
+    served.confirming.pop()(False)
+    assert wire.written == b"SUCCESS\0"
+    served.service.clients.logins.tick()
+    served.confirming.pop()(is_confirmed_later)
+    served.set_password("admin", "new")
+    assert wire.is_aborted != is_confirmed_later
+
+
+def test_only_admin_logs_in_before_the_first_contact_with_a_leader(served):
+    served.knows_leader = False
+    admin, ann = served.begin_login(b""), FakeTransport()
+    connection = Connection(served.service.clients)
+    connection.connected(ann, ("10.0.0.7", 4711))
+    first = {"protocol_version": 0, "authentication_method": "SCRAM-SHA-256", "authentication": "n,,n=ann,r=1"}
+    connection.data_received(struct.pack("<I", MAGIC_V1_0) + json.dumps(first).encode() + b"\0")
+    for done in served.confirming:
+        done(False)
+    assert admin.written == b"SUCCESS\0"
+    assert json.loads(ann.written.split(b"\0")[1])["error_code"] == 20

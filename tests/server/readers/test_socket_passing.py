@@ -4,13 +4,14 @@ import socket
 
 import pytest
 
+from rewinddb.model.users import Login
 from rewinddb.proxy.connection import HandoffState
 from rewinddb.server.readers.socket_passing import SocketPassing
 
 
 def test_sockets_arrive_in_order_with_their_state():
     server, reader = map(SocketPassing, socket.socketpair())
-    states = [None, HandoffState("admin", False), HandoffState("ü" * 3000, True), None, 7]
+    states = [None, HandoffState(Login("admin"), False), HandoffState(Login("ü" * 3000), True), None, 7]
     drivers = [socket.socketpair() for _ in states]
     for (end, _), state in zip(drivers, states, strict=True):
         assert server.send(end.fileno(), state)
