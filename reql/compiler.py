@@ -33,6 +33,7 @@ from rewinddb.reql.nodes import (
     convert_at_path,
     convert_value,
 )
+from rewinddb.reql.permissions import SYSTEM_DB
 from rewinddb.reql.profile import add_timer
 from rewinddb.reql.query_parser import never_yield
 from rewinddb.reql.registry import TERMS, TermSpec, has_trait
@@ -50,6 +51,7 @@ MAX_TERMS: Final = 1_000_000  # per query; a literal counts as one unless it is 
 COMPILED_TERMS_PER_YIELD: Final = 64
 EVALUATED_TERMS_PER_YIELD: Final = 1000  # while a large query runs
 
+_NOTED_TERMS: Final = frozenset({Term.TABLE, Term.DB, Term.CHANGES, Term.WAIT, Term.INDEX_WAIT})
 
 _T = TypeVar("_T")
 
@@ -84,6 +86,9 @@ class Compiler:
         self.slot_count = 0  # of variables
         self.function_count = 0
         self.write_count = 0  # of terms that write or change anything
+        self.table_count = 0  # of `table` terms
+        self.may_wait_forever = False  # for changes, or for the state of a table or index
+        self.names_system_db = False
         self.global_optargs: dict[str, Node] = {}
         self.large_tree: LargeTree | None = None
         self._maybe_yield = maybe_yield
@@ -144,9 +149,19 @@ class Compiler:
         if spec is None:
             self._reject_unknown(number, path)
         self._check_placement(spec, path)
+        if number in _NOTED_TERMS:
+            self._note(number, raw)
         if spec.compile is not None:
             return spec.compile(self, raw, path)  # type: ignore[no-any-return]
         return self.compile_call(spec, raw, path)
+
+    def _note(self, term: int, raw: list[Any]) -> None:
+        if term == Term.TABLE:
+            self.table_count += 1
+        elif term == Term.DB:
+            self.names_system_db |= raw[1:2] == [[SYSTEM_DB]]
+        else:
+            self.may_wait_forever = True
 
     def _compile_parameter(self, raw: Parameter, path: Path) -> Node:
         at = raw[1]

@@ -6,6 +6,7 @@ Terms use nothing else. `app/assembly` provides the implementations; tests use f
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Sequence
+from contextlib import ExitStack
 from typing import Any, Final, Protocol, TypeVar, cast
 
 from rewinddb.model.catalog import Catalog
@@ -18,10 +19,19 @@ from rewinddb.reql.commit import RowBatch, Subscribe
 from rewinddb.reql.disk import Disk
 from rewinddb.reql.permissions import ADMIN, PermissionsCache
 from rewinddb.reql.profile import Trace
-from rewinddb.reql.responses import DoneCallback, Fibers
+from rewinddb.reql.responses import DoneCallback, Fibers, Response
 from rewinddb.reql.traffic import TableCounters
 
 T = TypeVar("T")
+
+
+class Resource(Protocol):
+    """Something that a query holds, such as a subscription or a snapshot. It may be closed more than once."""
+
+    def close(self) -> None: ...
+
+
+_R = TypeVar("_R", bound=Resource)
 
 CatalogChange = Callable[[Catalog, Callable[[], int]], tuple[list[Effect], Any]]
 """Plans a catalog change: (latest catalog, ID allocator) -> (effects, result)."""
@@ -261,6 +271,7 @@ class Env:
         "read_mode",
         "read_prepared",
         "resolved",
+        "resources",
         "slots",
         "stored",
         "user",
@@ -280,6 +291,7 @@ class Env:
         self.read_mode = "single"
         self.read_prepared = False
         self.resolved: dict[Hashable, Any] = {}  # the tables and indexes that its names stood for when first used
+        self.resources: list[Resource] | None = None  # see `own`
         self.options: dict[str, Any] = {}
         self.batch_error: ReqlError | None = None  # from invalid batch options; raised when rows are read
         self.profile: Trace | None = None  # of a query that is profiled
@@ -300,6 +312,31 @@ class Env:
         """Sets how the query's scans are parallelized (`parallel_scan.ScanStrategy`)."""
         self.parts = parts
         self._now = parts.now_s
+
+    def own(self, resource: _R) -> _R:
+        """Makes the query the owner of a resource that outlives the term which acquires it."""
+        if self.resources is None:
+            self.resources = []
+        self.resources.append(resource)
+        return resource
+
+    def respond(self, build: Callable[..., Response], *arguments: Any) -> Response:
+        """Builds a response. On every exit but a response with a cursor, the query ends and releases what it owns."""
+        response = None
+        try:
+            response = build(*arguments)
+            return response
+        finally:
+            if self.resources is not None and (response is None or response.cursor is None):
+                self.release()
+
+    def release(self) -> None:
+        """Closes what the query owns. A cursor calls it when it is closed."""
+        resources, self.resources = self.resources, None
+        if resources is not None:
+            with ExitStack() as stack:  # closes all of them, even if one fails
+                for resource in resources:
+                    stack.callback(resource.close)
 
     def now_s(self) -> float:
         """Returns the query's timestamp in Unix seconds; constant within the query."""

@@ -28,6 +28,7 @@ from rewinddb.reql.feeds.row_feeds import is_shareable, projection_of
 from rewinddb.reql.historical_permissions import HistoricalPermissions
 from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import Node, convert_at_path
+from rewinddb.reql.noreply_order import NoreplyOrder, connection_of
 from rewinddb.reql.parallel_scan import ScanStrategy, read_all
 from rewinddb.reql.point_get import compile_point_get
 from rewinddb.reql.profile import STREAM, TimedData, Trace, describe, is_profile_requested
@@ -109,10 +110,11 @@ class StreamCursor:
         return self._batch(self._limits.first())
 
     def next_batch(self) -> Response:
-        return self._batch(self._limits.later())
+        return self._env.respond(self._batch, self._limits.later())
 
     def close(self) -> None:
         self._stream.close()
+        self._env.release()
 
     def _batch(self, limits: tuple[int, int, float]) -> Response:
         env, stream = self._env, self._stream
@@ -137,18 +139,24 @@ class CompiledQuery:
         texts: Its description for the log.
         may_be_slow_per_row: A single row may be expensive.
         ends_with_write: Its root is its only write, so no work follows the last commit, and no second attempt.
+        follows_noreply: It is a write that waits for its connection's `noreply` writes. A write to a system table does
+            not, so that it can cancel one.
+        reads_applied_rows: Unlike a write by key, it does not see pending writes.
     """
 
     __slots__ = (
         "ends_with_write",
+        "follows_noreply",
         "has_functions",
         "has_projection",
         "is_atomic",
         "is_profiled",
         "large_tree",
         "may_be_slow_per_row",
+        "may_wait_forever",
         "options",
         "point_get",
+        "reads_applied_rows",
         "root",
         "short_reads",
         "slot_count",
@@ -180,6 +188,10 @@ class CompiledQuery:
             root.raw, given["query_label"].constant if "query_label" in given else None, self.is_atomic
         )
         self.ends_with_write = has_trait(root.term, WRITES_ROWS) and compiler.write_count == 1 and not self.is_atomic
+        self.follows_noreply = self.writes and not compiler.names_system_db
+        self.may_wait_forever = compiler.may_wait_forever
+        is_by_key = self.ends_with_write and (root.term == Term.INSERT or root.arguments[0].term == Term.GET)
+        self.reads_applied_rows = not (is_by_key and compiler.table_count == 1 and "non_atomic" not in root.optargs)
         is_simple = self.ends_with_write and not self.options and compiler.function_count < 2
         self.write = root.run_inline if is_simple else None
         self.short_reads = None if has_options or self.is_profiled or is_large else tables_if_short(root)
@@ -195,6 +207,7 @@ class ReqlEvaluator:
         self._cache: dict[bytes, tuple[CompiledQuery, list[Any]]] = {}  # short queries by their bytes, to skip parsing
         self._old_cache: dict[bytes, tuple[CompiledQuery, list[Any]]] = {}
         self._queries: dict[tuple[str, str], dict[str, WritingQuery]] = {}  # write origins, by client and text
+        self._order = NoreplyOrder()
         # reused by `run` after a failed inline attempt
         self._tried_inline: tuple[bytes, tuple[CompiledQuery, list[Any]]] | None = None
 
@@ -204,6 +217,40 @@ class ReqlEvaluator:
 
     def run(self, body: bytes, context: QueryContext, parts: ScanStrategy | None = None) -> Response | DeferredResponse:
         """Like `start`. `parts` distributes the query's scans over several processes."""
+        if context.noreply:
+            return self._run_noreply(body, context, parts)
+        shape, parameters = self._compiled(body, context)
+        if shape.follows_noreply and (self._order.queues or self._order.unapplied):
+            self._order.wait_for_earlier(connection_of(context), context.fibers)
+            self._show_noreply_writes(shape, context)
+        return self._run(shape, parameters, context, parts)
+
+    def _run_noreply(
+        self, body: bytes, context: QueryContext, parts: ScanStrategy | None
+    ) -> Response | DeferredResponse:
+        """Runs a `noreply` query. If it writes, it does so in its connection's order (see `noreply_order`)."""
+        order = self._order
+        turn = order.enter(connection_of(context))  # before parsing, which may yield
+        try:
+            shape, parameters = self._compiled(body, context)
+            if shape.follows_noreply:
+                order.wait(turn, context.fibers)
+                self._show_noreply_writes(shape, context)
+            if not shape.follows_noreply or shape.may_wait_forever:
+                order.leave(turn)
+            answer = self._run(shape, parameters, context, parts)
+        finally:
+            order.leave(turn)
+        if isinstance(answer, DeferredResponse):
+            answer.begin = partial(order.await_commit, turn.connection, answer.begin)
+        return answer
+
+    def _show_noreply_writes(self, shape: CompiledQuery, context: QueryContext) -> None:
+        """Waits until the query's reads will see the `noreply` writes that its connection has finished."""
+        if shape.reads_applied_rows and connection_of(context) in self._order.unapplied:
+            self._world.data.confirm()
+
+    def _compiled(self, body: bytes, context: QueryContext) -> tuple[CompiledQuery, list[Any]]:
         tried_inline, self._tried_inline = self._tried_inline, None
         if tried_inline is not None and tried_inline[0] is body:
             parsed: tuple[CompiledQuery, list[Any]] | None = tried_inline[1]
@@ -213,7 +260,7 @@ class ReqlEvaluator:
             parsed = self._parse_and_compile(body, context.fibers.maybe_yield)
             if len(body) >= MAX_INLINE_QUERY_BYTES:
                 context.fibers.maybe_yield()  # for smaller ones, losing the CPU cache costs a fifth of a bulk load
-        return self._run(*parsed, context, parts)
+        return parsed
 
     def try_inline(self, body: bytes, context: QueryContext) -> bytes | DeferredResponse | None:
         """Runs a point get, short read or single-row write without a fiber if possible; see `Evaluator`."""
@@ -246,7 +293,7 @@ class ReqlEvaluator:
                 )
             except NeedsFiber:
                 shape.short_reads = None
-        elif shape.write is not None:
+        elif shape.write is not None and not (self._order.queues and connection_of(context) in self._order.queues):
             text = shape.texts.of(parameters)
             query = (context.queries or self._queries_of(context)).get(text) or self._add_query(context, text)
             result = write_inline(shape.write, self._world, query, parameters, shape.slot_count)
@@ -348,14 +395,16 @@ class ReqlEvaluator:
         CHECK_JSON_SIZE.set(shape.has_functions)
         if shape.has_projection:
             env.projection = projection_of(shape, parameters)
+        answer = env.respond(self._first_response, env, shape, context)
+        return answer if env.promise is None else DeferredResponse(answer, env.promise)
+
+    def _first_response(self, env: Env, shape: CompiledQuery, context: QueryContext) -> Response:
         if shape.options:
             self._apply_options(env, shape.options)
-        root = shape.root
-        if not shape.is_profiled:
-            env.may_defer_response = shape.ends_with_write and context.accepts_deferred
-            answer = self.answer(env, root.run(env), context.returns_empty_batches)
-            return answer if env.promise is None else DeferredResponse(answer, env.promise)
-        return self._run_profiled(env, root, context)
+        if shape.is_profiled:
+            return self._run_profiled(env, shape.root, context)
+        env.may_defer_response = shape.ends_with_write and context.accepts_deferred
+        return self.answer(env, shape.root.run(env), context.returns_empty_batches)
 
     def _run_atomically(
         self, shape: CompiledQuery, parameters: list[Any], context: QueryContext

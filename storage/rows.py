@@ -179,12 +179,19 @@ class StoreView(Store):
         counts: Mapping[int, int],
         sindexes: Mapping[int, Sindex],
         is_shared: bool = False,
+        on_close: Callable[[], object] = lambda: None,
     ) -> None:
         super().__init__(view, catalog, counts, sindexes)
         self._view = view
         self._is_shared = is_shared
+        self._on_close: Callable[[], object] | None = on_close
 
     def close(self) -> None:
+        """Releases the snapshot. Further calls do nothing."""
+        on_close, self._on_close = self._on_close, None
+        if on_close is None:
+            return
+        on_close()
         if not self._is_shared:
             self._view.close()
 
@@ -205,6 +212,7 @@ class LiveStore(Store):
     ) -> None:
         super().__init__(engine, catalog, counts, sindexes)
         self.replaced = replaced
+        self.open_views = 0
         self._engine = engine
         self._live_counts = counts
         self._frozen: View | None = None
@@ -239,4 +247,8 @@ class LiveStore(Store):
             self._copy = copy_catalog(self.catalog)  # once per change of the catalog, not per view
         ready = {index_id: sindex for index_id, sindex in self._sindexes.items() if sindex.is_ready}
         view = self._engine.view() if self._frozen is None else self._frozen
-        return StoreView(view, self._copy, dict(self._counts), ready, is_shared=view is self._frozen)
+        self.open_views += 1
+        return StoreView(view, self._copy, dict(self._counts), ready, view is self._frozen, self._view_closed)
+
+    def _view_closed(self) -> None:
+        self.open_views -= 1

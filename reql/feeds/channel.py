@@ -6,18 +6,25 @@ it. Its serialized form is computed for the first reader and cached for the othe
     channel ─► link ─► link ─► link       each feed refers to the last link that it has read,
                 ▲               ▲         so a link lives as long as a feed is behind it
                feed            feed
+
+A feed that filters or squashes, and falls behind by its queue size, moves its changes to a `Backlog` of its own.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
-from typing import Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError
 from rewinddb.reql.responses import IsBusy, WakeCallback
 
+if TYPE_CHECKING:
+    from rewinddb.reql.feeds.backlog import Backlog
+
 MAX_QUEUED_BYTES: Final = 256 << 20  # row bytes buffered for one feed; exceeding it counts as an overflow
+CHECKS_PER_QUEUE: Final = 4  # how often the sizes of a channel's queues are checked per MAX_QUEUED_BYTES
+MAX_UNEXAMINED: Final = 400_000  # changes beyond its queue size that may wait for a feed's backlog
 UNLIMITED: Final = 1 << 62
 
 
@@ -55,6 +62,10 @@ class SharedChange:
         self._new: Any = None
         self._text: bytes | None = None
         self._index_keys: dict[int, tuple[list[bytes], list[bytes]]] | None = None
+
+    @property
+    def size(self) -> int:
+        return len(self.old_text or b"") + len(self.new_text or b"")
 
     def old(self) -> Any:
         if self._old is None and self.old_text is not None:
@@ -96,7 +107,8 @@ class ChangeLink:
         count: The cumulative number of changes on the channel, including this link.
         size: The cumulative size of their rows in bytes.
         output: Cached output of this link, by projection.
-        range_output: Cached output of a range of links that ends here, by projection and starting link.
+        range_output: Cached output of a range of links that ends here, by projection and the `count` of the link before
+            the range. It must not refer to that link, which would keep all earlier links alive.
     """
 
     __slots__ = ("changes", "count", "next", "output", "range_output", "size")
@@ -139,7 +151,7 @@ class FeedChannel:
         self.is_scheduled = False  # the channel is scheduled for the hub's next round
         self.polls = 0
         self._next_check_count = UNLIMITED
-        self._next_check_size = MAX_QUEUED_BYTES
+        self._next_check_size = MAX_QUEUED_BYTES // CHECKS_PER_QUEUE
 
     def enter(self, feed: Subscription) -> None:
         self.feeds[feed] = None
@@ -154,16 +166,16 @@ class FeedChannel:
         if self.bodies:
             self.bodies.clear()
         if link.count >= self._next_check_count or link.size >= self._next_check_size:
-            self._drop_overflowed_queues()
+            self._limit_queues()
 
-    def _drop_overflowed_queues(self) -> None:
-        """Drops the backlog of feeds that have overflowed, and schedules the next check for half a queue later."""
+    def _limit_queues(self) -> None:
+        """Drops or condenses the queues that have grown too long, and schedules the next check."""
         smallest = UNLIMITED
         for feed in self.feeds:
-            feed.drop_if_overflowed()
+            feed.limit_queue()
             smallest = min(smallest, feed.limit)
         self._next_check_count = self.tail.count + max(1, smallest // 2)
-        self._next_check_size = self.tail.size + MAX_QUEUED_BYTES // 2
+        self._next_check_size = self.tail.size + MAX_QUEUED_BYTES // CHECKS_PER_QUEUE
 
 
 class Hub(Protocol):
@@ -173,6 +185,7 @@ class Hub(Protocol):
     def is_pausing(self) -> bool: ...
     def wake_waiting(self, channel: FeedChannel) -> None: ...
     def wake_one(self, feed: Subscription) -> None: ...
+    def condense(self, feed: Subscription) -> None: ...
     def leave(self, feed: Subscription) -> None: ...
 
 
@@ -180,12 +193,14 @@ class Subscription:
     """One reader's position on a channel.
 
     `limit` is the queue size. If it is exceeded, all queued changes are dropped and the reader receives their count.
+    With a `backlog`, only the changes that it keeps count.
     """
 
     __slots__ = (
         "_hub",
         "_last",
         "at",
+        "backlog",
         "channel",
         "closed",
         "dropped_count",
@@ -209,6 +224,7 @@ class Subscription:
         self.selector = selector  # see `hub.Selector`
         self.limit = limit
         self.at = channel.tail  # the last link that was read
+        self.backlog: Backlog | None = None  # the changes before `at` that are still to be read
         self._last: ChangeLink | None = None  # where the feed ends, once it has failed
         self.dropped_count = 0  # dropped changes not yet reported to the reader
         self.failure: ReqlError | None = None
@@ -229,32 +245,65 @@ class Subscription:
     @property
     def has_changes(self) -> bool:
         tail = self._last or self.channel.tail
-        return self.at is not tail or self.failure is not None or self.dropped_count > 0
+        return self.at is not tail or self.failure is not None or self.dropped_count > 0 or bool(self.backlog)
 
     @property
     def queued_count(self) -> int:
         """The number of queued changes."""
-        return self.tail.count - self.at.count
+        return self.tail.count - self.at.count + len(self.backlog or ())
 
     @property
     def is_overflowed(self) -> bool:
         """Whether the queue exceeds its count or size limit."""
-        at, tail = self.at, self.tail
-        return tail.count - at.count > self.limit or tail.size - at.size > MAX_QUEUED_BYTES
+        size = self.tail.size - self.at.size + (0 if self.backlog is None else self.backlog.kept_bytes)
+        return self.queued_count > self.limit or size > MAX_QUEUED_BYTES
 
     @property
     def has_skipped(self) -> bool:
-        """Whether the reader has to get the number of dropped changes."""
+        """Whether the reader has to get the number of dropped changes, unless condensing shortens the queue."""
         return self.dropped_count > 0 or self.is_overflowed
 
-    def drop_if_overflowed(self) -> None:
-        if self.has_skipped:
-            self.dropped_count += self.queued_count
-            self.at = self.tail
+    def limit_queue(self) -> None:
+        """Keeps the queue of a reader that is not reading within its limits."""
+        if self.backlog is None:
+            if self.has_skipped:
+                self._drop_queue()
+            return
+        count, size = self.tail.count - self.at.count, self.tail.size - self.at.size
+        if count > self.limit + MAX_UNEXAMINED or size > MAX_QUEUED_BYTES:  # writes are faster than condensing
+            self._drop_queue()
+        elif self.has_skipped or size >= MAX_QUEUED_BYTES // CHECKS_PER_QUEUE:
+            self._hub.condense(self)
 
-    def take_skipped(self) -> int:
+    def condense_step(self) -> bool:
+        """Passes a few queued changes through the backlog. Returns False if none was left."""
+        backlog = self.backlog
+        if backlog is None or self.closed:
+            return False
+        if not backlog.unexamined:
+            if self.at is self.tail:
+                return False
+            assert self.at.next is not None
+            self.at = self.at.next
+            backlog.unexamined += self.at.changes
+        backlog.examine()
+        if backlog.kept_count > self.limit or backlog.kept_bytes > MAX_QUEUED_BYTES:
+            self.dropped_count += backlog.discard_kept()
+        return True
+
+    def _drop_queue(self) -> None:
+        self.dropped_count += self.queued_count
+        self.at = self.tail
+        if self.backlog is not None:
+            self.backlog.discard_kept()
+            self.backlog.unexamined.clear()
+
+    def take_skipped(self, maybe_yield: Callable[[], object] = lambda: None) -> int:
         """Returns and resets the count of dropped changes. After an overflow, all queued changes are dropped."""
-        self.drop_if_overflowed()
+        while self.has_skipped and self.condense_step():
+            maybe_yield()
+        if self.has_skipped:
+            self._drop_queue()
         skipped, self.dropped_count = self.dropped_count, 0
         return skipped
 
@@ -264,9 +313,13 @@ class Subscription:
         Raises the feed's failure once the queue is empty.
         """
         link, tail = self.at, self.tail
-        if link is tail and self.failure is not None:
-            raise self.failure
         links = []
+        if self.backlog:
+            links.append(ChangeLink(self.backlog.take(max_bytes), 0, 0))
+            if self.backlog:
+                return links
+        elif link is tail and self.failure is not None:
+            raise self.failure
         until = link.size + max_bytes
         while link is not tail and link.size < until:
             assert link.next is not None
@@ -328,7 +381,7 @@ class Subscription:
             try:
                 self.guard()
             except ReqlError as error:
-                self.at = self.tail
+                self._drop_queue()
                 self.dropped_count = 0
                 self.fail(error)
 

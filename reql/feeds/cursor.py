@@ -41,6 +41,9 @@ class FeedCursor:
         return self._collect(*self._limits.first()[:2])
 
     def next_batch(self) -> Response:
+        return self._env.respond(self._wait_and_collect)
+
+    def _wait_and_collect(self) -> Response:
         max_rows, max_bytes, _ = self._limits.later()
         if self._was_full:
             response = self._collect(max_rows, max_bytes)
@@ -86,13 +89,12 @@ class FeedCursor:
         """See `responses.ChangefeedCursor`."""
         if self._squash_s > 0 or self._empty_after_s is not None:
             return self.next_batch()
-        response = self._collect(*self._limits.later()[:2])
+        response = self._env.respond(self._collect, *self._limits.later()[:2])
         return response if response.items or response.kind is not PARTIAL else None
 
     def close(self) -> None:
         self._stream.close()
-        for feed in self._env.feeds:
-            feed.close()
+        self._env.release()
 
     def _notes(self) -> list[int]:
         """Returns the response notes. States are noted only if the feed is the root (datum_stream_t::set_notes)."""
@@ -126,9 +128,7 @@ class FeedCursor:
         """Waits until a feed has changes and the squash interval is over. False means: send an empty batch."""
         env = self._env
         if self._squash_s > 0:
-            rest_s = max(feed.last_sent_s for feed in env.feeds) + self._squash_s - env.world.now_s()
-            if rest_s > 0:
-                self._wait_squash_interval(rest_s)
+            self._wait_squash_interval(max(feed.last_sent_s for feed in env.feeds) + self._squash_s)
         if any(feed.is_ready for feed in env.feeds):
             return True
         timeout_s = None
@@ -142,22 +142,28 @@ class FeedCursor:
             return False
         return True
 
-    def _wait_squash_interval(self, rest_s: float) -> None:
-        """Waits out the squash interval, or until a queue is half full."""
-        feeds = [feed.feed for feed in self._env.feeds]
+    def _wait_squash_interval(self, until_s: float) -> None:
+        """Waits out the squash interval, or until a queue is half full of squashed changes."""
+        env = self._env
+        feeds = [feed.feed for feed in env.feeds]
 
         def listen(done: Any) -> None:
             for feed in feeds:
                 feed.watch_half_full(lambda: done(None))
 
-        try:
-            if not any(feed.queued_count * 2 > feed.limit for feed in feeds):
-                self._env.fibers.wait_for(listen, rest_s)
-        except WaitTimeout:
-            return
-        finally:
-            for feed in feeds:
-                feed.watch_half_full(None)
+        while (rest_s := until_s - env.world.now_s()) > 0:
+            if half_full := [feed for feed in feeds if feed.queued_count * 2 > feed.limit]:
+                if not half_full[0].condense_step():
+                    return
+                env.maybe_yield()
+                continue
+            try:
+                env.fibers.wait_for(listen, rest_s)
+            except WaitTimeout:
+                return
+            finally:
+                for feed in feeds:
+                    feed.watch_half_full(None)
 
 
 def wait_for_changes(env: Env, timeout_s: float | None = None) -> None:

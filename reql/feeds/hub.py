@@ -31,6 +31,7 @@ from rewinddb.reql.responses import IsBusy
 UNAVAILABLE: Final = "Changefeed aborted (unavailable)."
 
 ROUND_S: Final = 0.002  # time slice for waking readers
+CONDENSE_S: Final = 0.004  # time slice for condensing the queues of readers that lag
 PAUSE_PER_READER_S: Final = 40e-6
 MAX_PAUSE_S: Final = 0.004
 
@@ -111,6 +112,7 @@ class FeedHub:
         self._polled = FeedChannel()
         self._woken: deque[Subscription] = deque()
         self._scheduled: list[FeedChannel] = []
+        self._condensing: dict[Subscription, None] = {}  # they take turns
         self._is_round_due = False
         self._has_begun = False  # the round has started and its set of readers is fixed
         self._round_count = 0  # readers that this round has woken
@@ -168,8 +170,25 @@ class FeedHub:
             self._scheduled.append(channel)
             self._schedule_round()
 
+    def condense(self, feed: Subscription) -> None:
+        """Passes a feed's queue through its backlog, in time slices between the application of entries."""
+        if not self._condensing:
+            self._soon(self._condense)
+        self._condensing[feed] = None
+
+    def _condense(self) -> None:
+        feeds, until_s = self._condensing, self._seconds() + CONDENSE_S
+        while feeds and self._seconds() < until_s:
+            feed = next(iter(feeds))
+            del feeds[feed]
+            if feed.condense_step():
+                feeds[feed] = None
+        if feeds:
+            self._soon(self._condense)
+
     @property
     def open_count(self) -> int:
+        """The number of subscriptions."""
         channels = [channel for table in self._tables.values() for channel in table.channels()]
         return sum(len(channel.feeds) for channel in channels) + len(self._polled.feeds)
 

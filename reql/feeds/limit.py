@@ -4,13 +4,16 @@ As in RethinkDB, changes are reported step by step: an entering row pushes one o
 in. A step concerns one index entry; with a multi index a row may have several (limit_manager_t and limit_sub_t in
 changefeed.cc). With `squash`, only the net result is reported. In primary key order, the steps describe the net effect
 of each batch of a write (rdb_batched_replace).
+
+Invariant: each element's offsets refer to the list that results from the elements before it. No overflow is reported,
+since the net result of dropped changes can be read from the table.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Hashable, Iterable
-from itertools import chain, groupby
+from itertools import chain, groupby, zip_longest
 from typing import Any, Final, NamedTuple
 
 from rewinddb.model import datum as d
@@ -22,7 +25,7 @@ from rewinddb.reql.feeds.row_feeds import squashed
 from rewinddb.reql.feeds.streams import FeedOptions, FeedStream, apply_to_row
 from rewinddb.reql.index_functions import index_function
 from rewinddb.reql.responses import ORDER_BY_LIMIT_FEED, partial_body
-from rewinddb.reql.row_sources import Operation, Rows, slice_stream
+from rewinddb.reql.row_sources import Operation, Rows
 from rewinddb.reql.stored_tables import IndexScan, TableScan
 from rewinddb.reql.values import TableSlice
 
@@ -64,7 +67,7 @@ class SliceOrder:
         part: TableSlice = scan.part
         self.count = count
         self.is_reversed = part.sorting < 0
-        self._part = part
+        self._scan = scan
         self._operations = operations
         self._primary_key = scan.source.primary_key
         self.index_id = 0  # no index: the order of the primary keys
@@ -84,12 +87,18 @@ class SliceOrder:
         entries = self._first(env, needed)
         return OrderPrefix(entries, entries[-1].key if len(entries) == needed else None)
 
+    def _new_scan(self) -> TableScan | IndexScan:
+        """A scan of the feed's own index, whatever its name is now."""
+        scan, bounds = self._scan, (self._low, self._high)
+        if isinstance(scan, IndexScan):
+            return IndexScan(scan.source, scan.index, bounds, scan.part)
+        return TableScan(scan.source, bounds, scan.part)
+
     def _first(self, env: Env, needed: int) -> list[IndexEntry]:
         found: list[IndexEntry] = []
         unvisited: dict[bytes, list[tuple[bytes, EntryId]]] = {}  # each row's entries that the scan has yet to reach
-        scan = slice_stream(env, self._part)
-        if isinstance(scan, (TableScan, IndexScan)):
-            scan.may_wait = False  # the prefix should not get ahead of the changes that were taken
+        scan = self._new_scan()
+        scan.may_wait = False  # the prefix should not get ahead of the changes that were taken
         for rows in scan.chunks(env):
             for row in rows:
                 primary_key = primary_key_bytes(row[self._primary_key])
@@ -208,7 +217,7 @@ class LimitFeed(FeedStream):
 
     def _process_changes(self, env: Env) -> PrefixUpdate:
         """Processes the queued changes. Among identical feeds, only the first computes the result."""
-        begin = self.feed.at
+        begin = self.feed.at.count
         changes = self.feed.take_changes()
         cache = None if self._projection is None or self._has_overflowed else _range_output(self.feed.at)
         update: PrefixUpdate | None = None if cache is None else cache.get((self._projection, begin))
@@ -230,8 +239,9 @@ class LimitFeed(FeedStream):
             elements.append(element)
         return iter([elements])
 
-    def _on_overflow(self) -> None:
+    def _report_overflow(self, env: Env, skipped: int) -> Rows:
         self._has_overflowed = True
+        return self._new_changes(env)
 
     def body(self, max_rows: int, max_bytes: int) -> bytes | None:
         """Like `RowChangeFeed.body`, but only if an identical feed has already computed the changes."""
@@ -248,7 +258,7 @@ class LimitFeed(FeedStream):
             or feed.failure is not None
         ):
             return None
-        update: PrefixUpdate | None = tail.range_output.get((self._projection, at))
+        update: PrefixUpdate | None = tail.range_output.get((self._projection, at.count))
         if update is None or update.before is not self._prefix:
             return None
         bodies, key = feed.channel.bodies, (at, self._projection, self.options.include_states)
@@ -370,21 +380,18 @@ class LimitFeed(FeedStream):
         return not order.equal(removed[1], added[1]) or (self.options.include_offsets and removed[0] != added[0])
 
     def _net_difference(self, before: list[IndexEntry], after: list[IndexEntry]) -> Rows:
-        """Returns the difference between two lists, pairing removed rows with added rows."""
-        old = {entry.identity: (offset, entry.row) for offset, entry in enumerate(before)}
-        new = {entry.identity: (offset, entry.row) for offset, entry in enumerate(after)}
-        out = [
-            self._element(old[identity], visible)
-            for identity, visible in new.items()
-            if identity in old and not order.equal(old[identity][1], visible[1])
+        """Returns steps that turn one list into another: changed rows, then removed rows paired with added rows."""
+        old, new = ({entry.identity: entry for entry in entries} for entries in (before, after))
+        changed = [
+            (old[identity], entry)
+            for identity, entry in new.items()
+            if identity in old and (old[identity].key != entry.key or not order.equal(old[identity].row, entry.row))
         ]
-        leaving = [visible for identity, visible in old.items() if identity not in new]
-        entering = [visible for identity, visible in new.items() if identity not in old]
-        for at in range(max(len(leaving), len(entering))):
-            out.append(
-                self._element(leaving[at] if at < len(leaving) else None, entering[at] if at < len(entering) else None)
-            )
-        return out
+        leaving = [entry for identity, entry in old.items() if identity not in new]
+        entering = [entry for identity, entry in new.items() if identity not in old]
+        ranking = Ranking(before, self._order)  # never longer than the limit, so no step displaces another row
+        moves = [ranking.move(*pair) for pair in chain(changed, zip_longest(leaving, entering))]
+        return [self._element(*move) for move in moves if self._is_visible_change(*move)]
 
     def _element(self, old: VisibleRow | None, new: VisibleRow | None) -> dict[str, Any]:
         element = self.pair(None if old is None else old[1], None if new is None else new[1])

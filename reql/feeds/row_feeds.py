@@ -12,19 +12,23 @@ from typing import Any, Final
 from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.reql.env import Env
+from rewinddb.reql.feeds.backlog import Backlog
 from rewinddb.reql.feeds.channel import ChangeLink, SharedChange, Subscription, pair_text
 from rewinddb.reql.feeds.resume import position_text
 from rewinddb.reql.feeds.streams import FeedOptions, FeedStream, apply_to_row
 from rewinddb.reql.ids import Term
+from rewinddb.reql.no_fibers import NoFiber
 from rewinddb.reql.nodes import Node
 from rewinddb.reql.registry import ALWAYS, has_trait
 from rewinddb.reql.responses import ATOM_FEED, partial_body
 from rewinddb.reql.row_sources import Operation, Rows, Stream
 from rewinddb.reql.row_writer import is_changed
+from rewinddb.reql.terms.sequences import Filter
 from rewinddb.reql.traits import PASSES_CHANGES
 
 ALL_ROWS: Final = "all rows"  # the projection of feeds without transformations
 CHUNK_BYTES: Final = 1 << 20
+MAX_YIELDS_PER_CHANGE: Final = 12  # a change that takes more steps to examine is left to the reader's fiber
 
 
 class RowChangeFeed(FeedStream):
@@ -42,6 +46,42 @@ class RowChangeFeed(FeedStream):
         self._is_literal = is_literal
         self._projection = None if projection is None else (projection, *options.format_key)
         self._is_bare = not any(options.format_key)
+        self._env = env
+        self._filters: list[Operation] = []  # those that directly follow `changes`
+        if options.squash_s is not None or not is_literal:
+            feed.backlog = Backlog(self._is_visible, options.squash_s is not None)
+
+    def add(self, operation: Operation) -> Stream:
+        """A filter of squashed changes decides only once they are final, so it cannot shorten the queue."""
+        is_next = len(self.operations) == len(self._filters) and self.options.squash_s is None
+        if is_next and isinstance(operation, Filter) and operation.is_deterministic:
+            self._filters.append(operation)
+            if self.feed.backlog is None:
+                self.feed.backlog = Backlog(self._is_visible, squashes=False)
+        return super().add(operation)
+
+    def close(self) -> None:
+        self.feed.backlog = None
+        super().close()
+
+    def _is_visible(self, change: SharedChange) -> bool:
+        """Whether a change may give the reader an element. The reader's fiber may be suspended within a function."""
+        if change.old_text == change.new_text:
+            return False
+        if self._is_literal and not self._filters:
+            return True
+        env = self._env
+        slots, fibers, stored = env.slots.copy(), env.fibers, env.stored
+        env.fibers, env.stored = NoFiber(TimeoutError, MAX_YIELDS_PER_CHANGE), None
+        try:
+            elements = self.elements([change])
+            for operation in self._filters:
+                elements = operation.apply(env, elements)
+            return bool(elements)
+        except Exception:  # the reader evaluates the change again, and gets the error or has time for it
+            return True
+        finally:
+            env.slots[:], env.fibers, env.stored = slots, fibers, stored
 
     @property
     def has_texts(self) -> bool:  # type: ignore[override]
@@ -107,6 +147,7 @@ class RowChangeFeed(FeedStream):
             or not self._begun
             or self._initial is not None
             or feed.dropped_count
+            or feed.backlog
             or feed.failure is not None
         ):
             return None
@@ -161,7 +202,6 @@ class RangeFeed(RowChangeFeed):
         self._transformations = transformations
         self._initial_rows = initial
         self._view = view  # the view that the initial rows are read from
-        self._env = env
 
     def close(self) -> None:
         self._initial = None

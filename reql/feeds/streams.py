@@ -72,7 +72,7 @@ class FeedStream(Stream):
         self._initial: Any = None
         self._opened_at: int = env.data.applied_index if options.resume_after is not None else 0
         self.last_sent_s = 0.0
-        env.feeds.append(self)
+        env.feeds.append(env.own(self))
 
     def notes(self) -> list[int]:
         return [self.note, INCLUDES_STATES] if self.options.include_states else [self.note]
@@ -96,14 +96,12 @@ class FeedStream(Stream):
             return self._begin(env)
         if self._initial is not None:
             return self._continue_initial(env)
-        skipped = self.feed.take_skipped()
-        if skipped:
-            self._on_overflow()
-            return [skipped_element(skipped)]
-        return self._new_changes(env)
+        skipped = self.feed.take_skipped(env.maybe_yield)
+        return self._report_overflow(env, skipped) if skipped else self._new_changes(env)
 
-    def _on_overflow(self) -> None:
-        """Hook called after changes were dropped in an overflow."""
+    def _report_overflow(self, env: Env, skipped: int) -> Rows:
+        """Returns the elements that stand for changes which were dropped."""
+        return [skipped_element(skipped)]
 
     def _begin(self, env: Env) -> Rows:
         """Emits the first state and starts reading initial values, if requested."""

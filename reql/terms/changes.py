@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -17,7 +18,7 @@ from rewinddb.reql.env import Env
 from rewinddb.reql.equalities import Equalities
 from rewinddb.reql.feeds.channel import Subscription
 from rewinddb.reql.feeds.hub import Selector
-from rewinddb.reql.feeds.limit import LimitFeed, SliceOrder
+from rewinddb.reql.feeds.limit import MAX_STEPS, LimitFeed, SliceOrder
 from rewinddb.reql.feeds.resume import check_retained, parse_position
 from rewinddb.reql.feeds.routing import Route, make_route
 from rewinddb.reql.feeds.row_feeds import PointFeed, RangeFeed
@@ -229,7 +230,7 @@ def _range_feed(env: Env, stream: Any, options: FeedOptions) -> FeedStream:
     check_resumption(env, source, options)
     feed = _subscribe(env, source, options, route_of(stream, operations))
     # No yield between subscribing and taking the view, so the view holds exactly what the feed will not report.
-    view = env.data.view() if options.include_initial else None
+    view = env.own(env.data.view()) if options.include_initial else None
     initial = stream if view is not None else None
     # An index may be redefined before the next query. Routes include its ID, so those feeds use another channel.
     projection = None if isinstance(stream, IntersectingRows) else env.projection
@@ -318,6 +319,7 @@ def _limit_feed(env: Env, stream: Any, operations: list[Any], count: int, option
     source: StoredTable = stream.source
     _prepare(env, source)
     stream.prefetch(env)  # nothing should yield between subscribing and reading
+    options = replace(options, queue_size=max(options.queue_size, MAX_STEPS))  # few changes concern the first rows
     feed = _subscribe(env, source, options, route_of(stream, operations))
     return LimitFeed(env, feed, options, SliceOrder(stream, operations, count), env.projection)
 
@@ -336,7 +338,7 @@ def _prepare(env: Env, source: StoredTable) -> None:
 def _subscribe(env: Env, source: StoredTable, options: FeedOptions, selector: Selector) -> Subscription:
     """Subscribes to rows of a stored table. The feed fails if its user loses read permission."""
     env.data.count(source.table.table_id)  # raises if the table was dropped, which the feed would never learn
-    feed: Subscription = env.world.feeds.subscribe(source.table.table_id, options.queue_size, selector)
+    feed: Subscription = env.own(env.world.feeds.subscribe(source.table.table_id, options.queue_size, selector))
     permissions = env.permissions
     if permissions is not None:
         feed.guard = lambda: permissions.require("read", source.table.database, source.uuid)
@@ -364,5 +366,5 @@ def _polled_feed(
                 found[order.hashable_key(row[primary_key])] = output
         return found
 
-    feed = env.world.feeds.subscribe_polled(options.queue_size, source)
+    feed = env.own(env.world.feeds.subscribe_polled(options.queue_size, source))
     return PolledFeed(env, feed, options, read, note, source.is_append_only)

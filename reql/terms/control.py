@@ -208,7 +208,10 @@ _SHORTCUTS = {"_SHORTCUT_": as_integer, "_EVAL_FLAGS_": as_integer}
 
 @special(Term.FUNCALL, "funcall", "1..*", optargs=_SHORTCUTS, traits=INLINABLE, lifts=ALL)
 def funcall(compiler: Compiler, raw: list[Any], path: Path) -> Node:
-    """Calls a function or returns a constant. Maps over the groups of its second argument (terms/control.cc)."""
+    """Calls a function or returns a constant. Maps over the groups of its second argument (terms/control.cc).
+
+    RethinkDB evaluates the function first, even if it is a query. In an atomic query it runs after its inputs.
+    """
     arguments, raw_optargs = compiler.split(raw, path)
     spec = TERMS[Term.FUNCALL]
     compiler.compile_optargs(spec, raw_optargs, path)  # validated only; they are internal to RethinkDB
@@ -222,13 +225,15 @@ def funcall(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     target = nodes[0]
     spreads_target = target.term == Term.ARGS
     plan = [(node.run, node.term == Term.ARGS, node) for node in nodes[1:]]
+    runs_target_last = compiler.is_atomic and not spreads_target
 
     def run(env: Env) -> Any:
-        first = target.run(env)
         values: list[Any] = []
-        if spreads_target:
-            first, *values = _at_least_one(convert_value(as_array, env, first, target, path), path)
-        function = convert_value(as_func_or_constant, env, first, target, path)
+        if not runs_target_last:
+            first = target.run(env)
+            if spreads_target:
+                first, *values = _at_least_one(convert_value(as_array, env, first, target, path), path)
+            function = convert_value(as_func_or_constant, env, first, target, path)
         for position, (evaluate, spread, node) in enumerate(plan):
             value = evaluate(env)
             if spread:
@@ -240,6 +245,8 @@ def funcall(compiler: Compiler, raw: list[Any], path: Path) -> Node:
                 values.append(
                     value if value.__class__ in DATUM_TYPES else convert_value(as_datum, env, value, node, path)
                 )
+        if runs_target_last:
+            function = convert_value(as_func_or_constant, env, target.run(env), target, path)
         if values and isinstance(values[0], Value):
             return over_groups(env, values[0], lambda group_value: function.call(group_value, *values[1:]))  # type: ignore[arg-type]
         return function.call(*values)

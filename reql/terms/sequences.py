@@ -17,7 +17,7 @@ from rewinddb.reql.ids import Term
 from rewinddb.reql.literals import is_func
 from rewinddb.reql.nodes import Node, combined_determinism, convert_at_path, convert_value, producer_path
 from rewinddb.reql.partial_decoding import fields_read
-from rewinddb.reql.registry import TERMS, fail, special, term
+from rewinddb.reql.registry import CONSTANT_NOW, TERMS, fail, special, term
 from rewinddb.reql.row_code import ROWS_PER_YIELD
 from rewinddb.reql.row_sources import (
     MAX_CHUNK,
@@ -217,6 +217,11 @@ class Filter(Operation):
         super().__init__("filter", path, predicate.func)
         self._predicate = predicate
         self.default = default
+
+    @property
+    def is_deterministic(self) -> bool:
+        """Whether a row passes or not regardless of when, and how often, it is tested."""
+        return not any(func.determinism & ~CONSTANT_NOW for func in (self.func, self.default) if func is not None)
 
     def apply(self, env: Env, rows: Rows) -> Rows:
         return self._predicate.keep(rows)

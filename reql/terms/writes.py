@@ -118,6 +118,8 @@ def insert(env: Env, table: Table, documents: Any, **optargs: Any) -> dict[str, 
     document = documents.datum() if documents.__class__ is SingleSelection else documents
     if document.__class__ is dict and not d.is_ptype(document, d.BINARY):
         insertion.add(document)
+    elif document.__class__ is list and len(document) <= MAX_CHUNK and env.batch_error is None:
+        insertion.add_all(document)  # the response waits for the commit, so the next `noreply` write need not
     else:
         stream = (
             DrainingArrayStream(documents) if _is_disposable(env, documents) else ungrouped_stream(env, documents, 1)
@@ -444,6 +446,8 @@ def _change(env: Env, target: Any, rule: Any, determinism: int, optargs: dict[st
     primary_key = selection.table.source.primary_key
     is_isolated = not determinism & ~CONSTANT_NOW and cannot_see_own_writes(selection.stream)
     with WriteIsolation(env) as before:
+        if determinism & ~CONSTANT_NOW and selection.stream.is_in_memory:
+            before.pin()  # the rows have all been read, but the function may read others
         for rows in before.chunks(selection.stream, is_isolated):
             keyed = [(primary_key_bytes(row[primary_key]), row) for row in rows]
             _change_rows(env, writer, primary_key, keyed, rule, determinism, stats)

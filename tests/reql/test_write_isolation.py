@@ -119,3 +119,17 @@ def test_later_terms_see_the_writes(run: Any, table: Any) -> None:
     assert run(r.expr([T.insert(T.without("id"))["inserted"], T.count()])) == [40, 80]
     failing = T.for_each(lambda row: r.branch(row["id"] == 20, row["no"], T.insert({"id": [row["id"]]})))
     assert run(r.expr([failing.default("x"), T.count()])) == ["x", 100]
+
+
+@pytest.mark.parametrize("optargs", [{"atomic": True}, {}], ids=["atomic", "plain"])
+def test_function_of_a_sorted_update_sees_the_state_before_it(run: Any, table: Any, optargs: Any) -> None:
+    table("t", [{"id": n, "a": 1} for n in range(300)])
+    run(T.order_by("a").update({"a": T.get(0)["a"] + 1}, non_atomic=True), **optargs)
+    assert set(run(T["a"])) == {2}
+
+
+def test_query_in_place_of_a_function_runs_after_its_input_if_atomic(run: Any, table: Any) -> None:
+    table("t", [])
+    assert run(T.insert({}).do(T.count()), atomic=True) == 1
+    assert run(r.do(T.insert({}), T.insert({}), T.count()), atomic=True) == 3
+    assert run(T.insert({}).do(T.count())) == 3  # as in RethinkDB

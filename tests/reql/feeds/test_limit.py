@@ -179,6 +179,13 @@ def test_squashed_limit_feed_reports_the_net_effect(server: Server) -> None:
     assert ids(elements) == [(1, -1)]
 
 
+def test_limit_feed_follows_its_index_through_a_rename(server: Server) -> None:
+    driver, _ = open_and_drain(server, M.order_by(index="a").limit(2).changes(squash=True))
+    server.write(M.index_rename("a", "b"))
+    server.write(M.index_create("a", r.row["other"]))
+    assert ids(write_and_drain(server, driver, M.insert({"id": 1, "a": 1}))) == [(None, 1)]
+
+
 def test_multi_index_entry_can_displace_another_of_the_same_row(server: Server) -> None:
     server.write(M.insert([{"id": 1, "a": [0, 4]}, {"id": 2, "a": [4, 0]}, {"id": 3, "a": [1]}]))
     driver, _ = open_and_drain(server, M.order_by(index="a").limit(2).changes())
@@ -199,9 +206,9 @@ def test_entries_beyond_the_limit_produce_no_steps(server: Server) -> None:
 
 @pytest.mark.parametrize("seed", range(30))
 @pytest.mark.parametrize("kind", ["primary", "single", "multi"])
-@pytest.mark.parametrize("margin", [0, 2, 16])
+@pytest.mark.parametrize(("margin", "squash"), [(0, False), (2, False), (16, False), (16, True)])
 def test_replaying_the_steps_matches_the_query(
-    server: Server, seed: int, kind: str, margin: int, monkeypatch: pytest.MonkeyPatch
+    server: Server, seed: int, kind: str, margin: int, squash: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A small margin forces frequent rereads of the table, and a large one almost none."""
     monkeypatch.setattr(limit, "MARGIN", margin)
@@ -213,9 +220,9 @@ def test_replaying_the_steps_matches_the_query(
     rows = M.order_by(index=r.desc(name) if rng.random() < 0.5 else name)
     if rng.random() < 0.4:
         rows = rows.filter(r.row["shown"])
-    first = rows.limit(count)
+    first = (rows.pluck("id") if rng.random() < 0.3 else rows).limit(count)
     drivers = [server.connect() for _ in range(3)]  # identical feeds share their output
-    feed = first.changes(include_initial=True, include_offsets=True)
+    feed = first.changes(include_initial=True, include_offsets=True, squash=squash)
     (driver, elements), *others = [open_and_drain(server, feed, driver) for driver in drivers]
     assert all(other_elements == elements for _, other_elements in others)
     rows_seen = [element["new_val"] for element in sorted(elements, key=lambda element: element["new_offset"])]
