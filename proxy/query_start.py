@@ -6,7 +6,7 @@ fiber. Only then is it visible to the rest of the server.
     start ──► try_inline ──► the result as JSON                       most queries; never registered
                   │
                   ├──► a write that waits for the log ──► adopt ──► promise ──► answered
-                  ├──► a read that waits for its read index ──► adopt ──► promise ──► answered, or run in a fiber
+                  ├──► a read that waits for the disk or its read index ──► adopt ──► promise ──► answered, or run in a fiber
                   └──► None ──► adopt ──► run in a fiber ──► answered, or a promise, then answered
 """
 
@@ -16,7 +16,15 @@ from typing import Any
 
 from rewinddb.model.errors import ReqlError
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.reql.responses import DeferredRead, DeferredResponse, Evaluator, Interrupted, QueryContext, Response
+from rewinddb.reql.responses import (
+    DeferredRead,
+    DeferredResponse,
+    Evaluator,
+    Interrupted,
+    QueryAborted,
+    QueryContext,
+    Response,
+)
 
 
 class QueryEntryPoint:
@@ -59,10 +67,12 @@ class QueryEntryPoint:
         self._pool.run(self._evaluate, query, self._on_run_finished)
 
     def _on_read_finished(self, query: Any, answer: Response | None, error: ReqlError | Interrupted | None) -> None:
-        if isinstance(error, ReqlError):
+        if error is None:
+            self._answered(query, answer, None)
+        elif isinstance(error, ReqlError):
             self._pool.run(self._evaluate, query, self._on_run_finished)
         else:
-            self._answered(query, answer, error)
+            self._answered(query, None, error.error if isinstance(error, QueryAborted) else error)
 
     def _on_run_finished(
         self, query: Any, answer: Response | DeferredResponse | None, error: ReqlError | Interrupted | None

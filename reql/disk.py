@@ -22,7 +22,10 @@ class ScanChunk(NamedTuple):
 
 
 class Disk(Protocol):
-    """The cache of the live data. Methods that plan a load return None if everything is cached."""
+    """The cache of the live data. Methods that plan a load return None if everything is cached.
+
+    A load must be started before the query yields, or never.
+    """
 
     @property
     def is_slow(self) -> bool: ...
@@ -30,7 +33,14 @@ class Disk(Protocol):
         """Whether the disk is slow and the table was not just read from the cache alone, so that scans should check."""
 
     def is_cached(self, table_id: int, key: bytes) -> bool: ...
-    def plan_rows(self, table_id: int, keys: Sequence[bytes], is_view: bool, is_write: bool) -> Load | None: ...
+    def plan_get(self, table_id: int, key: bytes) -> Load | None:
+        """Like `plan_rows` for a query that does nothing but read this row."""
+
+    def plan_rows(
+        self, table_id: int, keys: Sequence[bytes], is_view: bool, is_write: bool, query: object = None
+    ) -> Load | None:
+        """Later queries on the rows of a write, or on a single row, wait for this one, which `query` identifies."""
+
     def plan_scan(self, table_id: int, chunk: ScanChunk) -> Load | None: ...
     def primary_keys(self, chunk: ScanChunk) -> list[bytes]:
         """Reads the primary keys in a chunk of an index."""
@@ -45,7 +55,12 @@ class _NoDisk:
     def is_cached(self, table_id: int, key: bytes) -> bool:
         return True
 
-    def plan_rows(self, table_id: int, keys: Sequence[bytes], is_view: bool, is_write: bool) -> None:
+    def plan_get(self, table_id: int, key: bytes) -> None:
+        return None
+
+    def plan_rows(
+        self, table_id: int, keys: Sequence[bytes], is_view: bool, is_write: bool, query: object = None
+    ) -> None:
         return None
 
     def plan_scan(self, table_id: int, chunk: ScanChunk) -> None:

@@ -1,24 +1,29 @@
 """Fast path for a query that is exactly `table.get(key)`, the most common query.
 
-It never blocks, so it needs no fiber or Env. Anything unusual about the query, table or key, and any need to wait,
-falls back to the general path. `tests/reql/test_point_get.py` checks that both paths return the same responses.
+It needs no fiber or Env, not even to wait for the disk. Anything unusual about the query, table or key, and any other
+need to wait, falls back to the general path.
+`tests/reql/test_point_get.py` checks that both paths return the same responses.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
-from rewinddb.model.errors import ReqlError, RewindError
+from rewinddb.model.errors import ReqlError, ReqlOpFailedError, RewindError
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.reql.env import Env, World
+from rewinddb.reql.deferred_reads import read_after
+from rewinddb.reql.env import Data, Env, World
 from rewinddb.reql.ids import Term
 from rewinddb.reql.no_fibers import ATOMIC
 from rewinddb.reql.nodes import Node, Parameter
 from rewinddb.reql.permissions import require_table
+from rewinddb.reql.responses import DeferredRead, QueryAborted
 from rewinddb.reql.stored_tables import StoredTable, has_constant_name
+from rewinddb.reql.traffic import TableCounters
 
-PointGet = Callable[[World, str, list[Any]], bytes | None]
+PointGet = Callable[[World, str, list[Any]], bytes | DeferredRead | None]
 """(world, user, the query's literals) -> the row's JSON or `null`; None to fall back to the general path."""
 
 _PLAIN_KEYS: Final = (str, int, float)
@@ -32,36 +37,49 @@ def compile_point_get(root: Node) -> PointGet | None:
     if target.term != Term.TABLE or key_node.raw.__class__ is not Parameter or not has_constant_name(target):
         return None
     find, at = target.run, key_node.raw[1]
-    cached: tuple[Any, int, Any, int] = (None, 0, None, 0)  # catalog, revision, table counters, table ID
+    catalog: Any = None  # the rest was resolved in this catalog, at `revision`
+    traffic: Any = None
+    revision = table_id = 0
     readers: set[str] = set()  # users verified to have read permission in that revision
 
-    def point_get(world: World, user: str, parameters: list[Any]) -> bytes | None:
-        nonlocal cached
+    def point_get(world: World, user: str, parameters: list[Any]) -> bytes | DeferredRead | None:
+        nonlocal catalog, revision, traffic, table_id
         data = world.data
         key = parameters[at]
         if key.__class__ not in _PLAIN_KEYS or not data.can_read(data.newest_soft[0]):
             return None
-        catalog, revision, traffic, table_id = cached
         if catalog is not data.catalog or revision != catalog.revision or user not in readers:
             source = _source(find, world, user)
             if source is None:
                 return None
-            traffic, table_id = source.traffic, source.table.table_id
             if catalog is not data.catalog or revision != catalog.revision:
                 readers.clear()
             readers.add(user)
-            cached = (data.catalog, data.catalog.revision, traffic, table_id)
+            catalog, revision = data.catalog, data.catalog.revision
+            traffic, table_id = source.traffic, source.table.table_id
         try:
-            encoded = primary_key_bytes(key)
-            if world.disk.is_slow and not world.disk.is_cached(table_id, encoded):
-                return None
-            row = data.get(table_id, encoded)
+            key = primary_key_bytes(key)
+            if world.disk.is_slow and (load := world.disk.plan_get(table_id, key)) is not None:
+                return read_after(load, partial(_get_loaded, data, revision, traffic, table_id, key))
+            row = data.get(table_id, key)
         except (ReqlError, RewindError):
             return None  # the general path raises it again, with its backtrace
         traffic.read += 1
-        return b"null" if row is None else row
+        return row or b"null"
 
     return point_get
+
+
+def _get_loaded(data: Data, revision: int, traffic: TableCounters, table_id: int, key: bytes) -> bytes | None:
+    """Ends a point get that has waited. Meanwhile, the table, the user's permission or the lease may have gone."""
+    try:
+        row = data.get(table_id, key)
+    except ReqlOpFailedError as error:  # a restart could find another table under the name
+        raise QueryAborted(error) from None
+    if revision != data.catalog.revision or not data.can_read(data.newest_soft[0]):
+        return None
+    traffic.read += 1
+    return row or b"null"
 
 
 def _source(find: Callable[[Any], Any], world: World, user: str) -> StoredTable | None:

@@ -18,16 +18,24 @@ if TYPE_CHECKING:
     from rewinddb.reql.env import Env
 
 
+class NeedsDisk(Overloaded):
+    """A query without a fiber has to wait for `load`."""
+
+    def __init__(self, load: Load) -> None:
+        super().__init__("The read needs the disk.")
+        self.load = load
+
+
 def prefetch_rows(env: Env, table: Table, keys: Sequence[bytes]) -> None:
     """Prefetches rows for `env.data.get` or `get_many`."""
     if _reads_live_files(env):
         is_view = env.data is not env.world.data
-        _wait(env, table, env.world.disk.plan_rows(table.table_id, keys, is_view, is_write=False))
+        _wait(env, table, env.world.disk.plan_rows(table.table_id, keys, is_view, is_write=False, query=env))
 
 
 def prefetch_old_rows(env: Env, table: Table, keys: Sequence[bytes]) -> None:
     """Prefetches the rows that a write replaces, which are not read from a view unless the query is atomic."""
-    _wait(env, table, env.world.disk.plan_rows(table.table_id, keys, is_view=env.is_atomic, is_write=True))
+    _wait(env, table, env.world.disk.plan_rows(table.table_id, keys, env.is_atomic, is_write=True, query=env))
 
 
 def prefetch_scan(env: Env, table: Table, chunk: ScanChunk, with_rows: bool = False) -> None:
@@ -52,7 +60,7 @@ def _wait(env: Env, table: Table, load: Load | None) -> None:
     if load is None or env.fibers is ATOMIC:
         return
     if isinstance(env.fibers, NoFiber):
-        raise Overloaded("The read needs the disk.")  # a fast path, which restarts the query in a fiber
+        raise NeedsDisk(load)
     existed = table.table_id in env.world.data.catalog.tables
     env.fibers.wait_for(load)
     if existed and table.table_id not in env.world.data.catalog.tables:  # its rows would look absent

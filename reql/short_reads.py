@@ -1,21 +1,25 @@
 """Fast path for short reads: key lookups of a few rows, and expressions over them, run without a fiber.
 
 As in `point_get`, a query that fails, would block or runs too long restarts on the general path. This is safe because
-such queries have no side effects.
+such queries have no side effects. One that misses the cache waits for the disk, and then runs again.
 """
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any, Final
 
 from rewinddb.model import datum as d
-from rewinddb.model.errors import ReqlError, RewindError
+from rewinddb.model.errors import ReqlError, ReqlOpFailedError, RewindError
 from rewinddb.model.json_size import CHECK_JSON_SIZE
+from rewinddb.reql.deferred_reads import read_after
 from rewinddb.reql.env import Env, World
 from rewinddb.reql.ids import Term
 from rewinddb.reql.no_fibers import NoFiber
 from rewinddb.reql.nodes import Node
+from rewinddb.reql.prefetch import NeedsDisk
 from rewinddb.reql.registry import has_trait
+from rewinddb.reql.responses import DeferredRead, QueryAborted
 from rewinddb.reql.stored_tables import has_constant_name
 from rewinddb.reql.traffic import TableCounters
 from rewinddb.reql.traits import BY_INDEX, FINDS_ROWS, INLINABLE
@@ -24,6 +28,8 @@ from rewinddb.reql.values import DATUM_TYPES, SingleSelection
 MAX_YIELDS: Final = 12
 """The number of yield points that a query may pass. Each loop ends with one."""
 
+MAX_DISK_WAITS: Final = 3
+"""After this many, the query continues in a fiber, which does not repeat its work after each wait."""
 
 MAX_RESULT_BYTES: Final = 1 << 20
 """Maximum response size; larger responses take the general path."""
@@ -69,19 +75,23 @@ def read_inline(
     parameters: list[Any],
     slot_count: int,
     checks_text_size: bool,
-) -> bytes | None:
+) -> bytes | DeferredRead | None:
     """Runs a short query and returns its result as JSON, or None to fall back to the general path.
 
     `tables` comes from `tables_if_short`. Raises NeedsFiber if the shape should not be tried again.
     """
-    data = world.data
-    if not data.can_read(data.newest_soft[0]):
-        return None
     env = Env(world, NoFiber(NeedsFiber, MAX_YIELDS), user, slot_count)
     env.params = parameters
     env.read_prepared = True
     env.checks_text_size = checks_text_size
-    CHECK_JSON_SIZE.set(checks_text_size)
+    return _run(root, tables, env, 0)
+
+
+def _run(root: Node, tables: list[Node], env: Env, wait_count: int) -> bytes | DeferredRead | None:
+    data = env.data
+    if not data.can_read(data.newest_soft[0]):
+        return None
+    CHECK_JSON_SIZE.set(env.checks_text_size)
     counts: list[tuple[TableCounters, int]] = []
     text: bytes | None = None
     try:
@@ -94,10 +104,22 @@ def read_inline(
         found: bytes = value.text() if value.__class__ is SingleSelection else d.dumps(value)
         if len(found) <= MAX_RESULT_BYTES:
             text = found
-    except (ReqlError, RewindError):
-        pass  # the general path raises it again, with its backtrace
+    except NeedsDisk as miss:
+        if wait_count < MAX_DISK_WAITS:
+            return read_after(miss.load, partial(_run_again, root, tables, env, wait_count + 1))
+    except (ReqlError, RewindError) as error:  # the general path raises it again, with its backtrace
+        if wait_count and isinstance(error, ReqlOpFailedError):  # but could find another table under the name
+            raise QueryAborted(error) from None
     finally:
-        if text is None:  # the general path reads and counts the same rows again
+        if text is None:  # the next run reads and counts the same rows again
             for traffic, read in counts:
                 traffic.read = read
     return text
+
+
+def _run_again(root: Node, tables: list[Node], env: Env, wait_count: int) -> bytes | DeferredRead | None:
+    env.fibers = NoFiber(NeedsFiber, MAX_YIELDS)
+    try:
+        return _run(root, tables, env, wait_count)
+    except NeedsFiber:
+        return None

@@ -22,6 +22,10 @@ HOLD_FACTOR: Final = 100  # a wait keeps misses in threads for this multiple of 
 MAX_HOLD_S: Final = 5.0
 FAST_STREAK: Final = 8  # consecutive fast reads in threads that show the disk to be fast
 QUIET_S: Final = 60.0  # without a miss for this long, the data in use is taken to be cached
+GET_CPU_S: Final = 70e-6  # what a get that misses costs the serving thread
+MIN_DEPTH: Final = 2
+MAX_DEPTH: Final = 64
+DEPTH_SAMPLES: Final = 16
 _THIS_THREAD: Final = getattr(resource, "RUSAGE_THREAD", resource.RUSAGE_SELF)
 
 
@@ -39,12 +43,14 @@ class DiskLatency:
 
     Attributes:
         is_slow: Whether readers should prefetch.
+        on_slow: Called when `is_slow` is set.
         stall_count: How many reads have made the serving thread wait.
+        depth: How many parallel reads keep the serving thread busy.
     """
 
     __slots__ = (
-        "_examined_reads", "_fast_streak", "_hold_until_s", "_missed_s", "_seconds", "_usage", "is_slow",
-        "stall_count",
+        "_examined_reads", "_fast_streak", "_hold_until_s", "_missed_s", "_seconds", "_usage", "_waits_s", "depth",
+        "is_slow", "on_slow", "stall_count",
     )  # fmt: skip
 
     def __init__(self, seconds: Callable[[], float] = perf_counter, usage: Callable[[], Usage] = thread_usage) -> None:
@@ -54,7 +60,10 @@ class DiskLatency:
         self._fast_streak = 0
         self._hold_until_s = self._missed_s = seconds()
         self.is_slow = False
+        self.on_slow: Callable[[], object] = lambda: None
         self.stall_count = 0
+        self.depth = MAX_DEPTH  # until the disk is known
+        self._waits_s: list[float] = []
 
     def timed(self, read: Callable[..., T], *arguments: Any) -> T:
         """Runs a read on the serving thread, and notices if it waits for the disk."""
@@ -80,6 +89,7 @@ class DiskLatency:
         self._fast_streak = 0
         self._missed_s = self._seconds()
         self._hold_until_s = max(self._hold_until_s, self._missed_s + hold_s)
+        self.on_slow()
 
     def note_prefetch(self, waited_s: float) -> None:
         """Records the mean wait of a thread's reads. It includes waits for the GIL, so only a short one is evidence."""
@@ -88,6 +98,11 @@ class DiskLatency:
         if self._fast_streak >= FAST_STREAK and self._missed_s >= self._hold_until_s:
             self.is_slow = False
             self._examined_reads = EXAMINED_READS
+        self._waits_s.append(waited_s)
+        if len(self._waits_s) == DEPTH_SAMPLES:
+            typical_s = sorted(self._waits_s)[DEPTH_SAMPLES // 4]  # the lower quartile has few waits for the GIL
+            self.depth = min(max(MIN_DEPTH, round(typical_s / GET_CPU_S)), MAX_DEPTH)
+            self._waits_s.clear()
 
     def tick(self) -> None:
         if self.is_slow and self._seconds() - self._missed_s >= QUIET_S:

@@ -19,7 +19,10 @@ STEP_BYTES: Final = 64 << 20  # block cache bytes freed per step, which takes 5 
 
 
 class EngineCaches:
-    """The caches of one engine. `read`, `read_many` and `scan` are its uncached read functions."""
+    """The caches of one engine. `read`, `read_many` and `scan` are its uncached read functions.
+
+    `version` changes whenever a value that was read earlier may have become outdated.
+    """
 
     def __init__(
         self,
@@ -29,6 +32,7 @@ class EngineCaches:
         scan: Scan,
     ) -> None:
         self._block_bytes = settings.block_cache_bytes
+        self.version = 0
         self.blocks = Cache(self._block_bytes)
         self._buffer = CacheBuffer(settings.buffer_bytes)
         self.rows = RowCache(read, read_many, settings.recent_bytes, self._buffer if settings.buffers_rows else None)
@@ -36,11 +40,13 @@ class EngineCaches:
 
     def written(self, rows: Mapping[bytes, bytes | None]) -> None:
         """Updates the caches after a write. Must be called before the next read."""
+        self.version += 1
         self.rows.written(rows)
         self.lookups.written(rows)
 
     def forget(self) -> None:
         """Invalidates the row and lookup caches."""
+        self.version += 1
         self._buffer.forget()
         self.rows.forget()
         self.lookups.forget()

@@ -4,9 +4,9 @@ Invariant: a prefetch returns no data. The read itself follows on the serving th
 among writes are the same with or without one. A prefetch that fails or loads too little only makes that read slow.
 
 In rocksdict only the batched `get([key])` releases the GIL, and only `key_may_exist` avoids the disk. Iterators do
-neither. A range is therefore prefetched by looking up a *probe*, the absent key just after each key of the range, which
-loads the block with the next key from every file. Bloom filters would answer such a lookup without loading anything,
-so probes go to a secondary instance of the database that ignores the filters and shares the block cache.
+neither. A range is therefore prefetched by looking up absent keys (`range_probes`). Bloom filters would answer such a
+lookup without loading anything, so probes go to a secondary instance of the database that ignores the filters and
+shares the block cache.
 """
 
 from __future__ import annotations
@@ -23,16 +23,15 @@ from rocksdict import AccessType, Rdict, ReadOptions
 
 from rewinddb.storage.disk_latency import DiskLatency, blocked_s, thread_usage
 from rewinddb.storage.engine_caches import EngineCaches
+from rewinddb.storage.key_loader import MAX_JOB_KEYS, KeyLoader
+from rewinddb.storage.range_probes import forward_probes, reverse_probes
 from rewinddb.storage.read_threads import ReadThreads, Soon
 from rewinddb.storage.rocks_options import unfiltered_options
-from rewinddb.storage.row_cache import LOOKUP_KEYS
 from rewinddb.storage.tombstone_ranges import TombstoneRanges
 
 log = logging.getLogger("rewinddb.storage")
 
-THREADS: Final = 64  # started on demand
-JOBS_PER_READ: Final = 16  # a read of many keys is divided into this many jobs,
-MAX_JOB_KEYS: Final = 16  # or into more if they would be larger than this
+JOBS_PER_READ: Final = 16  # the probes of a view are divided into this many jobs, or more if they would be too large
 SECONDARY_DIR: Final = "secondary"  # holds only the secondary instance's info log
 VERSION_PROPERTY: Final = "rocksdb.current-super-version-number"  # changes with the set of files
 _UNKNOWN: Final = object()
@@ -52,7 +51,8 @@ class Prefetcher:
         self._caches = caches
         self._tombstones = tombstones
         self._latency = latency
-        self._threads: ReadThreads[float] = ReadThreads(THREADS)
+        self._threads = ReadThreads()
+        self.load_keys = KeyLoader(partial(self._read, db), self._threads, caches, latency).load
         self._secondary: Any = None
         self._secondary_version: int | None = None
         self._is_closed = False
@@ -71,45 +71,33 @@ class Prefetcher:
             rows.add(key, value)
         return True
 
-    def key_jobs(self, keys: Sequence[bytes], is_view: bool = False) -> list[Job]:
-        """The jobs that load these keys. A view reads keys with its iterator, and so needs more blocks."""
-        if not is_view:
-            keeps = len(keys) <= LOOKUP_KEYS
-            return self._divided(self._db, [key for key in keys if not self.is_cached(key, keeps)])
+    def view_jobs(self, keys: Sequence[bytes]) -> list[Job]:
+        """The jobs that load these keys for a view, which reads them with its iterator and so needs more blocks."""
         if not self._catch_up():
             return []
-        probes = (probe for key in keys for probe in (key, key + b"\0"))
-        return self._divided(self._secondary, list(self._uncached(probes)))
+        probes = [probe for key in keys for probe in (key, key + b"\0") if self._is_uncached(probe)]
+        size = min(len(probes) // JOBS_PER_READ + 1, MAX_JOB_KEYS)
+        return [partial(self._probe, [probes[at : at + size]]) for at in range(0, len(probes), size)]
 
     def range_jobs(self, low: bytes, high: bytes, limit: int, reverse: bool = False) -> list[Job]:
         """The job that loads the first `limit` keys of [low, high), or none if they are cached."""
         if low >= high or not self._catch_up():
             return []
-        missing = self._uncached(self._probes(list(self._tombstones.subranges(low, high, reverse)), limit, reverse))
+        missing = self._range_probes(list(self._tombstones.subranges(low, high, reverse)), limit, reverse)
         first = next(missing, None)
-        if first is None:
-            return []
-        return [partial(self._load, self._secondary, ([probe] for probe in chain([first], missing)))]
+        return [] if first is None else [partial(self._probe, chain([first], missing))]
 
-    def _divided(self, db: Any, keys: list[bytes]) -> list[Job]:
-        size = min(len(keys) // JOBS_PER_READ + 1, MAX_JOB_KEYS)
-        return [partial(self._load, db, [keys[at : at + size]]) for at in range(0, len(keys), size)]
+    def _is_uncached(self, probe: bytes) -> bool:
+        return _cached_value(self._secondary, probe) is _UNKNOWN
 
-    def _uncached(self, probes: Iterable[bytes]) -> Iterator[bytes]:
-        db = self._secondary
-        return (probe for probe in probes if _cached_value(db, probe) is _UNKNOWN)
-
-    def _probes(self, ranges: list[tuple[bytes, bytes]], limit: int, reverse: bool) -> Iterator[bytes]:
-        """Steps through the ranges, and yields before each step the probes that load what the step will read."""
+    def _range_probes(self, ranges: list[tuple[bytes, bytes]], limit: int, reverse: bool) -> Iterator[list[bytes]]:
         for low, high in ranges:
             options = ReadOptions()
             options.set_iterate_upper_bound(high)  # `high` must outlive the iterator; this frame keeps it alive
-            cursor = self._db.iter(options)
-            for probes in _steps_back(cursor, low, high) if reverse else _steps(cursor, low):
-                yield from probes
-                limit -= 1
-                if limit < 0:  # a scan steps once beyond its last row
-                    return
+            probes = reverse_probes if reverse else forward_probes
+            limit -= yield from probes(self._db.iter(options), low, high, limit, self._is_uncached)
+            if limit <= 0:
+                return
 
     # -- running
 
@@ -122,24 +110,33 @@ class Prefetcher:
             self._latency.note_prefetch(waited_s)
             left -= 1
             if not left:
-                done()
+                self._threads.resume(done)
 
         for job in jobs:
             self._threads.submit(job, soon, finished)
 
-    def _load(self, db: Any, batches: Iterable[list[bytes]]) -> float:
-        waited_s, count = 0.0, 0
+    def _probe(self, batches: Iterable[list[bytes]]) -> float:
+        waits_s = []
         try:
-            for keys in batches:
+            for probes in batches:
                 if self._is_closed:
                     break
-                before, began_s = thread_usage(), perf_counter()
-                db.get(keys)
-                waited_s += blocked_s(perf_counter() - began_s, before, thread_usage())
-                count += len(keys)
+                waits_s.append(self._read(self._secondary, probes, are_adjacent=True)[1])
+        except Exception as error:  # of the iterator; the read that follows reports it
+            log.debug("a prefetch failed: %s", error)
+        return sum(waits_s) / max(len(waits_s), 1)
+
+    def _read(self, db: Any, keys: list[bytes], are_adjacent: bool = False) -> tuple[list[bytes | None], float]:
+        """See `key_loader.Read`. Adjacent keys count as one read."""
+        if self._is_closed:
+            return [], 0.0
+        before, began_s = thread_usage(), perf_counter()
+        try:
+            values = db.get(keys)
         except Exception as error:  # the read that follows reports it, unless the file was merely compacted away
             log.debug("a prefetch failed: %s", error)
-        return waited_s / max(count, 1)
+            values = []
+        return values, blocked_s(perf_counter() - began_s, before, thread_usage()) / (1 if are_adjacent else len(keys))
 
     # -- the secondary instance
 
@@ -184,36 +181,3 @@ def _cached_value(db: Any, key: bytes) -> Any:
     if not may_exist:  # another thread has just loaded the block
         return None
     return value or _UNKNOWN  # a secondary instance reports an unknown value as b""
-
-
-def _steps(cursor: Any, low: bytes) -> Iterator[Sequence[bytes]]:
-    yield low, low + b"\0"  # a lookup of `low` alone ends at the first file that has that key
-    cursor.seek(low)
-    while cursor.valid():
-        yield (cursor.key() + b"\0",)
-        cursor.next()
-
-
-def _steps_back(cursor: Any, low: bytes, high: bytes) -> Iterator[Sequence[bytes]]:
-    """A lookup cannot reach the block before a key, so these probes are extrapolated from the keys seen so far."""
-    yield high, _subtract(high, 1, len(high))
-    cursor.seek_for_prev(high)
-    first = last = b""
-    count = 0
-    while cursor.valid() and (key := cursor.key()) >= low:
-        if count:
-            width = max(len(first), len(last), len(key))
-            step, distance = (_number(other, width) - _number(key, width) for other in (last, first))
-            yield [max(low, _subtract(key, by, width)) for by in (2 * step, 4 * distance // count)]
-        else:
-            first = key
-        last, count = key, count + 1
-        cursor.prev()
-
-
-def _number(key: bytes, width: int) -> int:
-    return int.from_bytes(key.ljust(width, b"\0"), "big")
-
-
-def _subtract(key: bytes, amount: int, width: int) -> bytes:
-    return max(0, _number(key, width) - amount).to_bytes(width, "big")

@@ -13,6 +13,7 @@ from rocksdict import BlockBasedOptions, Cache, DBCompressionType, Options, Writ
 from rewinddb.open_files import RESERVED_SHARE, limit, max_engine_files
 
 ZSTD_LEVEL: Final = 1
+BLOCK_BYTES: Final = 16 << 10  # as fast as 4 KB for cached gets, and 60 % of the size with zstd
 SLOWDOWN_FILES: Final = 30  # level 0 file count at which writes slow down and flushes wait
 MAX_MANIFEST_BYTES: Final = 4 << 20  # enough to list 20,000 files; see `RocksEngine.renew_manifest`
 RECENT_SHARE: Final = 4  # 1/N of the cache is for recently read rows
@@ -78,7 +79,7 @@ def database_options(settings: RocksSettings, cache: Cache | None = None) -> Opt
     blocks = BlockBasedOptions()
     cache = cache or Cache(settings.block_cache_bytes)
     blocks.set_block_cache(cache)
-    blocks.set_block_size(16 << 10)  # as fast as 4 KB for cached gets, and 60 % of the size with zstd
+    blocks.set_block_size(BLOCK_BYTES)
     # Rows between two restart points are scanned linearly. Compared with RocksDB's default of 16, an interval of 4
     # makes a 1 KB get 0.3 µs faster and files 0.5% larger.
     blocks.set_block_restart_interval(4)

@@ -17,11 +17,12 @@ from rewinddb.model.features import ATOMIC_QUERIES
 from rewinddb.proxy.query_analysis import BEYOND_READS, is_table_read, root_has_trait
 from rewinddb.reql.atomic import split_atomic_option
 from rewinddb.reql.compiler import Compiler
+from rewinddb.reql.deferred_reads import read_after
 from rewinddb.reql.env import World
 from rewinddb.reql.evaluator import MAX_CACHED_QUERY_BYTES, MAX_INLINE_QUERY_BYTES, CompiledQuery, ReqlEvaluator
 from rewinddb.reql.nodes import constant_node
 from rewinddb.reql.query_parser import parse_query
-from rewinddb.reql.responses import ATOM, DeferredRead, DeferredResponse, DoneCallback, QueryContext, Response
+from rewinddb.reql.responses import DeferredRead, DeferredResponse, QueryContext, Response
 from rewinddb.server.data.ports import FiberWaiter, LiveRows
 from rewinddb.server.data.read_only_data import ReadOnlyData
 
@@ -83,20 +84,7 @@ class FollowerEvaluator(ReqlEvaluator):
         shape, _ = self._cache.get(body) or self._find_compiled(body) or (_FOR_THE_LEADER, None)
         if shape is _FOR_THE_LEADER or (shape.point_get is None and shape.short_reads is None):
             return None
-        items: list[bytes] = []
-
-        def read(done: DoneCallback, error: Exception | None) -> None:
-            try:
-                text = None if error is not None else ReqlEvaluator.try_inline(self, body, context)
-            except Exception as failure:  # the query must get a response
-                text, error = None, failure
-            if isinstance(text, bytes):
-                items.append(text)
-                done(None)
-            else:
-                done(error or _leader_required())
-
-        return DeferredRead(Response(ATOM, items), lambda done: self._reads.confirm(partial(read, done)))
+        return read_after(self._reads.confirm, partial(super().try_inline, body, context))
 
     def start(self, body: bytes, context: QueryContext) -> Response | DeferredResponse:
         if b'"atomic"' in body:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, Final, cast
+from typing import Final, cast
 
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import EntryKind
@@ -20,6 +20,7 @@ from rewinddb.storage.machine import Machine
 from rewinddb.storage.prefetch import Job
 from rewinddb.storage.read_threads import Soon
 from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.row_cache import LOOKUP_KEYS
 
 WARM_HITS: Final = 2000  # a table with this many cached rows and no miss in a period counts as warm
 WARM_PERIOD_TICKS: Final = 5
@@ -27,32 +28,34 @@ LOOKAHEAD_BYTES: Final = 256 << 10  # of log entries; rows loaded much earlier c
 
 
 class DiskReads:
-    """Implements `reql.prefetch.Disk` on a machine's current engine."""
+    """Implements `reql.disk.Disk` on a machine's current engine."""
 
     def __init__(self, machine: Machine, soon: Soon) -> None:
         self._machine = machine
         self._soon = soon
         self._order = WriteOrder()
+        self._waiting = self._order.waiting
         self._warm: set[int] = set()  # table IDs
         self._hits: Counter[int] = Counter()  # by table ID, in this period
         self._missed: set[int] = set()
         self._ticks = self._stall_count = 0
-        if self._engine.files():  # nothing of them is cached yet
-            self._engine.latency.assume_slow()
+        self.is_slow = False  # a plain attribute, since every read tests it; cleared by `tick`
+        self._attach()
+        machine.on_switch = self._attach
 
-    @property
-    def _engine(self) -> RocksEngine:
-        return cast(RocksEngine, self._machine.engine)
-
-    @property
-    def is_slow(self) -> bool:
-        engine: Any = self._machine.engine  # `_engine`, inlined because every read comes here
-        return bool(engine.latency.is_slow or self._order.waiting)
+    def _attach(self) -> None:
+        self._engine = engine = cast(RocksEngine, self._machine.engine)
+        self._latency, self._prefetcher = engine.latency, engine.prefetcher
+        self._warm.clear()
+        engine.latency.on_slow = partial(setattr, self, "is_slow", True)
+        if engine.latency.is_slow or engine.files():  # nothing of them is cached yet
+            engine.latency.assume_slow()
 
     def is_cold(self, table_id: int) -> bool:
-        engine: Any = self._machine.engine
-        latency = engine.latency
-        if not latency.is_slow and not self._order.waiting:
+        if not self.is_slow:
+            return False
+        latency = self._latency
+        if not latency.is_slow and not self._waiting:
             return False
         if latency.stall_count != self._stall_count:
             self._stall_count = latency.stall_count
@@ -61,14 +64,42 @@ class DiskReads:
 
     def is_cached(self, table_id: int, key: bytes) -> bool:
         key = table_prefix(table_id) + key
-        return key not in self._order.waiting and self._engine.prefetcher.is_cached(key)
+        return key not in self._waiting and (not self._latency.is_slow or self._prefetcher.is_cached(key))
 
-    def plan_rows(self, table_id: int, keys: Sequence[bytes], is_view: bool, is_write: bool) -> Load | None:
+    def plan_get(self, table_id: int, key: bytes) -> Load | None:
+        stored_key = table_prefix(table_id) + key
+        if stored_key in self._waiting:
+            return self.plan_rows(table_id, [key], is_view=False, is_write=False)
+        if not self._latency.is_slow or self._prefetcher.is_cached(stored_key):
+            return None
+        self._missed.add(table_id)
+        self._warm.discard(table_id)
+        return partial(self._load_row, stored_key)
+
+    def _load_row(self, key: bytes, done: DoneCallback) -> None:
+        self._prefetcher.load_keys((key,), True, self._soon, self._order.hold(key, done))
+
+    def plan_rows(
+        self, table_id: int, keys: Sequence[bytes], is_view: bool, is_write: bool, query: object = None
+    ) -> Load | None:
         prefix = table_prefix(table_id)
         keys = [prefix + key for key in keys]
-        jobs = [] if is_view and not self.is_cold(table_id) else self._engine.prefetcher.key_jobs(keys, is_view)
-        self._count(table_id, len(keys), jobs)
-        return self._order.ordered(self._load(jobs), keys, is_write)
+        if not is_view:
+            load = self._plan_keys(keys)
+        else:
+            load = self._load(self._prefetcher.view_jobs(keys)) if self.is_cold(table_id) else None
+        self._count(table_id, len(keys), load)
+        return self._order.ordered(load, keys, is_write or len(keys) == 1, query)
+
+    def _plan_keys(self, keys: Sequence[bytes]) -> Load | None:
+        if not self._latency.is_slow:
+            return None
+        keeps, is_cached = len(keys) <= LOOKUP_KEYS, self._prefetcher.is_cached
+        missing = [key for key in keys if not is_cached(key, keeps)]
+        return partial(self._load_keys, missing, keeps) if missing else None
+
+    def _load_keys(self, keys: list[bytes], keeps: bool, done: DoneCallback) -> None:
+        self._prefetcher.load_keys(keys, keeps, self._soon, partial(done, None))
 
     def plan_scan(self, table_id: int, chunk: ScanChunk) -> Load | None:
         engine = self._engine
@@ -77,8 +108,9 @@ class DiskReads:
         for low, high in chunk.ranges:
             if chunk.reverse or not engine.has_cached_lookup(prefix + low, prefix + high, chunk.limit):
                 jobs += engine.prefetcher.range_jobs(prefix + low, prefix + high, chunk.limit, chunk.reverse)
-        self._count(table_id, chunk.limit, jobs)
-        return self._load(jobs)
+        load = self._load(jobs)
+        self._count(table_id, chunk.limit, load)
+        return load
 
     def primary_keys(self, chunk: ScanChunk) -> list[bytes]:
         prefix = sindex_prefix(chunk.index_id)
@@ -94,7 +126,7 @@ class DiskReads:
         chunk = self._machine.next_build_chunk() if self.is_slow else None
         if chunk is None:
             return None
-        return self._load(self._engine.prefetcher.range_jobs(*chunk)) or (lambda done: done(None))
+        return self._load(self._prefetcher.range_jobs(*chunk)) or (lambda done: done(None))
 
     def plan_entries(self, payloads: Sequence[bytes]) -> Load | None:
         """Plans the load of the rows that log entries replace."""
@@ -104,12 +136,13 @@ class DiskReads:
             for effect in decode_stored(payload)[1]
             if effect[0] in (PUT_ROW, DELETE_ROW)
         ]
-        return self._load(self._engine.prefetcher.key_jobs(keys))
+        return self._plan_keys(keys)
 
     def tick(self) -> None:
         """Call every second."""
-        self._engine.latency.tick()
-        self._engine.prefetcher.tick()
+        self._latency.tick()
+        self._prefetcher.tick()
+        self.is_slow = self._latency.is_slow or bool(self._waiting)
         self._ticks += 1
         if self._ticks % WARM_PERIOD_TICKS == 0:
             self._warm.update(table_id for table_id, hits in self._hits.items() if hits >= WARM_HITS)
@@ -117,8 +150,8 @@ class DiskReads:
             self._hits.clear()
             self._missed.clear()
 
-    def _count(self, table_id: int, rows: int, jobs: list[Job]) -> None:
-        if jobs:
+    def _count(self, table_id: int, rows: int, load: Load | None) -> None:
+        if load is not None:
             self._missed.add(table_id)
             self._warm.discard(table_id)
         else:
@@ -128,7 +161,7 @@ class DiskReads:
         return partial(self._start, jobs) if jobs else None
 
     def _start(self, jobs: list[Job], done: DoneCallback) -> None:
-        self._engine.prefetcher.start(jobs, self._soon, partial(done, None))
+        self._prefetcher.start(jobs, self._soon, partial(done, None))
 
 
 class PrefetchingMachine:
