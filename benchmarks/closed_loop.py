@@ -10,7 +10,7 @@ import os
 import selectors
 import struct
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from itertools import cycle
 from pathlib import Path
@@ -97,7 +97,7 @@ class _Client:
 
 
 def run(
-    port: int, pid: int, bodies: Sequence[bytes], connections: int, seconds: float, count: int | None = None
+    port: int, pid: int, bodies: Iterable[bytes], connections: int, seconds: float, count: int | None = None
 ) -> Cost:
     """Sends `bodies` repeatedly for `seconds`, or `count` of them once. Raises RuntimeError on an error response."""
     source = iter(bodies) if count is not None else cycle(bodies)

@@ -12,77 +12,82 @@ import random
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import ProcessPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
 from unittest.mock import patch
 
 import click
-import orjson
 from rethinkdb import r
 
 from benchmarks import app_user
 from benchmarks.closed_loop import encode, run
-from benchmarks.scale.serving import RETHINKDB, REWINDDB, Endpoint, in_turns, products
-from integration.rethinkdb_process import RethinkDB
+from benchmarks.scale.serving import Endpoint, in_turns, print_comparison, print_header, products, running
 from integration.slow_disk import SlowDisk
-from rewinddb.app.server_process import ServerProcess
 
 TABLE: Final = r.table("docs")
 MIN_CACHE_MULTIPLE: Final = 10
 LOAD_BYTES: Final = 1 << 20  # per insert
+LOAD_CLIENTS: Final = 4
 GROUP_ROWS: Final = 5  # rows with the same index key, far apart in the table
 RANGE_ROWS: Final = 50
-QUERIES_PER_S: Final = 12_000  # prepared for each measurement, with new keys, since repeated ones would be cached
+QUERIES_PER_S: Final = 40_000  # prepared for each measurement, with new keys, since repeated ones would be cached
 BYSTANDER_PAUSE_S: Final = 0.02
-COLUMNS: Final = (
-    "query", "added ms", "clients", "server", "queries/s", "CPU µs", "p99 ms", "bystander: median ms", "longest ms",
-)  # fmt: skip
+WORDS: Final = 300  # in the vocabulary of compressible rows, which LZ4 shrinks to about half
+FIRST, SECOND = 987_654_321, 987_654_322  # placeholders for the numbers of a query
 
-WORKLOADS: Final[dict[str, Callable[[int, int], Any]]] = {
-    "get": lambda key, rows: TABLE.get(key),
-    "lookup": lambda key, rows: TABLE.get_all(key % (rows // GROUP_ROWS), index="group"),
-    "range": lambda key, rows: TABLE.between(key, key + RANGE_ROWS).pluck("id"),
-    "update": lambda key, rows: TABLE.get(key).update({"n": r.row["n"] + 1}),
+WORKLOADS: Final[dict[str, tuple[Any, Callable[[int, int], tuple[int, ...]]]]] = {
+    "get": (TABLE.get(FIRST), lambda key, rows: (key,)),
+    "lookup": (TABLE.get_all(FIRST, index="group"), lambda key, rows: (key % (rows // GROUP_ROWS),)),
+    "range": (TABLE.between(FIRST, SECOND).pluck("id"), lambda key, rows: (key, key + RANGE_ROWS)),
+    "update": (TABLE.get(FIRST).update({"n": r.row["n"] + 1}), lambda key, rows: (key,)),
 }
+"""Each query, and its numbers for a random key."""
 
 
-@contextmanager
-def _server(product: str, directory: Path, cache_mb: int) -> Iterator[Endpoint]:
-    server: Any
-    if product == RETHINKDB:
-        server = RethinkDB(directory, cache_mb=cache_mb)
-    else:
-        server = ServerProcess(directory, "--cache-bytes", str(cache_mb << 20))
-    try:
-        yield Endpoint(server.port, server.pid if product == REWINDDB else server.process.pid)
-        server.stop()
-    finally:
-        server.kill()
+def _queries(workload: str, rows: int, count: int) -> list[bytes]:
+    """Fills in a template, since the driver takes longer to encode a query than a server takes to run it."""
+    query, numbers = WORKLOADS[workload]
+    template = encode(query).replace(b"%d" % FIRST, b"%d").replace(b"%d" % SECOND, b"%d")
+    return [template % numbers(key, rows) for key in random.choices(range(rows), k=count)]
 
 
-def _load(server: Endpoint, rows: int, row_bytes: int) -> None:
-    """Fills the table with random text, so that compression does not make it fit into the cache."""
-    with r.connect("127.0.0.1", server.port) as conn:
+def _inserts(rows: int, row_bytes: int, is_compressible: bool) -> Iterator[bytes]:
+    template = encode(TABLE.insert([FIRST], durability="soft")).replace(b"%d" % FIRST, b"%b")
+    words = [os.urandom(random.randint(2, 6)).hex().encode() for _ in range(WORDS)]
+    prose = b" ".join(random.choices(words, k=LOAD_BYTES))
+    step = max(1, LOAD_BYTES // row_bytes)
+    for first in range(0, rows, step):
+        size = step * row_bytes
+        if is_compressible:
+            texts = prose[(at := random.randrange(len(prose) - size)) : at + size]
+        else:
+            texts = base64.b64encode(os.urandom(size * 3 // 4 + 3))
+        yield template % b",".join(
+            b'{"id":%d,"group":%d,"n":0,"text":"%b"}' % (key, key % (rows // GROUP_ROWS), texts[at : at + row_bytes])
+            for key, at in zip(range(first, rows), range(0, size, row_bytes), strict=False)
+        )
+
+
+def _load(product: str, directory: Path, cache_mb: int, rows: int, row_bytes: int, is_compressible: bool) -> None:
+    """Fills the table, unless an earlier run has done so."""
+    loaded = directory.with_suffix(".loaded")
+    if loaded.exists():
+        return
+    began_s = time.perf_counter()
+    with running(product, directory, cache_mb) as server, app_user.connect(server.port) as conn:
         r.table_create("docs").run(conn)
         TABLE.index_create("group").run(conn)
         TABLE.index_wait().run(conn)
-        step = max(1, LOAD_BYTES // row_bytes)
-        for first in range(0, rows, step):
-            batch = [
-                {"id": key, "group": key % (rows // GROUP_ROWS), "n": 0, "text": _random_text(row_bytes)}
-                for key in range(first, min(first + step, rows))
-            ]
-            result = TABLE.insert(r.json(orjson.dumps(batch).decode()), durability="soft").run(conn)
-            if result["inserted"] != len(batch):
-                raise click.ClickException(f"Loading the table failed: {result}")
+        batch_count = -(-rows // max(1, LOAD_BYTES // row_bytes))
+        run(*server, _inserts(rows, row_bytes, is_compressible), LOAD_CLIENTS, 0, count=batch_count)
         TABLE.sync().run(conn)
-
-
-def _random_text(size: int) -> str:
-    return base64.b64encode(os.urandom(size * 3 // 4)).decode()
+        if (count := TABLE.count().run(conn)) != rows:
+            raise click.ClickException(f"{product} has {count:,} rows after loading {rows:,}.")
+    loaded.touch()
+    click.echo(f"Loaded {product} in {time.perf_counter() - began_s:.0f} s.", err=True)
 
 
 def _evict(directory: Path) -> None:
@@ -96,9 +101,9 @@ def _evict(directory: Path) -> None:
 def _measure(
     server: Endpoint, directory: Path, workload: str, rows: int, clients: int, seconds: float
 ) -> tuple[float, ...]:
-    """Returns (queries per second, CPU µs per query, p99 in ms, the bystander's median and longest wait in ms)."""
-    keys = random.choices(range(rows), k=int(QUERIES_PER_S * seconds))
-    queries = [encode(WORKLOADS[workload](key, rows)) for key in keys]
+    """Returns (queries per second, CPU µs per query, p99 in ms, the bystander's median wait in ms)."""
+    queries = _queries(workload, rows, int(QUERIES_PER_S * seconds))
+    server.wait_until_idle()
     _evict(directory)
     waits_ms = []
     with app_user.connect(server.port) as conn, ProcessPoolExecutor(1) as pool:
@@ -111,17 +116,18 @@ def _measure(
         cost = load.result()
     loaded_from_s = time.perf_counter() - cost.wall_s  # before that, the clients were logging in
     waits = sorted(wait_ms for began_s, wait_ms in waits_ms if began_s >= loaded_from_s) or [waits_ms[-1][1]]
-    return cost.per_second, cost.cpu_us, cost.p99_ms, waits[len(waits) // 2], waits[-1]
+    return cost.per_second, cost.cpu_us, cost.p99_ms, waits[len(waits) // 2]
 
 
 @click.command()
 @click.option("--data-mb", default=5120, help="The size of the table.")
 @click.option("--cache-mb", default=512, help="The cache of each server: at most a tenth of the table.")
 @click.option("--row-bytes", default=4000, help="The size of a row.")
+@click.option("--compressible", "is_compressible", is_flag=True, help="Rows of words instead of random text.")
 @click.option("--latency-ms", "latencies", multiple=True, default=(0.0, 2.0), help="Added to each read. Repeatable.")
-@click.option("--clients", "client_counts", multiple=True, default=(1, 64), help="Connections. Repeatable.")
+@click.option("--clients", "client_counts", multiple=True, default=(64,), help="Connections. Repeatable.")
 @click.option("--workload", "workloads", multiple=True, default=list(WORKLOADS), type=click.Choice(list(WORKLOADS)))
-@click.option("--seconds", default=5.0, help="The duration of each measurement.")
+@click.option("--seconds", default=2.0, help="The duration of each measurement.")
 @click.option("--rounds", default=3, help="Measurements of each server; the median is printed.")
 @click.option("--directory", type=click.Path(exists=True, file_okay=False), help="Keeps the data for later runs.")
 def disk(
@@ -129,6 +135,7 @@ def disk(
     data_mb: int,
     cache_mb: int,
     row_bytes: int,
+    is_compressible: bool,
     latencies: Sequence[float],
     client_counts: Sequence[int],
     workloads: Sequence[str],
@@ -142,20 +149,20 @@ def disk(
     rows = (data_mb << 20) // row_bytes
     with tempfile.TemporaryDirectory() as scratch, ExitStack() as stack:
         slow_disk = SlowDisk(Path(scratch))
-        directories = {name: Path(directory or scratch, f"{name}-{rows}x{row_bytes}") for name in products()}
+        kind = f"{rows}x{row_bytes}{'-words' if is_compressible else ''}"
+        directories = {name: Path(directory or scratch, f"{name}-{kind}") for name in products()}
+        load = partial(_load, cache_mb=cache_mb, rows=rows, row_bytes=row_bytes, is_compressible=is_compressible)
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(load, directories, directories.values()))
         servers = {}
         for name, data in directories.items():
-            if not (loaded := data.with_suffix(".loaded")).exists():
-                with _server(name, data, cache_mb) as server:
-                    _load(server, rows, row_bytes)
-                loaded.touch()
             with patch.dict(os.environ, slow_disk.environment):
-                servers[name] = stack.enter_context(_server(name, data, cache_mb))
+                servers[name] = stack.enter_context(running(name, data, cache_mb))
             with r.connect("127.0.0.1", servers[name].port) as conn:
                 TABLE.wait().run(conn)
-        click.echo(f"{rows:,} rows of {row_bytes:,} bytes, a cache of {cache_mb} MB\n")
-        click.echo("| " + " | ".join(COLUMNS) + " |")
-        click.echo("| --- " * len(COLUMNS) + "|")
+        text = "compressible" if is_compressible else "incompressible"
+        click.echo(f"{rows:,} {text} rows of {row_bytes:,} bytes, a cache of {cache_mb} MB\n")
+        print_header(("query", "added ms", "clients"), ("per s", "CPU µs", "p99 ms", "other query, ms"), servers)
         for workload in workloads:
             for latency_ms in latencies:
                 slow_disk.set_latency(latency_ms)
@@ -164,9 +171,7 @@ def disk(
                         name: partial(_measure, server, directories[name], workload, rows, clients, seconds)
                         for name, server in servers.items()
                     }
-                    for name, (rate, *times) in in_turns(measures, rounds).items():
-                        cells = " | ".join(f"{value:,.1f}" for value in times)
-                        click.echo(f"| {workload} | {latency_ms:g} | {clients} | {name} | {rate:,.0f} | {cells} |")
+                    print_comparison((workload, f"{latency_ms:g}", str(clients)), in_turns(measures, rounds))
         slow_disk.set_latency(0)
 
 

@@ -1,18 +1,25 @@
-"""Measurements shared by the changefeed and cluster benchmarks."""
+"""Starts both servers, measures them in turns, and prints their figures side by side."""
 
 from __future__ import annotations
 
 import statistics
-from collections.abc import Callable, Mapping
-from typing import NamedTuple
+import time
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, NamedTuple
 
 import click
 import psutil
 
-from integration.rethinkdb_process import BINARY
+from integration.rethinkdb_process import BINARY, RethinkDB
+from rewinddb.app.server_process import ServerProcess
 
 REWINDDB = "RewindDB"
 RETHINKDB = "RethinkDB"
+IDLE_PERIOD_S = 0.2
+IDLE_CPU_SHARE = 0.15
+MAX_SETTLE_S = 300
 
 
 class Endpoint(NamedTuple):
@@ -25,6 +32,29 @@ class Endpoint(NamedTuple):
         """The CPU time of the server and its child processes so far."""
         process = psutil.Process(self.pid)
         return sum(sum(one.cpu_times()[:2]) for one in (process, *process.children(recursive=True)))
+
+    def wait_until_idle(self) -> None:
+        """Waits for background work, such as compactions, which would count as the cost of the next queries."""
+        for _ in range(round(MAX_SETTLE_S / IDLE_PERIOD_S)):
+            before_s = self.cpu_s()
+            time.sleep(IDLE_PERIOD_S)
+            if self.cpu_s() - before_s < IDLE_CPU_SHARE * IDLE_PERIOD_S:
+                return
+        raise click.ClickException(f"The server on port {self.port} is still busy after {MAX_SETTLE_S} s.")
+
+
+@contextmanager
+def running(product: str, directory: Path, cache_mb: int) -> Iterator[Endpoint]:
+    server: Any
+    if product == RETHINKDB:
+        server = RethinkDB(directory, cache_mb=cache_mb)
+    else:
+        server = ServerProcess(directory, "--cache-bytes", str(cache_mb << 20))
+    try:
+        yield Endpoint(server.port, server.pid if product == REWINDDB else server.process.pid)
+        server.stop()
+    finally:
+        server.kill()
 
 
 def products() -> list[str]:
@@ -41,3 +71,21 @@ def in_turns(measures: Mapping[str, Callable[[], tuple[float, ...]]], rounds: in
         for name in reversed(list(measures)) if number % 2 else measures:
             runs[name].append(measures[name]())
     return {name: list(map(statistics.median, zip(*figures, strict=True))) for name, figures in runs.items()}
+
+
+def print_header(labels: Sequence[str], figures: Sequence[str], names: Collection[str]) -> None:
+    """Starts a table for `print_comparison`."""
+    columns = [*labels, *(f"{figure}: {name}" for figure in figures for name in names)]
+    if RETHINKDB in names:
+        columns.insert(len(labels) + len(names), "ratio")
+    click.echo("| " + " | ".join(columns) + " |")
+    click.echo("| --- " * len(columns) + "|")
+
+
+def print_comparison(labels: Sequence[str], results: Mapping[str, Sequence[float]]) -> None:
+    """Prints a row with each figure of each server, and the ratio of their first figures."""
+    values = [value for figure in zip(*results.values(), strict=True) for value in figure]
+    cells = [f"{value:,.0f}" if value >= 100 else f"{value:.3g}" for value in values]
+    if RETHINKDB in results:
+        cells.insert(len(results), f"{results[REWINDDB][0] / results[RETHINKDB][0]:.2f}")
+    click.echo("| " + " | ".join([*labels, *cells]) + " |")
