@@ -61,7 +61,7 @@ def count_gets() -> dict[str, dict[str, int]]:
     ):
         with app_user.connect(server.port) as conn:
             r.table_create("docs").run(conn)
-            TABLE.insert([{"id": f"key {number}"} for number in range(10)]).run(conn)
+            TABLE.insert([{"id": f"key {number}", "text": "x" * 1000} for number in range(10)]).run(conn)
         driver = app_user.driver(server.port)
         for number in range(5):
             driver.ask(encode(TABLE.get(f"key {number}")), 1)

@@ -24,7 +24,10 @@ from rewinddb.reql.stored_tables import StoredTable, has_constant_name
 from rewinddb.reql.traffic import TableCounters
 
 PointGet = Callable[[World, str, list[Any]], bytes | DeferredRead | None]
-"""(world, user, the query's literals) -> the row's JSON or `null`; None to fall back to the general path."""
+"""(world, user, the query's literals) -> the row's JSON or `null`; None to fall back to the general path.
+
+It appends the encoded key to the literals, which are cached with the query's text.
+"""
 
 _PLAIN_KEYS: Final = (str, int, float)
 
@@ -45,8 +48,7 @@ def compile_point_get(root: Node) -> PointGet | None:
     def point_get(world: World, user: str, parameters: list[Any]) -> bytes | DeferredRead | None:
         nonlocal catalog, revision, traffic, table_id
         data = world.data
-        key = parameters[at]
-        if key.__class__ not in _PLAIN_KEYS or not data.can_read(data.newest_soft[0]):
+        if not data.can_read(data.newest_soft[0]):
             return None
         if catalog is not data.catalog or revision != catalog.revision or user not in readers:
             source = _source(find, world, user)
@@ -58,7 +60,11 @@ def compile_point_get(root: Node) -> PointGet | None:
             catalog, revision = data.catalog, data.catalog.revision
             traffic, table_id = source.traffic, source.table.table_id
         try:
-            key = primary_key_bytes(key)
+            key = parameters[-1]
+            if key.__class__ is not bytes:  # which no datum is
+                if parameters[at].__class__ not in _PLAIN_KEYS:
+                    return None
+                parameters.append(key := primary_key_bytes(parameters[at]))
             if world.disk.is_slow and (load := world.disk.plan_get(table_id, key)) is not None:
                 return read_after(load, partial(_get_loaded, data, revision, traffic, table_id, key))
             row = data.get(table_id, key)

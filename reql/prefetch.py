@@ -1,7 +1,8 @@
 """Suspends a query until the data that it is about to read is cached, so that other queries do not wait for the disk.
 
 Call these functions before the read, where other queries may run, and only if `env.world.disk.is_slow` (for one row)
-or `is_cold` (for many). They never change what a read returns.
+or `is_cold` (for many). They never change what a read returns: if the table or index is dropped meanwhile, the
+read raises.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from rewinddb.model.errors import Overloaded, ReqlOpFailedError
+from rewinddb.model.errors import Overloaded
 from rewinddb.reql.disk import Load, ScanChunk
 from rewinddb.reql.no_fibers import ATOMIC, NoFiber
 
@@ -30,12 +31,12 @@ def prefetch_rows(env: Env, table: Table, keys: Sequence[bytes]) -> None:
     """Prefetches rows for `env.data.get` or `get_many`."""
     if _reads_live_files(env):
         is_view = env.data is not env.world.data
-        _wait(env, table, env.world.disk.plan_rows(table.table_id, keys, is_view, is_write=False, query=env))
+        _wait(env, env.world.disk.plan_rows(table.table_id, keys, is_view, is_write=False, query=env))
 
 
 def prefetch_old_rows(env: Env, table: Table, keys: Sequence[bytes]) -> None:
     """Prefetches the rows that a write replaces, which are not read from a view unless the query is atomic."""
-    _wait(env, table, env.world.disk.plan_rows(table.table_id, keys, env.is_atomic, is_write=True, query=env))
+    _wait(env, env.world.disk.plan_rows(table.table_id, keys, env.is_atomic, is_write=True, query=env))
 
 
 def prefetch_scan(env: Env, table: Table, chunk: ScanChunk, with_rows: bool = False) -> None:
@@ -43,12 +44,9 @@ def prefetch_scan(env: Env, table: Table, chunk: ScanChunk, with_rows: bool = Fa
     if not _reads_live_files(env):
         return
     disk = env.world.disk
-    was_ready = chunk.index_id and env.data.index_ready(chunk.index_id)
-    _wait(env, table, disk.plan_scan(table.table_id, chunk))
+    _wait(env, disk.plan_scan(table.table_id, chunk))
     if with_rows:
         prefetch_rows(env, table, disk.primary_keys(chunk))
-    if was_ready and not env.data.index_ready(chunk.index_id):
-        raise ReqlOpFailedError(f"An index of table `{table.name}` was dropped while it was being read.")
 
 
 def _reads_live_files(env: Env) -> bool:
@@ -56,12 +54,9 @@ def _reads_live_files(env: Env) -> bool:
     return "at" not in env.options and "view" not in env.options
 
 
-def _wait(env: Env, table: Table, load: Load | None) -> None:
+def _wait(env: Env, load: Load | None) -> None:
     if load is None or env.fibers is ATOMIC:
         return
     if isinstance(env.fibers, NoFiber):
         raise NeedsDisk(load)
-    existed = table.table_id in env.world.data.catalog.tables
     env.fibers.wait_for(load)
-    if existed and table.table_id not in env.world.data.catalog.tables:  # its rows would look absent
-        raise ReqlOpFailedError(f"Table `{table.name}` was dropped while it was being read.")

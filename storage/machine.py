@@ -129,6 +129,7 @@ class Machine:
         self.watched: set[int] = set() if watched is None else watched
         self.index_function = index_function
         self.between_steps: Callable[[], object] | None = None  # called about every half millisecond
+        self.on_switch: Callable[[], object] = lambda: None  # called once `engine` is another one
         self.time_slice_s = time_slice_s
         self.catalog = Catalog()
         self.dropped: dict[bytes, int] = {}  # row counts by dropped key prefix; whoever frees their space clears it
@@ -177,6 +178,7 @@ class Machine:
         self.store.switch(engine)
         self._load(engine)
         self._proposed.clear()
+        self.on_switch()
         return old
 
     @property

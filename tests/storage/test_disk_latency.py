@@ -1,6 +1,14 @@
 """When cache misses move to threads, and when they return."""
 
-from rewinddb.storage.disk_latency import EXAMINED_READS, FAST_STREAK, HOLD_FACTOR, QUIET_S, DiskLatency
+from rewinddb.storage.disk_latency import (
+    DEPTH_SAMPLES,
+    EXAMINED_READS,
+    FAST_STREAK,
+    GET_CPU_S,
+    HOLD_FACTOR,
+    QUIET_S,
+    DiskLatency,
+)
 
 
 class Thread:
@@ -65,3 +73,11 @@ def test_checks_end_when_nothing_is_missed():
         thread.prefetch(missed, 0.002)
         thread.latency.tick()
         assert thread.latency.is_slow == is_slow
+
+
+def test_depth_follows_the_latency_and_ignores_waits_for_the_interpreter():
+    thread = Thread()
+    for depth in (20, 3):
+        thread.prefetch(DEPTH_SAMPLES // 2, depth * GET_CPU_S)
+        thread.prefetch(DEPTH_SAMPLES // 2, 0.05)
+        assert thread.latency.depth == depth

@@ -3,7 +3,7 @@
 import threading
 from queue import SimpleQueue
 
-from rewinddb.storage.read_threads import ReadThreads
+from rewinddb.storage.read_threads import MIN_RESUMED, ReadThreads
 
 
 def results_of(threads, jobs):
@@ -32,3 +32,14 @@ def test_jobs_run_although_no_thread_can_be_started(monkeypatch):
 
     monkeypatch.setattr(threading.Thread, "start", refuse)
     assert results_of(ReadThreads(4), [lambda: 1, lambda: 2]) == [1, 2]
+
+
+def test_queries_resume_in_order_and_a_few_per_loop_iteration():
+    threads, calls, resumed = ReadThreads(1), SimpleQueue(), []
+    continuations = [lambda number=number: resumed.append(number) for number in range(3 * MIN_RESUMED)]
+    threads.submit(lambda: None, calls.put, lambda _: list(map(threads.resume, continuations)))
+    for iteration in (1, 2, 3):
+        calls.get(timeout=60)()
+        assert resumed == list(range(iteration * MIN_RESUMED))
+    threads.close()
+    assert calls.empty()

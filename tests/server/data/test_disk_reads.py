@@ -4,21 +4,25 @@ import queue
 import random
 import shutil
 from pathlib import Path
+from types import SimpleNamespace
 
 import orjson
 import pytest
 from rethinkdb import r
+from rethinkdb.ast import ReQLEncoder
 from twisted.internet.task import Clock
 
 from rewinddb.consensus.messages import Entry, EntryKind
-from rewinddb.model.effect import DELETE_ROW, Kind, encode
-from rewinddb.model.errors import Overloaded, ReqlOpFailedError
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind, encode
+from rewinddb.model.errors import Overloaded, ReqlOpFailedError, ReqlPermissionError
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.proxy.fibers import FiberPool
+from rewinddb.proxy.query_start import QueryEntryPoint
 from rewinddb.reql.index_functions import index_function
 from rewinddb.server.data.disk_reads import WARM_PERIOD_TICKS, DiskReads, PrefetchingMachine
 from rewinddb.server.data.index_building import IndexBuildScheduler
 from rewinddb.storage.machine import Machine
+from rewinddb.storage.read_threads import ReadThreads
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
 from tests.reql.conftest import SmallWorld
@@ -54,6 +58,32 @@ def files(tmp_path_factory):
     return directory
 
 
+class Driver(QueryEntryPoint):
+    """Starts queries as a connection does. An outcome is a list that receives the result or the error."""
+
+    def __init__(self, server):
+        super().__init__(server.world.evaluator, server.fibers)
+        self.world = server.world
+        self.fiber_count = 0
+
+    def send(self, query, user="admin"):
+        self.outcome = outcome = []
+        text = self.start(1, ReQLEncoder().encode([1, query, {}]).encode(), self.world.context(user, True))
+        if text is not None:
+            outcome.append(orjson.loads(text))
+        return outcome
+
+    def _adopt(self, token, body, context):
+        return SimpleNamespace(body=body, context=context, outcome=self.outcome, fiber=None)
+
+    def _evaluate(self, query):
+        self.fiber_count += 1
+        return self.world.evaluator.start(query.body, query.context)
+
+    def _answered(self, query, answer, error):
+        query.outcome.append(error or orjson.loads(answer.items[0]))
+
+
 class ColdServer:
     """Runs queries in fibers on a copy of `files`, with nothing cached."""
 
@@ -64,6 +94,7 @@ class ColdServer:
         self.world = SmallWorld(self.machine, fibers=self.fibers)
         self.calls = queue.SimpleQueue()
         self.table_id = next(iter(self.machine.catalog.tables))
+        self.driver = Driver(self)
         if is_slow:
             self.world.disk = self.disk = DiskReads(self.machine, self.calls.put)
             self.machine.engine.latency.assume_slow(3600)
@@ -86,6 +117,27 @@ class ColdServer:
         outcome = self.start(query)
         self.serve_until(lambda: outcome)
         return outcome[0]
+
+    def ask(self, query, user="admin"):
+        outcome = self.driver.send(query, user)
+        self.serve_until(lambda: outcome)
+        return outcome[0]
+
+    def hold_loads(self, monkeypatch):
+        """Makes loads report their end only when the test calls the functions in the returned list."""
+        ended, prefetcher = [], self.machine.engine.prefetcher
+
+        def held(start):
+            def load(*arguments):
+                reported = []
+                start(*arguments[:-1], lambda: reported.append(True))
+                ended.append(lambda: (self.serve_until(lambda: reported), arguments[-1]()))
+
+            return load
+
+        for name in ("load_keys", "start"):
+            monkeypatch.setattr(prefetcher, name, held(getattr(prefetcher, name)))
+        return ended
 
 
 @pytest.fixture
@@ -163,9 +215,7 @@ def test_scans_of_a_table_are_checked_unless_it_had_only_hits_for_a_period(cold)
 def test_queries_on_a_row_keep_their_order_whichever_load_ends_first(cold, monkeypatch, seed):
     server, rng = cold(), random.Random(seed)
     expected = {key: [] for key in SCATTERED[:6]}
-    outcomes, reads, loads = [], [], []
-    start = server.machine.engine.prefetcher.start
-    monkeypatch.setattr(server.machine.engine.prefetcher, "start", lambda *load: loads.append(load))
+    outcomes, reads, loads = [], [], server.hold_loads(monkeypatch)
     for number in range(40):
         key, other = rng.sample(sorted(expected), 2)
         if number % 4 == 0:
@@ -177,12 +227,8 @@ def test_queries_on_a_row_keep_their_order_whichever_load_ends_first(cold, monke
             outcomes.append(server.start(table.get(key).update({"seen": r.row["seen"].default([]).append(number)})))
         expected[key].append(number)
         reads.append((server.start(table.get(key)["seen"]), number))
-    rng.shuffle(loads)
-    for load in loads:
-        ended = []
-        start(*load[:2], lambda ended=ended: ended.append(True))
-        server.serve_until(lambda ended=ended: ended)
-        load[2]()
+    while loads:
+        loads.pop(rng.randrange(len(loads)))()
     server.serve_until(lambda: all(outcomes) and all(outcome for outcome, _ in reads))
     assert {key: server.run(table.get(key)["seen"].default([])) for key in expected} == expected
     assert all(number in outcome[0] for outcome, number in reads)
@@ -195,6 +241,103 @@ def test_table_that_is_dropped_during_a_load_does_not_look_empty(cold, query):
     server.world.apply((Kind.DROP_TABLE, server.table_id))
     server.serve_until(lambda: outcome)
     assert outcome[0].check(ReqlOpFailedError)
+
+
+INLINE_READS = {
+    "get": table.get,
+    "field": lambda key: table.get(key)["group"],
+    "lookup": lambda key: table.get_all(key % 400, index="group")["id"].coerce_to("array"),
+}
+
+
+def compiled(server, name, user="admin"):
+    """A read of uncached rows whose shape the server knows."""
+    server.ask(INLINE_READS[name](1), user)
+    server.driver.fiber_count = 0
+    return INLINE_READS[name](700)
+
+
+@pytest.mark.parametrize("name", INLINE_READS)
+def test_short_read_waits_for_the_disk_without_a_fiber(cold, name):
+    server = cold()
+    query = compiled(server, name)
+    expected = cold(is_slow=False).ask(query)
+    before = read_bytes()
+    assert server.ask(query) == expected
+    assert read_bytes() - before < BLOCK_BYTES // 2 and server.driver.fiber_count == 0
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+@pytest.mark.parametrize("name", INLINE_READS)
+def test_short_read_fails_if_its_table_goes_during_the_load(cold, name, is_replaced):
+    server = cold()
+    outcome = server.driver.send(compiled(server, name))
+    server.world.apply((Kind.DROP_TABLE, server.table_id))
+    if is_replaced:
+        server.world.make_table("t", [{"id": 700, "group": 0}])
+    server.serve_until(lambda: outcome)
+    assert isinstance(outcome[0], ReqlOpFailedError)
+
+
+@pytest.mark.parametrize("name", INLINE_READS)
+def test_short_read_fails_if_its_permission_is_revoked_during_the_load(cold, name):
+    server = cold()
+    server.run(r.db("rethinkdb").table("users").insert({"id": "ann", "password": False}))
+    server.run(r.grant("ann", {"read": True}))
+    outcome = server.driver.send(compiled(server, name, "ann"), "ann")
+    assert server.start(r.grant("ann", {"read": False})) and not outcome
+    server.serve_until(lambda: outcome)
+    assert isinstance(outcome[0], ReqlPermissionError)
+
+
+@pytest.mark.parametrize("name", INLINE_READS)
+def test_short_read_is_not_answered_inline_once_the_lease_has_expired(cold, name):
+    server = cold()
+    outcome = server.driver.send(compiled(server, name))
+    server.world.log.has_lease = False
+    server.serve_until(lambda: outcome)
+    assert server.driver.fiber_count == 1
+
+
+def test_row_that_is_written_during_its_load_is_not_cached_in_its_old_version(cold):
+    server = cold()
+    outcome = server.driver.send(compiled(server, "get"))
+    server.calls.get_nowait()()  # starts the job
+    deliver = server.calls.get(timeout=60)  # the thread has read the old row
+    server.world.apply((PUT_ROW, server.table_id, primary_key_bytes(700), b'{"id":700}'))
+    deliver()
+    server.serve_until(lambda: outcome)
+    assert outcome == [{"id": 700}] == [server.ask(table.get(700))]
+
+
+@pytest.mark.parametrize("name", ["get", "field"])
+def test_read_does_not_see_a_write_that_was_sent_after_it(cold, monkeypatch, name):
+    server = cold()
+    query, loads = compiled(server, name), server.hold_loads(monkeypatch)
+    expected = cold(is_slow=False).ask(query)
+    read, written = server.driver.send(query), server.driver.send(table.get(700).update({"group": -1}))
+    while loads:
+        loads.pop()()
+    assert read == [expected] and written[0]["replaced"] == 1
+
+
+def test_gets_of_one_loop_iteration_share_their_threads(cold, monkeypatch):
+    server, jobs = cold(), []
+    compiled(server, "get")
+    submit = ReadThreads.submit
+    monkeypatch.setattr(ReadThreads, "submit", lambda *arguments: jobs.append(submit(*arguments)))
+    server.machine.engine.latency.depth = 2
+    outcomes = [server.driver.send(table.get(key)) for key in SCATTERED]
+    server.serve_until(lambda: all(outcomes))
+    assert [outcome[0]["id"] for outcome in outcomes] == SCATTERED and len(jobs) == 2
+
+
+def test_new_engine_is_prefetched_at_once(cold, files, tmp_path):
+    server = cold()
+    server.machine.switch(RocksEngine(shutil.copytree(files, tmp_path / "next"), SETTINGS)).close()
+    before = read_bytes()
+    assert server.run(table.get(700)["id"]) == 700
+    assert read_bytes() - before < BLOCK_BYTES // 2
 
 
 def test_index_build_reads_in_threads(cold):
@@ -223,13 +366,13 @@ class Log:
 
 def test_follower_loads_the_old_rows_of_later_entries_together(cold, monkeypatch):
     server, loads, ended = cold(), [], []
-    start = server.machine.engine.prefetcher.start
+    start = server.machine.engine.prefetcher.load_keys
 
-    def counted(jobs, soon, done):
-        loads.append(jobs)
-        start(jobs, soon, lambda: ended.append(done()))
+    def counted(keys, keeps, soon, done):
+        loads.append(keys)
+        start(keys, keeps, soon, lambda: ended.append(done()))
 
-    monkeypatch.setattr(server.machine.engine.prefetcher, "start", counted)
+    monkeypatch.setattr(server.machine.engine.prefetcher, "load_keys", counted)
     payloads = [encode([(DELETE_ROW, server.table_id, primary_key_bytes(key))], 0) for key in SCATTERED]
     log = Log(server.machine.applied_index + 1, payloads)
     follower = PrefetchingMachine(server.machine, server.disk, log, lambda: False)
