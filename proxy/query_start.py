@@ -6,7 +6,7 @@ fiber. Only then is it visible to the rest of the server.
     start ──► try_inline ──► the result as JSON                       most queries; never registered
                   │
                   ├──► a write that waits for the log ──► adopt ──► promise ──► answered
-                  ├──► a read that waits for the disk or its read index ──► adopt ──► promise ──► answered, or run in a fiber
+                  ├──► a read that waits (disk, read index) ──► adopt ──► promise ──► answered, or run in a fiber
                   └──► None ──► adopt ──► run in a fiber ──► answered, or a promise, then answered
 """
 

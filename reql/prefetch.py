@@ -31,7 +31,7 @@ def prefetch_rows(env: Env, table: Table, keys: Sequence[bytes]) -> None:
     """Prefetches rows for `env.data.get` or `get_many`."""
     if _reads_live_files(env):
         is_view = env.data is not env.world.data
-        _wait(env, env.world.disk.plan_rows(table.table_id, keys, is_view, is_write=False, query=env))
+        _wait_to_read(env, table, env.world.disk.plan_rows(table.table_id, keys, is_view, is_write=False, query=env))
 
 
 def prefetch_old_rows(env: Env, table: Table, keys: Sequence[bytes]) -> None:
@@ -44,7 +44,7 @@ def prefetch_scan(env: Env, table: Table, chunk: ScanChunk, with_rows: bool = Fa
     if not _reads_live_files(env):
         return
     disk = env.world.disk
-    _wait(env, disk.plan_scan(table.table_id, chunk))
+    _wait_to_read(env, table, disk.plan_scan(table.table_id, chunk))
     if with_rows:
         prefetch_rows(env, table, disk.primary_keys(chunk))
 
@@ -52,6 +52,12 @@ def prefetch_scan(env: Env, table: Table, chunk: ScanChunk, with_rows: bool = Fa
 def _reads_live_files(env: Env) -> bool:
     """The past and long-lived views have files of their own."""
     return "at" not in env.options and "view" not in env.options
+
+
+def _wait_to_read(env: Env, table: Table, load: Load | None) -> None:
+    _wait(env, load)
+    if load is not None and env.permissions is not None:  # it may have been revoked meanwhile
+        env.permissions.require("read", table.database, table.uuid)
 
 
 def _wait(env: Env, load: Load | None) -> None:

@@ -43,7 +43,7 @@ def forward_probes(cursor: Any, low: bytes, high: bytes, limit: int, is_uncached
 
 
 def _guesses(seen: Sequence[bytes], seen_count: int, left_count: int, stride: int, high: bytes) -> list[bytes]:
-    """Probes for every `stride`th of the next keys. Unless the keys are evenly spaced, the reach grows with the scan."""
+    """Probes for every `stride`th of the next keys. For unevenly spaced keys, the reach starts small."""
     width = max(map(len, seen))
     numbers = [_number(key, width) for key in seen]
     steps = [after - before for before, after in pairwise(numbers)]

@@ -246,7 +246,7 @@ def test_table_that_is_dropped_during_a_load_does_not_look_empty(cold, query):
 INLINE_READS = {
     "get": table.get,
     "field": lambda key: table.get(key)["group"],
-    "lookup": lambda key: table.get_all(key % 400, index="group")["id"].coerce_to("array"),
+    "lookup": lambda key: table.get_all(key % 400, index="group").nth(0)["id"],
 }
 
 
@@ -285,6 +285,16 @@ def test_short_read_fails_if_its_permission_is_revoked_during_the_load(cold, nam
     server.run(r.db("rethinkdb").table("users").insert({"id": "ann", "password": False}))
     server.run(r.grant("ann", {"read": True}))
     outcome = server.driver.send(compiled(server, name, "ann"), "ann")
+    assert server.start(r.grant("ann", {"read": False})) and not outcome
+    server.serve_until(lambda: outcome)
+    assert isinstance(outcome[0], ReqlPermissionError)
+
+
+def test_scan_fails_if_its_permission_is_revoked_during_the_load(cold):
+    server = cold()
+    server.run(r.db("rethinkdb").table("users").insert({"id": "ann", "password": False}))
+    server.run(r.grant("ann", {"read": True}))
+    outcome = server.driver.send(table.between(700, 703), "ann")
     assert server.start(r.grant("ann", {"read": False})) and not outcome
     server.serve_until(lambda: outcome)
     assert isinstance(outcome[0], ReqlPermissionError)
