@@ -14,6 +14,7 @@ import orjson
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlCompileError, ReqlError, ReqlQueryLogicError
+from rewinddb.model.exact_bytes import compact_copy
 from rewinddb.model.json_size import CHECK_JSON_SIZE
 from rewinddb.model.origin import WritingQuery
 from rewinddb.reql import terms as _terms  # noqa: F401  (fills the registry
@@ -25,6 +26,7 @@ from rewinddb.reql.compiler import Compiler
 from rewinddb.reql.env import Env, World
 from rewinddb.reql.feeds.cursor import FeedCursor
 from rewinddb.reql.feeds.row_feeds import is_shareable, projection_of
+from rewinddb.reql.get_templates import GetTemplates
 from rewinddb.reql.historical_permissions import HistoricalPermissions
 from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import Node, convert_at_path
@@ -206,6 +208,7 @@ class ReqlEvaluator:
         self._shapes: dict[ShapeKey, CompiledQuery] = {}
         self._cache: dict[bytes, tuple[CompiledQuery, list[Any]]] = {}  # short queries by their bytes, to skip parsing
         self._old_cache: dict[bytes, tuple[CompiledQuery, list[Any]]] = {}
+        self._templates = GetTemplates(self._parse_known)
         self._queries: dict[tuple[str, str], dict[str, WritingQuery]] = {}  # write origins, by client and text
         self._order = NoreplyOrder()
         # reused by `run` after a failed inline attempt
@@ -334,17 +337,20 @@ class ReqlEvaluator:
 
     def _find_compiled(self, body: bytes) -> tuple[CompiledQuery, list[Any]] | None:
         """Like `_parse_and_compile`, but returns None unless the shape is already compiled."""
+        if len(body) > MAX_CACHED_QUERY_BYTES:
+            return self._parse_known(body)
+        parsed = self._templates.parse(body)
+        if parsed is not None:
+            self._cache_query(body, parsed)
+        return parsed
+
+    def _parse_known(self, body: bytes) -> tuple[CompiledQuery, list[Any]] | None:
         try:
             key, parameters = lift(parse_query(body))
         except ReqlError:
             return None
         shape = None if key is None else self._shapes.get(key)
-        if shape is None:
-            return None
-        parsed = shape, parameters
-        if len(body) <= MAX_CACHED_QUERY_BYTES:
-            self._cache_query(body, parsed)
-        return parsed
+        return None if shape is None else (shape, parameters)
 
     def _promote(self, body: bytes) -> tuple[CompiledQuery, list[Any]] | None:
         """Finds a query in the older generation, and moves it to the young one."""
@@ -370,7 +376,7 @@ class ReqlEvaluator:
     def _cache_shape(self, key: ShapeKey, shape: CompiledQuery) -> None:
         if len(self._shapes) >= MAX_SHAPES:
             del self._shapes[next(iter(self._shapes))]
-        self._shapes[key] = shape
+        self._shapes[key[0], compact_copy(key[1])] = shape
 
     def _run(
         self,
