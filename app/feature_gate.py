@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from rewinddb.conf.settings import Features
 from rewinddb.migration.replication.ownership import OWNED, ROLLING_BACK, is_in_state
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.constraints import features_in_use
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.features_in_use import features_in_use
 from rewinddb.model.issue import Issue
 from rewinddb.server.cluster.members import current_members, read_members
 

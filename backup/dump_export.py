@@ -20,7 +20,7 @@ from rewinddb.backup.recovery.definitions import check_definitions
 from rewinddb.backup.recovery.gap_report import format_gaps, resolve_target_time
 from rewinddb.backup.recovery.rebuild import TableSubset, rebuild
 from rewinddb.backup.recovery.restore_plan import RestorePlan
-from rewinddb.backup.recovery.target_scan import TableDefinition, scan_to_target, select_tables
+from rewinddb.backup.recovery.target_scan import PastTable, scan_to_target, select_tables
 from rewinddb.backup.vaults.replication_gaps import GapReport
 from rewinddb.dump.archive_format import CONTENTS, MANIFEST, DumpContents, DumpManifest, encode_info, encode_member
 from rewinddb.dump.codec import get_codec
@@ -29,8 +29,7 @@ from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.tar_writer import TarWriter
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.selection import TableName
-from rewinddb.model.table_definition import TableDefinition as Definition
-from rewinddb.model.table_definition import dumped_fields
+from rewinddb.model.table_definition import TableDefinition, dumped_fields
 from rewinddb.reql import terms as _terms  # noqa: F401  (registers the ReQL terms)
 from rewinddb.reql.terms.indexes import index_status_row, write_hook_row
 from rewinddb.server import VERSION
@@ -87,7 +86,7 @@ def export(
     source = planned.source
     surveyed = scan_to_target(source)
     tables = select_tables(surveyed, options.names)
-    check_definitions([TableDefinition.of(surveyed.state.catalog, table) for table in tables])
+    check_definitions([PastTable.of(surveyed.state.catalog, table) for table in tables])
     names = {table.table_id: str(surveyed.table_name(table)) for table in tables}
     gaps = format_gaps(
         surveyed.state.replication_gaps, names, resolve_target_time(planned, surveyed.state, source.read)
@@ -175,7 +174,7 @@ def encode_table_info(catalog: Catalog, rebuilt: RebuiltTable) -> bytes:
         "type": "TABLE",
     }
     indexes = [index_status_row(table, table.indexes[name]) for name in sorted(table.indexes)]
-    settings = dumped_fields(Definition.of(table).config_fields())
+    settings = dumped_fields(TableDefinition.of(table).config_fields())
     return encode_info(info, indexes, write_hook_row(table.write_hook), settings)
 
 

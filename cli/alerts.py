@@ -11,7 +11,7 @@ import click
 
 from rewinddb.cli.admin_client import AdminClient, Row, without_none
 from rewinddb.cli.click_classes import SectionedGroup
-from rewinddb.cli.options import client_options, file_option, pop_connection_params
+from rewinddb.cli.options import client_options, file_option, pop_connection_params, same_server
 from rewinddb.cli.output import EXIT_CODES, Output
 from rewinddb.cli.row_commands import add_remove_command, add_update_command
 from rewinddb.model.errors import BadSetting
@@ -62,7 +62,7 @@ def add(name: str, url: str | None, url_file: str | None, routing_key_file: str 
             "critical_only": flags["critical_only"] or None,
         }
         client.insert(TARGETS_TABLE, without_none(row))
-        added = f"alert target {name} added; `rewinddb alerts test {name}` sends a test message"
+        added = f"alert target {name} added; `{same_server('alerts', 'test', name)}` sends a test message"
         output.done([added], client.row_by_name(TARGETS_TABLE, name))
 
 

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import csv
 import re
+import shlex
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import click
+from click.core import ParameterSource
 
 from rewinddb.cli.click_classes import GENERAL, SERVER, PathArgument, SectionOption
 from rewinddb.control_groups import core_count
@@ -130,6 +132,19 @@ def pop_connection_params(flags: dict[str, Any]) -> ConnectionParams:
     if flags.pop("ask_password") and password is None:
         password = click.prompt(f"Password for `{user}`", hide_input=True, err=True)
     return ConnectionParams(host, port, user, password, flags.pop("tls_cert"))
+
+
+def same_server(*words: object) -> str:
+    """Formats a command for the user to paste, with the connection options that the current one was given."""
+    context, options = click.get_current_context(silent=True), []
+    for param in () if context is None else context.command.params:
+        assert context is not None and param.name is not None
+        is_given = context.get_parameter_source(param.name) == ParameterSource.COMMANDLINE
+        if is_given and getattr(param, "section", None) == SERVER:
+            value = context.params[param.name]
+            options += [param.opts[0]] if value is True else [param.opts[0], str(value)]
+    end = words.index("--") if "--" in words else len(words)
+    return shlex.join(["rewinddb", *map(str, words[:end]), *options, *map(str, words[end:])])
 
 
 def pop_load_options(flags: dict[str, Any]) -> dict[str, Any]:

@@ -18,7 +18,7 @@ import click
 from rewinddb.cli.admin_client import POLL_INTERVAL_S, PROGRESS_STEPS, AdminClient, Row, system_table, without_none
 from rewinddb.cli.click_classes import SectionedCommand
 from rewinddb.cli.cutover import CUTOVER, FINISH, ROLLBACK, cutover_options, run_cutover_action
-from rewinddb.cli.options import client_options, export_option, file_option, pop_connection_params
+from rewinddb.cli.options import client_options, export_option, file_option, pop_connection_params, same_server
 from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, EXIT_OK, Output
 from rewinddb.dump.driver_client import r
 from rewinddb.migration.replication.worker.address import EXAMPLE, parse_address
@@ -182,7 +182,7 @@ def _stop(client: AdminClient, output: Output) -> NoReturn:
     urls = [source["url"] for source in sources]
     lines = [
         f"Replication from {url} has stopped, and its tables here are writable. "
-        f"`rewinddb replicate {url} --replace` resumes it."
+        f"`{same_server('replicate', url, '--replace')}` resumes it."
         for url in urls
     ]
     output.done(lines or [NO_SOURCE], {"stopped": urls})

@@ -7,6 +7,7 @@ written; --dry-run stops there.
 from __future__ import annotations
 
 import json
+import shlex
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NoReturn
@@ -18,7 +19,14 @@ from rewinddb.backup.vaults.replication_gaps import format_gap_lines, gaps_field
 from rewinddb.cli.admin_client import AdminClient, Row, without_none
 from rewinddb.cli.click_classes import PathArgument, SectionedCommand
 from rewinddb.cli.dump import restore as restore_archive
-from rewinddb.cli.options import RECOVERY_TARGETS, client_options, import_option, pop_connection_params, rename_option
+from rewinddb.cli.options import (
+    RECOVERY_TARGETS,
+    client_options,
+    import_option,
+    pop_connection_params,
+    rename_option,
+    same_server,
+)
 from rewinddb.cli.output import EXIT_CODES, Output, RestoreProgressBar, format_missing_keys, format_rate, parse_key
 from rewinddb.cli.vault_arguments import (
     VaultArguments,
@@ -124,7 +132,9 @@ def undrop(name: str, only_list: bool, drop: int | None, renames: tuple[str, ...
             list_drops(output, server, dropped)
         request = {"replace": flags["replace"], "dry_run": flags["dry_run"], "as": _parse_renames(renames)}
         if drop is None:
-            output.notice(f"Using the newest drop of {dropped}. `rewinddb undrop {dropped} --list` shows all.")
+            output.notice(
+                f"Using the newest drop of {dropped}. `{same_server('undrop', dropped, '--list')}` shows all."
+            )
             request["undrop"] = name
         else:
             request |= {"to": f"before-drop:{dropped}@{drop}", "database" if dropped.table is None else "table": name}
@@ -242,6 +252,9 @@ def _report_new_cluster(
     for line in (*warnings, *superseded, *paused_notices(state.catalog)):
         output.warn(line)
     next_vault = cluster_location(vault_url, cluster.cluster_id)
+    add_vault = shlex.join(
+        ["rewinddb", "vault", "add", "main" if vault_args.is_url else str(vault_args.vault), next_vault]
+    )
     names = sorted(map(state.catalog.name_of, state.catalog.tables.values()))
     lines = [
         f"{plural(state.rows, 'row')} in {plural(cluster.tables, 'table')} as of log index {state.log_index} "
@@ -250,9 +263,8 @@ def _report_new_cluster(
         *([f"{plural(built.count, 'index', 'indexes')} built in {built.seconds:.2f} seconds"] if built.count else []),
         *([f"Restored: {', '.join(names)}"] if warnings else []),
         *format_gap_lines(gaps),
-        f"Start it with: rewinddb serve --data-dir {data_dir}",
-        "It has no vault yet. To continue backups next to the old ones: "
-        f"rewinddb vault add {'main' if vault_args.is_url else vault_args.vault} {next_vault}{vault_args.as_flags()}",
+        f"Start it with: rewinddb serve --data-dir {shlex.quote(str(data_dir))}",
+        f"It has no vault yet. To continue backups next to the old ones: {add_vault}{vault_args.as_flags()}",
         "restore successful",
     ]
     document = {

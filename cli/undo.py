@@ -17,7 +17,7 @@ import click
 
 from rewinddb.cli.admin_client import AdminClient, Row, system_table, without_none
 from rewinddb.cli.click_classes import PathArgument, SectionedCommand
-from rewinddb.cli.options import client_options, pop_connection_params
+from rewinddb.cli.options import client_options, pop_connection_params, same_server
 from rewinddb.cli.output import EXIT_CODES, Output, format_table, format_timestamp, parse_key, truncate
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import plural
@@ -95,7 +95,7 @@ def cancellation_hint(row: Row) -> str:
         return "Nothing was changed."
     if row["into"]:
         return f"{row['into']} may hold some of the rows. Nothing else was changed."
-    redo = f"; `rewinddb undo {row['undo']}` reverses what was done" if row["undo"] else ""
+    redo = f"; `{same_server('undo', row['undo'])}` reverses what was done" if row["undo"] else ""
     return f"Rows that were already reverted stay so. The same command reverts the rest{redo}."
 
 
@@ -114,6 +114,9 @@ def format_undo(row: Row) -> Iterator[str]:
         yield f"{_count(rows, 'row')} skipped because {table} was dropped. `rewinddb undrop` restores it."
     if kept := row.get("kept"):
         yield _format_kept(kept, row["more_kept"])
+    for field, rows in row.get("counters", {}).items():
+        yield f"{_count(rows, 'row')} not reverted in `{field}`, because later writes returned it to its old value."
+        yield f"If it is a counter, `--delta {shlex.quote(field)}` subtracts the query's change."
     duplicates = {field: rows for field, rows in row["in_conflict"].items() if field.startswith(UNIQUE_FIELD)}
     if changed := {field: rows for field, rows in row["in_conflict"].items() if field not in duplicates}:
         yield from ("", "Conflicts (changed by later writes, and not reverted):", "")
@@ -125,7 +128,7 @@ def format_undo(row: Row) -> Iterator[str]:
     if row["into"] and not row["dry_run"]:
         yield from ("", f"{row['into']} has the reverted rows. Nothing else was changed.", *row["opened"])
     elif row["undo"] and any(row[counter] for counter in OUTCOMES):
-        yield from ("", f"To reverse this: rewinddb undo {row['undo']}")
+        yield from ("", f"To reverse this: {same_server('undo', row['undo'])}")
 
 
 def _format_duplicates(counts: dict[str, int], conflicts: list[Row]) -> Iterator[str]:

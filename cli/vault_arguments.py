@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -80,7 +81,9 @@ class VaultArguments:
     def as_flags(self) -> str:
         """Formats the secret files as options of `vault add`."""
         files = {"key-file": self.key, "passphrase-file": self.passphrase_file, "options-file": self.options}
-        return "".join(f" --{name} {file.absolute()}" for name, file in files.items() if file is not None)
+        return "".join(
+            f" --{name} {shlex.quote(str(file.absolute()))}" for name, file in files.items() if file is not None
+        )
 
     def access(self) -> VaultAccess:
         """Returns the settings of a vault given by URL. Raises BadSetting for a name."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from operator import itemgetter
 from typing import Any, Final, NoReturn
 
@@ -9,7 +10,7 @@ import click
 
 from rewinddb.cli.admin_client import AdminClient, Row
 from rewinddb.cli.click_classes import SectionedCommand
-from rewinddb.cli.options import RECOVERY_TARGETS, client_options, pop_connection_params
+from rewinddb.cli.options import RECOVERY_TARGETS, client_options, pop_connection_params, same_server
 from rewinddb.cli.output import (
     EXIT_CODES,
     Output,
@@ -22,7 +23,7 @@ from rewinddb.cli.output import (
 )
 from rewinddb.dump.driver_client import ConnectionParams
 from rewinddb.model.catalog_changes import DATABASE, INDEX, TABLE, WRITE_HOOK
-from rewinddb.model.errors import BadSetting
+from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import plural
 from rewinddb.model.selection import TableName, parse_name
 
@@ -61,15 +62,31 @@ def writes(names: tuple[str, ...], since: str, until: str, key: str | None, **fl
             if len(names) != 1 or parse_name(names[0]).table is None:
                 raise BadSetting("--key needs exactly one table: name it as DB.TABLE.")
             request["key"] = parse_key(key)
-        result = client.lookup("writes", [since, until, request])
+        result = _read_writes(client, since, until, request)
         hint = [] if key is None or result["writes"] else string_key_hint(key)
         output.done(format_writes(result, terminal_width()) + hint, result)
+
+
+def _read_writes(client: AdminClient, since: str, until: str, request: Row) -> Row:
+    """Raises ToolFailed if the request names a table, database or user that is not known."""
+    result: Row = client.lookup("writes", [since, until, request])
+    if unknown := result.get("unknown"):
+        raise ToolFailed(
+            f"There is no {' and no '.join(unknown)}, and the log of that period does not mention it.",
+            "" if since == EPOCH else "If it was dropped before that, give an earlier --since.",
+        )
+    return result
+
+
+def _restore_command(hint: str) -> str:
+    """Directs a command that the server suggests to that server. A query stays as it is."""
+    return same_server(*shlex.split(hint)[1:]) if hint.startswith("rewinddb ") else hint
 
 
 def list_drops(output: Output, server: ConnectionParams, name: TableName) -> NoReturn:
     """Prints the drops of a table, or of a database and its tables, newest first."""
     with AdminClient(server) as client:
-        result = client.lookup("writes", [EPOCH, "latest", {"tables": [str(name)], "drops": True, "each": True}])
+        result = _read_writes(client, EPOCH, "latest", {"tables": [str(name)], "drops": True, "each": True})
     drops = [
         {
             "drop": change["log_index"],
@@ -81,7 +98,10 @@ def list_drops(output: Output, server: ConnectionParams, name: TableName) -> NoR
         for change in _restorable_drops(query)
     ]
     drops.sort(key=itemgetter("drop"), reverse=True)
-    rows = [(str(row["drop"]), format_timestamp(row["time"]), _format_origin(row), row["command"]) for row in drops]
+    rows = [
+        (str(row["drop"]), format_timestamp(row["time"]), _format_origin(row), _restore_command(row["command"]))
+        for row in drops
+    ]
     lines = format_table(DROP_COLUMNS, rows) if drops else [f"The log has no drop of {name}."]
     if result["more"]:
         lines.append(f"{plural(result['more'], 'older query is', 'older queries are')} not shown.")
@@ -104,7 +124,7 @@ def format_writes(result: Row, width: int | None) -> list[str]:
     for query, row in zip(queries, rows, strict=True):
         lines.append(row)
         for change in _restorable_drops(query):
-            lines.append(f"{indent}restore with: {change['bring_back']}")
+            lines.append(f"{indent}restore with: {_restore_command(change['bring_back'])}")
             if "bring_back_python" in change:
                 lines.append(f"{indent}or in Python: {change['bring_back_python']}")
     if result["more"]:

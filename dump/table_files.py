@@ -5,6 +5,7 @@ Suffixes are case-insensitive; `orders.csv.gz` is compressed CSV.
 
 from __future__ import annotations
 
+import shlex
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -40,7 +41,9 @@ def describe_file(path: Path, table: TableName, file_format: str | None) -> Tabl
     stem, by_name = _stem_and_format(path)
     if file_format is None and by_name is None:
         if ".tar" in path.suffixes or path.suffix.lower() in (".tgz", ".tzst"):
-            raise ToolFailed(f"{path.name} is an archive.", f"Load it with `rewinddb restore {path.name}`.")
+            raise ToolFailed(
+                f"{path.name} is an archive.", f"Load it with `rewinddb restore {shlex.quote(str(path))}`."
+            )
         if path.is_file():
             with path.open("rb") as raw:
                 open_decompressed(raw, path.name, is_archive=False)  # names a workbook, zip archive and the like

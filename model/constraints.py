@@ -20,8 +20,6 @@ from rewinddb.model.users import HISTORY, USERS
 
 UNIQUE: Final = "unique_indexes"  # the name of the option, and of the field of `table_config`
 EXPIRY: Final = "expiry"  # likewise
-EXPIRY_USER: Final = "(expiry)"  # the origin of its deletions in the log
-RESUME_HINT: Final = 'To resume it: `config().update({"expiry": {"paused": False}})`.'
 
 
 class Unique(msgspec.Struct, frozen=True):
@@ -109,33 +107,6 @@ def drop_index_effects(table: Table, index_id: int) -> list[Effect]:
     return [*constraints_of(table).moved(others).effects(table), (int(Kind.DROP_INDEX), table.table_id, index_id)]
 
 
-def pause_effects(tables: Iterable[Table]) -> list[Effect]:
-    """Pauses the expiry of those tables that have one."""
-    return [effect for table in tables for effect in constraints_of(table).paused().effects(table)]
-
-
-def config_fields(table: Table) -> dict[str, Any]:
-    """The fields of `table_config` for the constraints in use."""
-    constraints = constraints_of(table)
-    if constraints is NO_CONSTRAINTS:
-        return {}
-    indexes = indexes_by_id(table)
-    fields: dict[str, Any] = {}
-    if constraints.unique_indexes:
-        fields[UNIQUE] = sorted(indexes[index_id].name for index_id in constraints.unique)
-    if constraints.expiry is not None:
-        fields[EXPIRY] = {"index": indexes[constraints.expiry.index_id].name, "paused": constraints.expiry.paused}
-    return fields
-
-
-def expiry_field(table: Table) -> dict[str, Any]:
-    return {name: value for name, value in config_fields(table).items() if name == EXPIRY}
-
-
-def qualified_name(catalog: Catalog, table: Table) -> str:
-    return f"{catalog.databases_by_uuid[table.database].name}.{table.name}"
-
-
 def features_in_use(catalog: Catalog) -> list[str]:
     """The gated features that stored tables, erasures and users depend on."""
     found = [constraints_of(table) for table in catalog.tables.values()]
@@ -143,22 +114,3 @@ def features_in_use(catalog: Catalog) -> list[str]:
     uses[ERASURE] = bool(catalog.documents(ERASURE_LIST.name))
     uses[HISTORY_PERMISSION] = any(user.permissions.denies_anywhere(HISTORY) for user in USERS.all(catalog).values())
     return [feature for feature, is_used in uses.items() if is_used]
-
-
-def paused_notice(table_name: str) -> str:
-    return f"Row expiry of {table_name} is paused. {RESUME_HINT}"
-
-
-def paused_notices(catalog: Catalog) -> list[str]:
-    """For a copy of this catalog."""
-    return [
-        paused_notice(qualified_name(catalog, one)) for one in catalog.tables.values() if constraints_of(one).expiry
-    ]
-
-
-def expiring_notice(table_name: str) -> str:
-    """For rows that are written back into a table whose expiry runs."""
-    return (
-        f"{table_name} has row expiry, which deletes these rows again if their time has passed. To keep them, first "
-        'pause it: `config().update({"expiry": {"paused": True}})`.'
-    )

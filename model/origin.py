@@ -60,6 +60,7 @@ class Origin(NamedTuple):
 
 UNKNOWN: Final = Origin()
 UNKNOWN_MARK: Final = 0
+EXPIRY_USER: Final = "(expiry)"  # the user of the deletions by row expiry
 
 
 class QueryId(NamedTuple):

@@ -21,8 +21,8 @@ from rewinddb.model.features import ROW_EXPIRY, UNIQUE_INDEXES
 
 MAX_SHARDS: Final = 64
 SETTINGS: Final[Mapping[str, tuple[Any, ...]]] = {
-    "durability": ("hard", "soft"),
     "write_acks": ("majority", "single"),
+    "durability": ("hard", "soft"),
 }
 """The options that are also fields of `table_config`, with their values, the default first."""
 DEFAULT_SETTINGS: Final = {name: values[0] for name, values in SETTINGS.items()}
@@ -35,7 +35,7 @@ RESUME_HINT: Final = 'To resume it: `config().update({"expiry": {"paused": False
 class IndexDefinition(Struct, frozen=True):
     """A secondary index with its constraints. `stored` is `catalog.Index.definition`."""
 
-    stored: dict[str, Any]
+    stored: Any
     unique: Unique | None = None
     expiry: Expiry | None = None
 
@@ -88,6 +88,11 @@ class TableDefinition(Struct, frozen=True, kw_only=True):
         """The gated features that the table depends on."""
         uses = {UNIQUE_INDEXES: bool(self.unique_indexes), ROW_EXPIRY: self.expiry_index is not None}
         return [feature for feature, is_used in uses.items() if is_used]
+
+    @property
+    def constraints(self) -> list[str]:
+        """Its constraints, in words."""
+        return constraint_names(self.unique_indexes, self.expiry_index)
 
     def config_fields(self) -> dict[str, Any]:
         """Its settings, and the constraints in use, as fields of `table_config`."""

@@ -169,13 +169,15 @@ class UnitState(Flag):
 class UndoResult(NamedTuple):
     """The row after the undo, the conflicts that remain, and what the undo has to record if it writes the row.
 
-    `units` has the state of each targeted atomic query in this row; see `undo_units`.
+    `units` has the state of each targeted atomic query in this row; see `undo_units`. `counters` has the numeric fields
+    that are left alone because later writes happened to return them to their old value.
     """
 
     row: Row
     conflicts: list[FieldConflict]
     reverted: list[Reverted]
     units: Mapping[str, UnitState] = {}
+    counters: Sequence[str] = ()
 
 
 def undo_row(history: RowHistory, overwrite: Collection[str] = (), delta: Collection[str] = ()) -> UndoResult:
@@ -235,6 +237,7 @@ class _RowUndo:
         self._units: dict[str, UnitState] = {}
         self._reverted_undos: list[Reverted] = []  # those of `_reverted` that concern the write of an undo
         self._held: dict[Path, list[Reverted]] = {}  # fields that already held their old value
+        self._counted: set[Path] = set()  # those of them that later writes changed from number to number
         self._in_effect: dict[Path, dict[int, int]] = {}  # caches `_reverted_at`, by path and first position
         self._oldest_reverted: dict[tuple[int, Path], int] = {}  # by the position of an undo, and path
 
@@ -251,7 +254,8 @@ class _RowUndo:
                     if not self._reverted_at(run, path):
                         self._later.add(path, change, run.last)
         text = None if row is MISSING else d.dumps(row)
-        return UndoResult(text, list(self._conflicts.values()), self._reverted, self._units)
+        counters = [".".join(path) for path in self._held if path in self._counted and path not in self._conflicts]
+        return UndoResult(text, list(self._conflicts.values()), self._reverted, self._units, counters)
 
     def _note(self, state: UnitState) -> None:
         if unit := self._run.unit:
@@ -356,6 +360,9 @@ class _RowUndo:
             self._held.setdefault(path, []).append(Reverted(self._run.first, self._run.last, path))
             if is_same(before, now):
                 self._conflicts.pop(path, None)
+            later = self._later.changed.get(path)
+            if later is not None and later.kind == FieldChangeKind.COUNTED and not self._is_counter(path):
+                self._counted.add(path)
             return now
         if EVERYTHING in self._overwrite or any(".".join(one) in self._overwrite for one in _prefixes(path) if one):
             return self._revert(path, before)

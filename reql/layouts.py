@@ -12,12 +12,12 @@ from typing import Any, Final, NamedTuple
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError
+from rewinddb.model.table_definition import MAX_SHARDS
 from rewinddb.reql.env import Env
 from rewinddb.reql.registry import fail
 from rewinddb.reql.values import as_datum, as_integer, as_number, as_string
 
 DEFAULT_TAG: Final = "default"  # the server tag that every new server has
-MAX_SHARDS: Final = 64
 
 NAME: Final = re.compile(r"[A-Za-z0-9_-]+\Z")
 NAME_RULE: Final = "Use A-Z, a-z, 0-9, _ and - only"
@@ -160,14 +160,3 @@ def _tags(option: Any, at: str) -> list[str]:
         if tag.__class__ is not str:
             fail(f"Expected type STRING but found {d.type_name(tag)}:\n{d.print_datum(tag)}", at)
     return [check_name(tag, "Server tag", at) for tag in option]
-
-
-def table_options(given: Mapping[str, Any]) -> dict[str, Any]:
-    """Returns the table settings that are portable between clusters, which excludes replica placement."""
-    shards = given.get("shards")
-    is_valid = isinstance(shards, int) and 1 <= shards <= MAX_SHARDS
-    return {
-        "durability": "soft" if given.get("durability") == "soft" else "hard",
-        "write_acks": "single" if given.get("write_acks") == "single" else "majority",
-        "shards": shards if is_valid else 1,
-    }

@@ -5,17 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from msgspec import ValidationError
-
-from rewinddb.backup.recovery.target_scan import TableDefinition
-from rewinddb.model.constraints import Constraints
+from rewinddb.backup.recovery.target_scan import PastTable
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.selection import NAME
 from rewinddb.reql import terms as _terms  # noqa: F401  (registers the ReQL terms)
 from rewinddb.reql.index_functions import compile_function
 
 
-def check_definitions(tables: Iterable[TableDefinition]) -> None:
+def check_definitions(tables: Iterable[PastTable]) -> None:
     """Validates names and compiles every index and hook function. Raises UnfitArchive.
 
     An invalid function would crash the server that applies it.
@@ -24,16 +21,13 @@ def check_definitions(tables: Iterable[TableDefinition]) -> None:
         name = f"{table.name.database}.{table.name.table}"
         if not all(isinstance(part, str) and NAME.fullmatch(part) for part in table.name):
             raise UnfitArchive(f"{name!r} is not a valid table name.")
-        if not isinstance(table.primary_key, str) or not table.primary_key:
+        definition = table.definition
+        if not isinstance(definition.primary_key, str) or not definition.primary_key:
             raise UnfitArchive(f"The primary key of {name} has no name.")
-        for index, definition in table.indexes.items():
-            _check_function(f"the index `{index}` of {name}", definition)
-        if table.write_hook is not None:
-            _check_function(f"the write hook of {name}", table.write_hook)
-        try:
-            Constraints.of(table.options)
-        except ValidationError as error:
-            raise UnfitArchive(f"The unique indexes or the row expiry of {name} cannot be used: {error}.") from error
+        for index_name, index in definition.indexes.items():
+            _check_function(f"the index `{index_name}` of {name}", index.stored)
+        if definition.write_hook is not None:
+            _check_function(f"the write hook of {name}", definition.write_hook)
 
 
 def _check_function(what: str, definition: Any) -> None:

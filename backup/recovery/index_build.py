@@ -14,7 +14,7 @@ from typing import Final
 from rewinddb.backup.images.image_loading import Progress, max_worker_count
 from rewinddb.backup.recovery.definitions import check_definitions
 from rewinddb.backup.recovery.index_files import write_index_files
-from rewinddb.backup.recovery.target_scan import TableDefinition
+from rewinddb.backup.recovery.target_scan import PastTable
 from rewinddb.model.catalog import Catalog, Index
 from rewinddb.model.errors import Overloaded
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
@@ -37,7 +37,7 @@ class BuiltIndexes:
 def check_and_build_indexes(rows: Path, catalog: Catalog, progress: Progress) -> BuiltIndexes:
     """Completes a directory that was restored from a vault. Raises UnfitArchive, or as `build_indexes`."""
     sys.setrecursionlimit(max(sys.getrecursionlimit(), RECURSION_LIMIT))
-    check_definitions(TableDefinition.of(catalog, table) for table in catalog.tables.values())
+    check_definitions(PastTable.of(catalog, table) for table in catalog.tables.values())
     began_s = time.monotonic()
     count = build_indexes(rows, progress)
     return BuiltIndexes(count, time.monotonic() - began_s)

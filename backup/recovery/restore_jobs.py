@@ -40,7 +40,7 @@ from rewinddb.backup.recovery.sources import RestoreSource
 from rewinddb.backup.recovery.spill import SpilledBytes, check_result_size
 from rewinddb.backup.recovery.target_scan import (
     NotFoundAtTarget,
-    TableDefinition,
+    PastTable,
     TargetScan,
     scan_to_target,
     select_tables,
@@ -72,7 +72,7 @@ class TablesFound(Event, tag="tables", frozen=True, kw_only=True):
 
     plan: dict[str, Any]
     lines: list[str]
-    tables: list[TableDefinition]
+    tables: list[PastTable]
 
 
 class RowsCounted(Event, tag="counted", frozen=True):
@@ -131,7 +131,7 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
         if not tables:
             raise NotFoundAtTarget("There were no tables at the recovery target.")
         state = scan.state
-        definitions = [TableDefinition.of(state.catalog, table) for table in tables]
+        definitions = [PastTable.of(state.catalog, table) for table in tables]
         pipe.send(TablesFound(plan=planned.as_plain(), lines=planned.describe(), tables=definitions))
         names = {table.table_id: str(table.name) for table in definitions}
         gaps = format_gaps(state.replication_gaps, names, resolve_target_time(planned, state, source.read))

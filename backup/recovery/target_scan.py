@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, Final
+from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, ValidationError
 
 from rewinddb.backup.recovery.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.query_scan import table_name
@@ -21,10 +21,11 @@ from rewinddb.backup.vaults.recovery_target import LogWalk
 from rewinddb.backup.vaults.row_filter import RowFilter, rows_of
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Kind
-from rewinddb.model.errors import RewindError
+from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName
 from rewinddb.model.suggestions import did_you_mean
+from rewinddb.model.table_definition import TableDefinition
 
 BUCKET_ENTRIES: Final = 256  # number of entries per bucket
 MAX_SUGGESTED: Final = 10
@@ -56,31 +57,29 @@ class TargetScan:
         return table_name(self.state.catalog, table)
 
 
-class TableDefinition(Struct, frozen=True, kw_only=True):
+class PastTable(Struct, frozen=True, kw_only=True):
     """A table at a recovery target. It may come from an untrusted vault; see `definitions.check_definitions`."""
 
     table_id: int
     uuid: str
     name: TableName
     database_uuid: str
-    primary_key: str
-    options: dict[str, Any] = {}
-    write_hook: Any = None
-    indexes: dict[str, Any] = {}  # name -> definition
-    index_ids: dict[str, int] = {}  # by name, for the constraints in `options`
+    definition: TableDefinition = TableDefinition()
 
     @classmethod
-    def of(cls, catalog: Catalog, table: Table) -> TableDefinition:
+    def of(cls, catalog: Catalog, table: Table) -> PastTable:
+        """Raises UnfitArchive."""
+        name = table_name(catalog, table)
+        try:
+            definition = TableDefinition.of(table)
+        except ValidationError as error:
+            raise UnfitArchive(f"The unique indexes or the row expiry of {name} cannot be used: {error}.") from error
         return cls(
             table_id=table.table_id,
             uuid=str(table.uuid),
-            name=table_name(catalog, table),
+            name=name,
             database_uuid=str(table.database),
-            primary_key=table.primary_key,
-            options=table.options,
-            write_hook=table.write_hook,
-            indexes={index.name: index.definition for index in table.indexes.values()},
-            index_ids={index.name: index.index_id for index in table.indexes.values()},
+            definition=definition,
         )
 
 

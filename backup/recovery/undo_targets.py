@@ -29,12 +29,11 @@ from rewinddb.backup.vaults.key_filters import KeyFilter
 from rewinddb.backup.vaults.row_filter import MAX_HASHES, RowFilter
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.clock_steps import SkewedRange
-from rewinddb.model.constraints import EXPIRY_USER
 from rewinddb.model.effect import PUT_ROWS, Effect
 from rewinddb.model.erasure import HIDDEN_KEY
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.formatting import format_time
-from rewinddb.model.origin import UNKNOWN, WINDOW_ENTRIES, Origin, OriginReader, QueryEffects, QueryId
+from rewinddb.model.origin import EXPIRY_USER, UNKNOWN, WINDOW_ENTRIES, Origin, OriginReader, QueryEffects, QueryId
 from rewinddb.model.selection import TableName
 from rewinddb.server.jobs.messages import Event
 
@@ -133,6 +132,7 @@ class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
         unattributed: the IDs of writes that have no recorded origin.
         has_units: whether some of the writes belong to atomic queries.
         is_widened: whether the limits of an ID were ignored, because they divide an atomic query.
+        divided: the IDs of the whole queries of which only some writes are targeted.
         expired_tables: the IDs of the `tables` in which some of the writes are deletions by row expiry.
     """
 
@@ -144,6 +144,7 @@ class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
     unattributed: list[str]
     has_units: bool = False
     is_widened: bool = False
+    divided: list[str] = []
     expired_tables: list[int] = []
 
 
@@ -173,6 +174,7 @@ class UndoTargets:
         self.positions = SpilledNumbers(scratch)
         self.units: dict[int, str] = {}  # position -> query ID, for the writes of atomic queries
         self._is_widened = False
+        self._divided: set[QueryId] = set()
         self._expired_tables: set[int] = set()
         self.touched = TouchedKeys()
         self.tables: dict[int, WrittenTable] = {}
@@ -231,6 +233,7 @@ class UndoTargets:
             unattributed=[summary.query for summary in summaries if summary.origin == UNKNOWN][:MAX_LISTED],
             has_units=bool(self.units),
             is_widened=self._is_widened,
+            divided=list(map(str, sorted(self._divided))),
             expired_tables=sorted(self._expired_tables),
         )
 
@@ -258,6 +261,12 @@ class UndoTargets:
                 if new := [(at, effect) for at, effect in found if at not in targeted]:  # IDs may overlap
                     self._summarize(name, part, time_ms, len(new), entry.log_index)
                     targeted.update(new)
+            if len(targeted) < len(rows) and len(self._divided) < MAX_LISTED:
+                self._divided.update(
+                    name._replace(tables=(), key="", entries=()) for name in names if isinstance(name, QueryId)
+                )
+                if targeted and not self._filter.names:
+                    self._divided.add(part.query)
             self.positions.extend(sorted(targeted))
             self._touch(targeted.values(), catalog, part.query)
             if targeted and part.origin.user == EXPIRY_USER:
@@ -363,8 +372,12 @@ def _names_of_table(catalog: Catalog, table: Table) -> tuple[TableName, TableNam
     return TableName(database, table.name), TableName(database)
 
 
-def too_large_for_one_entry(limit: str, setting: str) -> BadSetting:
-    return BadSetting(
+class TooLarge(BadSetting):
+    """An undo exceeds the limits of an atomic query."""
+
+
+def too_large_for_one_entry(limit: str, setting: str) -> TooLarge:
+    return TooLarge(
         f"An atomic undo, as atomic queries need it, may write {limit} at most (setting `limits.{setting}`).",
         "Nothing was changed. Undo fewer queries at a time, newest first, or use `--no-atomic`.",
     )

@@ -109,6 +109,7 @@ class WritesReport(Struct, frozen=True):
     since: str | None  # the start of the complete history, if that is later than requested
     writes: list[WriteRow]
     more: int  # groups that were omitted
+    unknown: list[str] | UnsetType = UNSET  # requested names that do not exist, such as "table shop.produts"
 
 
 class FindWrites(SimpleHistoryRequest[WritesReport], tag="find_writes", frozen=True, kw_only=True):
@@ -133,6 +134,10 @@ def find_writes(request: FindWrites, pipe: SimplePipe) -> WritesReport:
     return found.report()
 
 
+def describe_name(name: TableName) -> str:
+    return f"{'database' if name.table is None else 'table'} {name}"
+
+
 class WriteSearch:
     """Reads the log, and keeps what matches the filter."""
 
@@ -145,6 +150,7 @@ class WriteSearch:
         self._complete_since_ms = 0  # the time since which the log has no gap
         self._names: dict[int, TableName] = {}  # each table's last name
         self._selected_names: Counter[TableName | None] = Counter()  # of those in `table_uuids`
+        self._unseen = set(writes_filter.tables)
         self._uuids: dict[int, str] = {}
         self._listed_tables: dict[int, bool] = {}
         self._hidden_by_name: set[int] = set()  # tables whose writes were hidden because of their name
@@ -184,7 +190,9 @@ class WriteSearch:
     def report(self) -> WritesReport:
         groups, more = self._groups.ranked()
         since = format_time(self._complete_since_ms) if self._complete_since_ms > self._filter.from_ms else None
-        return WritesReport(since, list(map(self._row, groups)), more)
+        changed = {change.name for group in groups for _, change in group.changes.values()}
+        unknown = sorted(describe_name(name) for name in self._unseen if str(name) not in changed)
+        return WritesReport(since, list(map(self._row, groups)), more, unknown)
 
     def _row(self, group: WriteGroup) -> WriteRow:
         inserted, changed, deleted = total_rows(group.tables.values())
@@ -245,6 +253,8 @@ class WriteSearch:
                     self._selected_names[self._names.get(table_id)] -= 1
                     self._selected_names[name] += 1
                 self._names[table_id] = name
+                if self._unseen and (self._filter.readable is None or table.uuid in self._filter.readable):
+                    self._unseen -= {name, TableName(name.database)}
             self._uuids[table_id] = table.uuid
             self._listed_tables.pop(table_id, None)
 

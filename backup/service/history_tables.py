@@ -26,7 +26,7 @@ from msgspec import UNSET
 from rewinddb.backup.recovery.activity import MAX_STEPS, FindActivity
 from rewinddb.backup.recovery.diff import DiffPage
 from rewinddb.backup.recovery.restore_jobs import DiffTargets, FindVersions
-from rewinddb.backup.recovery.write_search import ChangeRow, FindWrites, WritesFilter, WritesReport
+from rewinddb.backup.recovery.write_search import ChangeRow, FindWrites, WritesFilter, WritesReport, describe_name
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.restore.request import time_to_text
 from rewinddb.backup.service.table_successors import successors, uuids_named
@@ -37,8 +37,9 @@ from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.errors import ReqlOpFailedError, RewindError
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.origin import EXPIRY_USER
 from rewinddb.model.selection import TableName, parse_name
-from rewinddb.model.users import HISTORY, current_grants
+from rewinddb.model.users import HISTORY, USERS, current_grants
 from rewinddb.reql.driver_syntax import JAVASCRIPT, PYTHON
 from rewinddb.reql.env import Env
 from rewinddb.server.system_tables import SystemTable
@@ -82,7 +83,8 @@ def history_tables(reader: HistoryReader) -> list[SystemTable]:
         work = reader.run(FindWrites(filter=writes_filter), format_time(writes_filter.from_ms))
         report: WritesReport = env.fibers.wait(work)
         rows = [replace(row, changes=list(map(_with_restore_command, row.changes))) for row in report.writes]
-        return replace(report, writes=rows)
+        unknown = _unknown_names(catalog, writes_filter, report)
+        return replace(report, writes=rows, unknown=unknown or UNSET)
 
     def vault_contents(env: Env, key: Any) -> object:
         work = reader.list_vault(key)
@@ -220,6 +222,19 @@ def _times(targets: list[str], now_ms: int) -> list[int | None]:
     """Returns the time of each recovery target, or None if it is not a time."""
     parsed = (parse_recovery_target(target, now_ms) for target in targets)
     return [now_ms if target.newest else target.time_ms for target in parsed]
+
+
+def _unknown_names(catalog: Catalog, writes_filter: WritesFilter, report: WritesReport) -> list[str]:
+    """The requested names that are neither in the log that was read nor in use. Only `admin` learns about users."""
+    present = {
+        describe_name(name)
+        for name in writes_filter.tables
+        if name.database in catalog.databases and name.table in (None, *catalog.databases[name.database].tables)
+    }
+    unknown, user = [name for name in report.unknown or () if name not in present], writes_filter.user
+    if writes_filter.readable is None and not report.writes and user not in (None, EXPIRY_USER, *USERS.all(catalog)):
+        unknown.append(f"user {user}")
+    return unknown
 
 
 def _with_restore_command(change: ChangeRow) -> ChangeRow:

@@ -26,9 +26,9 @@ from rewinddb.branches.prepare.statements import (
 )
 from rewinddb.branches.prepare.table_changes import PrepareFailed, RowChange
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.constraints import constraints_of, indexes_by_id
 from rewinddb.model.effect import encode
 from rewinddb.model.errors import FolderInUse, ReqlError
+from rewinddb.model.table_definition import TableDefinition
 from rewinddb.reql.ids import Term
 from rewinddb.reql.index_functions import index_function
 from rewinddb.server.data.disk_space import spare_bytes
@@ -107,7 +107,8 @@ class BranchPreparer:
             for table, of_table in zip(tables, by_table.values(), strict=True):
                 self._change(machine, table, of_table)
         for table, of_table in zip(tables, by_table.values(), strict=True):
-            if constraints_of(table).unique and (changing := [one for one in of_table if one.counts["replaced"]]):
+            changing = [one for one in of_table if one.counts["replaced"]]
+            if changing and TableDefinition.of(table).unique_indexes:
                 self._check_unique(table, changing[-1].statement.place)
         for statement, change in zip(statements, changes, strict=True):
             counts = dict(change.counts) or {"deleted" if statement.kind == Term.DELETE else "replaced": 0}
@@ -119,9 +120,9 @@ class BranchPreparer:
         _release_iterators()
         build_indexes(self._folder, self._progress)
         with self.opened() as machine:
-            for index_id in constraints_of(table).unique:
-                if examples := find_duplicates(machine.store, index_id, lambda: None):
-                    index = f"`{indexes_by_id(table)[index_id].name}` on table `{table.name}`"
+            for name in TableDefinition.of(table).unique_indexes:
+                if examples := find_duplicates(machine.store, table.indexes[name].index_id, lambda: None):
+                    index = f"`{name}` on table `{table.name}`"
                     raise PrepareFailed(f"{place}: {duplicates_message(index, examples)}")
 
     def _report(self, place: str, result: Any, totals: Mapping[str, int], warnings: Iterable[str]) -> None:

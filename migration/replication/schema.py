@@ -7,6 +7,7 @@ the source is still the same cluster: an emptied server at the same address must
 from __future__ import annotations
 
 import hashlib
+import logging
 from base64 import b64decode
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -26,10 +27,13 @@ from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import ReqlError, RewindError
+from rewinddb.model.expected_constraints import NOTHING, expect_effects
 from rewinddb.model.rethinkdb import function_blob
 from rewinddb.model.selection import NAME
-from rewinddb.model.table_definition import lift_effects
+from rewinddb.model.table_definition import TableDefinition, lift_effects
 from rewinddb.reql.index_functions import compile_function
+
+log = logging.getLogger("rewinddb.server")
 
 
 class SourceIdentityChanged(RewindError):
@@ -169,10 +173,14 @@ class SchemaSync:
         if table is None or table.primary_key != schema.primary_key:
             self.problems[schema.id] = _name_conflict(schema.name)
             return
+        lifted = " and ".join(TableDefinition.of(table).constraints)
         if not self._document.replace:
-            hint = "Alternatively, `rewinddb replicate URL --replace` makes it the replica."
+            hint = "Alternatively, `rewinddb replicate URL --replace` makes it the replica"
+            hint += f", which lifts {lifted}." if lifted else "."
             self.problems[schema.id] = f"{_name_conflict(schema.name)} {hint}"
             return
+        if lifted:
+            log.warning("%s becomes a replica, which lifts %s", self._catalog.name_of(table), lifted)
         indexes = dict.fromkeys(table.indexes, "")
         for name in indexes.keys() & schema.indexes.keys():
             with suppress(RewindError, ReqlError):  # reported by `_sync_functions`
@@ -187,6 +195,7 @@ class SchemaSync:
         self, schema: TableSchema, table_id: int, index_ids: Mapping[str, int], link: ReplicaDocument
     ) -> None:
         """Replaces the indexes and the write hook whose digests differ from those in `link`."""
+        self.effects += expect_effects(self._catalog, f"{schema.db}.{schema.name}", NOTHING)
         faults = dict(link.faults)
 
         def decode(name: str, function: str) -> dict[str, Any] | None:

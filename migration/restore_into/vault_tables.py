@@ -18,7 +18,7 @@ from rewinddb.backup.recovery.definitions import check_definitions
 from rewinddb.backup.recovery.gap_report import format_gaps, resolve_target_time
 from rewinddb.backup.recovery.rebuild import TableSubset, rebuild
 from rewinddb.backup.recovery.restore_plan import RestorePlan
-from rewinddb.backup.recovery.target_scan import TableDefinition, scan_to_target, select_tables
+from rewinddb.backup.recovery.target_scan import PastTable, scan_to_target, select_tables
 from rewinddb.dump.archive_format import parse_info
 from rewinddb.migration.restore_into.target_tables import TableAtTarget
 from rewinddb.model.row_digests import KeyDigests, row_digest
@@ -67,7 +67,7 @@ def rebuilt_tables(
     surveyed = scan_to_target(source)
     tables = select_tables(surveyed, requested)
     reached = surveyed.state
-    check_definitions([TableDefinition.of(reached.catalog, table) for table in tables])
+    check_definitions([PastTable.of(reached.catalog, table) for table in tables])
     time_ms = resolve_target_time(planned, reached, source.read)
     scratch = Path(tempfile.mkdtemp(prefix="rewinddb-restore-"))
     try:

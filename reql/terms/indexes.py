@@ -13,6 +13,7 @@ from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.constraints import Unique, constraints_of, drop_index_effects, indexes_by_id
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError, ReqlQueryLogicError, UnfitArchive
+from rewinddb.model.expected_constraints import Expected, change_effects
 from rewinddb.model.features import UNIQUE_INDEXES
 from rewinddb.model.rethinkdb import function_blob, pretty_query
 from rewinddb.reql.env import Env
@@ -104,6 +105,8 @@ def index_create(env: Env, table: Table, name: Any, *source: Any, **optargs: Any
             raise ReqlOpFailedError(f"Index `{name}` already exists on table `{display_name(table)}`.")
         index_id = allocate_id()
         effects: list[Effect] = [(int(Kind.CREATE_INDEX), table_id, index_id, name, definition)]
+        if not (source and d.is_ptype(source[0], "BINARY")):  # a copied function says nothing about constraints
+            effects += change_effects(catalog, found, lifted=Expected(unique=(name,), expiry=name))
         if is_unique:
             env.data.require_feature(UNIQUE_INDEXES)
             constraints, request = constraints_of(found), Unique(index_id, env.data.applied_index, drops_index=True)

@@ -12,11 +12,11 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.constraints import EXPIRY_USER, constraints_of, indexes_by_id, qualified_name
+from rewinddb.model.constraints import constraints_of, indexes_by_id
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.issue import Issue
 from rewinddb.model.keys import TIME_KEY, after_prefix, double_key
-from rewinddb.model.origin import WritingQuery
+from rewinddb.model.origin import EXPIRY_USER, WritingQuery
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.reql.commit import RowBatch, TableDropped
 from rewinddb.reql.disk import Disk
@@ -103,7 +103,7 @@ class RowExpiry:
         if not found:
             return
         options, keys = table.options, list(dict.fromkeys(found))
-        query = query or WritingQuery(EXPIRY_USER, "", f"expiry of {qualified_name(data.catalog, table)}")
+        query = query or WritingQuery(EXPIRY_USER, "", f"expiry of {data.catalog.name_of(table)}")
         if self._disk.is_slow and (load := self._disk.plan_rows(table_id, keys, False, True)) is not None:
             self._fibers.wait_for(load)
         batch = data.writing(table_id, query)
@@ -139,7 +139,7 @@ class RowExpiry:
 def paused_issues(catalog: Catalog, identifier_format: str) -> Iterator[Issue]:
     """Reports paused expiry, which an unattended restore would otherwise leave unnoticed."""
     expiries = ((table, constraints_of(table).expiry) for table in catalog.tables.values())
-    names = sorted(qualified_name(catalog, table) for table, expiry in expiries if expiry and expiry.paused)
+    names = sorted(catalog.name_of(table) for table, expiry in expiries if expiry and expiry.paused)
     if names:
         listed = ", ".join(names[:MAX_LISTED]) + (", ..." if len(names) > MAX_LISTED else "")
         text = f"Row expiry is paused for {listed}. To resume it, set `expiry.paused` to false in `table_config`."

@@ -21,9 +21,10 @@ from msgspec.structs import replace
 from twisted.python.failure import Failure
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.constraints import Unique, constraints_of, drop_index_effects, indexes_by_id, qualified_name
+from rewinddb.model.constraints import Unique, constraints_of, drop_index_effects, indexes_by_id
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.expected_constraints import Expected, change_effects
 from rewinddb.model.keys import key_end
 from rewinddb.model.origin import WritingQuery
 from rewinddb.reql.env import Data, RowReader
@@ -87,13 +88,18 @@ class UniqueBuilds:
         table = catalog.tables[table_id]
         constraints = constraints_of(table)
         unique = constraints.unique | {request.index_id: replace(request, state=state)}
-        return constraints.with_unique(unique.values()).effects(table), None
+        effects = constraints.with_unique(unique.values()).effects(table)
+        if state == "ready":
+            effects += change_effects(
+                catalog, table, added=Expected(unique=(indexes_by_id(table)[request.index_id].name,))
+            )
+        return effects, None
 
     def _withdraw(self, table_id: int, request: Unique, catalog: Catalog, _: Any) -> tuple[list[Effect], str]:
         """Returns the effects and the name of the index."""
         self._request(table_id, request.index_id, request)
         table = catalog.tables[table_id]
-        name = f"`{indexes_by_id(table)[request.index_id].name}` on table `{qualified_name(catalog, table)}`"
+        name = f"`{indexes_by_id(table)[request.index_id].name}` on table `{catalog.name_of(table)}`"
         if request.drops_index:
             return drop_index_effects(table, request.index_id), name
         constraints = constraints_of(table)

@@ -6,22 +6,22 @@ A row is validated as a whole, against the latest catalog, before anything chang
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.constraints import NO_CONSTRAINTS, Constraints, config_fields
+from rewinddb.model.constraints import NO_CONSTRAINTS, Constraints
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.table_definition import DEFAULT_SETTINGS, MAX_SHARDS, SETTINGS
 from rewinddb.reql.env import Env
-from rewinddb.reql.layouts import MAX_SHARDS
 from rewinddb.reql.permissions import require_config
 from rewinddb.reql.terms.indexes import write_hook_row
 from rewinddb.server.system_tables import fields
 from rewinddb.server.system_tables.server_info import ClusterServer, Row, ServerRegistry, database_identifier
 from rewinddb.server.system_tables.table import RowChange, SystemTable
-from rewinddb.server.system_tables.table_constraints import change_constraints, parse_constraints
+from rewinddb.server.system_tables.table_constraints import change_constraints, definition_fields, parse_constraints
 
 WRONG_FORMAT = "The change you're trying to make to `rethinkdb.table_config` has the wrong format. "
 
@@ -54,15 +54,13 @@ def _shard_config(registry: ServerRegistry, catalog: Catalog, identifier_format:
 def _config_row(shard: Row, catalog: Catalog, table: Table, options: dict[str, Any], identifier_format: str) -> Row:
     return {
         "db": database_identifier(catalog, table, identifier_format),
-        "durability": options.get("durability", "hard"),
         "id": table.uuid,
         "indexes": sorted(table.indexes),
         "name": table.name,
         "primary_key": table.primary_key,
         "shards": [shard] * options.get("shards", 1),
-        "write_acks": options.get("write_acks", "majority"),
         "write_hook": write_hook_row(table.write_hook),
-        **config_fields(table),
+        **definition_fields(catalog, table),
     }
 
 
@@ -74,8 +72,7 @@ class RequestedConfig:
     database: str
     primary_key: str = "id"
     shards: int = 1
-    write_acks: str = "majority"
-    durability: str = "hard"
+    settings: dict[str, Any] = field(default_factory=DEFAULT_SETTINGS.copy)
     constraints: Constraints = NO_CONSTRAINTS
 
 
@@ -128,9 +125,9 @@ class TableConfigTable:
             new = f"{databases[config.database].name}.{config.name}"
             old = f"{databases[table.database].name}.{table.name}"
             raise ReqlOpFailedError(f"Can't rename table `{old}` to `{new}` because table `{new}` already exists.")
-        current = {"durability": "hard", "shards": 1, "write_acks": "majority", **table.options}
+        current = {**DEFAULT_SETTINGS, "shards": 1, **table.options}
         current |= {"name": table.name, "database": table.database}
-        requested = {name: getattr(config, name) for name in ("name", "database", "durability", "write_acks", "shards")}
+        requested = {"name": config.name, "database": config.database, **config.settings, "shards": config.shards}
         changes = {name: value for name, value in requested.items() if current[name] != value}
         if changes:
             change.effects.append((int(Kind.ALTER_TABLE), table.table_id, changes))
@@ -143,7 +140,7 @@ class TableConfigTable:
         database = change.catalog.databases_by_uuid[config.database]
         if config.name in database.tables:
             raise ReqlOpFailedError(f"Table `{database.name}.{config.name}` already exists.")
-        options = {"durability": config.durability, "write_acks": config.write_acks, "shards": config.shards}
+        options = {**config.settings, "shards": config.shards}
         table = Table(change.unused(), change.key, database.uuid, config.name, config.primary_key, options)
         change.effects.append(
             (int(Kind.CREATE_TABLE), table.table_id, table.uuid, database.uuid, table.name, table.primary_key, options)
@@ -174,10 +171,9 @@ class TableConfigTable:
             given = row.require("shards")
             with fields.error_prefix("In `shards`: "):
                 config.shards = self._shards(given, change)
-        if table is not None or "write_acks" in row:
-            config.write_acks = _choice(row, "write_acks", ("single", "majority"))
-        if table is not None or "durability" in row:
-            config.durability = _choice(row, "durability", ("soft", "hard"))
+        for setting, values in SETTINGS.items():
+            if table is not None or setting in row:
+                config.settings[setting] = _choice(row, setting, values)
         _check_write_hook(row, table)
         config.constraints = parse_constraints(change, row, table)
         row.end()
@@ -193,12 +189,12 @@ class TableConfigTable:
         return len(shards)
 
 
-def _choice(row: fields.FieldReader, name: str, choices: tuple[str, str]) -> str:
+def _choice(row: fields.FieldReader, name: str, values: tuple[Any, ...]) -> Any:
     given = row.require(name)
-    if given not in choices:
-        first, second = choices
-        raise ReqlOpFailedError(f'In `{name}`: Expected "{first}" or "{second}", got: {d.print_datum(given)}')
-    return str(given)
+    if given not in values:
+        expected = " or ".join(map(d.print_datum, reversed(values)))
+        raise ReqlOpFailedError(f"In `{name}`: Expected {expected}, got: {d.print_datum(given)}")
+    return given
 
 
 def _check_indexes(row: fields.FieldReader, table: Table | None) -> None:

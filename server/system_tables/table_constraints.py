@@ -1,26 +1,39 @@
-"""The fields `unique_indexes` and `expiry` of `table_config`, which RethinkDB lacks.
+"""The fields `unique_indexes`, `expiry` and `lost_constraints` of `table_config`, which RethinkDB lacks.
 
-A row has them only while they are in use. A field that is missing or null removes its constraint.
+A row has them only while they are in use. A field that is missing or null removes its constraint, or accepts the loss.
 """
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 from rewinddb.model import datum as d
-from rewinddb.model.catalog import Index, Table
-from rewinddb.model.constraints import EXPIRY, UNIQUE, Constraints, Expiry, Unique, constraints_of
+from rewinddb.model.catalog import Catalog, Index, Table
+from rewinddb.model.constraints import EXPIRY, UNIQUE, Constraints, Expiry, Unique, constraints_of, indexes_by_id
+from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.expected_constraints import NOTHING, Expected, change_effects, lost_constraints
 from rewinddb.model.features import ROW_EXPIRY, UNIQUE_INDEXES
+from rewinddb.model.table_definition import TableDefinition
 from rewinddb.reql.terms.indexes import finish_unique
 from rewinddb.server.system_tables import fields
 from rewinddb.server.system_tables.server_info import Row
 from rewinddb.server.system_tables.table import RowChange
 
+LOST: Final = "lost_constraints"
+
+
+def definition_fields(catalog: Catalog, table: Table) -> Row:
+    """The table's settings and constraints, as fields of its row."""
+    lost = lost_constraints(catalog, table).names
+    return TableDefinition.of(table).config_fields() | ({LOST: lost} if lost else {})
+
 
 def parse_constraints(change: RowChange, row: fields.FieldReader, table: Table | None) -> Constraints:
     """`table` is None if the row creates it."""
     current = {} if table is None else constraints_of(table).unique
+    if LOST in row:
+        row.require(LOST)
     unique = []
     if UNIQUE in row and (given := row.require(UNIQUE)) is not None:
         with fields.error_prefix(f"In `{UNIQUE}`: "):
@@ -66,6 +79,7 @@ def change_constraints(change: RowChange, table: Table, requested: Constraints) 
             env.permissions.require("write", table.database, table.uuid)
         env.data.require_feature(ROW_EXPIRY)
     change.effects += requested.effects(table)
+    change.effects += _expectation_effects(change, table, requested)
     unfinished = [one.index_id for one in requested.unique.values() if one.state != "ready"]
 
     def finish() -> Row | None:
@@ -81,3 +95,16 @@ def change_constraints(change: RowChange, table: Table, requested: Constraints) 
 
     if unfinished and (is_adding or not change.effects):
         change.after = finish
+
+
+def _expectation_effects(change: RowChange, table: Table, requested: Constraints) -> list[Effect]:
+    """Records that the constraints which the row leaves out are no longer expected."""
+    indexes, current = indexes_by_id(table), TableDefinition.of(table)
+    lifted = Expected(
+        unique=tuple(name for name in current.unique_indexes if table.indexes[name].index_id not in requested.unique),
+        expiry=current.expiry_index,
+    )
+    is_accepted = change.new is not None and not change.new.get(LOST)
+    accepted = lost_constraints(change.catalog, table) if is_accepted else NOTHING
+    added = Expected(expiry=None if requested.expiry is None else indexes[requested.expiry.index_id].name)
+    return change_effects(change.catalog, table, lifted.plus(accepted), added)

@@ -45,7 +45,7 @@ class RowLog:
 
     def undo(self, *targets: int, **options: Any) -> list[str]:
         """Applies an undo, and returns the fields in conflict."""
-        row, conflicts, reverted, _ = self.plan(*targets, **options)
+        row, conflicts, reverted, *_ = self.plan(*targets, **options)
         self.write(None if row is None else d.loads(row), reverted)
         return [conflict.field for conflict in conflicts]
 

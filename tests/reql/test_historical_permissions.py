@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 from rethinkdb import r
 
-from rewinddb.model.constraints import features_in_use
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError
 from rewinddb.model.features import HISTORY_PERMISSION
+from rewinddb.model.features_in_use import features_in_use
 from rewinddb.model.users import SYSTEM_DB_UUID, current_grants
 from rewinddb.reql.historical_permissions import (
     DROPPED_GRANTS,

@@ -5,10 +5,10 @@ from random import Random
 import pytest
 from rethinkdb import r
 
-from rewinddb.model.constraints import features_in_use
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlQueryLogicError
 from rewinddb.model.features import UNIQUE_INDEXES
+from rewinddb.model.features_in_use import features_in_use
 from rewinddb.server.data import unique
 from rewinddb.storage.long_keys import MAX_KEY_BYTES
 from tests.server.data.test_transactions import Server

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 from msgspec import UNSET, UnsetType
 
 from rewinddb.backup.recovery.definitions import check_definitions
-from rewinddb.backup.recovery.target_scan import TableDefinition
+from rewinddb.backup.recovery.target_scan import PastTable
 from rewinddb.backup.service.documents import check_key_and_name, vault_names
 from rewinddb.backup.vaults.access import access_for_url, check_no_secrets, parse_access
 from rewinddb.backup.vaults.recovery_target import check_time_range, parse_recovery_target
@@ -223,7 +223,7 @@ def parse_keys(fields: RowParser, max_keys: int) -> list[Any] | None:
 class TableToRestore:
     """A table to restore: its definition at the target, and its new name."""
 
-    source: TableDefinition
+    source: PastTable
     name: TableName
 
 
@@ -247,7 +247,7 @@ def rename_tables(names: Sequence[TableName], given: Mapping[str, str], affixes:
     return list(renamed)
 
 
-def validate_tables(job: RestoreJob, tables: Sequence[TableDefinition], catalog: Catalog) -> list[TableToRestore]:
+def validate_tables(job: RestoreJob, tables: Sequence[PastTable], catalog: Catalog) -> list[TableToRestore]:
     """Validates the definitions, renames the tables, and rejects overwrites that were not requested."""
     check_definitions(tables)
     names = rename_tables([table.name for table in tables], job.renames, job.affixes)

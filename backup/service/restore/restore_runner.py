@@ -40,8 +40,8 @@ from rewinddb.backup.service.restore.request import (
 from rewinddb.backup.service.restore.row_receiver import RestorePorts, RowReceiver
 from rewinddb.backup.service.restore.writing import (
     TableRestore,
-    expiry_warnings,
-    fill_batch,
+    constraint_warnings,
+    place_tables,
     put_documents,
     require_features,
 )
@@ -122,16 +122,21 @@ class RestoreRunner:
                 raise
 
         sources = await history.sources([job.row.to], parse_access(vault) if isinstance(vault, dict) else vault)
-        if job.row.image is not None:
+        if job.row.image is not None or job.row.history is not None:
             sources = [named for named in sources if named.source.vault is not None]
         try:
             row, found, read, targets = await history.try_sources(sources, from_source)
         except WorkerFailed as error:
             raise RewindError(job.cancelled or str(error)) from error
-        if row.dry_run:
-            effects = await self._preview(row, targets, read)
-            return replace(row, phase="planned", rows=0, lines=found.lines, effects=effects)
-        return row if row.keys is None else await self._restore_documents(job, row, targets[0], read.documents)
+        if row.keys is not None:
+            row = await self._restore_documents(job, row, targets[0], read.documents)
+        if not row.dry_run:
+            return row
+        if row.keys is None:
+            row = await self._preview_tables(row, targets, read)
+        else:
+            row = replace(row, effects=[preview_documents(self._data, targets[0], read.documents)])
+        return replace(row, phase="planned", rows=0, bytes=0, lines=found.lines)
 
     async def _from_source(
         self, job: Job[RestoreJob], scratch: Path, source: HistorySource, warnings: Sequence[str]
@@ -158,7 +163,7 @@ class RestoreRunner:
             tables = None
             if writes_tables:
                 ports.compactions.pause()
-                if any(target.source.indexes for target in targets):
+                if any(target.source.definition.indexes for target in targets):
                     progress.end_percent -= INDEX_PERCENT
                 self._tables = tables = TableRestore(
                     ports.data,
@@ -178,7 +183,7 @@ class RestoreRunner:
                 moment=format_time(read.time_ms) if read.time_ms else None,
                 plan=found.plan,
                 restored=[str(target.name) for target in targets],
-                warnings=[*warnings, *expiry_warnings(self._data.catalog, targets, row.keys is not None)],
+                warnings=[*warnings, *constraint_warnings(self._data.catalog, targets, row.keys is not None)],
                 not_in_step=read.not_in_step or UNSET,
                 phase=None,
             )
@@ -189,20 +194,13 @@ class RestoreRunner:
             self._tables = None
             await receiver.close()
 
-    async def _preview(
-        self, row: RestoreJob, targets: Sequence[TableToRestore], read: TablesRead
-    ) -> list[TablePreview]:
-        if row.keys is not None:
-            if (table := find_table(self._data.catalog, targets[0].name)) is not None:
-                await self._in_fiber(
-                    lambda: fill_batch(self._data.previewing(table.table_id), _encoded(read.documents))
-                )
-            return [preview_documents(self._data, targets[0], read.documents)]
+    async def _preview_tables(self, row: RestoreJob, targets: Sequence[TableToRestore], read: TablesRead) -> RestoreJob:
         require_features(self._data, targets)
         names, first = [str(target.source.name) for target in targets], f"index:{read.log_index}"
         request = DiffTargets(first=first, second=LATEST, names=names, page=DiffPage(limit=0))
         diff = await self._ports.history.run(request, first, LATEST)
-        return [preview_table(self._data, target, diff.tables) for target in targets]
+        effects = [preview_table(self._data, target, diff.tables) for target in targets]
+        return replace(row, effects=effects, opened=place_tables(self._data.catalog, targets).opened)
 
     async def _restore_documents(
         self, job: Job[RestoreJob], row: RestoreJob, target: TableToRestore, documents: Sequence[PastDocument]

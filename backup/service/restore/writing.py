@@ -13,22 +13,22 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from statistics import fmean
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 from uuid import uuid4
 
 from rewinddb.backup.service.restore.grants import TableCopy, exposure_warnings, grant_effects
 from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore, check_names_free, find_table
-from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.constraints import NO_CONSTRAINTS, Constraints, constraints_of, expiring_notice, paused_notice
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import BadSetting, Overloaded, ReqlError, RewindError
+from rewinddb.model.expected_constraints import Expected, expect_effects
 from rewinddb.model.features import UNIQUE_INDEXES
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
+from rewinddb.model.table_definition import TableDefinition, expiring_notice, lifted_notice, paused_notice
 from rewinddb.reql.env import Data
 from rewinddb.reql.historical_permissions import HistoricalTable
-from rewinddb.reql.layouts import table_options
 from rewinddb.reql.responses import Fibers, WaitTimeout
 from rewinddb.reql.unique import DuplicateKey, shown_key
 from rewinddb.server.data.commit import GatedBatch, PreviewBatch
@@ -128,24 +128,14 @@ class TableRestore:
         for at, target in enumerate(self._targets):
             source = target.source
             table_id = self._ids[source.table_id] = allocate_id()
-            uuid = source.uuid if self._may_keep_uuid(catalog, target) else str(uuid4())
-            options = table_options(source.options)
-            name = f"{at}_{source.name.table}"
-            effects.append(
-                (int(Kind.CREATE_TABLE), table_id, uuid, self.scratch_uuid, name, source.primary_key, options)
-            )
+            uuid, name = _table_uuid(catalog, target), f"{at}_{source.name.table}"
+            effects.append(source.definition.create_effect(table_id, uuid, self.scratch_uuid, name))
         return effects, None
 
     def _check(self, catalog: Catalog) -> None:
         if not self._job.row.replace:
             check_names_free(catalog, self._targets)
         require_features(self._data, self._targets)
-
-    def _may_keep_uuid(self, catalog: Catalog, target: TableToRestore) -> bool:
-        """A table restored under its own name keeps its UUID, if that is free, and with it its grants."""
-        source = target.source
-        is_same = target.name == source.name
-        return is_same and _is_uuid(source.uuid) and source.uuid not in catalog.tables_by_uuid
 
     def _write_rows(self) -> tuple[int, int]:
         rows = size = 0
@@ -197,11 +187,8 @@ class TableRestore:
     def _declare_indexes(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
         effects: list[Effect] = []
         for target in self._targets:
-            for name, definition in target.source.indexes.items():
-                index_id = allocate_id()
-                self._sindexes.append(index_id)
-                table_id = self._ids[target.source.table_id]
-                effects.append((int(Kind.CREATE_INDEX), table_id, index_id, name, definition))
+            effects += target.source.definition.index_effects(self._ids[target.source.table_id], allocate_id)
+        self._sindexes = [effect[2] for effect in effects]
         return effects, None
 
     def _finish(
@@ -209,32 +196,18 @@ class TableRestore:
     ) -> tuple[list[Effect], RestoreJob]:
         """Renames all tables into place and drops those that they replace, in one entry."""
         self._check(catalog)
-        effects: list[Effect] = []
-        databases = {name: database.uuid for name, database in catalog.databases.items()}
-        for target in self._targets:
-            database = target.name.database
-            if database not in databases:
-                databases[database] = _database_uuid(catalog, target, set(databases.values()))
-                effects.append((int(Kind.CREATE_DATABASE), databases[database], database))
-        moved: dict[str, str] = {}
-        for target in self._targets:
-            table_id = self._ids[target.source.table_id]
+        tables = [catalog.tables[self._ids[target.source.table_id]] for target in self._targets]
+        places = place_tables(catalog, self._targets, [table.uuid for table in tables])
+        effects = places.new_databases
+        for target, table, copy in zip(self._targets, tables, places.copies, strict=True):
             if (old := find_table(catalog, target.name)) is not None:
                 effects.append((int(Kind.DROP_TABLE), old.table_id))
-                moved[old.uuid] = catalog.tables[table_id].uuid
-            place = {"database": databases[target.name.database], "name": target.name.table}
-            place |= _constraint_options(target, catalog.tables[table_id])
-            effects.append((int(Kind.ALTER_TABLE), table_id, place))
-            if target.source.write_hook is not None:
-                effects.append((int(Kind.SET_WRITE_HOOK), table_id, target.source.write_hook))
+            definition = target.source.definition
+            effects += definition.finish_effects(table, copy.database, str(target.name.table))
+            effects += expect_effects(catalog, copy.name, Expected.of(definition, table.uuid))
         effects.append((int(Kind.DROP_DATABASE), self.scratch_uuid))
-        copies = [
-            table_copy(target, databases[target.name.database], catalog.tables[self._ids[target.source.table_id]].uuid)
-            for target in self._targets
-        ]
-        grants, opened = grant_effects(catalog, copies, moved)
-        row = replace(row, opened=opened)
-        return [*effects, *grants, *self._job.finish(row, catalog)], row
+        row = replace(row, opened=places.opened)
+        return [*effects, *places.grants, *self._job.finish(row, catalog)], row
 
     def _rollback(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
         database = catalog.databases_by_uuid.get(self.scratch_uuid)
@@ -245,29 +218,51 @@ class TableRestore:
             self._fibers.wait_for(lambda done: None, POLL_S)
 
 
-def _constraint_options(target: TableToRestore, table: Table) -> dict[str, Any]:
-    """Returns the source's constraints for its restored copy `table`, with expiry paused."""
-    index_ids = {index_id: table.indexes[name].index_id for name, index_id in target.source.index_ids.items()}
-    constraints = Constraints.of(target.source.options).moved(index_ids).paused()
-    return {} if constraints == NO_CONSTRAINTS else constraints.as_options()
+class Placement(NamedTuple):
+    """Where restored tables go, and who gets access. See `grants.exposure_warnings` for `opened`."""
+
+    copies: list[TableCopy]
+    new_databases: list[Effect]
+    grants: list[Effect]
+    opened: list[str]
+
+
+def place_tables(catalog: Catalog, targets: Sequence[TableToRestore], uuids: Sequence[str] = ()) -> Placement:
+    """`uuids` are those of the new tables, unless this is a dry run."""
+    databases = {name: database.uuid for name, database in catalog.databases.items()}
+    copies, new_databases, replaced = [], list[Effect](), {}
+    for target, uuid in zip(targets, uuids or [_table_uuid(catalog, one) for one in targets], strict=True):
+        database = target.name.database
+        if database not in databases:
+            databases[database] = _database_uuid(catalog, target, set(databases.values()))
+            new_databases.append((int(Kind.CREATE_DATABASE), databases[database], database))
+        if (old := find_table(catalog, target.name)) is not None:
+            replaced[old.uuid] = uuid
+        copies.append(table_copy(target, databases[database], uuid))
+    return Placement(copies, new_databases, *grant_effects(catalog, copies, replaced))
 
 
 def require_features(data: Data, targets: Sequence[TableToRestore]) -> None:
     """Raises BadSetting if a table has unique indexes and this cluster may not use them."""
     for target in targets:
-        if Constraints.of(target.source.options).unique:
+        if target.source.definition.unique_indexes:
             try:
                 data.require_feature(UNIQUE_INDEXES)
             except ReqlError as error:
                 raise BadSetting(f"{target.source.name} has a unique index. {error.message}") from error
 
 
-def expiry_warnings(catalog: Catalog, targets: Sequence[TableToRestore], are_keys: bool) -> list[str]:
-    """Restored tables have their expiry paused. Restored keys are subject to that of their table."""
-    if not are_keys:
-        return [paused_notice(str(one.name)) for one in targets if Constraints.of(one.source.options).expiry]
-    table = find_table(catalog, targets[0].name)
-    return [expiring_notice(str(targets[0].name))] if table is not None and constraints_of(table).is_expiring else []
+def constraint_warnings(catalog: Catalog, targets: Sequence[TableToRestore], are_keys: bool) -> Iterator[str]:
+    """A restored table has its own constraints, with expiry paused. Restored keys are subject to their table's."""
+    for target in targets:
+        table, restored = find_table(catalog, target.name), target.source.definition
+        present = TableDefinition() if table is None else TableDefinition.of(table)
+        if are_keys and present.is_expiring:
+            yield expiring_notice(str(target.name))
+        if not are_keys and (lifted := present.lifted_by(restored)):
+            yield lifted_notice(str(target.name), lifted)
+        if not are_keys and restored.expiry_index is not None:
+            yield paused_notice(str(target.name))
 
 
 def fill_batch(batch: GatedBatch | PreviewBatch, rows: Sequence[tuple[bytes, bytes]]) -> None:
@@ -285,6 +280,13 @@ def fill_batch(batch: GatedBatch | PreviewBatch, rows: Sequence[tuple[bytes, byt
 
 def _is_uuid(text: str) -> bool:
     return len(text) == 36
+
+
+def _table_uuid(catalog: Catalog, target: TableToRestore) -> str:
+    """A table restored under its own name keeps its UUID, if that is free, and with it its grants."""
+    source = target.source
+    is_free = target.name == source.name and _is_uuid(source.uuid) and source.uuid not in catalog.tables_by_uuid
+    return source.uuid if is_free else str(uuid4())
 
 
 def _database_uuid(catalog: Catalog, target: TableToRestore, taken: set[str]) -> str:
@@ -311,7 +313,7 @@ def put_documents(
 ) -> RestoreJob:
     """Writes single documents into a table, in one entry with `row` as the job's outcome. Returns it with `opened` set.
 
-    Raises BadSetting if the table is missing or has another primary key.
+    A dry run makes the same checks. Raises BadSetting if the table is missing or has another primary key.
     """
     table = find_table(data.catalog, target.name)
     if table is None:
@@ -319,12 +321,12 @@ def put_documents(
             f"Table {target.name} does not exist, so documents cannot be restored into it.",
             "Restore the whole table, or name another one with `as`.",
         )
-    if table.primary_key != target.source.primary_key:
+    if table.primary_key != target.source.definition.primary_key:
         raise BadSetting(
             f"The primary key of {target.name} is `{table.primary_key}`; at the recovery target it was "
-            f"`{target.source.primary_key}`."
+            f"`{target.source.definition.primary_key}`."
         )
-    batch = data.writing(table.table_id, query)
+    batch = data.previewing(table.table_id) if row.dry_run else data.writing(table.table_id, query)
     fill_batch(batch, rows)
     row = replace(row, opened=exposure_warnings(data.catalog, [table_copy(target, table.database, table.uuid)]))
     if rows:

@@ -7,17 +7,18 @@ limits, and starts over if one of its rows is written meanwhile.
 from __future__ import annotations
 
 from functools import partial
+from itertools import chain
 from typing import Final
 
 from rewinddb.backup.recovery.row_histories import decode_history
-from rewinddb.backup.recovery.undo_targets import too_large_for_one_entry
+from rewinddb.backup.recovery.undo_targets import TooLarge, too_large_for_one_entry
 from rewinddb.backup.service.restore.writing import ReceivedChunk
 from rewinddb.backup.service.undo.totals import duplicate_sample
 from rewinddb.backup.service.undo.writing import RowUndo, UndoBatch, UndoneTable
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
-from rewinddb.model.errors import Overloaded
+from rewinddb.model.errors import Overloaded, ReqlResourceLimitError
 from rewinddb.model.origin import QueryId
 from rewinddb.model.undo_rules import RowHistory, UndoResult
 from rewinddb.model.undo_units import undo_units, units_of
@@ -31,8 +32,14 @@ MAX_LISTED: Final = 50  # queries in `kept`
 class AtomicUndo(RowUndo):
     """An undo that holds all its rows in memory. Must run in a fiber."""
 
+    _has_taken_all = False
+
     def _undo_all(self) -> None:
-        chunks = self._take_all()
+        self._undo_atomically([])
+
+    def _undo_atomically(self, chunks: list[ReceivedChunk]) -> None:
+        """Adds the chunks that it takes to `chunks`."""
+        self._take_all(chunks)
         while chunks:
             try:
                 for chunk in {chunk.table_id: chunk for chunk in chunks}.values():
@@ -48,9 +55,8 @@ class AtomicUndo(RowUndo):
             self._on_rows(self._job.row.rows)
             return
 
-    def _take_all(self) -> list[ReceivedChunk]:
+    def _take_all(self, chunks: list[ReceivedChunk]) -> None:
         limits = self._data.transactions.limits
-        chunks: list[ReceivedChunk] = []
         rows = size = 0
         while (chunk := self._source.take()) is not None:
             chunks.append(chunk)
@@ -60,7 +66,17 @@ class AtomicUndo(RowUndo):
                 raise too_large_for_one_entry(f"{limits.rows:,} rows", "atomic_rows")
             if size > HISTORY_FACTOR * limits.bytes:
                 raise too_large_for_one_entry(f"{limits.bytes:,} bytes", "atomic_bytes")
-        return chunks
+        self._has_taken_all = True
+
+    def _check_size(self, rows: list[tuple[UndoneTable, bytes, bytes | None]], results: list[UndoResult]) -> None:
+        """Applies the limit that writing the rows would meet, also in a dry run."""
+        size, limit = 0, self._data.transactions.limits.bytes
+        for (_, key, now), result in zip(rows, results, strict=True):
+            old = now if self._job.row.into is None else None
+            if result.row != old:
+                size += len(key) + max(len(old or b""), len(result.row or b""))
+        if size > limit:
+            raise too_large_for_one_entry(f"{limit:,} bytes", "atomic_bytes")
 
     def _attempt(self, chunks: list[ReceivedChunk], data: Data) -> UndoBatch:
         self._catch_up()
@@ -80,6 +96,7 @@ class AtomicUndo(RowUndo):
                 self._fibers.maybe_yield()
         refuse = partial(self._find_duplicates, rows, batch)
         results, kept = undo_units(histories, job.overwrite, job.delta, incomplete, self._fibers.maybe_yield, refuse)
+        self._check_size(rows, results)
         # The record of what was reverted is in the order of the entry, which begins with the new rows.
         for (table, key, now), result in sorted(zip(rows, results, strict=True), key=lambda one: one[0][2] is not None):
             table_id = table.written_id
@@ -115,3 +132,14 @@ class AtomicUndo(RowUndo):
                 batch.add_conflict(table, duplicate_sample(table.name, key, row, error.duplicate))
                 refused.append(positions[key])
         return refused
+
+
+class PreferablyAtomicUndo(AtomicUndo):
+    """An undo that is atomic only so that its rows can exchange unique keys. Beyond the limits, it writes batches."""
+
+    def _undo_all(self) -> None:
+        taken: list[ReceivedChunk] = []
+        try:
+            self._undo_atomically(taken)
+        except (TooLarge, ReqlResourceLimitError):
+            self._undo_in_batches(chain(taken, () if self._has_taken_all else iter(self._source.take, None)))

@@ -15,13 +15,12 @@ from rewinddb.backup.service.restore.grants import TableCopy, exposure_warnings,
 from rewinddb.backup.service.restore.request import find_table
 from rewinddb.backup.service.undo.request import check_table_permissions
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.constraints import NO_CONSTRAINTS, constraints_of
-from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.effect import Effect
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.selection import parse_name
+from rewinddb.model.table_definition import TableDefinition
 from rewinddb.model.users import current_grants
 from rewinddb.reql.historical_permissions import HistoricalTable
-from rewinddb.reql.layouts import table_options
 from rewinddb.reql.permissions import ADMIN
 
 REQUIRED_PERMISSIONS: Final = ("config", "read", "write")  # to create the table
@@ -67,9 +66,9 @@ def create_into_table(
     for permission in REQUIRED_PERMISSIONS if user != ADMIN else ():
         if not current_grants(catalog, user).has(permission, database.uuid, uuid):
             raise BadSetting(f"User `{user}` does not have the required `{permission}` permission on {name}.")
-    table = (uuid, database.uuid, name.table, past_table.primary_key, table_options({}))
+    definition = TableDefinition(primary_key=past_table.primary_key)
     grants, opened = grant_effects(catalog, copies, {})
-    return [(int(Kind.CREATE_TABLE), allocate_id(), *table), *grants], opened
+    return [definition.create_effect(allocate_id(), uuid, database.uuid, str(name.table)), *grants], opened
 
 
 def get_into_table(catalog: Catalog, name: str, primary_key: str, user: str) -> Table:
@@ -83,7 +82,7 @@ def get_into_table(catalog: Catalog, name: str, primary_key: str, user: str) -> 
 
 
 def _refuse_constraints(table: Table, name: str) -> None:
-    if constraints_of(table) != NO_CONSTRAINTS:
+    if TableDefinition.of(table).constraints:
         raise BadSetting(
             f"Table {name} has a unique index or row expiry, so it may not keep all rows.", "Name another."
         )

@@ -73,6 +73,7 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
         left_out: dropped table -> skipped rows.
         fields, returned: for a dry run, field -> rows that would change, and samples.
         in_conflict, conflicts: field -> rows with a conflict, and samples.
+        counters: field -> rows in which later writes returned a number to its old value, so that it is not reverted.
         opened: see `restore.grants.exposure_warnings`.
         done: (table ID, key in hex) of the last row processed.
         reverted: see `encode_reverted`. Only the log needs it.
@@ -109,6 +110,7 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
     returned: list[FieldSample] = []
     in_conflict: dict[str, int] = {}
     conflicts: list[FieldSample] = []
+    counters: dict[str, int] | UnsetType = UNSET
     opened: list[str] = []
     warnings: list[str] = []
     done: tuple[int, str] | None = None

@@ -35,6 +35,7 @@ class UndoTotals:
 
     def __init__(self, job: UndoJob) -> None:
         self.counts = Counter(changed=job.changed, inserted=job.inserted, deleted=job.deleted, unchanged=job.unchanged)
+        self.counters = Counter(job.counters or {})
         self._left_out = Counter(job.left_out)
         self._fields = Counter(job.fields)
         self._returned = list(job.returned)
@@ -82,6 +83,7 @@ class UndoTotals:
             inserted=self.counts["inserted"],
             deleted=self.counts["deleted"],
             unchanged=self.counts["unchanged"],
+            counters=dict(self.counters.most_common(MAX_FIELDS)) or UNSET,
             left_out=dict(self._left_out),
             fields=dict(self._fields),
             returned=list(self._returned),

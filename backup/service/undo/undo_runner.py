@@ -23,20 +23,21 @@ from rewinddb.backup.service.restore.history_reader import POLL_S, NamedSource
 from rewinddb.backup.service.restore.row_receiver import RestorePorts, RowReceiver
 from rewinddb.backup.service.restore.writing import PipelinedData
 from rewinddb.backup.service.table_successors import successors, uuids_named
-from rewinddb.backup.service.undo.atomic import AtomicUndo
+from rewinddb.backup.service.undo.atomic import AtomicUndo, PreferablyAtomicUndo
 from rewinddb.backup.service.undo.concurrent_writes import ConcurrentWrites, LogReleased
 from rewinddb.backup.service.undo.conflict_files import ConflictFile, ConflictFiles
 from rewinddb.backup.service.undo.request import UndoJob, check_table_permissions, undo_text
 from rewinddb.backup.service.undo.writing import RowUndo, UndoInput, current_table, current_tables
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.constraints import RESUME_HINT, constraints_of, expiring_notice, qualified_name
 from rewinddb.model.documents import replace
 from rewinddb.model.errors import BadSetting, ReqlOpFailedError
 from rewinddb.model.features import ATOMIC_QUERIES
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.origin import QueryId, WritingQuery
+from rewinddb.model.origin import EXPIRY_USER, QueryId, WritingQuery
 from rewinddb.model.selection import TableName, parse_name
+from rewinddb.model.table_definition import RESUME_HINT, TableDefinition, expiring_notice
+from rewinddb.model.users import USERS
 from rewinddb.reql.permissions import ADMIN
 from rewinddb.server.jobs.documents import LogEvent, Timestamp
 from rewinddb.server.jobs.messages import Progress
@@ -135,8 +136,9 @@ class UndoRunner:
                 job.progress(READ_PERCENT + (100 - READ_PERCENT) * min(rows / found.changes, 1), rows, 0)
 
             check()
-            _check_filter(row, found.tables, request.successors, ports.data.catalog)
+            _check_filter(row, found, request.successors, ports.data.catalog)
             warnings = list(map(_unattributed_warning, found.unattributed))
+            warnings += map(_divided_warning, found.divided)
             if found.is_widened:
                 warnings.append(WIDENED_WARNING)
             expired = _expired_tables(row, found)
@@ -144,7 +146,7 @@ class UndoRunner:
             job.row = replace(job.row, taken_back=found.queries, more_queries=found.more_queries, warnings=warnings)
             if found.changes:
                 with closing(ConcurrentWrites(ports.data, found.log_index, scratch / "later-writes")) as later:
-                    undo = (AtomicUndo if _is_atomic(row, found, ports.data) else RowUndo)(
+                    undo = _undo_class(row, found, ports.data)(
                         ports.data,
                         ports.fibers,
                         source=UndoInput(receiver.next_chunk, found.tables, request.successors, later, expired),
@@ -160,19 +162,19 @@ class UndoRunner:
             await receiver.close()
 
 
-def _is_atomic(row: UndoJob, found: TargetsFound, data: PipelinedData) -> bool:
+def _undo_class(row: UndoJob, found: TargetsFound, data: PipelinedData) -> type[RowUndo]:
     """In batches, a row can be refused for a unique key that a later row of the same undo gives up."""
     if row.atomic or found.has_units:
-        return True
+        return AtomicUndo
     is_small = row.atomic is None and found.changes <= min(SMALL_UNDO_ROWS, data.transactions.limits.rows)
     tables = current_tables(data.catalog, found.tables.values())
-    if not is_small or not any(constraints_of(one).unique for one in tables):
-        return False
+    if not is_small or not any(TableDefinition.of(one).unique_indexes for one in tables):
+        return RowUndo
     try:
         data.require_feature(ATOMIC_QUERIES)
     except ReqlOpFailedError:
-        return False  # batches observe unique indexes too, and report such rows as conflicts
-    return True
+        return RowUndo  # batches observe unique indexes too, and report such rows as conflicts
+    return PreferablyAtomicUndo
 
 
 def _expired_tables(row: UndoJob, found: TargetsFound) -> list[WrittenTable]:
@@ -184,21 +186,22 @@ def _expired_tables(row: UndoJob, found: TargetsFound) -> list[WrittenTable]:
 def _expiry_warnings(row: UndoJob, found: TargetsFound, catalog: Catalog, expired: list[WrittenTable]) -> Iterator[str]:
     paused = {table.table_id for table in current_tables(catalog, expired)}
     for table in current_tables(catalog, found.tables.values()) if row.into is None else ():
-        constraints, name = constraints_of(table), qualified_name(catalog, table)
-        if table.table_id in paused and constraints.expiry is not None:
+        definition, name = TableDefinition.of(table), catalog.name_of(table)
+        if table.table_id in paused and definition.expiry_index is not None:
             yield f"The undo pauses row expiry of {name}, which would delete the rows again. {RESUME_HINT}"
-        elif constraints.is_expiring:
+        elif definition.is_expiring:
             yield expiring_notice(name)
 
 
-def _check_filter(
-    row: UndoJob, tables: Mapping[int, WrittenTable], present: Mapping[str, int], catalog: Catalog
-) -> None:
-    """Raises BadSetting if the filter's `tables` or `keys` look mistyped or ambiguous, given the matched `tables`."""
+def _check_filter(row: UndoJob, found: TargetsFound, present: Mapping[str, int], catalog: Catalog) -> None:
+    """Raises BadSetting if the filter's `user`, `tables` or `keys` look mistyped or ambiguous."""
+    tables = found.tables
     written = [past_table.name for past_table in tables.values()]
     for name in map(parse_name, row.tables):
         if not uuids_named(catalog, [name]) and not any(name in (one, TableName(one.database)) for one in written):
             raise BadSetting(f"There is no table or database {name} that the queries could have written to.")
+    if not found.queries and row.user not in (None, EXPIRY_USER, *USERS.all(catalog)):
+        raise BadSetting(f"There is no user {row.user}, and the log of that period does not mention one.")
     if row.queries and not tables:
         raise BadSetting(
             "The queries wrote to none of the given tables and keys.",
@@ -207,6 +210,10 @@ def _check_filter(
     if row.keys and len({present.get(past_table.uuid, past_table.uuid) for past_table in tables.values()}) > 1:
         names = ", ".join(sorted(set(map(str, written))))
         raise BadSetting(f"The queries wrote to these keys in several tables: {names}.", "Name one with `table`.")
+
+
+def _divided_warning(name: str) -> str:
+    return f"This undo covers only a part of query {name}. To revert all of it, undo {name} without a table or key."
 
 
 def _unattributed_warning(name: str) -> str:

@@ -27,11 +27,11 @@ from rewinddb.backup.service.undo.into_table import create_into_table, get_into_
 from rewinddb.backup.service.undo.request import FieldSample, UndoJob
 from rewinddb.backup.service.undo.totals import UndoTotals, conflict_sample, duplicate_sample
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.constraints import pause_effects
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.model.origin import QueryId, WritingQuery
+from rewinddb.model.table_definition import pause_effects
 from rewinddb.model.undo_rules import Reverted, RowHistory, UndoResult, undo_row
 from rewinddb.reql.commit import RowBatch, TableDropped
 from rewinddb.reql.env import Data
@@ -122,6 +122,7 @@ class UndoBatch:
                 row = now
             else:
                 self.reverted.append(undone.reverted)
+        self.totals.counters.update(undone.counters)
         for conflict in undone.conflicts:
             self.add_conflict(table, conflict_sample(table.name, key, conflict))
         if self._job.dry_run and row != now:
@@ -182,7 +183,10 @@ class RowUndo:
         self._undo_all()
 
     def _undo_all(self) -> None:
-        while (chunk := self._source.take()) is not None:
+        self._undo_in_batches(iter(self._source.take, None))
+
+    def _undo_in_batches(self, chunks: Iterable[ReceivedChunk]) -> None:
+        for chunk in chunks:
             begin = 0
             while begin < len(chunk.keys):
                 try:

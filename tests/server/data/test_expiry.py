@@ -3,10 +3,9 @@
 import pytest
 from rethinkdb import r
 
-from rewinddb.model.constraints import EXPIRY_USER
 from rewinddb.model.effect import decode
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError
-from rewinddb.model.origin import OriginReader
+from rewinddb.model.origin import EXPIRY_USER, OriginReader
 from rewinddb.reql.disk import NO_DISK
 from rewinddb.server.cluster.new_log import copy_effects
 from rewinddb.server.data import expiry

@@ -9,7 +9,7 @@ import pytest
 from rethinkdb import r
 
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.reql.layouts import MAX_SHARDS
+from rewinddb.model.table_definition import MAX_SHARDS
 from tests.reql.conftest import SmallWorld
 
 SYSTEM = r.db("rethinkdb")

@@ -4,7 +4,7 @@ import pytest
 
 from rewinddb.backup.recovery.diff import TableReport
 from rewinddb.backup.recovery.restore_jobs import PastDocument
-from rewinddb.backup.recovery.target_scan import TableDefinition
+from rewinddb.backup.recovery.target_scan import PastTable
 from rewinddb.backup.service.restore.request import TableToRestore
 from rewinddb.backup.service.restore.restore_runner import preview_documents, preview_table
 from rewinddb.model.documents import replace
@@ -14,7 +14,7 @@ from rewinddb.model.selection import TableName
 from rewinddb.storage.machine import Machine
 from tests.memory_engine import MemoryEngine
 
-SOURCE = TableDefinition(table_id=1, uuid="t1", name=TableName("shop", "orders"), database_uuid="d", primary_key="id")
+SOURCE = PastTable(table_id=1, uuid="t1", name=TableName("shop", "orders"), database_uuid="d")
 
 
 @pytest.fixture

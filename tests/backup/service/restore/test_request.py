@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from rewinddb.backup.recovery.definitions import check_definitions
-from rewinddb.backup.recovery.target_scan import TableDefinition
+from rewinddb.backup.recovery.target_scan import PastTable
 from rewinddb.backup.service.restore.request import (
     TableToRestore,
     check_names_free,
@@ -19,6 +19,7 @@ from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import BadSetting, ReqlOpFailedError, UnfitArchive
 from rewinddb.model.selection import TableName
+from rewinddb.model.table_definition import IndexDefinition, TableDefinition
 
 NOW_MS = 1_772_366_400_000  # 2026-03-01T12:00:00Z
 FUNCTION = [69, [[2, [1]], [170, [[10, [1]], "b"]]]]
@@ -94,15 +95,10 @@ def test_invalid_request_is_rejected(fields, why) -> None:
 
 def source(name: str, indexes=(), **fields):
     database, _, table = name.partition(".")
-    definition = TableDefinition(
-        table_id=1,
-        uuid="u",
-        name=TableName(fields.pop("db", database), table),
-        database_uuid="d",
-        primary_key="id",
-        indexes={index["name"]: index["definition"] for index in indexes},
-    )
-    return replace(definition, **fields)
+    table_name = TableName(fields.pop("db", database), table)
+    definitions = {index["name"]: IndexDefinition(index["definition"]) for index in indexes}
+    definition = TableDefinition(indexes=definitions, **fields)
+    return PastTable(table_id=1, uuid="u", name=table_name, database_uuid="d", definition=definition)
 
 
 def names(tables, **fields) -> list[str]:

@@ -15,7 +15,7 @@ from twisted.internet.task import Clock
 from rewinddb.backup.recovery.chunk_transfer import ChunksTaken, send_chunks
 from rewinddb.backup.recovery.restore_jobs import PastDocument, RowsCounted, TablesFound, TablesRead
 from rewinddb.backup.recovery.row_chunks import RowChunk
-from rewinddb.backup.recovery.target_scan import TableDefinition
+from rewinddb.backup.recovery.target_scan import PastTable
 from rewinddb.backup.service.checkpoints.lifecycle import RetainedHistory
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, BackupJob, StoredImage, parse_vault
 from rewinddb.backup.service.restore.history_reader import HistoryReader
@@ -35,7 +35,7 @@ from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.server.jobs.messages import Progress
 from rewinddb.server.jobs.sleeper import Sleeper
 
-TABLE = TableDefinition(table_id=7, uuid="u7", name=TableName("shop", "orders"), database_uuid="d7", primary_key="id")
+TABLE = PastTable(table_id=7, uuid="u7", name=TableName("shop", "orders"), database_uuid="d7")
 RESULT = TablesRead(log_index=5, time_ms=1000)
 RESTORE = RestoreJob(
     id="r", name="n", requested=Timestamp.at(0), requested_by="admin", to="latest", tables=["shop.orders"]
@@ -306,13 +306,15 @@ def test_named_image_is_read_from_vaults_only(server: Server) -> None:
 DOCUMENTS = [PastDocument(1, '{"id":1}'), PastDocument(2, None)]
 
 
-def test_document_dry_run_counts_only_those_keys(server: Server) -> None:
+def test_document_dry_run_counts_only_those_keys(server: Server, monkeypatch) -> None:
+    monkeypatch.setattr("rewinddb.backup.service.restore.restore_runner.put_documents", lambda *given: given[-1])
     ended = server.begin(keys=[1, 2], dry_run=True)
     server.send_tables()
     server.done.callback(replace(RESULT, documents=DOCUMENTS))
+    server.writing.callback(server.work())
     counts = {"rows": 1, "inserted": 1, "changed": 0, "deleted": 0}
     assert to_datum(ended[0])["effects"] == [{"table": "shop.orders", "from": "shop.orders", **counts}]
-    assert not hasattr(server, "written")
+    assert ended[0].not_there == [2]
 
 
 def test_failed_document_write_fails_restore(server: Server) -> None:

@@ -8,13 +8,14 @@ from pathlib import Path
 import pytest
 from msgspec import convert
 
-from rewinddb.backup.recovery.target_scan import TableDefinition
+from rewinddb.backup.recovery.target_scan import PastTable
 from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore
 from rewinddb.backup.service.restore.writing import (
     ReceivedChunk,
     TableRestore,
     put_documents,
 )
+from rewinddb.model.catalog import Table
 from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Kind, encode
 from rewinddb.model.errors import BadSetting, NotLeader, Overloaded, RewindError, UnfitArchive
@@ -23,6 +24,7 @@ from rewinddb.model.origin import WritingQuery
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.model.scratch_databases import scratch_databases
 from rewinddb.model.selection import TableName
+from rewinddb.model.table_definition import IndexDefinition, TableDefinition
 from rewinddb.model.users import UserGrants, current_grants
 from rewinddb.reql.evaluator import ReqlEvaluator  # noqa: F401  (fills the registry before index functions are compiled)
 from rewinddb.reql.historical_permissions import (
@@ -32,7 +34,6 @@ from rewinddb.reql.historical_permissions import (
     with_permission_effects,
 )
 from rewinddb.reql.index_functions import index_function
-from rewinddb.reql.layouts import table_options
 from rewinddb.reql.responses import WaitTimeout
 from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.system_tables.db_config import drop_effects
@@ -190,17 +191,19 @@ class Restoring(TableRestore):
 
 
 def target(table_id: int, name: str, to: str | None = None, **changes) -> TableToRestore:
-    source = TableDefinition(
-        table_id=table_id,
-        uuid=UUID[:-1] + str(table_id),
-        name=TableName(*name.split(".")),
-        database_uuid=OLD_DB,
-        primary_key="id",
-        options={"durability": "soft", "replicas": 5},
+    definition = TableDefinition(
+        settings={"durability": "soft", "write_acks": "majority"},
         write_hook={"function": FUNCTION},
-        indexes={"b": {"function": FUNCTION, "multi": False, "geo": False}},
+        indexes={"b": IndexDefinition({"function": FUNCTION, "multi": False, "geo": False})},
     )
-    return TableToRestore(replace(source, **changes), TableName(*(to or name).split(".")))
+    source = PastTable(
+        table_id=table_id,
+        uuid=changes.pop("uuid", UUID[:-1] + str(table_id)),
+        name=TableName(*name.split(".")),
+        database_uuid=changes.pop("database_uuid", OLD_DB),
+        definition=replace(definition, **changes),
+    )
+    return TableToRestore(source, TableName(*(to or name).split(".")))
 
 
 def restore(data: DirectData, *targets: TableToRestore, **options):
@@ -629,6 +632,9 @@ def test_put_documents(data: DirectData) -> None:
 
 
 def test_table_options_are_sanitized() -> None:
+    def table_options(given):
+        return TableDefinition.of(Table(1, "u", "d", "t", "id", given)).create_effect(2, "u", "d", "t")[-1]
+
     assert table_options({"durability": "soft", "write_acks": "single", "shards": 4, "replicas": 9}) == {
         "durability": "soft",
         "write_acks": "single",

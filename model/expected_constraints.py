@@ -1,0 +1,110 @@
+"""Remembers which constraints each table should have, so that a loss which nobody requested can be reported.
+
+Earlier releases restore a table without its constraints, and RethinkDB's tools drop an index and create it again
+without them. Neither touches this record, which is kept by table name. A constraint is lost if the record has it, and
+the table has the index but not the constraint.
+
+Invariant: a request that lifts a constraint updates the record in the same log entry. Additions may follow later.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.documents import Collection, Document, replace
+from rewinddb.model.effect import Effect
+from rewinddb.model.table_definition import TableDefinition, constraint_names
+
+MAX_DROPPED: Final = 1000  # records of tables that no longer exist
+
+
+class Expected(Document, frozen=True, kw_only=True):
+    """Constraints by the names of their indexes. `uuid` is the table's."""
+
+    uuid: str = ""
+    unique: tuple[str, ...] = ()
+    expiry: str | None = None
+
+    @classmethod
+    def of(cls, definition: TableDefinition, uuid: str) -> Expected:
+        """Omits unique indexes that are still being built, since that may fail."""
+        ready = (name for name, index in definition.indexes.items() if index.unique and index.unique.state == "ready")
+        return cls(uuid=uuid, unique=tuple(sorted(ready)), expiry=definition.expiry_index)
+
+    @property
+    def names(self) -> list[str]:
+        return constraint_names(self.unique, self.expiry)
+
+    def plus(self, other: Expected) -> Expected:
+        unique = tuple(sorted({*self.unique, *other.unique}))
+        return Expected(uuid=other.uuid, unique=unique, expiry=other.expiry or self.expiry)
+
+    def minus(self, other: Expected) -> Expected:
+        unique = tuple(name for name in self.unique if name not in other.unique)
+        return replace(self, unique=unique, expiry=None if self.expiry == other.expiry else self.expiry)
+
+
+NOTHING: Final = Expected()
+EXPECTED: Final = Collection("expected_constraints", Expected)
+
+
+def expected_of(catalog: Catalog, table_name: str) -> Expected:
+    return EXPECTED.get(catalog, table_name) or NOTHING
+
+
+def expect_effects(catalog: Catalog, table_name: str, expected: Expected) -> list[Effect]:
+    """Replaces the record of a table; no effects if it stays the same."""
+    before = EXPECTED.get(catalog, table_name)
+    if not expected.names:
+        return [] if before is None else [EXPECTED.delete(table_name)]
+    return [] if expected == before else [EXPECTED.put(catalog, table_name, expected)]
+
+
+def change_effects(
+    catalog: Catalog, table: Table, lifted: Expected = NOTHING, added: Expected = NOTHING
+) -> list[Effect]:
+    """Records what a request does to the constraints of a table."""
+    name = catalog.name_of(table)
+    return expect_effects(catalog, name, expected_of(catalog, name).minus(lifted).plus(replace(added, uuid=table.uuid)))
+
+
+def lost_constraints(catalog: Catalog, table: Table) -> Expected:
+    expected = expected_of(catalog, catalog.name_of(table))
+    if expected is NOTHING or _is_renamed(catalog, catalog.name_of(table), expected):
+        return NOTHING
+    definition = TableDefinition.of(table)
+    plain = definition.indexes.keys() - definition.unique_indexes
+    has_lost_expiry = expected.expiry in definition.indexes and definition.expiry_index is None
+    unique = tuple(name for name in expected.unique if name in plain)
+    return replace(expected, unique=unique, expiry=expected.expiry if has_lost_expiry else None)
+
+
+def tables_with_losses(catalog: Catalog) -> Iterator[tuple[str, Expected]]:
+    for name in EXPECTED.all(catalog):
+        if (table := _table_named(catalog, name)) is not None and (lost := lost_constraints(catalog, table)).names:
+            yield name, lost
+
+
+def catch_up_effects(catalog: Catalog) -> list[Effect]:
+    """Adds the constraints that the records lack, as after an upgrade or a rename, and prunes the records."""
+    records = {name: one for name, one in EXPECTED.all(catalog).items() if not _is_renamed(catalog, name, one)}
+    for name in [name for name in records if _table_named(catalog, name) is None][:-MAX_DROPPED]:
+        del records[name]
+    for table in catalog.tables.values():
+        if table.indexes and (present := Expected.of(TableDefinition.of(table), table.uuid)).names:
+            name = catalog.name_of(table)
+            records[name] = records.get(name, NOTHING).plus(present)
+    return EXPECTED.changes(catalog, records)
+
+
+def _is_renamed(catalog: Catalog, name: str, expected: Expected) -> bool:
+    table = catalog.tables_by_uuid.get(expected.uuid)
+    return table is not None and catalog.name_of(table) != name
+
+
+def _table_named(catalog: Catalog, name: str) -> Table | None:
+    database_name, _, table_name = name.partition(".")
+    database = catalog.databases.get(database_name)
+    return None if database is None else database.tables.get(table_name)
