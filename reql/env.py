@@ -72,7 +72,7 @@ class Data(RowReader, Protocol):
     def newest_soft(self) -> tuple[int, int]:
         """(log index, Raft term) of the newest soft write that was acknowledged; it may not be applied yet."""
 
-    def run_atomically(self, execute: Callable[[Any], T], may_write: bool) -> tuple[T, Subscribe | None]:
+    def run_atomically(self, execute: Callable[[Data], T], may_write: bool) -> tuple[T, Subscribe | None]:
         """Calls `execute(data)`, repeatedly after conflicts, and proposes all that it committed as one entry.
 
         `data` reads one state and its own writes. Returns the last result, and how to wait for the entry.
@@ -135,6 +135,9 @@ class Data(RowReader, Protocol):
     def change_catalog(self, change: CatalogChange, query: WritingQuery) -> Any:
         """Runs `change` exclusively of other catalog changes, commits its effects and returns its result."""
 
+    def note(self, query: WritingQuery, done: Sequence[str]) -> None:
+        """Logs a query's change to an object outside the catalog, as (change, what, name)."""
+
     def prepare_read(self, read_mode: str) -> None:
         """Waits until a read in this mode ("single", "majority", "outdated") may use the applied state."""
 
@@ -153,8 +156,14 @@ class Data(RowReader, Protocol):
     def view(self) -> Any:
         """Returns a read-only view of the current state. The caller must close it."""
 
-    def hold(self) -> Any:
+    def hold(self) -> HeldData:
         """Returns a `Data` that reads from a view of the current state but writes normally. The caller closes it."""
+
+
+class HeldData(Data, Protocol):
+    """The result of `Data.hold`."""
+
+    def close(self) -> None: ...
 
 
 class TableSource(Protocol):

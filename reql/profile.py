@@ -10,14 +10,18 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, Final, NoReturn
+from typing import TYPE_CHECKING, Any, Final, NoReturn, ParamSpec, TypeVar, cast
 
 from rewinddb.model.clocks import WallClock
 from rewinddb.model.origin import WritingQuery
 from rewinddb.reql.commit import JobEffects, RowBatch, WriteDeclined
+from rewinddb.reql.forwarding_data import ForwardingData
 from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import MISSING, Node
 from rewinddb.reql.registry import TERMS
+
+if TYPE_CHECKING:
+    from rewinddb.reql.env import Data, HeldData
 
 Task = dict[str, Any]
 """{"description", "duration(ms)", "sub_tasks"}"""
@@ -96,6 +100,10 @@ def describe(node: Node) -> str:
     return f"Evaluating {'datum' if spec is None else spec.name}."
 
 
+_P = ParamSpec("_P")
+_T = TypeVar("_T")
+
+
 class _TimedBatch(RowBatch):
     """Passes the commit of `batch` to `timed`, with its number of rows."""
 
@@ -115,75 +123,65 @@ class _TimedBatch(RowBatch):
         self.commit(durability)
 
 
-class TimedData:
+class TimedData(ForwardingData):
     """Wraps `Data` and times its row reads and writes."""
 
-    def __init__(self, data: Any, trace: Trace) -> None:
-        self._data = data
+    def __init__(self, data: Data, trace: Trace) -> None:
+        super().__init__(data)
         self._trace = trace
+        self.get = self._timed(READ, data.get, lambda row: row is not None)
+        self.get_pending = self._timed(READ, data.get_pending, lambda row: row is not None)
+        self.get_many = self._timed(READ, data.get_many, _count_found)
+        self.get_pending_many = self._timed(READ, data.get_pending_many, _count_found)
+        self.scan_rows = self._timed(SCAN, data.scan_rows, lambda found: len(found[0]))
+        self.scan_index_chunk = self._timed(INDEX_SCAN, data.scan_index_chunk, lambda found: len(found[0]))
+        self.scan_index_rows = self._timed(INDEX_SCAN, data.scan_index_rows, lambda found: len(found[0]))
+        self.hold = lambda: _HeldTimedData(data.hold(), trace)
+        self.writing = self._writing
+        self.write_row = _decline
 
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._data, name)
+    def _timed(self, description: str, read: Callable[_P, _T], count: Callable[[_T], int]) -> Callable[_P, _T]:
+        """`read` takes the ID of a table first, or that of an index for an index scan."""
 
-    def get(self, table_id: int, key: bytes) -> bytes | None:
-        return self._one(table_id, lambda: self._data.get(table_id, key))
+        def timed(*args: _P.args, **kwargs: _P.kwargs) -> _T:
+            source_id = cast(int, args[0])
+            table, index = self._index(source_id) if description == INDEX_SCAN else (self._table(source_id), None)
+            found: _T
+            found, task = self._trace.access(description, table, index, partial(read, *args, **kwargs))
+            task["rows"] += count(found)
+            return found
 
-    def get_pending(self, table_id: int, key: bytes) -> bytes | None:
-        return self._one(table_id, lambda: self._data.get_pending(table_id, key))
+        return timed
 
-    def get_many(self, table_id: int, keys: Any) -> list[bytes | None]:
-        return self._many(table_id, lambda: self._data.get_many(table_id, keys))
-
-    def get_pending_many(self, table_id: int, keys: Any) -> list[bytes | None]:
-        return self._many(table_id, lambda: self._data.get_pending_many(table_id, keys))
-
-    def scan_rows(self, table_id: int, *bounds: Any) -> tuple[list[bytes], bytes]:
-        found, task = self._trace.access(
-            SCAN, self._table(table_id), None, lambda: self._data.scan_rows(table_id, *bounds)
-        )
-        task["rows"] += len(found[0])
-        return found  # type: ignore[no-any-return]
-
-    def scan_index_chunk(self, index_id: int, *bounds: Any) -> tuple[list[bytes], list[bytes]]:
-        return self._scan_index(index_id, lambda: self._data.scan_index_chunk(index_id, *bounds))  # type: ignore[no-any-return]
-
-    def scan_index_rows(self, index_id: int, *bounds: Any) -> tuple[list[bytes], int, bytes]:
-        return self._scan_index(index_id, lambda: self._data.scan_index_rows(index_id, *bounds))  # type: ignore[no-any-return]
-
-    def hold(self) -> TimedData:
-        return TimedData(self._data.hold(), self._trace)
-
-    def writing(self, table_id: int, query: WritingQuery, prepare: Callable[[], object] | None = None) -> RowBatch:
+    def _writing(self, table_id: int, query: WritingQuery, prepare: Callable[[], object] | None = None) -> RowBatch:
         return _TimedBatch(self._data.writing(table_id, query, prepare), partial(self._write, table_id))
-
-    def write_row(self, table_id: int, *write: Any) -> NoReturn:
-        raise WriteDeclined  # so that it is timed as a batch
 
     def _write(self, table_id: int, rows: int, commit: Callable[[], None]) -> None:
         self._trace.access(WRITE, self._table(table_id), None, commit)[1]["rows"] += rows
 
-    def _one(self, table_id: int, work: Callable[[], Any]) -> bytes | None:
-        row, task = self._trace.access(READ, self._table(table_id), None, work)
-        task["rows"] += row is not None
-        return row  # type: ignore[no-any-return]
-
-    def _many(self, table_id: int, work: Callable[[], Any]) -> list[bytes | None]:
-        rows, task = self._trace.access(READ, self._table(table_id), None, work)
-        task["rows"] += len(rows) - rows.count(None)
-        return rows  # type: ignore[no-any-return]
-
-    def _scan_index(self, index_id: int, work: Callable[[], Any]) -> Any:
-        table, index = next(
-            (table, index)
-            for table in self._data.catalog.tables.values()
-            for index in table.indexes.values()
-            if index.index_id == index_id
-        )
-        found, task = self._trace.access(INDEX_SCAN, self._table(table.table_id), index.name, work)
-        task["rows"] += len(found[0])
-        return found
+    def _index(self, index_id: int) -> tuple[str, str | None]:
+        """Returns the names of an index's table and of the index. If it was dropped, the read reports that."""
+        for table in self._data.catalog.tables.values():
+            for index in table.indexes.values():
+                if index.index_id == index_id:
+                    return self._table(table.table_id), index.name
+        return "", None
 
     def _table(self, table_id: int) -> str:
         catalog = self._data.catalog
         table = catalog.tables.get(table_id)
         return "" if table is None else f"{catalog.databases_by_uuid[table.database].name}.{table.name}"
+
+
+class _HeldTimedData(TimedData):
+    def __init__(self, data: HeldData, trace: Trace) -> None:
+        super().__init__(data, trace)
+        self.close = data.close
+
+
+def _count_found(rows: list[bytes | None]) -> int:
+    return len(rows) - rows.count(None)
+
+
+def _decline(*args: object, **kwargs: object) -> NoReturn:
+    raise WriteDeclined  # so that the write is timed as a batch

@@ -96,7 +96,22 @@ class AttemptData:
     def reject(self, *args: Any, **kwargs: Any) -> NoReturn:
         raise ReqlQueryLogicError("This operation cannot be part of an atomic query.")
 
+    def can_read(self, log_index: int) -> bool:
+        return True
+
+    def can_write(self) -> bool:
+        return True
+
+    @property
+    def applied_index(self) -> int:
+        self.reject()
+
+    @property
+    def newest_soft(self) -> tuple[int, int]:
+        self.reject()
+
     # The compiler refuses the terms that need these.
+    finish_unique = log_first_index = note = reject
     change_catalog = read_log = replaced = require_feature = run_atomically = sync = view = reject
 
 
@@ -257,7 +272,10 @@ class HeldAttempt(AttemptData):
     Writes still see and change the current state.
     """
 
-    __slots__ = ("_added", "_attempt", "_earlier", "_on_close")
+    __slots__ = (
+        "_added", "_attempt", "_earlier", "_on_close", "get_pending", "get_pending_many", "hold", "index_progress",
+        "index_ready", "write_row", "writing",
+    )  # fmt: skip
 
     def __init__(self, attempt: Attempt, on_close: Callable[[HeldAttempt], None]) -> None:
         self.catalog = attempt.catalog
@@ -265,6 +283,13 @@ class HeldAttempt(AttemptData):
         self._on_close = on_close
         self._added = dict(attempt.added)
         self._earlier: dict[int, Layer] = {}
+        self.get_pending = attempt.get
+        self.get_pending_many = attempt.get_many
+        self.writing = attempt.writing
+        self.write_row = attempt.write_row
+        self.hold: Callable[[], HeldAttempt] = attempt.hold
+        self.index_ready = attempt.index_ready
+        self.index_progress = attempt.index_progress
 
     def preserve(self, table_id: int, key: bytes, row: bytes | None) -> None:
         """Receives the version of a row that is about to be overwritten."""
@@ -291,9 +316,6 @@ class HeldAttempt(AttemptData):
 
     def table_of(self, index_id: int) -> int:
         return self._attempt.table_of(index_id)
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._attempt, name)
 
 
 def limit_exceeded(allowed: str, setting: str) -> AtomicAbort:

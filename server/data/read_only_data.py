@@ -1,4 +1,4 @@
-"""Base classes for the implementations of the evaluator's `Data` interface that read a snapshot or cannot write."""
+"""The base class for the implementations of the evaluator's `Data` interface that cannot write."""
 
 from __future__ import annotations
 
@@ -8,8 +8,10 @@ from typing import Any, Final, NoReturn
 from rewinddb.server.data.ports import LiveRows, SnapshotRows
 
 
-class DirectReads:
-    """Exposes the read methods of `rows` without an extra call, and allows every read at once."""
+class ReadOnlyData(ABC):
+    """Exposes the reads of `rows` without an extra call, and rejects everything that writes or needs the log."""
+
+    newest_soft: Final = (0, 0)
 
     def __init__(self, rows: LiveRows | SnapshotRows) -> None:
         self.get = rows.get
@@ -20,7 +22,7 @@ class DirectReads:
         self.count = rows.count
         self.index_progress = rows.index_progress
 
-    def prepare_read(self, read_mode: str) -> None:
+    def prepare_read(self, read_mode: str) -> None:  # noqa: B027
         """Does nothing by default: a snapshot is always readable."""
 
     def prepare_get(self, read_mode: str, table_id: int, key: bytes) -> bool:
@@ -29,12 +31,6 @@ class DirectReads:
 
     def can_read(self, log_index: int = 0) -> bool:
         return True
-
-
-class ReadOnlyData(DirectReads, ABC):
-    """Rejects everything that writes or needs the log with `unsupported_error`."""
-
-    newest_soft: Final = (0, 0)
 
     @abstractmethod
     def unsupported_error(self) -> Exception: ...
@@ -45,5 +41,5 @@ class ReadOnlyData(DirectReads, ABC):
     def reject(self, *args: Any, **kwargs: Any) -> NoReturn:
         raise self.unsupported_error()
 
-    read_log = replaced = writing = write_row = change_catalog = reject
+    read_log = replaced = writing = write_row = change_catalog = note = reject
     finish_unique = require_feature = run_atomically = reject

@@ -21,14 +21,14 @@ from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind, e
 from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlOpFailedError
 from rewinddb.model.origin import UNKNOWN_MARK, OriginMarks, WritingQuery, catalog_mark
 from rewinddb.reql.commit import Subscribe
-from rewinddb.reql.env import CatalogChange
+from rewinddb.reql.env import CatalogChange, Data
+from rewinddb.reql.forwarding_data import ForwardingData
 from rewinddb.reql.historical_permissions import with_permission_effects
 from rewinddb.reql.responses import DoneCallback
 from rewinddb.server.data.attempt import DEFAULT_LIMITS, AtomicLimits
 from rewinddb.server.data.catalog_lock import CatalogLock
 from rewinddb.server.data.commit import CommitGate, refuse_row_effects
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows, ReplicatedLog, RetainedEntries, SnapshotRows
-from rewinddb.server.data.read_only_data import DirectReads
 from rewinddb.server.data.transactions import Transactions, attempt_seconds
 from rewinddb.server.data.unique import UniqueIndexes
 from rewinddb.server.data.unique_builds import UniqueBuilds
@@ -73,20 +73,27 @@ class WriteRestrictions:
                 raise ReqlOpFailedError(reason)
 
 
-class SnapshotReadData(DirectReads):
+class SnapshotReadData(ForwardingData):
     """A `Data` implementation that reads rows from a snapshot and delegates everything else to the live data.
 
     It serves queries that write while they read, whose scans would otherwise see their own writes and might never end.
     """
 
-    def __init__(self, live: Any, rows: SnapshotRows) -> None:
-        super().__init__(rows)
-        self._live = live
+    def __init__(self, live: Data, rows: SnapshotRows) -> None:
+        super().__init__(live)
+        self.get = rows.get
+        self.get_many = rows.get_many
+        self.scan_rows = rows.scan_rows
+        self.scan_index_chunk = rows.scan_index_chunk
+        self.scan_index_rows = rows.scan_index_rows
+        self.count = rows.count
         self.index_ready = rows.index_ready
+        self.index_progress = rows.index_progress
         self.close = rows.close
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._live, name)
+        # A snapshot is always readable.
+        self.prepare_read = lambda read_mode: None
+        self.prepare_get = lambda read_mode, table_id, key: True
+        self.can_read = lambda log_index: True
 
 
 class WriteBatch:
@@ -286,7 +293,7 @@ class Replica:
             raise _not_leader_error()
         self._fibers.wait_for(self._log.read_index)
 
-    def run_atomically(self, execute: Callable[[Any], T], may_write: bool) -> tuple[T, Subscribe | None]:
+    def run_atomically(self, execute: Callable[[Data], T], may_write: bool) -> tuple[T, Subscribe | None]:
         """See `Data.run_atomically`."""
         return self.transactions.run(execute, may_write, self._gate.commit_attempt)
 

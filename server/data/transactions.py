@@ -27,6 +27,7 @@ from rewinddb.model.origin import WritingQuery
 from rewinddb.os_calls import monotonic_seconds
 from rewinddb.reql.atomic import AtomicAbort
 from rewinddb.reql.commit import JobEffects, Subscribe
+from rewinddb.reql.env import Data
 from rewinddb.reql.index_functions import index_function
 from rewinddb.reql.responses import DoneCallback
 from rewinddb.server.data.attempt import AtomicLimits, Attempt, Conflict, limit_exceeded
@@ -123,7 +124,7 @@ class Transactions:
         self._holder: _Run | None = None
         self._blocked: list[DoneCallback] = []  # writers that wait for the reservation to end
 
-    def run(self, execute: Callable[[Any], T], may_write: bool, propose: Propose) -> tuple[T, Subscribe | None]:
+    def run(self, execute: Callable[[Data], T], may_write: bool, propose: Propose) -> tuple[T, Subscribe | None]:
         """Calls `execute(data)` until its writes can be proposed as one entry. See `Data.run_atomically`."""
         run = _Run(self._fibers.current)
         tables: set[int] = set()
@@ -167,7 +168,7 @@ class Transactions:
         return attempt
 
     def _attempt(
-        self, run: _Run, attempt: Attempt, execute: Callable[[Any], T], propose: Propose
+        self, run: _Run, attempt: Attempt, execute: Callable[[Data], T], propose: Propose
     ) -> tuple[T, Subscribe | None]:
         try:
             result = execute(attempt)

@@ -28,7 +28,7 @@ _CHANGES: Final = {"inserted": CREATED, "replaced": CHANGED, "deleted": DROPPED}
 
 
 class SystemTableWriter:
-    """Performs insert, update, replace and delete; implements `proxy.reql.writing.RowWriter`."""
+    """Performs insert, update, replace and delete, with the interface of `reql.row_writer.RowWriter`."""
 
     is_full: Final = False
 
@@ -76,9 +76,8 @@ class SystemTableWriter:
 
     def _audit(self, change: str, name: Any) -> None:
         """Records the change in the log. A failure is only logged, since the change is already done."""
-        data: Any = self._env.data  # always the server's own, since readers and views do not write
         try:
-            data.note(self._env.query, (change, self._source.name, str(name)))
+            self._env.data.note(self._env.query, (change, self._source.name, str(name)))
         except (ReqlError, RewindError) as error:
             log.warning("could not record in the log who changed `%s` in `%s`: %s", name, self._source.name, error)
 
