@@ -566,10 +566,12 @@ class RocksEngine(RocksReader):
         if not self._lock.acquire(timeout=CHECKPOINT_WAIT_S):
             raise Overloaded("a large entry is being applied")
         try:
-            if self._level0_files() + 1 >= SLOWDOWN_FILES:
-                # or it would block holding the GIL
-                raise Overloaded("the storage engine is behind with its compactions")
             with self._closing:
+                if not self._is_open:  # as when a snapshot replaces it
+                    raise Overloaded("the storage engine was closed before its checkpoint was taken")
+                if self._level0_files() + 1 >= SLOWDOWN_FILES:
+                    # or it would block holding the GIL
+                    raise Overloaded("the storage engine is behind with its compactions")
                 Checkpoint(self._db).create_checkpoint(str(directory))
             return self.applied_index
         except Overloaded:
