@@ -69,6 +69,7 @@ from rewinddb.server.cluster.service import ClusterService, open_log, raft_confi
 from rewinddb.server.cluster.shared_status import SharedStatus
 from rewinddb.server.context import ServerContext
 from rewinddb.server.data.attempt import AtomicLimits
+from rewinddb.server.data.commit import refuse_row_effects
 from rewinddb.server.data.disk_reads import DiskReads, PrefetchingMachine
 from rewinddb.server.data.disk_space import DiskSpaceMonitor
 from rewinddb.server.data.dropped_space import DroppedSpaceCollector
@@ -380,6 +381,7 @@ class Assembly:
 
     def propose(self, effects: list[Effect]) -> Deferred[None]:
         """Appends effects to the log without the catalog lock. After startup, use `SystemDocuments.change` instead."""
+        refuse_row_effects(effects)
         done: Deferred[None] = Deferred()
         position = self.node.propose(encode(effects, self.log_time.now_ms()))
         self.node.when_applied(*position, lambda error: done.errback(error) if error else done.callback(None))
@@ -525,6 +527,7 @@ class Assembly:
             lambda: self.traffic.tick(self.clients.query_count, self.machine.catalog.tables),
             self.cluster_service.tick,
             self.backups.tick,
+            self.context.documents.queues.tick,
             self.context.shared_status.tick,
             self.replication.tick,
             self._tick_alerts,
@@ -624,6 +627,8 @@ class Assembly:
 
     def _document_changed(self, collection: str) -> None:
         """Called after a system document in `collection` was written or deleted."""
+        if (queue := self.context.documents.queues.get(collection)) is not None:
+            self.timers.callLater(0, queue.on_applied)
         if collection == REPLICATED_TABLES.name:
             self.replication.protect()
         elif collection == ERASURE_LIST.name:

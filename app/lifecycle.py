@@ -212,6 +212,7 @@ class Lifecycle:
 
     def _stop_tasks(self) -> None:
         server = self._server
+        server.context.documents.queues.stop()
         server.cutover.stop()
         server.replication.stop()
         server.backups.stop()

@@ -130,12 +130,20 @@ class AdminClient:
         try:
             row = self._wait_for_job(table, job_id, title, quiet)
         except KeyboardInterrupt:
-            last = self.row(table, job_id)
-            self.delete(table, job_id)
-            raise ToolFailed("Cancelled.", "" if last is None else cancellation_hint(last)) from None
+            if (last := self._cancel(table, job_id)) is not None:
+                raise ToolFailed("Cancelled.", cancellation_hint(last) if last else "") from None
+            row = self._wait_for_job(table, job_id, title, quiet)
         if row["state"] != SUCCESSFUL:
             raise JobFailed(row)
         return row
+
+    def _cancel(self, table: str, job_id: str) -> Row | None:
+        """Returns the job's last row, which is empty if it was gone. None if the job is too far on to be cancelled."""
+        last = self.row(table, job_id) or {}
+        # A finished job keeps its row. The server refuses to delete that of a job past its point of no return.
+        is_active = r.row["finished"].default(None).eq(None)
+        result = self.run(system_table(table).get(job_id).replace(r.branch(is_active, None, r.row)), "cancel the job")
+        return last if result["deleted"] or result["skipped"] else None
 
     def _wait_for_job(self, table: str, job_id: str, title: str, quiet: bool) -> Row:
         phase = None

@@ -41,13 +41,13 @@ def vault(conn, name="main"):
     return row
 
 
-def job(conn, table="backups", **row):
+def job(conn, table="backups", /, **row):
     """Runs a job and returns (row or None, error or None)."""
     asked = SYSTEM.table(table).insert({**row, "wait": True}, return_changes="always").run(conn)
     return asked["changes"][0]["new_val"] if not asked["errors"] else None, asked.get("first_error")
 
 
-def done(conn, table="backups", **row):
+def done(conn, table="backups", /, **row):
     """Runs a job that must succeed, and returns its row."""
     finished, error = job(conn, table, **row)
     assert error is None, error

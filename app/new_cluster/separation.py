@@ -45,6 +45,7 @@ from rewinddb.server.cluster.members import delete_foreign_members
 from rewinddb.server.cluster.new_log import CLUSTER_LOCAL_COLLECTIONS
 from rewinddb.server.cluster.snapshot_files import installed_snapshot
 from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.server.jobs.queue import job_collections
 from rewinddb.server.system_tables.db_config import drop_effects
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
@@ -165,7 +166,7 @@ def separation_effects(
     effects = delete_foreign_members(catalog, cluster_id)
     if not predecessor:
         effects += pause_effects(catalog.tables.values())
-    for collection in CLUSTER_LOCAL_COLLECTIONS:
+    for collection in (*CLUSTER_LOCAL_COLLECTIONS, *job_collections(catalog)):
         if collection == ALERTS.name and predecessor:
             for key, alert in ALERTS.all(catalog).items():
                 resolved = replace(alert, cluster_id=alert.cluster_id or predecessor, until_ms=alert.until_ms or now_ms)

@@ -251,11 +251,15 @@ def finish_problems(catalog: Catalog, reverse: ReverseReplicationService) -> Ite
         )
 
 
-def finish(context: CutoverContext, job_id: str) -> None:
+def finish(context: CutoverContext, job: Job[CutoverJob]) -> None:
     """Ends reverse replication, and with it the possibility of a rollback."""
     before = require_owned(context.data.catalog)
     assert before.source is not None
-    after = Ownership(state=FINISHED, attempt=job_id, url=before.source.url, since_ms=before.since_ms)
+    after = Ownership(state=FINISHED, attempt=job.id, url=before.source.url, since_ms=before.since_ms)
     context.change(
-        lambda catalog: [*change_ownership(catalog, before, after), REVERSE_STATES.delete(REVERSE_STATE_KEY)]
+        lambda catalog: [
+            *change_ownership(catalog, before, after),
+            REVERSE_STATES.delete(REVERSE_STATE_KEY),
+            *job.finish(job.row, catalog),
+        ]
     )

@@ -102,12 +102,10 @@ class CutoverService:
 
     def tick(self) -> None:
         self.reverse_replication.tick()
-        self._queue.tick()
         if self._documents.is_leader() and self._queue.running is None and not self._is_recovering:
             self._recover()
 
     def stop(self) -> None:
-        self._queue.stop()
         self.reverse_replication.stop()
 
     def new_connection(self) -> Connection:
@@ -174,7 +172,7 @@ class CutoverService:
 
     def _finish(self, job: Job[CutoverJob]) -> None:
         if _may_proceed(job, list(finish_problems(self._documents.catalog(), self.reverse_replication))):
-            finish(self._context, job.id)
+            finish(self._context, job)
 
     def _replication_problems(self) -> list[Problem]:
         now_s = self._context.now_ms() / 1000

@@ -256,8 +256,8 @@ class Handover(ABC):
             new, effects = decide(catalog)
             pause.check("The change of owner did not finish")
             job.disable_cancel()
-            done = CUTOVERS.put(catalog, job.id, replace(job.row, state=SUCCESSFUL, percent=100))
-            return [*effects, done, *change_ownership(catalog, holding, new)]
+            done = job.record(replace(job.row, state=SUCCESSFUL, percent=100), catalog)
+            return [*effects, *done, *change_ownership(catalog, holding, new)]
 
         self._context.change(make_effects)
 

@@ -18,16 +18,12 @@ from rewinddb.model.table_definition import pause_effects
 from rewinddb.server.cluster.members import delete_foreign_members
 from rewinddb.server.host.data_directory import FIRST_MEMBER
 from rewinddb.server.host.log_time import CLOCK_FILE, start_clock
+from rewinddb.server.jobs.queue import job_collections
 from rewinddb.server.system_tables.db_config import drop_effects
 from rewinddb.server.system_tables.server_info import SERVERS
 
 # The packages that own most of these collections are above this one. A test checks that the names agree.
 CLUSTER_LOCAL_COLLECTIONS: Final = (
-    "backups",
-    "restores",
-    "backup_tasks",
-    "undos",
-    "erasures",
     "purges",
     SERVERS.name,
     "sources",
@@ -38,7 +34,7 @@ CLUSTER_LOCAL_COLLECTIONS: Final = (
     "copy_comparisons",
     "alerts",
 )
-"""Collections of system documents that are meaningless outside the old cluster."""
+"""Collections of system documents that are meaningless outside the old cluster, besides those of jobs."""
 DROPPED_COLLECTIONS: Final = ("vaults", *CLUSTER_LOCAL_COLLECTIONS)
 DISABLED_COLLECTIONS: Final = ("backup_schedules", "alert_targets")
 
@@ -51,7 +47,11 @@ def copy_effects(catalog: Catalog, cluster_id: str, keeps_schedules: bool = True
     effects = [*delete_foreign_members(catalog, cluster_id), *pause_effects(catalog.tables.values())]
     for database in scratch_databases(catalog):
         effects += drop_effects(database)
-    for collection in DROPPED_COLLECTIONS if keeps_schedules else (*DROPPED_COLLECTIONS, *DISABLED_COLLECTIONS):
+    for collection in (
+        *DROPPED_COLLECTIONS,
+        *job_collections(catalog),
+        *(() if keeps_schedules else DISABLED_COLLECTIONS),
+    ):
         effects += [(int(Kind.DELETE_SYSTEM), collection, key) for key in catalog.documents(collection)]
     if keeps_schedules:
         for collection in DISABLED_COLLECTIONS:

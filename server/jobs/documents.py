@@ -28,6 +28,7 @@ from rewinddb.model.documents import (
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
 from rewinddb.model.pseudo_time import make_time
+from rewinddb.server.jobs.registry import QueueRegistry
 
 log = logging.getLogger("rewinddb.backup")
 
@@ -91,7 +92,7 @@ class SystemDocuments:
         self._propose = propose
         self._lock = lock
         self._event_numbers = count()
-        self.watchers: dict[str, Callable[[], None]] = {}  # by collection; called soon after a change of it is applied
+        self.queues = QueueRegistry()
 
     def get(self, collection: Collection[DocumentT], key: str) -> DocumentT | None:
         return collection.get(self.catalog(), key)

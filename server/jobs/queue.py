@@ -37,6 +37,8 @@ FEED_INTERVAL_S: Final = 0.2  # minimum time between changefeed notifications ab
 MAX_ATTEMPTS: Final = 3  # for scheduled and resumable jobs, which may themselves be what crashes the server
 MAX_FINISHED_JOBS: Final = 500  # per table
 
+_JOB_FIELDS: Final = frozenset(("id", "name", "state", "requested", "requested_by"))
+
 STEPPED_DOWN: Final = "The job was interrupted: this server is no longer the leader."
 INTERRUPTED: Final = "The job was interrupted: the leader stopped or stepped down."
 DELETED: Final = "The job was deleted before it finished."
@@ -79,6 +81,15 @@ class JobDocument(Document, frozen=True, kw_only=True):
 
 
 JobT = TypeVar("JobT", bound=JobDocument)
+
+
+def job_collections(catalog: Catalog) -> list[str]:
+    """Returns the collections that hold jobs, also of kinds that only another version knows."""
+    return [
+        name
+        for name, rows in catalog.system.items()
+        if rows and all(row.keys() >= _JOB_FIELDS for row in rows.values())
+    ]
 
 
 class JobDeleted(RewindError):
@@ -159,7 +170,7 @@ class Job(Generic[JobT]):
 
 
 class JobQueue(Generic[JobT]):
-    """The queue of one job table. Call `tick` once per second.
+    """The queue of one job table. It registers itself in `documents.queues`, which drives it.
 
     Args:
         seconds: a monotonic clock.
@@ -191,7 +202,7 @@ class JobQueue(Generic[JobT]):
         self._woken_s = 0.0
         self._has_recovered = False  # whether the jobs that an earlier leader left running were handled
         self._is_stopped = False
-        documents.watchers[collection.name] = self._on_applied
+        documents.queues[collection.name] = self
 
     def jobs(self) -> list[JobT]:
         """Returns all jobs, with the live progress of the running one."""
@@ -219,7 +230,7 @@ class JobQueue(Generic[JobT]):
 
     def tick(self) -> None:
         """Starts the oldest queued job, if none is running."""
-        self._on_applied()
+        self.on_applied()
         if self._is_stopped or not self.documents.is_leader():
             self._has_recovered = False
             if self.running is not None:
@@ -227,11 +238,17 @@ class JobQueue(Generic[JobT]):
             return
         if not self._has_recovered:
             self._has_recovered = True
-            self._fail_interrupted()
+            self._end_interrupted()
         if self.running is None and not self.holds:
             rows = self.documents.all(self.collection).values()
             if queued := [row for row in rows if row.state == QUEUED]:
                 self._start(min(queued, key=lambda row: (row.requested.epoch_time, row.id)))
+
+    def on_applied(self) -> None:
+        """Called soon after a change of the collection is applied. Cancels a job that has lost its row."""
+        if self.running is not None:
+            self.cancel_if_lost(self.running, self.documents.catalog())
+        self._notify_finished()
 
     def deletion_effects(self, job_id: str, user: str, catalog: Catalog) -> list[Effect]:
         """Returns the effects that delete a job's row, which cancels the job once they are applied.
@@ -239,10 +256,12 @@ class JobQueue(Generic[JobT]):
         Raises RewindError if the job is past its point of no return. The caller must hold the catalog lock.
         """
         effects, row, job = [self.collection.delete(job_id)], self.collection.get(catalog, job_id), self.running
-        if row is None or row.state not in ACTIVE:
+        if row is None:
             return effects
         if job is not None and job.id == job_id and not job.can_cancel and self.has_row(job.row, catalog):
             raise RewindError(f"{row.name} has taken effect, and can no longer be cancelled.")
+        if row.state not in ACTIVE:
+            return effects
         self._deletion = job_id, f"It was cancelled by {user}."
         if not row.dry_run:
             message = row.describe_failure(f"{row.name} was cancelled by {user}.").removesuffix(".")
@@ -312,11 +331,6 @@ class JobQueue(Generic[JobT]):
     def _deletion_reason(self, job_id: str) -> str:
         return self._deletion[1] if self._deletion[0] == job_id else DELETED
 
-    def _on_applied(self) -> None:
-        if self.running is not None:
-            self.cancel_if_lost(self.running, self.documents.catalog())
-        self._notify_finished()
-
     def _is_running(self, job_id: str) -> bool:
         return self.running is not None and self.running.id == job_id
 
@@ -336,12 +350,18 @@ class JobQueue(Generic[JobT]):
         for done in self._waiters.pop(job_id, ()):
             done(error, row)
 
-    def _fail_interrupted(self) -> None:
+    def _end_interrupted(self) -> None:
         """Ends the jobs that were running when the previous leader or process stopped."""
         for row in self.documents.all(self.collection).values():
-            if row.state == RUNNING and not self._is_running(row.id):
-                failed = replace(row, state=FAILED, finished=self._now(), error=INTERRUPTED)
-                ensureDeferred(self._end(failed)).addErrback(self._log_crash)
+            if row.finished is not None or self._is_running(row.id):
+                continue
+            if row.state == RUNNING:
+                ended = replace(row, state=FAILED, finished=self._now(), error=INTERRUPTED)
+            elif row.state == SUCCESSFUL and row.started is not None:  # it had its effect, and was only cleaning up
+                ended = replace(row, finished=self._now())
+            else:
+                continue
+            ensureDeferred(self._end(ended)).addErrback(self._log_crash)
 
     def _start(self, row: JobT) -> None:
         self.running = job = Job(replace(row, state=RUNNING, started=self._now()), self, self.seconds())

@@ -296,6 +296,7 @@ class FakeServer(SmallWorld):
         self.machine.build_step()
         self.checkpoints.tick()
         self.service.tick()
+        self.documents.queues.tick()
 
     def pass_time(self, seconds: float) -> None:
         """Advances the clock, giving the threads little real time."""
@@ -363,6 +364,7 @@ class FakeServer(SmallWorld):
             return error.message
 
     def stop_children(self) -> None:
+        self.documents.queues.stop()
         self.service.stop()
         self.launcher.stop()
 

@@ -162,6 +162,7 @@ def test_shutdown_does_not_fail_a_running_job(filled):
     world.launcher.hanging.add("verify")
     world.ask(SYSTEM.table("backup_tasks").insert({"id": "one", "task": "verify"}))
     world.until(lambda: world.launcher.of("verify"))
+    world.documents.queues.stop()
     world.service.stop()
     for _ in range(5):
         world.turn()

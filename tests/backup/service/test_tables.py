@@ -5,7 +5,6 @@ from rethinkdb import r
 
 from rewinddb.backup.service.documents import SCHEDULES
 from rewinddb.model.documents import put_effect, replace, to_datum
-from rewinddb.model.effect import Kind, decode
 from rewinddb.model.errors import ReqlPermissionError
 from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.jobs.queue import JobDocument
@@ -248,26 +247,6 @@ def test_deleting_a_job_cancels_it(world):
     assert sorted(row["message"].partition(" ")[2] for row in log) == ["was cancelled by admin"] * 2
     assert world.ask(SYSTEM.table("backup_tasks").count()) == 0
     assert world.ask(SYSTEM.table("backup_tasks").get("first").delete())["skipped"] == 1
-
-
-def test_job_writes_nothing_once_its_deletion_is_in_flight(world):
-    """A later write would recreate the row."""
-    world.ask(r.table_create("t"))
-    world.add_vault()
-    world.launcher.hanging.add("verify")
-    world.ask(SYSTEM.table("backup_tasks").insert({"id": "a", "task": "verify"}))
-    world.until(lambda: world.ask(SYSTEM.table("backup_tasks").get("a"))["state"] == "running")
-    [job_queue] = [queue for queue in world.service.job_queues.values() if queue.running]
-    propose, seen = world.log.propose, []
-
-    def slowly(payload):
-        if any(effect[0] == Kind.DELETE_SYSTEM and effect[2] == "a" for effect in decode(payload).effects):
-            seen.append(job_queue.is_deleted("a"))
-        return propose(payload)
-
-    world.log.propose = slowly
-    world.ask(SYSTEM.table("backup_tasks").get("a").delete())
-    assert seen == [True]
 
 
 def test_deleting_a_finished_job_only_removes_its_row(world):

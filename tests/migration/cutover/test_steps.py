@@ -33,8 +33,8 @@ from rewinddb.model.documents import put_effect, replace, to_datum
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import RewindError
 from rewinddb.model.users import current_grants
-from rewinddb.server.jobs.documents import Timestamp
-from rewinddb.server.jobs.queue import Job
+from rewinddb.server.jobs.documents import LogEvent, SystemDocuments, Timestamp
+from rewinddb.server.jobs.queue import Job, JobQueue
 from tests.user_documents import new_user, user_effect
 
 SHOP, USERS = "11111111-0000-4000-8000-000000000001", "22222222-0000-4000-8000-000000000001"
@@ -85,7 +85,12 @@ class World:
             system_tables=list,
         )
         row = CutoverJob(id="job", name="", requested=Timestamp.at(0), requested_by="admin", action="", accept=True)
-        self.job = Job(row, self, 0.0)
+        row = replace(row, state="running")
+        self.catalog.apply(CUTOVERS.put(self.catalog, "job", row))
+        documents = SystemDocuments(lambda: self.catalog, None, lambda: True, lambda: 1000, None, None)
+        queue = JobQueue(CUTOVERS, documents, seconds=float, work=None, describe=lambda job: LogEvent("", "", {}))
+        queue.wake_feeds = self.wake_feeds
+        self.job = Job(row, queue, 0.0)
         self.replicator = SimpleNamespace(
             source=SOURCE,
             requests=self,
@@ -339,8 +344,9 @@ def test_no_rollback_after_finish():
     world = after_cutover()
     assert len(list(finish_problems(world.catalog, world))) == 1
 
-    finish(world.context, "job")
+    finish(world.context, world.job)
 
+    assert CUTOVERS.get(world.catalog, "job").finished is not None
     assert is_owner(world.catalog) and world.state is None
     for handover in (world.rollback(), world.cutover()):
         with pytest.raises(RewindError):

@@ -55,8 +55,8 @@ class LateLog:
         for effect in effects:
             self.catalog.apply(to_datum(effect))
         for effect in effects:
-            if watcher := self.documents.watchers.get(effect[1]):
-                watcher()
+            if queue := self.documents.queues.get(effect[1]):
+                queue.on_applied()
 
     def put(self, collection, document):
         """Stores a typed document under its ID immediately."""
