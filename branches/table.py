@@ -8,20 +8,22 @@ from __future__ import annotations
 from collections.abc import Coroutine, Iterator
 from typing import Any, Final, TypeVar
 
+from msgspec import UNSET, Struct, UnsetType
 from twisted.internet.defer import Deferred, ensureDeferred
 from twisted.python.failure import Failure
 
 from rewinddb.branches.branch import Branch
 from rewinddb.branches.initialization import has_passwords
+from rewinddb.branches.prepare.statements import StatementReport
 from rewinddb.branches.record import BranchRequest
 from rewinddb.branches.request import BRANCHES, EXPIRES, lifetime_ms, parse_request
 from rewinddb.branches.service import BranchService
-from rewinddb.model.documents import to_datum
+from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.errors import ReqlOpFailedError, RewindError
 from rewinddb.reql.env import Env
 from rewinddb.reql.responses import DoneCallback, Interrupted
 from rewinddb.server.context import ServerContext
-from rewinddb.server.jobs.documents import time_at
+from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.system_tables import Row, RowChange, SystemTable
 from rewinddb.server.system_tables.row_parser import refuse
 
@@ -31,6 +33,35 @@ CREATING: Final = "being made"
 RESET: Final = "reset"
 
 
+class BranchRow(Struct, frozen=True, kw_only=True, rename={"source": "from"}):
+    """A row of `rethinkdb.branches`. The fields from `port` on are unset while the branch is being created.
+
+    Attributes:
+        own_password: whether the server's passwords were replaced.
+        password, prepared, disabled_write_hooks: only in the response to the query that creates or resets the branch.
+    """
+
+    name: str
+    state: str
+    at: str | None
+    source: str | None
+    allow: list[str]
+    read_only: bool
+    own_password: bool
+    port: int | UnsetType = UNSET
+    pid: int | UnsetType | None = UNSET
+    used: bool | UnsetType = UNSET
+    log_index: int | UnsetType = UNSET
+    moment: Timestamp | UnsetType = UNSET
+    made: Timestamp | UnsetType = UNSET
+    expires: Timestamp | UnsetType | None = UNSET
+    own_bytes: int | UnsetType = UNSET
+    shared_bytes: int | UnsetType = UNSET
+    password: str | UnsetType = UNSET
+    prepared: list[StatementReport] | UnsetType = UNSET
+    disabled_write_hooks: list[str] | UnsetType = UNSET
+
+
 def branches_table(branches: BranchService, context: ServerContext) -> SystemTable:
     now_ms, keep_ms = context.log_time.now_ms, context.settings.branches.keep_ms
     is_proxy = bool(context.settings.driver.upstream.servers)
@@ -38,8 +69,8 @@ def branches_table(branches: BranchService, context: ServerContext) -> SystemTab
     def rows(env: Env, identifier_format: str) -> Iterator[Row]:
         made = {branch.record.name: _row(branch) for branch in branches}
         for request in branches.creating:
-            made.setdefault(request.name, {"name": request.name, "state": CREATING, **_request_fields(request)})
-        yield from made.values()
+            made.setdefault(request.name, _requested_row(request, CREATING))
+        yield from map(to_datum, made.values())
 
     def write(change: RowChange) -> Row | None:
         if change.new is None:
@@ -61,7 +92,7 @@ def branches_table(branches: BranchService, context: ServerContext) -> SystemTab
         except Interrupted:  # the client never learns of the branch, so drop it
             creation.addCallback(lambda made: None if made is None else ensureDeferred(branches.drop(change.key)))
             raise
-        return _creation_row(branch) | ({"password": parsed.password} if parsed.password else {})
+        return _creation_row(branch, parsed.password)
 
     return SystemTable(BRANCHES, rows, write=write, key="name", admin_only=True, is_audited=True)
 
@@ -96,34 +127,40 @@ def _wait(change: RowChange, work: Deferred[T]) -> T:
     return outcome
 
 
-def _creation_row(branch: Branch) -> Row:
+def _creation_row(branch: Branch, password: str | None = None) -> Row:
     """Returns the row with the details that only the creating query gets."""
-    details = {"prepared": to_datum(branch.prepared), "disabled_write_hooks": branch.disabled_hooks}
-    return _row(branch) | {name: value for name, value in details.items() if value}
+    row = replace(
+        _row(branch),
+        password=password or UNSET,
+        prepared=branch.prepared or UNSET,
+        disabled_write_hooks=branch.disabled_hooks or UNSET,
+    )
+    return dict(to_datum(row))
 
 
-def _request_fields(request: BranchRequest) -> Row:
-    return {
-        "at": request.at or None,
-        "from": request.source or None,
-        "allow": list(request.allow),
-        "read_only": request.read_only,
-    }
+def _requested_row(request: BranchRequest, state: str) -> BranchRow:
+    return BranchRow(
+        name=request.name,
+        state=state,
+        at=request.at or None,
+        source=request.source or None,
+        allow=list(request.allow),
+        read_only=request.read_only,
+        own_password=request.credential is not None,
+    )
 
 
-def _row(branch: Branch) -> Row:
+def _row(branch: Branch) -> BranchRow:
     record = branch.record
-    return {
-        "name": record.name,
-        "port": record.port,
-        "state": branch.state,
-        "pid": None if branch.process is None else branch.process.pid,
-        "used": branch.is_used,
-        **_request_fields(record.request),
-        "log_index": record.log_index,
-        "moment": time_at(record.moment_ms),
-        "made": time_at(record.made_ms),
-        "expires": time_at(record.ends_ms) if record.ends_ms else None,
-        "own_bytes": branch.size.own,
-        "shared_bytes": branch.size.shared,
-    }
+    return replace(
+        _requested_row(record.request, branch.state),
+        port=record.port,
+        pid=None if branch.process is None else branch.process.pid,
+        used=branch.is_used,
+        log_index=record.log_index,
+        moment=Timestamp.at(record.moment_ms),
+        made=Timestamp.at(record.made_ms),
+        expires=Timestamp.at(record.ends_ms) if record.ends_ms else None,
+        own_bytes=branch.size.own,
+        shared_bytes=branch.size.shared,
+    )

@@ -18,6 +18,10 @@ const found = await axe.run(document, {resultTypes: ['violations'], ...arguments
 return found.violations.filter(one => ['serious', 'critical'].includes(one.impact))
   .map(one => `${one.id}: ${one.nodes.map(node => node.target.join(' ')).slice(0, 3)}`);
 """
+OVERFLOWS = """
+return [...document.querySelectorAll('html, #main, .content, dialog')]
+  .filter(one => one.scrollWidth > one.clientWidth).map(one => `${one.tagName}.${one.className}`);
+"""
 
 
 @pytest.fixture(scope="module")
@@ -98,4 +102,4 @@ def capture(browser, name):
         browser.js_async("await new Promise(done => requestAnimationFrame(() => requestAnimationFrame(done)))")
         if directory := os.environ.get("CONSOLE_SCREENSHOTS"):
             browser.screenshot(Path(directory) / f"{name}-{width}.png")
-        assert browser.js("return document.documentElement.scrollWidth") <= width
+        assert browser.js(OVERFLOWS) == []

@@ -165,3 +165,19 @@ def test_only_admin_opens_a_branch(server, conn, page):
         browser.until("[role=alert]", "admin")
     finally:
         BRANCHES.delete().run(conn)
+
+
+def test_connection_line_of_a_card_works_with_the_branch_password(conn, people, page):
+    r.db("rethinkdb").table("users").insert({"id": "eve", "password": "right"}).run(conn)
+    created = BRANCHES.insert({"name": "own"}, return_changes=True).run(conn)["changes"][0]["new_val"]
+    BRANCHES.insert({"name": "kept", "keep_passwords": True}).run(conn)
+    try:
+        browser = page("branches")
+        browser.until("[aria-label=own]", "Replace PASSWORD")
+        capture(browser, "branch-cards")
+        for name in ("own", "kept"):
+            line = browser.until(f"[aria-label={name}] pre", "connect")
+            with eval(line.replace("PASSWORD", created["password"])) as branch:
+                assert people.count().run(branch) == 30
+    finally:
+        BRANCHES.delete().run(conn)

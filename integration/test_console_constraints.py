@@ -83,3 +83,25 @@ def test_undo_shows_a_taken_key_and_applies_atomically(conn, people, page):
     capture(browser, "undo-unique")
     until(lambda: browser.js("const button = find('.undo-summary button'); button?.click(); return Boolean(button)"))
     until(lambda: undos.filter({"dry_run": False})["inserted"].coerce_to("array").run(conn) == [2])
+
+
+def test_paused_expiry_is_resumed_from_its_issue(conn, people, page):
+    people.update({"at": r.branch(r.row["id"] < 3, PAST, FUTURE)}).run(conn)
+    r.expr([people.index_create("at"), people.index_wait()]).run(conn)
+    people.config().update({"expiry": {"index": "at", "paused": True}}).run(conn)
+    browser = page()
+    assert "`" not in browser.until("#main [role=alert]", "expiry is paused")
+    capture(browser, "expiry-issue")
+    browser.click("text=Resume")
+    browser.until(".dialog", "3 rows will be deleted at once")
+    browser.click(SUBMIT)
+    until(lambda: people.count().run(conn) == 27)
+
+
+def test_index_actions_stay_on_a_narrow_screen(conn, people, page):
+    people.index_create("name_in_lower_case", lambda row: [row["name"].downcase(), row["age"]], unique=True).run(conn)
+    browser = page("data/test/people/indexes")
+    browser.until("#main tbody", "ready")
+    capture(browser, "function-index")
+    browser.emulate(400, 900)
+    assert browser.js("return find('text=Drop').getBoundingClientRect().right") <= 400

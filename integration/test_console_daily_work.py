@@ -6,7 +6,7 @@ import pytest
 from rethinkdb import r
 
 from integration.backup_kit import SYSTEM, until
-from integration.console_kit import capture, paste
+from integration.console_kit import capture, paste, run
 
 NOON = datetime(2026, 3, 1, 12, tzinfo=UTC)
 
@@ -150,3 +150,33 @@ def test_slow_scan_suggests_an_index(conn, people, page):
     browser.press("\ue009", "Enter")
     browser.until(".grid .line", f"^{sum(range(26, 31))}$")
     assert not browser.exists(".advice")
+
+
+def test_field_is_searched_although_an_index_has_its_name(conn, people, page):
+    people.insert({"id": -1, "email": "Mixed@Example.com"}).run(conn)
+    people.index_create("email", r.row["email"].downcase()).run(conn)
+    people.index_create("age").run(conn)
+    people.index_create("name", r.row["name"]).run(conn)
+    people.index_wait().run(conn)
+    browser = page("data/test/people")
+    browser.until(".look-in", "downcase")
+    browser.until(".grid", "Mixed")
+    choices = browser.js("return [...find('.look-in').options].map(one => one.value)")
+    assert choices == ["index:id", "index:age", "index:email", "index:name", "field:email"]
+    browser.fill(".look-in", "index:email")
+    browser.fill("[type=search]", "Mixed@Example.com")
+    browser.until(".empty", r"No matching documents\s+The index email has the values of .*downcase")
+    capture(browser, "search-index")
+    browser.click("text=Search the field email")
+    browser.until("[role=status]", "^1 document$")
+
+
+def test_profile_names_the_table_index_and_rows(conn, people, page):
+    r.expr([people.index_create("age"), people.index_wait()]).run(conn)
+    browser = page("explore")
+    run(browser, "r.table('people').between(20, 25, {index: 'age'}).coerceTo('array')")
+    browser.click("text=Profile")
+    browser.until(".results", "Run the query again")
+    browser.click(".explore .button.main")
+    browser.until(".tasks", r"test\.people, index age, 5 rows")
+    capture(browser, "profile")

@@ -37,7 +37,7 @@ def test_all_rows_are_saved(conn, page):
     run(browser, "r.table('many')")
     browser.until(".results [role=status]", "^200 rows, and more,")
     browser.js("const make = URL.createObjectURL; URL.createObjectURL = blob => make.call(URL, window.saved = blob)")
-    browser.click("text=Save")
+    browser.click("text=Save JSON")
     browser.until("text=1,234 rows saved.")
     rows = json.loads(browser.js_async("return await saved.text()"))
     assert sorted(row["id"] for row in rows) == list(range(1234))

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+import msgspec
 import orjson
 from twisted.internet import defer
 from twisted.web import server
@@ -23,6 +24,16 @@ from rewinddb.reql.permissions import ADMIN
 
 SESSION_PATH: Final = b"/session"
 TOKEN_HEADER: Final = "x-csrf-token"
+
+
+class SessionState(msgspec.Struct, frozen=True, kw_only=True):
+    """The response of /session. `token` is the CSRF token, or "" without a login."""
+
+    user: str | None
+    needs_login: bool
+    token: str
+    server: str | None
+    environment: str
 
 
 def _cookie_name(request: Any) -> bytes:
@@ -98,14 +109,14 @@ class SessionResource:
         needs_login = self._login.needs_login(origin)
         user = session.user if session is not None else None if needs_login else ADMIN
         request.setHeader("content-type", "application/json")
-        session_state = {
-            "user": user,
-            "needs_login": needs_login,
-            "token": "" if session is None else session.token,
-            "server": None if user is None else self._name,
-            "environment": "" if user is None else self._environment,
-        }
-        return orjson.dumps(session_state)
+        state = SessionState(
+            user=user,
+            needs_login=needs_login,
+            token="" if session is None else session.token,
+            server=None if user is None else self._name,
+            environment="" if user is None else self._environment,
+        )
+        return msgspec.json.encode(state)
 
 
 def _credentials(body: bytes) -> tuple[str, str]:

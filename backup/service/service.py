@@ -40,9 +40,8 @@ from rewinddb.backup.service.summary import BackupSummary, VaultSummary
 from rewinddb.backup.service.undo.request import UNDOS
 from rewinddb.backup.service.undo.undo_runner import UndoRunner, describe_undo
 from rewinddb.backup.service.vault_checks import VaultChecks
-from rewinddb.backup.service.vault_inventory import VaultInventory, listing_interval_s
+from rewinddb.backup.service.vault_inventory import VaultInventory, VaultStatus, listing_interval_s
 from rewinddb.backup.service.vault_tasks import VaultTaskRunner, describe_task
-from rewinddb.model.documents import Row
 from rewinddb.model.issue import Issue
 from rewinddb.server import VERSION
 from rewinddb.server.cluster.cluster import Cluster
@@ -240,17 +239,16 @@ class BackupService:
         summary = self.summary()
         return [] if summary is None else summary.issues
 
-    def vault_status(self, vault_id: str) -> Row:
-        """Returns the read-only fields of a row of `rethinkdb.vaults`."""
+    def vault_status(self, vault_id: str) -> VaultStatus:
         status, errors = self.archiver.statuses.get(vault_id), self.peers.access_errors(vault_id)
-        return {
-            "state": STARTING if status is None else status.display_state,
-            "error": None if status is None else status.error or None,
-            "gap": None if status is None else round(self.archiver.gap_s(status), 3),
-            "shipped_index": None if status is None else status.shipped_index,
-            "inventory": self.inventory.as_row(vault_id),
-            "servers": {server: CHECKING if error is None else error or OK for server, error in errors.items()},
-        }
+        return VaultStatus(
+            state=STARTING if status is None else status.display_state,
+            error=None if status is None else status.error or None,
+            gap=None if status is None else round(self.archiver.gap_s(status), 3),
+            shipped_index=None if status is None else status.shipped_index,
+            inventory=self.inventory.of(vault_id),
+            servers={server: CHECKING if error is None else error or OK for server, error in errors.items()},
+        )
 
     def _local_recovery_window(self) -> RecoveryWindow:
         catalog = self.documents.catalog()

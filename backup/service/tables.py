@@ -33,7 +33,7 @@ from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.service.undo.request import undos_table
 from rewinddb.backup.vaults.access import ACCESS_FIELDS, FILE_FIELDS, check_no_secrets
 from rewinddb.backup.vaults.locations import directory_creation_error, location_conflict
-from rewinddb.model.documents import Row, replace
+from rewinddb.model.documents import Row, replace, to_datum
 from rewinddb.reql.env import Env
 from rewinddb.reql.responses import WaitTimeout
 from rewinddb.server.jobs.documents import EVENT_LOG, Timestamp
@@ -64,7 +64,7 @@ def backup_tables(service: BackupService, is_enabled: bool = True) -> list[Syste
 
     def vault_rows() -> Iterator[Row]:
         for key, stored in documents.catalog().documents(VAULTS.name).items():
-            yield {**_visible_fields(stored), **service.vault_status(key)}
+            yield {**_visible_fields(stored), **to_datum(service.vault_status(key))}
 
     return [
         job_table(service.backup_queue, backup, failed="backup failed", rows=backup_rows),

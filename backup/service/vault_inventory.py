@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
-from msgspec import structs
+from msgspec import Struct, structs
 
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, BackupJob, StoredImage, VaultDocument
 from rewinddb.backup.vaults.inventory import VaultListing
-from rewinddb.model.documents import Row, to_datum
+from rewinddb.model.documents import Row
 from rewinddb.server.jobs.documents import SystemDocuments, Timestamp
 
 MAX_AHEAD_S: Final = 86_400.0  # a later date comes from a wrong clock
@@ -34,6 +34,17 @@ class Inventory(VaultListing, frozen=True, kw_only=True):
     """The field `inventory` of a row of `vaults`. A vault that is gone from its location has an empty listing."""
 
     seen: Timestamp
+
+
+class VaultStatus(Struct, frozen=True, kw_only=True):
+    """The read-only fields of a row of `vaults`. `gap` is the archive lag in seconds."""
+
+    state: str
+    error: str | None
+    gap: float | None
+    shipped_index: int | None
+    inventory: Inventory | None
+    servers: dict[str, str]
 
 
 class _Entry(NamedTuple):
@@ -64,13 +75,10 @@ class VaultInventory:
         entry = self._current(vault)
         return None if entry is None else entry.listing
 
-    def as_row(self, vault_id: str) -> Row | None:
-        """Returns the field `inventory` of a row of `vaults`."""
+    def of(self, vault_id: str) -> Inventory | None:
+        """Returns None until the vault has been listed."""
         entry = self._entries.get(vault_id)
-        if entry is None:
-            return None
-        row: Row = to_datum(Inventory(**structs.asdict(entry.listing), seen=Timestamp.at(entry.seen_ms)))
-        return row
+        return None if entry is None else Inventory(**structs.asdict(entry.listing), seen=Timestamp.at(entry.seen_ms))
 
     def newest_s(self, vault: VaultDocument) -> float | None:
         """Returns the time of a vault's newest intact backup of the whole server, or None."""

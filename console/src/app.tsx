@@ -1,9 +1,10 @@
 // The application shell: navigation, current user, issue count and time bar.
 import type { ComponentType } from 'preact';
-import { useEffect, useErrorBoundary, useRef, useState } from 'preact/hooks';
+import { useEffect, useRef, useState } from 'preact/hooks';
 import { ZONE } from './format';
 import { Dialog, Toasts, ErrorMessage } from './components/controls';
 import { Icon, type IconName } from './components/icons';
+import { Isolated } from './components/isolated';
 import { Search } from './components/search';
 import { useRovingFocus } from './components/roving_focus';
 import { TimeBar } from './components/timebar';
@@ -33,10 +34,8 @@ const hueOf = (word: string): number =>
 function CurrentPage({ name }: { name: string }) {
   const [loaded, setLoaded] = useState<{ name: string; Page: ComponentType }>();
   const [error, setError] = useState<Error>();
-  const [crash, resetCrash] = useErrorBoundary();
   useEffect(() => {
     setError(undefined);
-    resetCrash();
     PAGES[name]?.load().then(({ default: Page }) => setLoaded({ name, Page }), setError);
   }, [name]);
   if (PAGES[name] === undefined || (openBranch !== null && !canOpen(name)))
@@ -44,12 +43,6 @@ function CurrentPage({ name }: { name: string }) {
       <div class="page">
         <h1>Page not found</h1>
         <a href={href([])}>Go to the start page</a>
-      </div>
-    );
-  if (crash)
-    return (
-      <div class="page">
-        <ErrorMessage error={new Error(`This page failed: ${(crash as Error).message}. Reload the page.`)} />
       </div>
     );
   if (error)
@@ -62,7 +55,13 @@ function CurrentPage({ name }: { name: string }) {
         />
       </div>
     );
-  return loaded?.name === name ? <loaded.Page /> : <div class="page" aria-busy="true" />;
+  return loaded?.name === name ? (
+    <Isolated key={name} name="This page" class="page">
+      <loaded.Page />
+    </Isolated>
+  ) : (
+    <div class="page" aria-busy="true" />
+  );
 }
 
 function User() {
@@ -201,7 +200,9 @@ export function App() {
         <span class="server muted truncate">{session.value.server}</span>
         <User />
       </header>
-      <TimeBar />
+      <Isolated name="The timeline">
+        <TimeBar />
+      </Isolated>
       <main class="main" id="main" tabIndex={-1}>
         <CurrentPage name={page.value} key={session.value.user} />
       </main>

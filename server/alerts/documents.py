@@ -8,6 +8,7 @@ from msgspec import field
 
 from rewinddb.model.documents import Collection, Document
 from rewinddb.server.alerts import TARGETS_TABLE
+from rewinddb.server.jobs.documents import Timestamp
 
 
 class AlertTarget(Document, frozen=True, kw_only=True):
@@ -25,6 +26,14 @@ class AlertTarget(Document, frozen=True, kw_only=True):
     proxy: str = ""
     critical_only: bool
     enabled: bool
+
+
+class TargetStatus(Document, frozen=True, kw_only=True):
+    """The read-only fields of a row of `rethinkdb.alert_targets`."""
+
+    state: str
+    error: str | None
+    delivered: Timestamp | None
 
 
 class Alert(Document, frozen=True, kw_only=True, omit_defaults=True):

@@ -22,7 +22,7 @@ from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.errors import RewindError
 from rewinddb.model.issue import Issue
 from rewinddb.server.alerts.delivery import DeliveryFailed
-from rewinddb.server.alerts.documents import ALERTS, Alert, AlertTarget, Notification
+from rewinddb.server.alerts.documents import ALERTS, Alert, AlertTarget, Notification, TargetStatus
 from rewinddb.server.alerts.messages import ALERTMANAGER, PAGERDUTY, AlertSource
 from rewinddb.server.alerts.state import (
     RESOLVED,
@@ -34,7 +34,7 @@ from rewinddb.server.alerts.state import (
     undelivered,
     with_delivery,
 )
-from rewinddb.server.jobs.documents import SystemDocuments, time_at
+from rewinddb.server.jobs.documents import SystemDocuments, Timestamp
 from rewinddb.server.system_tables import Row
 
 log = logging.getLogger("rewinddb.server")
@@ -192,12 +192,12 @@ class AlertService:
             delivery = self._deliveries.get(name)
             error = "" if delivery is None else delivery.error
             delivered_ms = None if delivery is None else delivery.delivered_ms
-            yield {
-                **to_datum(target),
-                "state": OFF if not target.enabled else FAILING if error else OK,
-                "error": error or None,
-                "delivered": None if delivered_ms is None else time_at(delivered_ms),
-            }
+            status = TargetStatus(
+                state=OFF if not target.enabled else FAILING if error else OK,
+                error=error or None,
+                delivered=None if delivered_ms is None else Timestamp.at(delivered_ms),
+            )
+            yield to_datum(target) | to_datum(status)
 
     def issues(self) -> Iterator[Issue]:
         """Yields an issue for each target that has been failing for a while. The other targets receive it."""

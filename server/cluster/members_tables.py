@@ -12,14 +12,14 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
-from typing import Final
+from typing import Any, Final
 
 import msgspec
+from msgspec import UNSET, UnsetType
 
 from rewinddb.model import documents
 from rewinddb.model.constraints import features_in_use
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.pseudo_time import make_time
 from rewinddb.reql.env import Env
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.invitations import STORED_INVITATIONS
@@ -37,6 +37,7 @@ from rewinddb.server.cluster.members import (
     unique_name,
     with_reported_fields,
 )
+from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.system_tables import Row, RowChange, SystemTable
 from rewinddb.server.system_tables.server_info import SERVERS, ServerConfig
 
@@ -46,6 +47,34 @@ POLL_INTERVAL_S: Final = 0.05
 REPORTED_FIELDS: Final = frozenset({"address", "version", "features", "about"})  # fields that a member reports itself
 STARTED_AS: Final = "started_as"  # also self-reported: the name that the member was started with
 OPERATOR_FIELDS: Final = frozenset({"wanted", "is_leader"})
+
+
+class MemberRow(msgspec.Struct, frozen=True, kw_only=True):
+    """A row of `rethinkdb.members`. For the fields from `health` on, see `Cluster.member_status_fields`."""
+
+    id: int
+    server_id: str
+    cluster_id: str
+    name: str
+    address: str
+    role: str
+    wanted: str
+    is_leader: bool
+    version: str
+    features: list[str]
+    joined: Timestamp
+    about: dict[str, Any]
+    health: str
+    log: dict[str, int] | None = None
+    lag_entries: int | None = None
+    longest_stall_ms: float | UnsetType = UNSET
+    free_disk_bytes: int | UnsetType = UNSET
+    leader_heard_ms_ago: int | UnsetType = UNSET
+    indexes_in_construction: int | UnsetType = UNSET
+    connected_to: list[int] | UnsetType = UNSET
+    acknowledged: int | UnsetType = UNSET
+    snapshot: dict[str, int] | UnsetType = UNSET
+    clock_ahead_ms: int | UnsetType = UNSET
 
 
 def members_table(cluster: Cluster, allows_older_members: bool = False) -> SystemTable:
@@ -72,21 +101,22 @@ def members_table(cluster: Cluster, allows_older_members: bool = False) -> Syste
 
 
 def _member_row(cluster: Cluster, member: Member) -> Row:
-    return {
-        "id": member.member_id,
-        "server_id": member.server_id,
-        "cluster_id": member.cluster_id,
-        "name": member.name,
-        "address": member.address,
-        "role": role_of(member.member_id, cluster.conf) or "joining",
-        "wanted": member.wanted,
-        "is_leader": member.member_id == cluster.leader_id,
-        "version": member.version,
-        "features": list(member.features),
-        "joined": make_time(member.joined_ms / 1000),
-        "about": dict(member.about),
+    row = MemberRow(
+        id=member.member_id,
+        server_id=member.server_id,
+        cluster_id=member.cluster_id,
+        name=member.name,
+        address=member.address,
+        role=role_of(member.member_id, cluster.conf) or "joining",
+        wanted=member.wanted,
+        is_leader=member.member_id == cluster.leader_id,
+        version=member.version,
+        features=list(member.features),
+        joined=Timestamp.at(member.joined_ms),
+        about=dict(member.about),
         **cluster.member_status_fields(member),
-    }
+    )
+    return dict(documents.to_datum(row))
 
 
 def _rename(change: RowChange, members: Mapping[int, Member], member: Member) -> Row | None:

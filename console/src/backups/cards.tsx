@@ -1,7 +1,8 @@
 // Cards of the Backups page: vaults, their base backups, the backup calendar and drill durations.
 import { ago, bytes, plural, msOf, seconds, formatTime } from '../format';
 import { Pill } from '../components/controls';
-import { type Job, type Task, type Vault } from '../state/server';
+import type { JobDocument, TaskJob } from '../reql/rows';
+import { type Vault, isUnavailable, reportsOf } from '../state/server';
 
 export function VaultCard({
   vault,
@@ -11,14 +12,14 @@ export function VaultCard({
   onPause,
 }: {
   vault: Vault;
-  tasks: Task[];
+  tasks: TaskJob[];
   onDrill: () => void;
   onRemove: () => void;
   onPause: () => void;
 }) {
-  const inventory = vault.inventory,
+  const inventory = isUnavailable(vault) ? null : vault.inventory,
     since = inventory?.ranges.at(-1)?.first_ms;
-  const last = (task: string): Task | undefined =>
+  const last = (task: string): TaskJob | undefined =>
     tasks.find(one => one.task === task && one.vaults.includes(vault.name));
   const verified = last('verify');
   const isHealthy = vault.state === 'ok';
@@ -29,20 +30,27 @@ export function VaultCard({
           <i class={`dot ${isHealthy ? 'good' : 'bad'}`} />
           {vault.name}
         </h2>
-        <Pill tone={isHealthy ? 'good' : 'bad'}>{vault.state}</Pill>
+        <Pill tone={isHealthy ? 'good' : 'bad'}>{vault.state.replace('new image', 'base backup')}</Pill>
       </header>
       <p class="muted truncate" title={vault.url}>
         {vault.url}
       </p>
-      {vault.error && <p class="bad">{vault.error}</p>}
+      {vault.error && <p class="bad wraps">{vault.error}</p>}
+      {inventory?.damaged.map(({ name, why }) => (
+        <p class="bad wraps" key={name}>
+          Damaged: {name}: {why}
+        </p>
+      ))}
       <dl class="facts" style={{ margin: '12px 0' }}>
         <dt>Archive lag</dt>
         <dd>{vault.gap === null ? 'unknown' : vault.gap < 1 ? 'less than a second' : seconds(vault.gap)}</dd>
         <dt>Earliest restore</dt>
-        <dd>{since ? formatTime(since) : 'none: no backup yet'}</dd>
+        <dd>{since ? formatTime(since) : inventory ? 'none: no usable base backup' : 'unknown'}</dd>
         <dt>Size</dt>
         <dd>
-          {inventory ? `${bytes(inventory.stored_bytes)}, ${plural(inventory.images.length, 'base backup')}` : '–'}
+          {inventory
+            ? `${bytes(inventory.stored_bytes)}, ${plural(inventory.images.length, 'base backup')}`
+            : 'unknown'}
         </dd>
         <dt>Verified</dt>
         <dd>
@@ -75,18 +83,24 @@ const SHOWN_IMAGES = 15;
 
 /** The newest base backups of all vaults. */
 export function StoredBackups({ vaults }: { vaults: Vault[] }) {
-  const all = vaults.flatMap(vault => (vault.inventory?.images ?? []).map(image => ({ vault, image })));
+  const unknown = vaults.filter(vault => isUnavailable(vault) || !vault.inventory);
+  const all = vaults
+    .filter(vault => !unknown.includes(vault))
+    .flatMap(vault => (vault.inventory?.images ?? []).map(image => ({ vault, image })));
   const shown = all
     .reverse()
     .sort((a, b) => b.image.log_index - a.image.log_index)
     .slice(0, SHOWN_IMAGES);
-  if (!all.length) return <p class="muted">None yet.</p>;
+  const note = unknown.length > 0 && (
+    <p class="muted">The contents of {unknown.map(vault => vault.name).join(', ')} are unknown.</p>
+  );
+  if (!all.length) return note || <p class="muted">None.</p>;
   return (
     <>
       <table class="plain">
         <thead>
           <tr>
-            <th>Image</th>
+            <th>Base backup</th>
             <th>Vault</th>
             <th>Contents</th>
             <th>Kind</th>
@@ -113,6 +127,7 @@ export function StoredBackups({ vaults }: { vaults: Vault[] }) {
           ))}
         </tbody>
       </table>
+      {note}
       {all.length > shown.length && (
         <p class="muted">
           <code>rewinddb backups</code> lists {plural(all.length - shown.length, 'older backup')}.
@@ -123,7 +138,7 @@ export function StoredBackups({ vaults }: { vaults: Vault[] }) {
 }
 
 /** Five weeks of backups, with the outcome for each day. */
-export function Calendar({ backups }: { backups: Job[] }) {
+export function Calendar({ backups }: { backups: JobDocument[] }) {
   const today = new Date();
   today.setHours(0, 0, 0, 0);
   const first = new Date(today);
@@ -150,11 +165,9 @@ export function Calendar({ backups }: { backups: Job[] }) {
   );
 }
 
-export function Drills({ drills }: { drills: Task[] }) {
+export function Drills({ drills }: { drills: TaskJob[] }) {
   const shown = drills.slice(0, 30).reverse();
-  const took = shown.map(one =>
-    Math.max(0, ...Object.values(one.result ?? {}).map(each => Number(each.restore_seconds ?? 0))),
-  );
+  const took = shown.map(one => Math.max(0, ...reportsOf(one).map(report => report.restore_seconds ?? 0)));
   const limit = Math.max(...took, 0.1);
   return (
     <>

@@ -1,7 +1,10 @@
 // Driver code that connects to a branch.
 import { useState } from 'preact/hooks';
-import { Choice, notify } from '../components/controls';
-import { Icon } from '../components/icons';
+import { Choice, CopyButton } from '../components/controls';
+import type { BranchRow } from '../reql/rows';
+import { system } from '../reql/terms';
+import { useQuery } from '../state/query';
+import { fetchNow } from '../state/session';
 
 const HOST = location.hostname.replace(/^\[|\]$/g, '');
 const SNIPPETS = {
@@ -12,9 +15,17 @@ const SNIPPETS = {
 };
 type Language = keyof typeof SNIPPETS;
 
-export function ConnectSnippet({ port, password = '' }: { port: number; password?: string }) {
+const PLACEHOLDER = 'PASSWORD';
+
+/** The branch's password is known only when it has just been created. */
+export function ConnectSnippet({ branch }: { branch: BranchRow }) {
+  const { value: hasServerPassword } = useQuery(
+    signal => fetchNow<boolean | null>(system('users').get('admin')('password'), {}, signal),
+    [],
+  );
+  const needsPassword = branch.password === undefined && (branch.own_password || Boolean(hasServerPassword));
   const [language, setLanguage] = useState<Language>('python');
-  const text = SNIPPETS[language](port, password);
+  const text = SNIPPETS[language](branch.port!, needsPassword ? PLACEHOLDER : (branch.password ?? ''));
   return (
     <div class="stack tight">
       <div class="row apart">
@@ -27,16 +38,15 @@ export function ConnectSnippet({ port, password = '' }: { port: number; password
             ['node', 'JavaScript'],
           ]}
         />
-        <button
-          type="button"
-          class="button"
-          onClick={() => void navigator.clipboard?.writeText(text).then(() => notify('Copied.'))}
-        >
-          <Icon name="copy" size={16} />
-          Copy
-        </button>
+        <CopyButton text={text} />
       </div>
       <pre class="wraps">{text}</pre>
+      {needsPassword && (
+        <small class="muted">
+          Replace {PLACEHOLDER} with{' '}
+          {branch.own_password ? 'the password that was shown when the branch was created' : 'the password of admin'}.
+        </small>
+      )}
     </div>
   );
 }

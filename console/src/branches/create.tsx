@@ -5,7 +5,7 @@ import { Choice, Dialog, Field } from '../components/controls';
 import { type Term, r, system } from '../reql/terms';
 import { viewedTime, viewedMs } from '../state/route';
 import { write } from '../state/session';
-import type { Branch } from './branch';
+import type { BranchRow } from '../reql/rows';
 import { ConnectSnippet } from './connect';
 
 const HOUR_S = 3600;
@@ -24,7 +24,7 @@ export function NewBranch({ onClose, onDone }: { onClose: () => void; onDone: ()
   const [lifetime, setLifetime] = useState<keyof typeof LIFETIMES_S>('week');
   const [keepsPasswords, setKeepsPasswords] = useState(false);
   const [runsHooks, setRunsHooks] = useState(false);
-  const [created, setCreated] = useState<Branch>();
+  const [created, setCreated] = useState<BranchRow>();
   if (created)
     return (
       <Dialog key="made" title={`${created.name} is ready`} onClose={onClose}>
@@ -35,7 +35,7 @@ export function NewBranch({ onClose, onDone }: { onClose: () => void; onDone: ()
           </p>
         )}
         {created.disabled_write_hooks && <HookWarning tables={created.disabled_write_hooks} />}
-        <ConnectSnippet port={created.port!} password={created.password} />
+        <ConnectSnippet branch={created} />
       </Dialog>
     );
   const at = viewedMs();
@@ -49,7 +49,7 @@ export function NewBranch({ onClose, onDone }: { onClose: () => void; onDone: ()
       allow: runsHooks ? ['write_hooks'] : [],
       ...(of === 'then' ? { at: viewedTime.value } : {}),
     };
-    const response = await write<{ changes: { new_val: Branch }[] }>(
+    const response = await write<{ changes: { new_val: BranchRow }[] }>(
       system('branches').insert(row, { returnChanges: true }),
     );
     setCreated(response.changes[0]!.new_val);

@@ -2,9 +2,9 @@
 import { count, formatLine, plural } from '../format';
 import { Empty, ErrorMessage, Pill } from '../components/controls';
 import { Changes } from '../components/document';
+import type { BranchDiff as Diff, Renaming, TableChanges } from '../reql/rows';
 import { system } from '../reql/terms';
 import { branchUrl } from '../state/branch';
-import type { Row } from '../state/documents';
 import { useQuery } from '../state/query';
 import { href, query, setParams } from '../state/route';
 import { fetchNow } from '../state/session';
@@ -12,38 +12,10 @@ import { fetchNow } from '../state/session';
 const WITH = 'with';
 const FIELD_CHANGES = ['added', 'removed', 'changed'] as const;
 
-/** An object on each side; null where it does not exist. */
-interface Sides {
-  before: string | null;
-  after: string | null;
-}
-
-interface TableChanges extends Sides {
-  rows_before: number;
-  rows_after: number;
-  inserted: number;
-  deleted: number;
-  changed: number;
-  indexes: (Sides & { query: string })[];
-  write_hook: Sides | null;
-  settings: { setting: string; before: unknown; after: unknown }[];
-  fields: ({ field: string[] } & Record<(typeof FIELD_CHANGES)[number], number>)[];
-  other_field_changes: number;
-  samples: { key: unknown; change: string; old_val?: Row | null; new_val?: Row | null }[];
-}
-
-/** A row of the system table `branch_diffs`. */
-interface Diff {
-  has_changes: boolean;
-  samples_withheld: boolean;
-  databases: Sides[];
-  tables: TableChanges[];
-}
-
-const latest = ({ before, after }: Sides): string => after ?? before!;
+const latest = ({ before, after }: Renaming): string => after ?? before!;
 
 /** kept: the label of an object that exists on both sides. */
-function Change({ of: { before, after }, kept }: { of: Sides; kept?: string }) {
+function Change({ of: { before, after }, kept }: { of: Renaming; kept?: string }) {
   if (before === null) return <Pill tone="good">created</Pill>;
   if (after === null) return <Pill tone="bad">dropped</Pill>;
   return <Pill>{kept ?? (before === after ? 'changed' : `renamed from ${before}`)}</Pill>;

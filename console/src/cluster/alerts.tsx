@@ -2,20 +2,12 @@
 import { useState } from 'preact/hooks';
 import { Dialog, Field, Pill, ErrorMessage, notify, notifyError } from '../components/controls';
 import { Icon } from '../components/icons';
+import type { AlertTarget, TargetStatus } from '../reql/rows';
 import { system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { fetchNow, write } from '../state/session';
 
-interface Target {
-  name: string;
-  kind: string;
-  url: string;
-  to: string[];
-  critical_only: boolean;
-  enabled: boolean;
-  state: string;
-  error: string | null;
-}
+type Target = AlertTarget & TargetStatus;
 
 const KINDS: Record<string, { title: string; urlLabel: string; hint: string; example: string }> = {
   slack: {

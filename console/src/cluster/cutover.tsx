@@ -4,23 +4,8 @@ import { count, plural, msOf, formatTime } from '../format';
 import { Dialog, ErrorMessage, notify } from '../components/controls';
 import { startJob, waitForJob, previewJob } from '../components/jobs';
 import { useQuery } from '../state/query';
-import type { Job } from '../state/server';
+import type { CutoverJob, ReverseStatus } from '../reql/rows';
 
-/** The `replaced` field of a source after a cutover. */
-export interface Replaced {
-  since: unknown;
-  behind: number | null;
-  problems: string[];
-}
-interface Problem {
-  message: string;
-  remedy: string;
-  fatal: boolean;
-}
-interface Cutover extends Job {
-  problems: Problem[];
-  held_ms: number | null;
-}
 type Action = 'cut_over' | 'cut_back' | 'finish';
 
 const TEXTS: Record<Action, { title: string; action: string; text: string }> = {
@@ -44,13 +29,13 @@ const TEXTS: Record<Action, { title: string; action: string; text: string }> = {
 function CutoverDialog({ action, onClose, onDone }: { action: Action; onClose: () => void; onDone: () => void }) {
   const texts = TEXTS[action];
   const { value, error, isLoading, reload } = useQuery(
-    signal => previewJob<Cutover>('cut_overs', { action }, signal),
+    signal => previewJob<CutoverJob>('cut_overs', { action }, signal),
     [action],
   );
   const problems = value?.problems ?? [];
   const isBlocked = problems.some(problem => problem.fatal);
   const run = async (): Promise<void> => {
-    const done = await waitForJob<Cutover>(
+    const done = await waitForJob<CutoverJob>(
       'cut_overs',
       await startJob('cut_overs', { action, accept: problems.length > 0 }),
     );
@@ -97,7 +82,7 @@ export function CutoverControls({
   onDone,
 }: {
   isInSync: boolean;
-  replaced: Replaced | undefined;
+  replaced: ReverseStatus | undefined;
   onDone: () => void;
 }) {
   const [action, setAction] = useState<Action>();

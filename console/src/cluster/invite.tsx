@@ -1,7 +1,6 @@
 // Dialog that creates a join token for a new server.
 import { useState } from 'preact/hooks';
-import { Dialog, Field, notify } from '../components/controls';
-import { Icon } from '../components/icons';
+import { CopyButton, Dialog, Field } from '../components/controls';
 import { system } from '../reql/terms';
 import { write } from '../state/session';
 
@@ -10,10 +9,13 @@ export function Invite({ onClose }: { onClose: () => void }) {
   const [hours, setHours] = useState(24);
   const [learner, setLearner] = useState(false);
   if (token !== undefined) {
-    const command = `rewinddb serve --data-dir EMPTY_DIRECTORY --join ${token}`;
+    const command = `rewinddb serve --join ${token}`;
     return (
       <Dialog key="token" title="Run this on the new server" isWide onClose={onClose}>
-        <p>The token can be used once, within {hours} hours. Keep it secret: it lets a server join the cluster.</p>
+        <p>
+          Its data directory must be empty. The token can be used once, within {hours} hours. Keep it secret: it lets a
+          server join the cluster.
+        </p>
         <textarea
           class="code"
           readOnly
@@ -22,15 +24,7 @@ export function Invite({ onClose }: { onClose: () => void }) {
           style={{ minHeight: '120px' }}
           onFocus={event => event.currentTarget.select()}
         />
-        <button
-          type="button"
-          class="button"
-          style={{ alignSelf: 'start' }}
-          onClick={() => void navigator.clipboard?.writeText(command).then(() => notify('Copied.'))}
-        >
-          <Icon name="copy" size={16} />
-          Copy
-        </button>
+        <CopyButton text={command} />
       </Dialog>
     );
   }

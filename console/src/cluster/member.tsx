@@ -1,26 +1,12 @@
 // The status and actions of one cluster member.
 import { bytes, count, msOf, formatTime } from '../format';
 import { Pill } from '../components/controls';
+import type { MemberRow } from '../reql/rows';
 import { system } from '../reql/terms';
 import { write } from '../state/session';
 
-export interface Member {
-  id: number;
-  name: string;
-  address: string;
-  role: string;
-  wanted: string;
-  is_leader: boolean;
-  health: string;
-  version: string;
-  lag_entries: number | null;
-  free_disk_bytes?: number;
-  longest_stall_ms?: number;
-  joined: unknown;
-}
-
 /** Describes how many more servers can fail before the quorum is lost. */
-export function faultTolerance(members: Member[]): { text: string; more: string; isBad: boolean } {
+export function faultTolerance(members: MemberRow[]): { text: string; more: string; isBad: boolean } {
   const voters = members.filter(one => one.role === 'voter');
   const up = voters.filter(one => one.health === 'ok').length;
   const needed = Math.floor(voters.length / 2) + 1;
@@ -58,7 +44,15 @@ export type Step = {
   change: () => Promise<unknown>;
 };
 
-export function Card({ member, isAlone, onStep }: { member: Member; isAlone: boolean; onStep: (step: Step) => void }) {
+export function Card({
+  member,
+  isAlone,
+  onStep,
+}: {
+  member: MemberRow;
+  isAlone: boolean;
+  onStep: (step: Step) => void;
+}) {
   const row = system('members').get(member.id);
   const isHealthy = member.health === 'ok';
   return (

@@ -3,33 +3,13 @@ import { useState } from 'preact/hooks';
 import { count, plural, seconds } from '../format';
 import { Dialog, Field, Meter, Pill, ErrorMessage, notify, notifyError } from '../components/controls';
 import { Icon } from '../components/icons';
+import type { SourceDocument, SourceStatus, TableStatus } from '../reql/rows';
 import { system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { fetchNow, write } from '../state/session';
-import { CutoverControls, type Replaced } from './cutover';
+import { CutoverControls } from './cutover';
 
-interface ReplicatedTable {
-  table: string;
-  state: string;
-  percent: number;
-  remaining_s: number | null;
-  changes_per_s: number;
-  delay_ms: number | null;
-  comparing: number | null;
-  compared: { different: number } | null;
-  error: string | null;
-}
-interface Source {
-  id: string;
-  url: string;
-  state: string;
-  error: string | null;
-  in_step: boolean;
-  held_back: boolean;
-  users_error: string | null;
-  tables: ReplicatedTable[];
-  replaced?: Replaced;
-}
+type Source = Omit<SourceStatus, 'source'> & Pick<SourceDocument, 'id' | 'url'>;
 
 function stateOf({ state, in_step: isInSync, held_back: isHeldBack, tables }: Source): string {
   if (state === 'replaced') return 'cut over';
@@ -40,7 +20,7 @@ function stateOf({ state, in_step: isInSync, held_back: isHeldBack, tables }: So
     : `${late} of ${plural(tables.length, 'table')} out of sync${isHeldBack ? ', throttled for other clients' : ''}`;
 }
 
-function Tables({ tables }: { tables: ReplicatedTable[] }) {
+function Tables({ tables }: { tables: TableStatus[] }) {
   return (
     <div class="scroll">
       <table class="plain">

@@ -5,6 +5,11 @@ import { useEffect, useRef, useState } from 'preact/hooks';
 import { useUnsaved } from '../state/unsaved';
 import { Icon } from './icons';
 
+/** A message whose `quoted` parts are shown as code. */
+export const Message = ({ text }: { text: string }) => (
+  <pre>{text.split(/`([^`\n]+)`/).map((part, at) => (at % 2 ? <code key={at}>{part}</code> : part))}</pre>
+);
+
 /** Shows an error, if there is one. */
 export function ErrorMessage({ error }: { error: Error | undefined }) {
   return error === undefined ? null : (
@@ -221,6 +226,24 @@ export function notify(text: string, action?: string, act?: () => void): void {
 
 /** Shows an error as a toast. */
 export const notifyError = (failure: unknown): void => notify((failure as Error).message);
+
+/** Copies text to the clipboard. Throws if the browser does not allow that. */
+export async function copy(text: string): Promise<void> {
+  if (!window.isSecureContext) throw new Error('The browser allows copying only over HTTPS.');
+  await navigator.clipboard.writeText(text);
+}
+
+export const CopyButton = ({ text }: { text: string }) => (
+  <button
+    type="button"
+    class="button"
+    style={{ alignSelf: 'start' }}
+    onClick={() => copy(text).then(() => notify('Copied.'), notifyError)}
+  >
+    <Icon name="copy" size={16} />
+    Copy
+  </button>
+);
 
 export function Toasts() {
   return (

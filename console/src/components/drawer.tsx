@@ -1,6 +1,7 @@
 // The side panel of one document: its contents, an editor, and its versions.
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { formatTime } from '../format';
+import type { DocumentHistory } from '../reql/rows';
 import { system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { ConcurrentChange, type DocumentRef, type Row, replaceIfUnchanged, termOf } from '../state/documents';
@@ -14,20 +15,13 @@ import { useUnsaved } from '../state/unsaved';
 import { Dialog, DiscardPrompt, Pill, ErrorMessage, notify, notifyError } from './controls';
 import { Changes, Tree } from './document';
 import { DocumentEditor } from './document_editor';
-import { type Gap, Gaps } from './gaps';
+import { EraseDialog, canErase } from './erase';
+import { Gaps } from './gaps';
 import { Icon } from './icons';
 import { RestoreVersionDialog, RevertDialog, type Version, Versions, type RevertRequest } from './versions';
 
 const FIRST_VERSIONS = 25;
 const MAX_VERSIONS = 100_000;
-
-/** versions: newest first. more: there are older ones, or a vault that was not searched may have some. */
-interface History {
-  more: boolean;
-  versions: Version[];
-  known_since: string | null;
-  not_in_step?: Gap[];
-}
 
 /** The edited text, and the document from which the edit started. */
 interface Draft {
@@ -67,6 +61,7 @@ export function Drawer({
   const [isRestoring, setRestoring] = useState(false);
   const [revert, setRevert] = useState<RevertRequest>();
   const [isDeleting, setDeleting] = useState(false);
+  const [isErasing, setErasing] = useState(false);
   const { canWrite } = usePermissions(docRef.db, docRef.table);
   const [leave, setLeave] = useState<() => void>();
   const {
@@ -87,7 +82,7 @@ export function Drawer({
   // Opening a document does not search the vaults.
   const historyKey = [docRef.db, docRef.table, docRef.key, { limit, local: limit === FIRST_VERSIONS }];
   const past = useQuery(
-    async signal => (hasVersions ? fetchNow<History>(system('history').get(historyKey), {}, signal) : null),
+    async signal => (hasVersions ? fetchNow<DocumentHistory>(system('history').get(historyKey), {}, signal) : null),
     [docRef, now, limit],
   );
   useEffect(() => {
@@ -187,7 +182,7 @@ export function Drawer({
           <Gaps gaps={past.value?.not_in_step} />
           {past.value && (
             <Versions
-              versions={past.value.versions}
+              versions={past.value.versions as Version[]}
               chosen={chosen}
               onChoose={version => leaving(() => setChosen(version))}
               onRevert={isPast || !canWrite ? undefined : one => leaving(() => setRevert(one))}
@@ -208,6 +203,11 @@ export function Drawer({
         <DiscardPrompt onStay={() => setLeave(undefined)} onLeave={leave} />
       ) : (
         <footer>
+          {draft === undefined && !isPast && canErase() && (
+            <button class="button plain danger" style={{ marginRight: 'auto' }} onClick={() => setErasing(true)}>
+              Erase …
+            </button>
+          )}
           {draft !== undefined ? (
             <>
               <button class="button" onClick={stopEditing}>
@@ -254,6 +254,18 @@ export function Drawer({
           now={now ?? null}
           onClose={() => setRevert(undefined)}
           onDone={changed}
+        />
+      )}
+      {isErasing && (
+        <EraseDialog
+          table={`${docRef.db}.${docRef.table}`}
+          keys={[docRef.key]}
+          onClose={isErased => {
+            setErasing(false);
+            if (!isErased) return;
+            onChanged?.();
+            onClose();
+          }}
         />
       )}
       {isDeleting && (

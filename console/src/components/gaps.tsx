@@ -1,8 +1,8 @@
 // Warns about periods in which a replicated table was out of sync with its source.
 import { formatTime } from '../format';
 
-/** since: null for the initial copy. until: null if the period has not ended. */
-export interface Gap {
+/** An item of `not_in_step`. since: null for the initial copy. until: null if the period has not ended. */
+interface GapReport {
   table: string;
   since: string | null;
   until: string | null;
@@ -10,7 +10,7 @@ export interface Gap {
 
 const time = (text: string): string => formatTime(Date.parse(text), true);
 
-function describeGap({ table, since, until }: Gap): string {
+function describeGap({ table, since, until }: GapReport): string {
   if (since === null)
     return `The initial copy of ${table} was not complete${until === null ? '' : ` until ${time(until)}`}: rows are missing.`;
   return until === null
@@ -18,11 +18,11 @@ function describeGap({ table, since, until }: Gap): string {
     : `${table} was out of sync with its source from ${time(since)} to ${time(until)}: changes in that period are missing or were applied late.`;
 }
 
-export function Gaps({ gaps = [] }: { gaps: Gap[] | undefined }) {
+export function Gaps({ gaps = [] }: { gaps: object[] | undefined }) {
   return gaps.length === 0 ? null : (
     <div class="note past" role="note" aria-label="Out of sync">
       <div class="stack tight">
-        {gaps.map(gap => (
+        {(gaps as GapReport[]).map(gap => (
           <p key={`${gap.table} ${gap.since}`}>{describeGap(gap)}</p>
         ))}
       </div>

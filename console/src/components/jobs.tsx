@@ -1,13 +1,14 @@
 // Starts server jobs, waits for them and shows their progress.
 import { useEffect, useState } from 'preact/hooks';
 import { plural, seconds } from '../format';
+import type { JobDocument } from '../reql/rows';
 import { system } from '../reql/terms';
 import { refreshActivity } from '../state/activity';
-import { type Job, refresh } from '../state/server';
+import { refresh } from '../state/server';
 import { fetchNow, write } from '../state/session';
 import { Meter, ErrorMessage, notifyError } from './controls';
 
-export type JobTable = 'backups' | 'backup_tasks' | 'restores' | 'undos' | 'cut_overs';
+export type JobTable = 'backups' | 'backup_tasks' | 'restores' | 'undos' | 'cut_overs' | 'erasures';
 const POLL_MS = 600;
 
 /** Starts a job and returns its ID. */
@@ -18,7 +19,7 @@ export async function startJob(table: JobTable, row: Record<string, unknown>): P
 }
 
 /** Polls a job until it ends and returns its row. Throws if it fails or `signal` is aborted. */
-export async function waitForJob<T extends Job>(
+export async function waitForJob<T extends JobDocument>(
   table: JobTable,
   id: string,
   onProgress?: (job: T) => void,
@@ -44,7 +45,7 @@ const MAX_RETRY_WAIT_MS = 60_000;
 
 /** Runs a job as a dry run, deletes its row, and returns the result with the time of completion. The start is
  *  debounced. */
-export async function previewJob<T extends Job>(
+export async function previewJob<T extends JobDocument>(
   table: JobTable,
   request: Record<string, unknown>,
   signal: AbortSignal,
@@ -73,7 +74,7 @@ async function deleteDryRun(table: JobTable, id: string): Promise<void> {
   }
 }
 
-export function Progress<T extends Job & { phase?: string | null }>({
+export function Progress<T extends JobDocument & { phase?: string | null }>({
   table,
   id,
   onDone,
@@ -117,7 +118,7 @@ export function Progress<T extends Job & { phase?: string | null }>({
           type="button"
           class="button"
           style={{ alignSelf: 'start' }}
-          onClick={() => void fetchNow(system(table).get(id).delete())}
+          onClick={() => void write(system(table).get(id).delete()).catch(notifyError)}
         >
           Cancel
         </button>

@@ -4,26 +4,10 @@ import { count, plural, formatTime } from '../format';
 import { useQuery } from '../state/query';
 import { href } from '../state/route';
 import { loadCatalog } from '../state/catalog';
-import type { Job } from '../state/server';
+import type { RestoreJob } from '../reql/rows';
 import { Choice, Dialog, Field, ErrorMessage, notify } from './controls';
-import { type Gap, Gaps } from './gaps';
+import { Gaps } from './gaps';
 import { Progress, startJob, previewJob } from './jobs';
-
-interface Effect {
-  table: string;
-  from: string;
-  rows: number;
-  inserted: number;
-  changed: number;
-  deleted: number;
-}
-interface Restore extends Job {
-  effects?: Effect[];
-  restored: string[];
-  phase: string | null;
-  moment: string | null;
-  not_in_step?: Gap[];
-}
 
 /** to: the recovery target. names: "db" or "db.table"; empty means everything. all: the names to choose from; by
  *  default, all that existed at the viewed time. */
@@ -52,14 +36,14 @@ export function RestoreDialog({ initial, onClose }: { initial: RestoreRequest; o
   const [where, setWhere] = useState<'beside' | 'replace'>('beside');
   const [suffix, setSuffix] = useState(`_${stamp(initial.to)}`);
   const [job, setJob] = useState<string>();
-  const [done, setDone] = useState<Restore>();
+  const [done, setDone] = useState<RestoreJob>();
   const request = {
     to: initial.to,
     ...(name ? { [name.includes('.') ? 'tables' : 'databases']: [name] } : {}),
     ...(where === 'replace' ? { replace: true } : { [name.includes('.') ? 'table_suffix' : 'db_suffix']: suffix }),
   };
   const { value, error, isLoading, reload } = useQuery(
-    signal => previewJob<Restore>('restores', request, signal),
+    signal => previewJob<RestoreJob>('restores', request, signal),
     [request],
   );
   const plan = isLoading || error ? undefined : value;
@@ -68,7 +52,7 @@ export function RestoreDialog({ initial, onClose }: { initial: RestoreRequest; o
   if (job !== undefined) {
     return (
       <Dialog title={title} onClose={onClose}>
-        <Progress<Restore>
+        <Progress<RestoreJob>
           table="restores"
           id={job}
           onDone={received => {

@@ -1,7 +1,8 @@
 // A slider over a time range that shows writes, base backups, drops and gaps.
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { count, day, plural, formatTime } from '../format';
-import { type Drop, type Range, type Span, span } from '../state/activity';
+import type { DropRow } from '../reql/rows';
+import { type Range, type Span, span } from '../state/activity';
 import { serverStatus } from '../state/server';
 import { Marks } from './marks';
 
@@ -91,7 +92,7 @@ export function Strip({ span: shown, view = shown, chosen, onChoose, label, unti
     const bounded = Math.round(Math.max(next, low) / 1000) * 1000;
     onChoose(endsNow && bounded >= high ? null : bounded);
   };
-  const inView = (drop: Drop): boolean => Date.parse(drop.time) >= low && Date.parse(drop.time) <= high;
+  const inView = (drop: DropRow): boolean => Date.parse(drop.time) >= low && Date.parse(drop.time) <= high;
   const images = (serverStatus.value?.vaults ?? []).flatMap(vault => vault.inventory?.images ?? []);
   const at = drag ?? chosen ?? high;
   const pointed = drag ?? hover;

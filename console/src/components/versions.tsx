@@ -4,7 +4,7 @@ import { formatTime } from '../format';
 import { openBranch } from '../state/branch';
 import { type DocumentRef, type Row, replaceIfUnchanged, withField } from '../state/documents';
 import { useQuery } from '../state/query';
-import type { Undo } from '../state/undos';
+import type { UndoJob, VersionRow } from '../reql/rows';
 import { urlOf } from '../state/writes';
 import { Dialog, ErrorMessage, Pill, notify, notifyError } from './controls';
 import { Changes, type FieldChange, FieldList, fieldChanges } from './document';
@@ -12,17 +12,8 @@ import { Icon } from './icons';
 import { previewJob, startJob, waitForJob } from './jobs';
 import { useRovingFocus } from './roving_focus';
 
-/** query: the ID of the query that wrote this version; null if it is unknown. */
-export interface Version {
-  log_index: number;
-  time: string;
-  change: string;
+export interface Version extends VersionRow {
   row: Row | null;
-  gap: boolean;
-  query?: string | null;
-  user?: string;
-  address?: string;
-  text?: string;
 }
 
 const CHANGES: Record<string, string> = {
@@ -223,9 +214,13 @@ function UndoVersion({ version, docRef, onClose, onDone }: DialogProps & { versi
     key: docRef.key,
     overwrite: overwrites ? ['*'] : [],
   };
-  const { value: plan, error, isLoading } = useQuery(signal => previewJob<Undo>('undos', request, signal), [request]);
-  const run = async (undo: Record<string, unknown>): Promise<Undo> => {
-    const job = await waitForJob<Undo>('undos', await startJob('undos', undo));
+  const {
+    value: plan,
+    error,
+    isLoading,
+  } = useQuery(signal => previewJob<UndoJob>('undos', request, signal), [request]);
+  const run = async (undo: Record<string, unknown>): Promise<UndoJob> => {
+    const job = await waitForJob<UndoJob>('undos', await startJob('undos', undo));
     onDone();
     return job;
   };

@@ -2,8 +2,9 @@
 import { day } from '../format';
 import { notify } from '../components/controls';
 import { startJob, waitForJob } from '../components/jobs';
+import type { DropRow } from '../reql/rows';
 import type { DatabaseName } from '../state/catalog';
-import { type Drop, span } from '../state/activity';
+import { span } from '../state/activity';
 import { serverStatus } from '../state/server';
 
 /** logIndex: the log index of the drop; by default, the latest drop of that name. */
@@ -22,7 +23,7 @@ export async function undrop(what: string, reload: () => void, logIndex?: number
 /** Describes how long the vault with the longest retention can restore the current state. */
 export function keptUntil(): string {
   const days = (serverStatus.value?.vaults ?? []).map(vault =>
-    vault.retention ? (vault.retention.window_days ?? 0) : Infinity,
+    vault.retention ? Number(vault.retention.window_days ?? 0) : Infinity,
   );
   const longest = Math.max(...days);
   return Number.isFinite(longest) && longest > 0
@@ -31,7 +32,7 @@ export function keptUntil(): string {
 }
 
 /** The latest drop of each table that does not exist now. Empty until the current `databases` have loaded. */
-export function droppedTables(databases: DatabaseName[] | undefined): Drop[] {
+export function droppedTables(databases: DatabaseName[] | undefined): DropRow[] {
   if (databases === undefined) return [];
   const existing = new Set(databases.flatMap(db => db.tables.flatMap(table => [table.id, `${db.name}.${table.name}`])));
   const dropped = new Map(

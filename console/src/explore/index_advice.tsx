@@ -2,6 +2,7 @@
 import { useState } from 'preact/hooks';
 import { notify, notifyError } from '../components/controls';
 import { send } from '../reql/connection';
+import type { IndexSuggestion } from '../reql/rows';
 import { type Raw, r } from '../reql/terms';
 import type { DatabaseName } from '../state/catalog';
 import { useQuery } from '../state/query';
@@ -10,22 +11,9 @@ import { fetchNow } from '../state/session';
 
 const SLOW_MS = 100;
 
-interface Bound {
-  value: Raw;
-  is_closed: boolean;
-}
-interface Suggestion {
-  db: string;
-  table: string;
-  field: string;
-  equals: Raw;
-  low: Bound | null;
-  high: Bound | null;
-}
-
 const literal = (value: Raw): string => (typeof value === 'object' ? '…' : JSON.stringify(value));
 
-function lookupOf({ field, equals, low, high }: Suggestion): string {
+function lookupOf({ field, equals, low, high }: IndexSuggestion): string {
   const index = `index: ${JSON.stringify(field)}`;
   if (!low && !high) return `getAll(${literal(equals)}, {${index}})`;
   const options = [index, low?.is_closed === false && 'leftBound: "open"', high?.is_closed && 'rightBound: "closed"'];
@@ -53,7 +41,7 @@ export function IndexAdvice({
   const { value } = useQuery(
     async signal => {
       const response = await send('/ajax/reql/suggest-index', { method: 'POST', body: query, signal });
-      return response.ok ? ((await response.json()) as Suggestion | null) : null;
+      return response.ok ? ((await response.json()) as IndexSuggestion | null) : null;
     },
     [query],
   );

@@ -1,8 +1,9 @@
 // Shows a query's result as a table, a tree, JSON or a profile.
 import { useMemo, useState } from 'preact/hooks';
 import { count, plural, plain, seconds, formatTime } from '../format';
-import { download } from '../components/download';
-import { Choice, Empty, notify, notifyError } from '../components/controls';
+import { type FileFormat, jsonChunks } from '../files';
+import { downloadResult } from '../components/download';
+import { Choice, Empty, copy, notify, notifyError } from '../components/controls';
 import { Tree } from '../components/document';
 import { Grid } from '../components/grid';
 import { Icon } from '../components/icons';
@@ -18,6 +19,7 @@ export interface Result {
   /** The recovery target that was read; null is the present. */
   at: string | null;
   tookMs: number;
+  /** Undefined unless the query was run with the option `profile`. */
   profile: unknown;
   /** The query in the wire format, if it was slow. */
   slowQuery: string | undefined;
@@ -48,22 +50,37 @@ interface Task {
   description?: string;
   'duration(ms)'?: number;
   sub_tasks?: Task[];
-  parallel_tasks?: Task[][];
+  table?: string;
+  index?: string;
+  rows?: number;
 }
 
 function Tasks({ tasks, whole }: { tasks: Task[]; whole: number }) {
   return (
-    <ul style={{ paddingLeft: '16px' }}>
+    <ul class="tasks">
       {tasks.map((task, at) => (
         <li key={at}>
           <div class="row">
-            <span style={{ width: '80px' }} class="right muted nowrap">
+            <span style={{ width: '80px', flex: 'none' }} class="right muted nowrap">
               {task['duration(ms)'] === undefined ? '' : `${task['duration(ms)'].toFixed(2)} ms`}
             </span>
-            <span class="meter" style={{ width: '80px', flex: 'none' }}>
+            <span class="meter wide-only" style={{ width: '80px', flex: 'none' }}>
               <i style={{ width: `${Math.min(100, (100 * (task['duration(ms)'] ?? 0)) / whole)}%` }} />
             </span>
-            <span>{task.description ?? 'The whole query'}</span>
+            <span>
+              {task.description}{' '}
+              {task.table !== undefined && (
+                <strong>
+                  {[
+                    task.table,
+                    task.index && `index ${task.index}`,
+                    task.rows !== undefined && plural(task.rows, 'row'),
+                  ]
+                    .filter(Boolean)
+                    .join(', ')}
+                </strong>
+              )}
+            </span>
           </div>
           {task.sub_tasks && <Tasks tasks={task.sub_tasks} whole={whole} />}
         </li>
@@ -71,23 +88,6 @@ function Tasks({ tasks, whole }: { tasks: Task[]; whole: number }) {
     </ul>
   );
 }
-
-const CHUNK_ROWS = 1000;
-
-/** Serializes in chunks, because all rows of a large table may not fit into one string. */
-function* jsonChunks(value: unknown): Generator<string> {
-  if (!Array.isArray(value) || value.length === 0) {
-    yield JSON.stringify(value, null, 2);
-    return;
-  }
-  for (let at = 0; at < value.length; at += CHUNK_ROWS) {
-    const part = JSON.stringify(value.slice(at, at + CHUNK_ROWS), null, 2);
-    yield `${at ? ',' : '['}${part.slice(1, -2)}`;
-  }
-  yield '\n]';
-}
-
-const save = (value: unknown): void => download('result.json', [...jsonChunks(value)], 'application/json');
 
 export function Results({
   result,
@@ -164,20 +164,22 @@ export function Results({
           <>
             <button
               class="button plain"
-              onClick={() =>
-                void withAll(async value => {
-                  if (!window.isSecureContext) throw new Error('The browser allows copying only over HTTPS. Use Save.');
-                  await navigator.clipboard.writeText([...jsonChunks(value)].join(''));
-                }, 'copied as JSON')
-              }
+              onClick={() => void withAll(value => copy([...jsonChunks(value)].join('')), 'copied as JSON')}
             >
               <Icon name="copy" size={16} />
               Copy
             </button>
-            <button class="button plain" onClick={() => void withAll(save, 'saved')}>
-              <Icon name="down" size={16} />
-              Save
-            </button>
+            {(['csv', 'json'] satisfies FileFormat[]).map(format => (
+              <button
+                key={format}
+                class="button plain"
+                name={format}
+                onClick={() => void withAll(value => downloadResult('result', format, value), 'saved')}
+              >
+                <Icon name="down" size={16} />
+                Save {format.toUpperCase()}
+              </button>
+            ))}
           </>
         )}
       </header>
@@ -209,7 +211,11 @@ export function Results({
           {profile?.length ? (
             <Tasks tasks={profile} whole={whole(profile)} />
           ) : (
-            <p class="muted">Run the query again in this view to see how its time was spent.</p>
+            <Empty title="This run was not profiled">
+              <p>
+                Run the query again in this view to see how its time is spent. A query that writes will write again.
+              </p>
+            </Empty>
           )}
         </div>
       )}

@@ -82,6 +82,7 @@ export function useRunner(onDone: (text: string) => void): Runner {
     token: 0,
     isPaused: false,
     rows: [] as unknown[],
+    failure: undefined as Error | undefined, // of reading further rows
     reading: undefined as Promise<void> | undefined,
     running: undefined as Running | undefined,
   }).current;
@@ -171,6 +172,7 @@ export function useRunner(onDone: (text: string) => void): Runner {
         if (!isLast) continue;
         now.token = response.isPartial ? response.token : 0;
         now.rows = response.items;
+        now.failure = undefined;
         updateRunning(undefined);
         setStale(false);
         const source = tableOf(term.raw, database);
@@ -182,7 +184,7 @@ export function useRunner(onDone: (text: string) => void): Runner {
           isTruncated: false,
           at: viewedTime.value,
           tookMs: performance.now() - began,
-          profile: response.profile,
+          profile: runOptions.profile ? response.profile : undefined, // otherwise it has only the total time
           slowQuery: ifSlow(term.raw, options.db, response.profile),
           total: response.items.length,
         };
@@ -243,7 +245,7 @@ export function useRunner(onDone: (text: string) => void): Runner {
     } catch (failure) {
       if (now.generation !== generation) return;
       now.token = 0;
-      setError(trackError(failure));
+      setError((now.failure = trackError(failure)));
       setResult(old => old && { ...old, isTruncated: true });
     }
     now.rows = rows;
@@ -265,6 +267,7 @@ export function useRunner(onDone: (text: string) => void): Runner {
     await now.reading;
     if (now.generation === generation && now.token) await (now.reading = read(() => false, onProgress));
     if (now.generation !== generation) throw new Error('The query was stopped before all of its rows were read.');
+    if (now.failure) throw new Error(`The query failed before all of its rows were read: ${now.failure.message}`);
     return now.rows;
   };
   return {

@@ -1,11 +1,13 @@
 // Current issues, critical ones first, each with a button that fixes it or a link to the relevant page.
 import { useState } from 'preact/hooks';
-import { Dialog, notify, notifyError } from '../components/controls';
+import { Dialog, Message, notify, notifyError } from '../components/controls';
 import { Icon } from '../components/icons';
+import { Isolated } from '../components/isolated';
 import { type JobTable, Progress, startJob } from '../components/jobs';
 import { system } from '../reql/terms';
+import { canOpen } from '../state/permissions';
 import { href } from '../state/route';
-import { type Issue, issues, refresh, serverStatus } from '../state/server';
+import { type Issue, isUnavailable, issues, refresh, serverStatus } from '../state/server';
 import { write } from '../state/session';
 
 interface Job {
@@ -14,7 +16,7 @@ interface Job {
   row: Record<string, unknown>;
 }
 type Remedy =
-  { text: string; page: string } | { text: string; job: Job } | { text: string; change: () => Promise<unknown> };
+  { text: string; link: string } | { text: string; job: Job } | { text: string; change: () => Promise<unknown> };
 
 const NEEDS_BACKUP = new Set([
   'backup_vault_broken',
@@ -23,23 +25,21 @@ const NEEDS_BACKUP = new Set([
   'backup_too_old',
   'backup_failed',
 ]);
-const LINKS: Record<string, [string, string]> = {
-  table_availability: ['View the cluster', 'cluster'],
-  cluster_unavailable: ['View the cluster', 'cluster'],
-  disk_nearly_full: ['View the disks', 'cluster'],
-  disk_full: ['View the disks', 'cluster'],
-  log_write_error: ['View the logs', 'logs'],
-  alerts_undelivered: ['View the alerts', 'cluster'],
-  source_unavailable: ['View replication', 'cluster'],
-  source_users: ['View replication', 'cluster'],
-  source_table: ['View replication', 'cluster'],
-  source_tables: ['View replication', 'cluster'],
-};
+/** The page for the issue types that match. Other issues have no link. */
+const LINKS: [RegExp, string, string][] = [
+  [/^(backup_|erasure_not_in_vault$|past_short$)/, 'View the backups', 'backups'],
+  [/^branch/, 'View the branches', 'branches'],
+  [/^disk_/, 'View the disks', 'cluster'],
+  [/^source_/, 'View replication', 'cluster'],
+  [/^alerts_/, 'View the alerts', 'cluster'],
+  [/^(table_availability$|cluster_|member_|peer_|older_members$)/, 'View the cluster', 'cluster'],
+  [/^(log_write_error$|certificate_|clock_)/, 'View the logs', 'logs'],
+];
 
-function remedyOf({ type, info }: Issue): Remedy {
+function remedyOf({ type, info }: Issue): Remedy | undefined {
   const vault = serverStatus.value?.vaults.find(one => one.name === info.vault);
   const vaults = info.vaults ? { vaults: info.vaults } : {};
-  if (NEEDS_BACKUP.has(type))
+  if (NEEDS_BACKUP.has(type) && !(vault && isUnavailable(vault)))
     return {
       text: 'Back up now',
       job: { table: 'backups', title: 'Backup', row: vault ? { vaults: [vault.name] } : {} },
@@ -56,8 +56,14 @@ function remedyOf({ type, info }: Issue): Remedy {
       text: `Resume ${vault.name}`,
       change: () => write(system('vaults').get(vault.id).update({ pause: false })),
     };
-  const [text, page] = LINKS[type] ?? ['View the backups', 'backups'];
-  return { text, page };
+  if (type === 'expiry_paused') {
+    // The dialog there shows how many rows resuming would delete.
+    const tables = info.tables as string[];
+    const link = href(['data', ...tables[0]!.split('.'), 'settings'], { expiry: 'resume' });
+    return { text: tables.length > 1 ? `Resume for ${tables[0]}` : 'Resume', link };
+  }
+  const [, text, page] = LINKS.find(([types]) => types.test(type)) ?? [];
+  return text && page && canOpen(page) ? { text, link: href([page]) } : undefined;
 }
 
 function IssueCard({ issue, similar, onJob }: { issue: Issue; similar: Issue[]; onJob: (job: Job) => void }) {
@@ -78,20 +84,20 @@ function IssueCard({ issue, similar, onJob }: { issue: Issue; similar: Issue[]; 
     <div class="error wide" role="alert">
       <Icon name="warning" />
       <div class="grow">
-        <pre>{issue.description}</pre>
+        <Message text={issue.description} />
         {similar.length > 0 && (
           <details>
             <summary>
               {similar.length} more {similar.length === 1 ? 'issue' : 'issues'} of this type
             </summary>
             {similar.map(one => (
-              <pre key={one.id}>{one.description}</pre>
+              <Message key={one.id} text={one.description} />
             ))}
           </details>
         )}
       </div>
-      {'page' in remedy ? (
-        <a class="button" href={href([remedy.page])}>
+      {remedy === undefined ? null : 'link' in remedy ? (
+        <a class="button" href={remedy.link}>
           {remedy.text}
         </a>
       ) : (
@@ -116,14 +122,15 @@ export function Issues() {
   return (
     <div class="stack tight">
       {[...kinds.values()].map(([first, ...similar]) => (
-        <IssueCard
-          key={first!.type}
-          issue={first!}
-          similar={similar}
-          onJob={requested => {
-            startJob(requested.table, requested.row).then(id => setJob({ ...requested, id }), notifyError);
-          }}
-        />
+        <Isolated key={first!.type} name={`The issue ${first!.type}`}>
+          <IssueCard
+            issue={first!}
+            similar={similar}
+            onJob={requested => {
+              startJob(requested.table, requested.row).then(id => setJob({ ...requested, id }), notifyError);
+            }}
+          />
+        </Isolated>
       ))}
       {job && (
         <Dialog title={job.title} onClose={() => setJob(undefined)}>

@@ -1,9 +1,10 @@
 // The headline of the overview: recovery window, RPO and last drill.
 import { seconds, formatTime } from '../format';
+import { ErrorMessage } from '../components/controls';
 import { Icon } from '../components/icons';
 import { href } from '../state/route';
 import { span } from '../state/activity';
-import { recoveryWindow, serverStatus } from '../state/server';
+import { isUnavailable, issues, recoveryWindow, reportsOf, serverStatus, statusError } from '../state/server';
 
 /** Describes the current RPO. gapS: the archive lag in seconds. */
 const describeRpo = (gapS: number): string =>
@@ -13,6 +14,13 @@ const describeRpo = (gapS: number): string =>
 
 export function Summary() {
   const status = serverStatus.value;
+  if (statusError.value)
+    return (
+      <>
+        <p class="headline bad">The state of the backups is unknown.</p>
+        <ErrorMessage error={statusError.value} />
+      </>
+    );
   if (!status) return <p class="headline muted">Loading the server's status …</p>;
   if (!status.vaults.length) {
     const since = span.value?.activity?.since; // from the local log
@@ -35,23 +43,33 @@ export function Summary() {
       </div>
     );
   }
+  const unavailable = status.vaults.filter(isUnavailable).map(vault => vault.name);
+  if (recoveryWindow.value === null && unavailable.length)
+    return (
+      <p class="headline">
+        No backup is available.{' '}
+        <span class="muted">
+          The server cannot use {unavailable.length > 1 ? 'the vaults' : 'the vault'} {unavailable.join(', ')}.
+        </span>
+      </p>
+    );
   if (recoveryWindow.value === null)
     return status.vaults.some(vault => vault.inventory === null) ? (
       <p class="headline muted">Reading the vault …</p>
     ) : (
       <p class="headline">
-        There is no backup yet. <span class="muted">After the first one, you can restore any point in time.</span>
+        There is no usable backup. <span class="muted">After the next one, you can restore any point in time.</span>
       </p>
     );
   const { since, gap } = recoveryWindow.value;
-  const drill = Object.values(status.drill?.result ?? {})[0];
+  const drill = reportsOf(status.drill)[0];
   return (
     <p class="headline">
-      {status.issues.length ? '' : 'All good. '}You can restore any point in time since {formatTime(since)}.{' '}
+      {issues.value.length ? '' : 'All good. '}You can restore any point in time since {formatTime(since)}.{' '}
       <span class="muted">
         {describeRpo(gap)}{' '}
         {drill ? (
-          `Recovery was tested and took ${seconds(Number(drill.restore_seconds))}.`
+          `Recovery was tested and took ${seconds(drill.restore_seconds ?? 0)}.`
         ) : (
           <>
             Recovery is <a href={href(['backups'])}>not tested yet</a>.

@@ -1,32 +1,22 @@
 // Vaults, base backups, schedules and drills.
 import { useState } from 'preact/hooks';
-import { count, msOf, seconds, formatTime } from '../format';
-import { Dialog, Empty, Pill, ErrorMessage, notifyError } from '../components/controls';
+import { Dialog, Empty, ErrorMessage, notifyError } from '../components/controls';
 import { Icon } from '../components/icons';
+import { Card, Isolated } from '../components/isolated';
 import { type JobTable, Progress, startJob } from '../components/jobs';
+import type { BackupJob, TaskJob } from '../reql/rows';
 import { type Term, r, system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { refreshActivity } from '../state/activity';
-import { type Job, type Task, type Vault, refresh, canReadSystem, serverStatus } from '../state/server';
+import { type Vault, refresh, canReadSystem, serverStatus, statusError } from '../state/server';
 import { fetchNow, write } from '../state/session';
 import { Calendar, Drills, StoredBackups, VaultCard } from '../backups/cards';
-import { AddSchedule, AddVault, JOB_LABELS, describeCron } from '../backups/forms';
-
-interface Schedule {
-  id: string;
-  name: string;
-  cron: string;
-  timezone: string;
-  action: string;
-  full?: boolean;
-  enabled: boolean;
-  next_run: unknown;
-  vaults: string[];
-}
+import { AddSchedule, AddVault } from '../backups/forms';
+import { Jobs, type Schedule, Schedules } from '../backups/lists';
 
 interface PageData {
-  backups: Job[];
-  tasks: Task[];
+  backups: BackupJob[];
+  tasks: TaskJob[];
   schedules: Schedule[];
 }
 
@@ -39,19 +29,7 @@ export default function Backups() {
             .coerceTo('array')
             .orderBy(r.desc('requested'))
             .limit(200)
-            .pluck(
-              'id',
-              'name',
-              'state',
-              'percent',
-              'error',
-              'requested',
-              'finished',
-              'seconds',
-              'rows',
-              'bytes',
-              'requested_by',
-            ),
+            .without('images', 'tables_done'),
           tasks: system('backup_tasks').coerceTo('array').orderBy(r.desc('requested')).limit(200),
           schedules: system('backup_schedules').coerceTo('array').orderBy('name'),
         }),
@@ -75,7 +53,8 @@ export default function Backups() {
         </Empty>
       </div>
     );
-  const vaults = serverStatus.value?.vaults ?? [];
+  const status = statusError.value ? null : serverStatus.value;
+  const vaults = status?.vaults ?? [];
   const start = async (table: JobTable, title: string, row: Record<string, unknown>): Promise<void> => {
     try {
       setJob({ table, title, id: await startJob(table, row) });
@@ -94,7 +73,6 @@ export default function Backups() {
   };
   const drills =
     value?.tasks.filter(one => one.task === 'drill' && one.state !== 'running' && one.state !== 'queued') ?? [];
-  const schedule = (one: Schedule): Term => system('backup_schedules').get(one.id);
   return (
     <div class="page">
       <header class="row wrap apart">
@@ -114,8 +92,8 @@ export default function Backups() {
           </div>
         )}
       </header>
-      <ErrorMessage error={error} />
-      {serverStatus.value && !vaults.length && (
+      <ErrorMessage error={statusError.value ?? error} />
+      {status && !vaults.length && (
         <section class="card">
           <Empty title="There is no vault yet">
             <p>
@@ -130,33 +108,33 @@ export default function Backups() {
       )}
       <div class="cards">
         {vaults.map(vault => (
-          <VaultCard
-            key={vault.id}
-            vault={vault}
-            tasks={value?.tasks ?? []}
-            onRemove={() => setTarget(vault)}
-            onPause={() => void change(system('vaults').get(vault.id).update({ pause: !vault.pause }))}
-            onDrill={() =>
-              void start('backup_tasks', `Verification of ${vault.name}`, { task: 'verify', vaults: [vault.name] })
-            }
-          />
+          <Isolated key={vault.id} name={`The vault ${vault.name}`}>
+            <VaultCard
+              vault={vault}
+              tasks={value?.tasks ?? []}
+              onRemove={() => setTarget(vault)}
+              onPause={() => void change(system('vaults').get(vault.id).update({ pause: !vault.pause }))}
+              onDrill={() =>
+                void start('backup_tasks', `Verification of ${vault.name}`, { task: 'verify', vaults: [vault.name] })
+              }
+            />
+          </Isolated>
         ))}
       </div>
       {vaults.length > 0 && value && (
         <div class="columns">
-          <section class="card c4">
-            <header>
-              <h2>Base backups</h2>
-            </header>
+          <Card title="Base backups" class="c4">
             <Calendar backups={value.backups} />
-          </section>
-          <section class="card c4">
-            <header>
-              <h2>Drills</h2>
+          </Card>
+          <Card
+            title="Drills"
+            class="c4"
+            action={
               <button class="button" onClick={() => void start('backup_tasks', 'Drill', { task: 'drill' })}>
                 Run a drill now
               </button>
-            </header>
+            }
+          >
             {drills.length ? (
               <Drills drills={drills} />
             ) : (
@@ -165,97 +143,38 @@ export default function Backups() {
                 recovery works, and how long it takes.
               </p>
             )}
-          </section>
-          <section class="card c4">
-            <header>
-              <h2>Schedules</h2>
+          </Card>
+          <Card
+            title="Schedules"
+            class="c4"
+            action={
               <button class="button" onClick={() => setDialog('schedule')}>
                 <Icon name="plus" size={16} />
                 Add
               </button>
-            </header>
-            {!value.schedules.length && <p class="muted">There are no schedules yet.</p>}
-            <ul class="list">
-              {value.schedules.map(one => (
-                <li key={one.id}>
-                  <span class="grow">
-                    <strong>{JOB_LABELS[one.full ? 'full' : one.action] ?? one.action}</strong> {describeCron(one.cron)}
-                    , {one.timezone.split('/').at(-1)!.replaceAll('_', ' ')}
-                    <br />
-                    <span class="muted">{one.enabled ? `next ${formatTime(msOf(one.next_run))}` : 'paused'}</span>
-                  </span>
-                  <button
-                    class="button plain"
-                    onClick={() => void change(schedule(one).update({ enabled: !one.enabled }))}
-                  >
-                    {one.enabled ? 'Pause' : 'Resume'}
-                  </button>
-                  <button
-                    class="button plain icon"
-                    aria-label={`Remove ${one.name}`}
-                    onClick={() => void change(schedule(one).delete())}
-                  >
-                    <Icon name="close" size={16} />
-                  </button>
-                </li>
-              ))}
-            </ul>
-          </section>
-          <section class="card c12 scroll">
-            <header>
-              <h2>Stored backups</h2>
-              {vaults.some(vault => vault.inventory?.images.at(-1)?.depends_on) && (
+            }
+          >
+            <Schedules schedules={value.schedules} onChange={term => void change(term)} />
+          </Card>
+          <Card
+            title="Stored backups"
+            class="c12 scroll"
+            action={
+              vaults.some(vault => vault.inventory?.images?.at(-1)?.depends_on) && (
                 <button
                   class="button"
                   onClick={() => void start('backup_tasks', 'Consolidation', { task: 'consolidate' })}
                 >
                   Consolidate
                 </button>
-              )}
-            </header>
+              )
+            }
+          >
             <StoredBackups vaults={vaults} />
-          </section>
-          <section class="card c12 scroll">
-            <header>
-              <h2>Jobs</h2>
-            </header>
-            <table class="plain">
-              <thead>
-                <tr>
-                  <th>Requested</th>
-                  <th>Job</th>
-                  <th>State</th>
-                  <th class="right">Rows</th>
-                  <th class="right">Duration</th>
-                  <th>By</th>
-                </tr>
-              </thead>
-              <tbody>
-                {[...value.backups, ...value.tasks]
-                  .sort((a, b) => msOf(b.requested) - msOf(a.requested))
-                  .slice(0, 15)
-                  .map(one => (
-                    <tr key={one.id}>
-                      <td class="nowrap">{formatTime(msOf(one.requested), true)}</td>
-                      <td>{'task' in one ? String(one.task) : `backup ${one.name}`}</td>
-                      <td>
-                        {one.state === 'failed' ? (
-                          <span class="bad">{one.error}</span>
-                        ) : one.state === 'successful' ? (
-                          <Pill tone="good">done</Pill>
-                        ) : (
-                          `${one.state} ${Math.round(one.percent)} %`
-                        )}
-                      </td>
-                      <td class="right">{count(one.rows)}</td>
-                      <td class="right nowrap">{one.seconds === null ? '' : seconds(one.seconds)}</td>
-                      <td>{one.requested_by}</td>
-                    </tr>
-                  ))}
-              </tbody>
-            </table>
-            {!value.backups.length && !value.tasks.length && <p class="muted">None yet.</p>}
-          </section>
+          </Card>
+          <Card title="Jobs" class="c12 scroll">
+            <Jobs jobs={[...value.backups, ...value.tasks]} />
+          </Card>
         </div>
       )}
       {dialog === 'vault' && (

@@ -2,11 +2,13 @@ import { useState } from 'preact/hooks';
 import { NewBranch } from '../branches/create';
 import { ConnectSnippet } from '../branches/connect';
 import { BranchDiff } from '../branches/diff';
-import { type Branch, describeOrigin } from '../branches/branch';
+import { describeOrigin } from '../branches/branch';
 import { ago, bytes, msOf, seconds } from '../format';
 import { Dialog, Empty, Pill, ErrorMessage, notify } from '../components/controls';
 import { Icon } from '../components/icons';
+import { Isolated } from '../components/isolated';
 import { Menu } from '../components/menu';
+import type { BranchRow } from '../reql/rows';
 import { system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { href, path, setParams, query } from '../state/route';
@@ -18,11 +20,11 @@ const POLL_S = 5;
 const NEW = 'new';
 
 interface Step {
-  branch: Branch;
+  branch: BranchRow;
   kind: 'reset' | 'drop';
 }
 
-function Card({ branch, onStep }: { branch: Branch; onStep: (step: Step) => void }) {
+function Card({ branch, onStep }: { branch: BranchRow; onStep: (step: Step) => void }) {
   const { name, state, port, expires } = branch;
   const isMade = port !== undefined,
     isBad = state === 'failed' || state === 'port taken';
@@ -63,7 +65,7 @@ function Card({ branch, onStep }: { branch: Branch; onStep: (step: Step) => void
               {bytes(branch.own_bytes!)} of its own, {bytes(branch.shared_bytes!)} shared with the server
             </dd>
           </dl>
-          <ConnectSnippet port={port} />
+          <ConnectSnippet branch={branch} />
           <div class="row">
             <a class="button" href={branchUrl(name, 'data')}>
               <Icon name="data" size={16} />
@@ -90,7 +92,7 @@ export default function Branches() {
   const isAllowed = isAdmin.value;
   const { value, error, reload } = useQuery(
     async signal =>
-      isAllowed ? fetchNow<Branch[]>(system('branches').orderBy('name').coerceTo('array'), {}, signal) : [],
+      isAllowed ? fetchNow<BranchRow[]>(system('branches').orderBy('name').coerceTo('array'), {}, signal) : [],
     [isAllowed],
     POLL_S,
   );
@@ -130,7 +132,9 @@ export default function Branches() {
       )}
       <div class="cards">
         {value?.map(branch => (
-          <Card key={branch.name} branch={branch} onStep={setStep} />
+          <Isolated key={branch.name} name={`The branch ${branch.name}`}>
+            <Card branch={branch} onStep={setStep} />
+          </Isolated>
         ))}
       </div>
       {query.value.has(NEW) && <NewBranch onClose={() => setParams({ [NEW]: null })} onDone={reload} />}

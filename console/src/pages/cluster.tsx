@@ -1,12 +1,14 @@
 import { useState } from 'preact/hooks';
 import { Alerts } from '../cluster/alerts';
 import { Invite } from '../cluster/invite';
-import { Card, type Member, type Step, faultTolerance } from '../cluster/member';
+import { Card, type Step, faultTolerance } from '../cluster/member';
 import { Sources } from '../cluster/sources';
 import { bytes, count } from '../format';
 import { Dialog, Empty, ErrorMessage } from '../components/controls';
 import { Icon } from '../components/icons';
+import { Isolated } from '../components/isolated';
 import { send } from '../reql/connection';
+import type { MemberRow } from '../reql/rows';
 import { system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { isAdmin } from '../state/server';
@@ -39,7 +41,7 @@ function Metrics() {
 
 export default function Cluster() {
   const { value, error, reload } = useQuery(
-    signal => fetchNow<Member[]>(system('members').coerceTo('array').orderBy('id'), {}, signal),
+    signal => fetchNow<MemberRow[]>(system('members').coerceTo('array').orderBy('id'), {}, signal),
     [],
     4,
   );
@@ -74,11 +76,17 @@ export default function Cluster() {
       <ErrorMessage error={error} />
       <div class="cards">
         {value?.map(member => (
-          <Card key={member.id} member={member} isAlone={value.length === 1} onStep={setStep} />
+          <Isolated key={member.id} name={`The server ${member.name}`}>
+            <Card member={member} isAlone={value.length === 1} onStep={setStep} />
+          </Isolated>
         ))}
       </div>
-      <Alerts />
-      <Sources />
+      <Isolated name="The alerts">
+        <Alerts />
+      </Isolated>
+      <Isolated name="Live replication">
+        <Sources />
+      </Isolated>
       <details class="card" onToggle={event => setOpen(event.currentTarget.open)}>
         <summary>
           <h2 style={{ display: 'inline' }}>Log and storage of this server</h2>

@@ -2,6 +2,7 @@ import { useState } from 'preact/hooks';
 import { formatTime } from '../format';
 import { droppedTables } from '../data/undrop';
 import { Choice, Empty } from '../components/controls';
+import { EraseDialog } from '../components/erase';
 import { RestoreDialog, type RestoreRequest } from '../components/restore';
 import { iso } from '../components/strip';
 import { TimeField } from '../components/timefield';
@@ -21,6 +22,7 @@ import { WRITES, WritesPage } from '../time/writes';
 function Dropped({ onRestore }: { onRestore: (initial: RestoreRequest) => void }) {
   const { value } = useQuery(signal => loadCatalog(true, signal), [], 8);
   const dropped = droppedTables(value);
+  const [erased, setErased] = useState<string>();
   return dropped.length === 0 ? null : (
     <section class="card">
       <header>
@@ -28,9 +30,11 @@ function Dropped({ onRestore }: { onRestore: (initial: RestoreRequest) => void }
       </header>
       <ul class="list">
         {dropped.slice(0, 12).map(drop => (
-          <li key={`${drop.uuid}${drop.log_index}`}>
+          <li key={`${drop.uuid}${drop.log_index}`} style={{ flexWrap: 'wrap' }}>
             <i class="dot bad" />
-            <span class="grow truncate">{drop.table}</span>
+            <span class="grow truncate" style={{ minWidth: '120px' }}>
+              {drop.table}
+            </span>
             <span class="muted nowrap">{formatTime(Date.parse(drop.time), true)}</span>
             <button
               class="button"
@@ -46,9 +50,13 @@ function Dropped({ onRestore }: { onRestore: (initial: RestoreRequest) => void }
             >
               Restore …
             </button>
+            <button class="button plain danger" onClick={() => setErased(drop.table)}>
+              Erase rows …
+            </button>
           </li>
         ))}
       </ul>
+      {erased && <EraseDialog table={erased} onClose={() => setErased(undefined)} />}
     </section>
   );
 }

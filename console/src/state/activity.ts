@@ -1,37 +1,19 @@
 // Write activity since the earliest restorable time, for the time bar and the Time page.
 import { computed, effect, signal, untracked } from '@preact/signals';
+import type { ActivityReport } from '../reql/rows';
 import { system } from '../reql/terms';
 import { openBranch } from './branch';
 import { isAdmin, recoveryWindow } from './server';
 import { fetchNow, session } from './session';
 import { loadUndos } from './undos';
-import type { WriteQuery } from './writes';
 
-export interface Drop {
-  log_index: number;
-  time: string;
-  table: string;
-  uuid: string;
-}
-export interface Activity {
-  since: string | null;
-  until: string | null;
-  log_index: number;
-  is_complete: boolean;
-  written: number[];
-  deleted: number[];
-  drops: Drop[];
-  /** The queries that changed or deleted most rows. */
-  large: WriteQuery[];
-  gaps: [string, string][];
-}
 export interface Range {
   low: number;
   high: number;
 }
 export interface Span extends Range {
   stepMs: number;
-  activity: Activity | null;
+  activity: ActivityReport | null;
 }
 
 const MINUTE = 60_000,
@@ -51,7 +33,7 @@ function stepOf(spanMs: number): number {
 export async function activityOf(low: number, high: number, signal?: AbortSignal): Promise<Span> {
   const stepS = stepOf(high - low);
   const key = [new Date(low).toISOString(), new Date(high).toISOString(), stepS];
-  const activity = await fetchNow<Activity>(system('activity').get(key), {}, signal);
+  const activity = await fetchNow<ActivityReport>(system('activity').get(key), {}, signal);
   return { low, high, stepMs: stepS * 1000, activity };
 }
 

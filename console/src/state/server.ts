@@ -1,6 +1,7 @@
 // Server status that all pages share: issues, vaults and traffic. It is polled with one query while the page is
 // visible.
-import { computed, effect, signal, untracked } from '@preact/signals';
+import { batch, computed, effect, signal, untracked } from '@preact/signals';
+import type { DrillReport, TaskJob, VaultDocument, VaultStatus } from '../reql/rows';
 import { r, system } from '../reql/terms';
 import { openBranch } from './branch';
 import { fetchNow, isPermissionError, session } from './session';
@@ -12,40 +13,11 @@ export interface Issue {
   description: string;
   info: Record<string, unknown>;
 }
-export interface Range {
-  first_index: number;
-  last_index: number;
-  first_ms: number;
-  last_ms: number;
-}
-export interface Image {
-  image: string;
-  log_index: number;
-  time_ms: number;
-  rows: number;
-  bytes: number;
-  stored_bytes: number;
-  held: boolean;
-  kind: 'full' | 'incremental';
-  depends_on: string | null;
-  damage: string | null;
-  selection: string[];
-  tables: { db: string; table: string; rows: number }[];
-}
-export interface Vault {
-  id: string;
-  name: string;
-  url: string;
-  state: string;
-  error: string | null;
-  gap: number | null;
-  pause: boolean;
-  shipped_index: number | null;
-  required: boolean;
-  retention: { window_days?: number } | null;
-  missing: unknown;
-  inventory: null | { images: Image[]; ranges: Range[]; stored_bytes: number; log: { bytes: number; slices: number } };
-}
+export type Vault = Pick<
+  VaultDocument,
+  'id' | 'name' | 'url' | 'pause' | 'retention' | 'key_file' | 'passphrase_file' | 'options_file'
+> &
+  VaultStatus;
 export interface Engine {
   queries_per_sec: number;
   read_docs_per_sec: number;
@@ -53,41 +25,28 @@ export interface Engine {
   client_connections: number;
 }
 export interface ServerStatus {
-  issues: Issue[];
   vaults: Vault[];
   engine: Engine;
-  drill: Task | null;
-}
-export interface Job {
-  id: string;
-  name: string;
-  state: string;
-  percent: number;
-  error: string | null;
-  requested: unknown;
-  started: unknown;
-  finished: unknown;
-  seconds: number | null;
-  rows: number;
-  bytes: number;
-  requested_by: string;
-  log_index: number | null;
-}
-export interface Task extends Job {
-  task: string;
-  vaults: string[];
-  result: Record<string, Record<string, unknown>> | null;
+  drill: TaskJob | null;
 }
 
+/** The result of a drill in each of its vaults. */
+export const reportsOf = (drill: TaskJob | null): Partial<DrillReport>[] => Object.values(drill?.result ?? {});
+
 export const serverStatus = signal<ServerStatus | null>(null);
+/** Why the last poll failed. `serverStatus` is then out of date. */
+export const statusError = signal<Error | undefined>(undefined);
 
 export const everyS = signal(8);
 /** Whether this user may read the `rethinkdb` database; null until that is known. */
 export const canReadSystem = signal<boolean | null>(null);
 export const isAdmin = computed(() => session.value?.user === 'admin');
-export const issues = computed(() => serverStatus.value?.issues ?? []);
+export const issues = signal<Issue[]>([]);
 
 const all = (name: string) => system(name).coerceTo('array');
+
+/** Earlier versions, which may lead the cluster during an upgrade, report a part of a missing vault's inventory. */
+const withWholeInventory = (vault: Vault): Vault => (vault.inventory?.ranges ? vault : { ...vault, inventory: null });
 
 async function load(): Promise<void> {
   const drills = system('backup_tasks').filter({ task: 'drill', state: 'successful' }).orderBy(r.desc('finished'));
@@ -98,11 +57,21 @@ async function load(): Promise<void> {
     drill: drills.limit(1).coerceTo('array').nth(0).default(null),
   });
   try {
-    const status = await fetchNow<ServerStatus>(term);
-    canReadSystem.value = true;
-    serverStatus.value = status;
+    const { issues: found, ...status } = await fetchNow<ServerStatus & { issues: Issue[] }>(term);
+    batch(() => {
+      canReadSystem.value = true;
+      serverStatus.value = { ...status, vaults: status.vaults.map(withWholeInventory) };
+      statusError.value = undefined;
+      issues.value = found;
+    });
   } catch (error) {
-    if (isPermissionError(error)) canReadSystem.value = false;
+    if (isPermissionError(error)) {
+      canReadSystem.value = false;
+      return;
+    }
+    statusError.value = error as Error;
+    // Every member lists the issues, even without a leader. If that fails too, the last ones stay next to the error.
+    issues.value = await fetchNow<Issue[]>(all('current_issues')).catch(() => issues.value);
   }
 }
 
@@ -126,6 +95,8 @@ effect(() => {
   const user = session.value?.user;
   canReadSystem.value = null;
   serverStatus.value = null;
+  statusError.value = undefined;
+  issues.value = [];
   if (user) untracked(() => void poll());
 });
 effect(() => {
@@ -133,9 +104,14 @@ effect(() => {
 });
 document.addEventListener('visibilitychange', () => void poll());
 
-/** The start of the recovery window and the smallest archive lag; null if no vault has a base backup. */
+/** Whether the server cannot use a vault's location, so that its inventory is unknown or out of date. */
+export const isUnavailable = ({ state }: Vault): boolean => state === 'unavailable' || state === 'refused';
+
+/** The start of the recovery window and the smallest archive lag; null if no available vault has a base backup. */
 export const recoveryWindow = computed(() => {
-  const vaults = (serverStatus.value?.vaults ?? []).filter(vault => vault.inventory?.ranges.length);
+  const vaults = (serverStatus.value?.vaults ?? []).filter(
+    vault => !isUnavailable(vault) && vault.inventory?.ranges.length,
+  );
   if (!vaults.length) return null;
   const since = Math.min(...vaults.map(vault => vault.inventory!.ranges.at(-1)!.first_ms));
   const gaps = vaults.filter(vault => vault.state === 'ok').map(vault => vault.gap ?? Infinity);

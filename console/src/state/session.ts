@@ -1,22 +1,15 @@
 // The login session, and helpers that run queries in it.
 import { signal } from '@preact/signals';
 import { Connection, LoggedOut, QueryError, Unreachable, send, setToken } from '../reql/connection';
+import type { SessionState } from '../reql/rows';
 import type { Raw, Term } from '../reql/terms';
 import { viewedTime } from './route';
 
-export interface Session {
-  user: string | null;
-  needs_login: boolean;
-  token: string;
-  server: string | null;
-  environment: string;
-}
-
-export const session = signal<Session | null>(null);
+export const session = signal<SessionState | null>(null);
 export const isReachable = signal(true);
 export const connection = new Connection();
 
-const setSession = (received: Session): void => {
+const setSession = (received: SessionState): void => {
   setToken(received.token);
   session.value = received;
 };
@@ -64,6 +57,28 @@ export async function fetchNow<T>(term: Term, options: Record<string, Raw> = {},
     return items as T;
   } catch (error) {
     throw trackError(error);
+  }
+}
+
+/** Yields the rows of a sequence in batches. The query is stopped if the caller stops reading. */
+export async function* batchesOf(
+  term: Term,
+  options: Record<string, Raw>,
+  signal: AbortSignal,
+): AsyncGenerator<unknown[]> {
+  let open = 0;
+  try {
+    let response = await connection.start(term, options, signal, token => (open = token));
+    while (response.isPartial) {
+      yield response.items;
+      response = await connection.next(open, signal);
+    }
+    open = 0;
+    yield response.isValue ? (response.items[0] as unknown[]) : response.items;
+  } catch (error) {
+    throw trackError(error);
+  } finally {
+    if (open) connection.stop(open).catch(() => undefined); // it may have ended already
   }
 }
 

@@ -1,65 +1,19 @@
 // Undo jobs: their result types, and which queries have been undone.
 import { computed, signal } from '@preact/signals';
+import type { FieldSample, UndoJob } from '../reql/rows';
 import { r, system } from '../reql/terms';
-import type { Job } from './server';
 import { fetchNow } from './session';
-import type { WriteQuery } from './writes';
-
-/** A value that was changed again after the query. A missing property means that the value did not exist. */
-export interface Conflict {
-  table: string;
-  key: unknown;
-  field: string;
-  before?: unknown;
-  after?: unknown;
-  now?: unknown;
-  /** For a conflict with a unique index: the primary key of the row that has the same key. */
-  holder?: unknown;
-}
 
 interface ConflictPage {
-  conflicts: Conflict[];
+  conflicts: FieldSample[];
   next: number | null;
-}
-
-/** A value that the undo reverts. field: "" is the whole row. */
-export interface Returned {
-  table: string;
-  key: unknown;
-  field: string;
-  now?: unknown;
-  then?: unknown;
-}
-
-/** A row of `undos`. fields: the number of rows in which each field is reverted. returned: the first of those
- *  values. */
-export interface Undo extends Job {
-  phase: string | null;
-  queries: string[];
-  undo: string | null;
-  taken_back: (Pick<WriteQuery, 'query' | 'time' | 'user' | 'address' | 'text'> & { rows: number })[];
-  changed: number;
-  inserted: number;
-  deleted: number;
-  unchanged: number;
-  fields: Record<string, number>;
-  returned: Returned[];
-  in_conflict: Record<string, number>;
-  conflicts: Conflict[];
-  left_out: Record<string, number>;
-  warnings: string[];
-  /** The IDs of atomic queries that are not reverted, because a part of them conflicts. */
-  kept?: string[];
-  more_kept?: number;
 }
 
 export const sumOf = (counts: Record<string, number>): number =>
   Object.values(counts).reduce((sum, rows) => sum + rows, 0);
 
-type Done = Pick<Undo, 'id' | 'queries' | 'undo' | 'requested_by' | 'finished'> & {
-  tables?: string[];
-  keys?: unknown[];
-};
+type Done = Pick<UndoJob, 'id' | 'queries' | 'undo' | 'requested_by' | 'finished'> &
+  Partial<Pick<UndoJob, 'tables' | 'keys'>>; // absent from the jobs of earlier versions
 
 /** Successful undos that were not limited to tables or keys, newest first. */
 export const done = signal<Done[]>([]);

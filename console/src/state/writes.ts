@@ -1,21 +1,9 @@
 // Write queries as recorded in the log, and links to their pages.
 import { count, plural } from '../format';
+import type { LargeWriteRow } from '../reql/rows';
 
-/** query: the query ID. times: the number of large writes with the same text and user on that day. */
-export interface WriteQuery {
-  query: string;
-  time: string;
-  user: string;
-  address: string;
-  text: string;
-  tables: string[];
-  inserted: number;
-  changed: number;
-  deleted: number;
-  times?: number;
-  /** More than 1 for a loop of single-row queries. */
-  queries?: number;
-}
+/** The fields that large writes and the query history have in common. */
+export type WriteQuery = Omit<LargeWriteRow, 'times'> & Partial<LargeWriteRow>;
 
 /** The link to a query's undo page. It drops the viewed time. */
 export const urlOf = (query: string): string => `#/time/${encodeURIComponent(query)}`;

@@ -5,10 +5,12 @@ import { Dialog, Empty, ErrorMessage } from '../components/controls';
 import { DocumentEditor } from '../components/document_editor';
 import { parseDocument } from '../state/document_text';
 import { Drawer } from '../components/drawer';
+import { ExportDialog } from '../components/export';
 import { type Editing, Grid } from '../components/grid';
 import { Icon } from '../components/icons';
-import { r } from '../reql/terms';
+import { type Term, r } from '../reql/terms';
 import { type Row, fitsLine } from '../state/documents';
+import { useQuery } from '../state/query';
 import { viewedTime, setParams, query } from '../state/route';
 import type { Permissions } from '../state/permissions';
 import type { TableName } from '../state/catalog';
@@ -16,6 +18,7 @@ import { write } from '../state/session';
 import { useStream } from '../state/stream';
 import { CellEditor } from './cell';
 import { ConditionRows } from './conditions';
+import { definitionOf, loadIndexes } from './index_status';
 import { type Conditions, filtered, isSorted, parseConditions } from './filter';
 
 const SAMPLE = 100; // rows sampled for field names
@@ -80,15 +83,23 @@ export function Documents({
   const setConditions = (next: Conditions): void => setEditedWhere(next.list.length ? JSON.stringify(next) : undefined);
   const source = r.db(db).table(table);
   const filter = { ...by, text: requested, isDown, conditions: conditionsIn(where) };
+  const selection = (): Term => {
+    if (!filter.conditions) throw new Error('The conditions in this URL are malformed.');
+    return filtered(source, primaryKey, { ...filter, conditions: filter.conditions });
+  };
   const { rows, isStale, error, isLoading, isOver, more, put } = useStream(
-    () => {
-      if (!filter.conditions) throw new Error('The conditions in this URL are malformed.');
-      return filtered(source, primaryKey, { ...filter, conditions: filter.conditions });
-    },
+    selection,
     JSON.stringify([db, table, filter, viewedTime.value, round]),
   );
   for (const row of rows.slice(0, SAMPLE)) for (const name of Object.keys(row as Row)) fields.add(name);
   const indexes = [primaryKey, ...known.indexes];
+  const statuses = useQuery(signal => loadIndexes(db, table, signal), [db, table, known.indexes, viewedTime.value]);
+  const definitions = new Map(statuses.value?.map(one => [one.index, definitionOf(one)]));
+  /** Whether an index has exactly the values of the field of the same name. */
+  const coversField = (name: string): boolean => name === primaryKey || definitions.get(name) === name;
+  const labelOf = (name: string): string =>
+    coversField(name) || !definitions.has(name) ? name : `${name}: ${definitions.get(name)}`;
+  const [isDownloading, setDownloading] = useState(false);
   const changed = (): void => {
     setRound(old => old + 1);
     onChanged();
@@ -112,6 +123,7 @@ export function Documents({
       <div class="row wrap">
         <select
           aria-label="Look in"
+          class="look-in"
           value={`${by.isIndex ? 'index' : 'field'}:${by.by}`}
           onChange={event => {
             const [kind, ...name] = event.currentTarget.value.split(':');
@@ -121,13 +133,13 @@ export function Documents({
           <optgroup label="Indexes">
             {indexes.map(name => (
               <option key={name} value={`index:${name}`}>
-                {name}
+                {labelOf(name)}
               </option>
             ))}
           </optgroup>
           <optgroup label="Other fields (reads the whole table)">
-            {[...fields]
-              .filter(name => !indexes.includes(name))
+            {[...new Set([...fields, ...(by.isIndex ? [] : [by.by])])]
+              .filter(name => !coversField(name) || name === field)
               .map(name => (
                 <option key={name} value={`field:${name}`}>
                   {name}
@@ -172,6 +184,10 @@ export function Documents({
         <button class="button" onClick={() => setRound(round + 1)}>
           Reload
         </button>
+        <button class="button" disabled={error !== undefined} onClick={() => setDownloading(true)}>
+          <Icon name="down" size={16} />
+          Export
+        </button>
         {viewedTime.value === null && permissions.canWrite && (
           <button class="button" onClick={() => setDraft(`{\n  \n}`)}>
             <Icon name="plus" size={16} />
@@ -182,7 +198,20 @@ export function Documents({
       <ConditionRows value={conditions} fields={[...fields]} onChange={setConditions} />
       <ErrorMessage error={error} />
       {isOver && !rows.length && !error ? (
-        <Empty title={requested || where ? 'No matching documents' : 'No documents'} />
+        <Empty title={requested || where ? 'No matching documents' : 'No documents'}>
+          {requested && by.isIndex && !coversField(by.by) && definitions.has(by.by) && (
+            <>
+              <p>
+                The index {by.by} has the values of <code>{definitions.get(by.by)}</code>.
+              </p>
+              {fields.has(by.by) && (
+                <button class="button" onClick={() => setParams({ index: null, field: by.by })}>
+                  Search the field {by.by}
+                </button>
+              )}
+            </>
+          )}
+        </Empty>
       ) : (
         <Grid
           label={`Documents of ${table}`}
@@ -193,6 +222,13 @@ export function Documents({
           editing={viewedTime.value === null && permissions.canWrite ? editing : undefined}
           onOpen={row => setParams({ doc: JSON.stringify(keyOf(row)) })}
         />
+      )}
+      {isDownloading && (
+        <ExportDialog name={`${db}.${table}`} rows={selection} onClose={() => setDownloading(false)}>
+          <p>
+            Downloads all {requested || where ? 'matching ' : ''}documents of {db}.{table}.
+          </p>
+        </ExportDialog>
       )}
       {opened && (
         <Drawer docRef={{ db, table, key: opened.key }} onClose={() => setParams({ doc: null })} onChanged={changed} />

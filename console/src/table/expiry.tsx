@@ -4,6 +4,7 @@ import { Dialog, ErrorMessage, Field, Pill } from '../components/controls';
 import { plural } from '../format';
 import { r } from '../reql/terms';
 import { useQuery } from '../state/query';
+import { query, setParams } from '../state/route';
 import { fetchNow, write } from '../state/session';
 
 export interface ExpiryConfig {
@@ -43,7 +44,9 @@ export function Expiry({
   expiry: ExpiryConfig | undefined;
   onChanged: () => void;
 }) {
-  const [index, setIndex] = useState<string>(); // while the dialog is open
+  const [index, setIndex] = useState(
+    query.value.get('expiry') === 'resume' && expiry?.paused ? expiry.index : undefined,
+  ); // while the dialog is open
   const [failure, setFailure] = useState<Error>();
   const save = async (next: ExpiryConfig | null): Promise<void> => {
     await write(r.db(db).table(table).config().update({ expiry: next }));
@@ -90,9 +93,12 @@ export function Expiry({
       {index !== undefined && (
         <Dialog
           title={`Expire rows of ${table}?`}
-          action="Start"
+          action={expiry ? 'Resume' : 'Start'}
           isReady={index !== ''}
-          onClose={() => setIndex(undefined)}
+          onClose={() => {
+            setIndex(undefined);
+            setParams({ expiry: null });
+          }}
           onAction={() => save({ index, paused: false })}
         >
           <Field label="Index of the expiry times">

@@ -7,7 +7,8 @@ import { lazy } from '../components/lazy';
 import { type Term, r } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { viewedTime } from '../state/route';
-import { fetchViewed, fetchNow, write } from '../state/session';
+import { fetchNow, write } from '../state/session';
+import { type IndexStatus, definitionOf, loadIndexes } from './index_status';
 
 interface Draft {
   name: string;
@@ -17,25 +18,8 @@ interface Draft {
   geo: boolean;
   unique: boolean;
 }
-interface IndexStatus {
-  index: string;
-  ready: boolean;
-  progress?: number;
-  multi: boolean;
-  geo: boolean;
-  unique?: boolean;
-  query: string;
-  outdated: boolean;
-}
 
 const Code = lazy(() => import('../explore/code'));
-
-/** Extracts the field or function from the server's description of an index. */
-function definitionOf(query: string): string {
-  const [, field] =
-    /^indexCreate\('.*?', function\((\w+)\) \{ return \1\.getField\("([^"]+)"\); \}/.exec(query)?.slice(1) ?? [];
-  return field ?? query.replace(/^indexCreate\('.*?', /, '').replace(/\)$/, '');
-}
 
 export function Indexes({
   db,
@@ -52,12 +36,7 @@ export function Indexes({
   const isNow = viewedTime.value === null;
   const [isBuilding, setBuilding] = useState(false);
   const { value, error, reload } = useQuery(
-    signal =>
-      fetchViewed<IndexStatus[]>(
-        source.indexStatus().map((one: Term) => one.without('function')),
-        {},
-        signal,
-      ),
+    signal => loadIndexes(db, table, signal),
     [db, table, viewedTime.value],
     isNow ? (isBuilding ? 1 : 10) : 0,
   );
@@ -88,7 +67,7 @@ export function Indexes({
       {value && !value.length && <Empty title="No secondary indexes" />}
       {value && value.length > 0 && (
         <div class="card scroll">
-          <table class="plain">
+          <table class="plain stacks">
             <thead>
               <tr>
                 <th>Name</th>
@@ -106,10 +85,10 @@ export function Indexes({
                     <strong>{one.index}</strong> {one.multi && <Pill>multi</Pill>} {one.geo && <Pill>geo</Pill>}{' '}
                     {one.unique && <Pill>unique</Pill>}
                   </td>
-                  <td>
-                    <code>{definitionOf(one.query)}</code>
+                  <td class="whole">
+                    <code class="wraps">{definitionOf(one)}</code>
                   </td>
-                  <td style={{ minWidth: '120px' }}>
+                  <td style={{ minWidth: one.ready ? 0 : '120px' }}>
                     {one.ready ? (
                       <Pill tone="good">ready</Pill>
                     ) : (
@@ -142,14 +121,14 @@ export function Indexes({
           onClose={() => setDraft(undefined)}
           onAction={async () => {
             const fields = (draft.field || draft.name).split('.');
-            const definitionOf =
+            const definition =
               draft.by === 'function'
                 ? [await written.current!.read()]
                 : fields.length === 1 && fields[0] === draft.name
                   ? []
                   : [(row: Term) => fields.reduce((part, name) => part(name), row)];
             const options = { multi: draft.multi, geo: draft.geo, ...(draft.unique && { unique: true }) };
-            await fetchNow(source.indexCreate(draft.name, ...definitionOf, options));
+            await fetchNow(source.indexCreate(draft.name, ...definition, options));
             setBuilding(true);
             changed();
           }}

@@ -2,6 +2,7 @@
 import { useState } from 'preact/hooks';
 import { type Grant, GrantDialog, GrantTable, grants } from '../access/grants';
 import { Empty, Field, ErrorMessage, notify } from '../components/controls';
+import { EraseDialog, canErase } from '../components/erase';
 import { Icon } from '../components/icons';
 import { type Term, r, system } from '../reql/terms';
 import { useQuery } from '../state/query';
@@ -84,6 +85,7 @@ export function Settings({ db, table, onChanged }: { db: string; table: string; 
   const loaded = useQuery(signal => fetchNow<Config>(r.db(db).table(table).config(), {}, signal), [db, table]);
   const [name, setName] = useState(table);
   const [failure, setFailure] = useState<Error>();
+  const [isErasing, setErasing] = useState(false);
   const config = loaded.value;
   const set = async (changes: Record<string, unknown>): Promise<void> => {
     setFailure(undefined);
@@ -152,15 +154,30 @@ export function Settings({ db, table, onChanged }: { db: string; table: string; 
           <dd class="mono">{config.id}</dd>
         </dl>
         <p class="muted">Each server has all rows. Shard and replica settings are accepted but have no effect.</p>
-        <button
-          class="button danger"
-          style={{ alignSelf: 'start' }}
-          onClick={() => {
-            dialog.value = { kind: 'drop', db, table };
-          }}
-        >
-          Drop this table
-        </button>
+        <div class="row wrap">
+          {canErase() && (
+            <button class="button danger" onClick={() => setErasing(true)}>
+              Erase rows …
+            </button>
+          )}
+          <button
+            class="button danger"
+            onClick={() => {
+              dialog.value = { kind: 'drop', db, table };
+            }}
+          >
+            Drop this table
+          </button>
+        </div>
+        {isErasing && (
+          <EraseDialog
+            table={`${db}.${table}`}
+            onClose={isErased => {
+              setErasing(false);
+              if (isErased) onChanged();
+            }}
+          />
+        )}
       </section>
       <section class="card c6 stack">
         <WriteHook db={db} table={table} query={config.write_hook?.query} onChanged={loaded.reload} />

@@ -4,8 +4,9 @@ import { count, plural, formatTime } from '../format';
 import { Pill, ErrorMessage } from '../components/controls';
 import { Changes } from '../components/document';
 import { Drawer } from '../components/drawer';
-import { type Gap, Gaps } from '../components/gaps';
+import { Gaps } from '../components/gaps';
 import { iso } from '../components/strip';
+import type { DiffReport, TableReport } from '../reql/rows';
 import { system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { href } from '../state/route';
@@ -15,29 +16,7 @@ import { fetchNow } from '../state/session';
 
 const ROWS = 50;
 
-interface TableDiff {
-  before: string | null;
-  after: string | null;
-  inserted: number;
-  deleted: number;
-  changed: number;
-  more_keys: number;
-  keys: {
-    key: unknown;
-    change: string;
-    old_val?: Record<string, unknown> | null;
-    new_val?: Record<string, unknown> | null;
-  }[];
-}
-interface Difference {
-  from: { log_index: number; time: string };
-  to: { log_index: number; time: string };
-  tables: TableDiff[];
-  older_tables: number;
-  not_in_step?: Gap[];
-}
-
-function Rows({ diff, table }: { diff: Difference; table: TableDiff }) {
+function Rows({ diff, table }: { diff: DiffReport; table: TableReport }) {
   const [page, setPage] = useState(0);
   const name = table.after ?? table.before!;
   const key = [
@@ -47,7 +26,7 @@ function Rows({ diff, table }: { diff: Difference; table: TableDiff }) {
     { rows: true, skip: page * ROWS, limit: ROWS },
   ];
   const { value, error, isLoading } = useQuery(
-    signal => fetchNow<Difference>(system('differences').get(key), {}, signal),
+    signal => fetchNow<DiffReport>(system('differences').get(key), {}, signal),
     key,
   );
   const found = value?.tables[0];
@@ -97,7 +76,7 @@ function Rows({ diff, table }: { diff: Difference; table: TableDiff }) {
 export function Comparison({ from, to }: { from: number; to: number | null }) {
   const ends = [iso(from), to === null ? 'latest' : iso(to)];
   const { value, error, isLoading, reload } = useQuery(
-    signal => fetchNow<Difference>(system('differences').get([...ends, [], { limit: 0 }]), {}, signal),
+    signal => fetchNow<DiffReport>(system('differences').get([...ends, [], { limit: 0 }]), {}, signal),
     ends,
   );
   // A comparison with the present is reloaded when more of the log has been archived.

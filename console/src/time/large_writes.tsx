@@ -1,15 +1,15 @@
 // Lists the queries that changed or deleted most rows, including those that do not fit on the time bar.
 import { useState } from 'preact/hooks';
 import { plural, formatTime } from '../format';
+import type { LargeWriteRow } from '../reql/rows';
 import { href } from '../state/route';
-import type { Activity } from '../state/activity';
 import { undoneQueries } from '../state/undos';
 import { urlOf, describeCounts, labelOf } from '../state/writes';
 import { WRITES } from './writes';
 
 const SHOWN = 8;
 
-export function LargeWrites({ writes }: { writes: Activity['large'] }) {
+export function LargeWrites({ writes }: { writes: LargeWriteRow[] }) {
   const [isAll, setAll] = useState(false);
   const shown = (isAll ? writes : writes.slice(0, SHOWN)).toSorted((a, b) => Date.parse(b.time) - Date.parse(a.time));
   return (

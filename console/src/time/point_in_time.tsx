@@ -1,21 +1,44 @@
 // The tables at one point in time, with actions to browse, restore, branch or export them.
 import { useState } from 'preact/hooks';
 import { formatTime } from '../format';
-import { ErrorMessage } from '../components/controls';
+import { ErrorMessage, Field } from '../components/controls';
+import { ExportDialog } from '../components/export';
 import { Icon } from '../components/icons';
 import type { RestoreRequest } from '../components/restore';
 import { iso } from '../components/strip';
 import { TimeInput } from '../components/timefield';
+import { r } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { href, viewAt } from '../state/route';
 import { loadCatalog } from '../state/catalog';
-import { serverStatus } from '../state/server';
+import { type Vault, isUnavailable, serverStatus } from '../state/server';
+
+const shellWord = (text: string): string =>
+  /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`;
+
+/** The command that writes all tables at a time to a dump archive. */
+function exportCommand(vault: Vault, to: string, file: string): string {
+  const flags = {
+    '--to': to,
+    '--vault': vault.url,
+    '--vault-key': vault.key_file,
+    '--vault-passphrase-file': vault.passphrase_file,
+    '--vault-options': vault.options_file,
+    '-f': file,
+  };
+  const words = Object.entries(flags).flatMap(([flag, value]) => (value ? [flag, shellWord(value)] : []));
+  return `rewinddb backups export ${words.join(' ')}`;
+}
 
 export function PointInTime({ at, onRestore }: { at: number; onRestore: (requested: RestoreRequest) => void }) {
   const words = iso(at);
   const { value, error, isLoading } = useQuery(signal => loadCatalog(false, signal), [words]);
-  const [isExporting, setExporting] = useState(false);
-  const vault = serverStatus.value?.vaults[0];
+  const [exported, setExported] = useState<string>(); // while the dialog is open
+  const tables = value?.flatMap(db => db.tables.map(table => `${db.name}.${table.name}`)) ?? [];
+  const vault = serverStatus.value?.vaults.find(
+    one => !isUnavailable(one) && one.inventory?.ranges.some(range => range.first_ms <= at),
+  );
+  const day = words.slice(0, 10);
   return (
     <section class="card">
       <header class="row wrap">
@@ -41,15 +64,32 @@ export function PointInTime({ at, onRestore }: { at: number; onRestore: (request
           <Icon name="branches" size={16} />
           Branch …
         </a>
-        <button class="button" aria-expanded={isExporting} onClick={() => setExporting(!isExporting)}>
+        <button class="button" disabled={!tables.length} onClick={() => setExported(tables[0])}>
           <Icon name="down" size={16} />
-          Export
+          Export …
         </button>
       </div>
-      {isExporting && (
-        <pre style={{ marginTop: '12px', whiteSpace: 'pre-wrap' }}>
-          rewinddb backups export --to {words} --vault {vault?.url ?? 'URL'} -f {words.slice(0, 10)}.tar.gz
-        </pre>
+      {exported !== undefined && (
+        <ExportDialog
+          name={`${exported}-${day}`}
+          rows={() => r.db(exported.split('.')[0]).table(exported.split('.')[1])}
+          onClose={() => setExported(undefined)}
+        >
+          <Field label={`Table as of ${formatTime(at, true)}`}>
+            <select value={exported} onChange={event => setExported(event.currentTarget.value)}>
+              {tables.map(name => (
+                <option key={name}>{name}</option>
+              ))}
+            </select>
+          </Field>
+          {vault && (
+            <details>
+              <summary>All tables as a dump archive</summary>
+              <p class="muted">Run this on the server:</p>
+              <pre class="wraps">{exportCommand(vault, words, `${day}.tar.gz`)}</pre>
+            </details>
+          )}
+        </ExportDialog>
       )}
       <ErrorMessage error={error} />
       {isLoading && (

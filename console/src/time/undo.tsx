@@ -7,18 +7,11 @@ import { download } from '../components/download';
 import { Drawer } from '../components/drawer';
 import { Icon } from '../components/icons';
 import { Progress, startJob, waitForJob, previewJob } from '../components/jobs';
+import type { FieldSample, UndoJob } from '../reql/rows';
 import { useQuery } from '../state/query';
 import { href } from '../state/route';
 import { closeDocument, openDocument, opened } from '../state/open_document';
-import {
-  type Conflict,
-  type Returned,
-  type Undo,
-  conflictLines,
-  loadUndos,
-  sumOf,
-  undoneQueries,
-} from '../state/undos';
+import { conflictLines, loadUndos, sumOf, undoneQueries } from '../state/undos';
 import { urlOf, labelOf } from '../state/writes';
 
 const open = (table: string, key: unknown): void => {
@@ -35,7 +28,7 @@ function RowLink({ table, value }: { table: string; value: unknown }) {
 }
 
 /** Describes how a value has changed since the query. */
-function describeConflict({ table, field, before, after, now, holder }: Conflict) {
+function describeConflict({ table, field, before, after, now, holder }: FieldSample) {
   if (holder !== undefined)
     return (
       <>
@@ -61,7 +54,7 @@ interface Choices {
   delta: string[];
 }
 
-const isCounted = ({ before, after, now }: Conflict): boolean =>
+const isCounted = ({ before, after, now }: FieldSample): boolean =>
   [before, after, now].every(value => typeof value === 'number');
 
 /** Fields that later writes changed. They are kept, unless the user chooses otherwise.
@@ -73,9 +66,9 @@ function Conflicts({
   onChoose,
   onExport,
 }: {
-  plan: Undo;
+  plan: UndoJob;
   /** The preview with the current choices. */
-  remaining?: Undo | undefined;
+  remaining?: UndoJob | undefined;
   choices: Choices;
   onChoose?: (choices: Choices) => void;
   onExport: () => void;
@@ -89,7 +82,7 @@ function Conflicts({
     return `the change will be subtracted${left ? `, except in ${plural(left, 'row')}` : ''}`;
   };
   if (!fields.length) return null;
-  const of = (field: string): Conflict[] => plan.conflicts.filter(one => one.field === field).slice(0, 5);
+  const of = (field: string): FieldSample[] => plan.conflicts.filter(one => one.field === field).slice(0, 5);
   const choice = (field: string, kind: keyof Choices, label: string) => (
     <label class="check">
       <input
@@ -148,8 +141,8 @@ function Conflicts({
 }
 
 /** Groups values by row, in their original order. */
-function byRow(returned: Returned[]): Returned[][] {
-  const rows = new Map<string, Returned[]>();
+function byRow(returned: FieldSample[]): FieldSample[][] {
+  const rows = new Map<string, FieldSample[]>();
   for (const one of returned) {
     const name = JSON.stringify([one.table, one.key]);
     rows.set(name, [...(rows.get(name) ?? []), one]);
@@ -157,7 +150,7 @@ function byRow(returned: Returned[]): Returned[][] {
   return [...rows.values()];
 }
 
-function Preview({ plan }: { plan: Undo }) {
+function Preview({ plan }: { plan: UndoJob }) {
   const rows = byRow(plan.returned),
     total = plan.changed + plan.inserted + plan.deleted;
   return total === 0 ? null : (
@@ -199,7 +192,7 @@ const Fields = ({ fields }: { fields: Record<string, number> }) => (
   </div>
 );
 
-function describeUndo({ changed, inserted, deleted, unchanged, left_out: skipped }: Undo): string {
+function describeUndo({ changed, inserted, deleted, unchanged, left_out: skipped }: UndoJob): string {
   const parts = [
     changed && `${plural(changed, 'row')} will be reverted`,
     inserted && `${plural(inserted, 'deleted row')} will be restored`,
@@ -214,19 +207,19 @@ function describeUndo({ changed, inserted, deleted, unchanged, left_out: skipped
 /** name: the query ID. */
 export function UndoPage({ name }: { name: string }) {
   const [choices, setChoices] = useState<Choices>({ overwrite: [], delta: [] });
-  const [progress, setProgress] = useState<Undo>();
+  const [progress, setProgress] = useState<UndoJob>();
   const [job, setJob] = useState<string>();
-  const [done, setDone] = useState<Undo>();
+  const [done, setDone] = useState<UndoJob>();
   const [failure, setFailure] = useState<Error>();
   const [atomic, setAtomic] = useState<boolean | null>(null);
   const selection = { queries: [name], ...(atomic !== null && { atomic }) };
   const request = { ...selection, ...choices };
   const { value, error, isLoading, reload } = useQuery(
-    signal => previewJob<Undo>('undos', request, signal, setProgress),
+    signal => previewJob<UndoJob>('undos', request, signal, setProgress),
     [request],
   );
   // A chosen field is no conflict any more, but its rows stay listed.
-  const unresolved = useRef<Undo>(undefined);
+  const unresolved = useRef<UndoJob>(undefined);
   if (value && !choices.overwrite.length && !choices.delta.length) unresolved.current = value;
   useQuery(loadUndos, [done?.id]);
   const outcome = done ?? value;
@@ -333,7 +326,7 @@ export function UndoPage({ name }: { name: string }) {
         </section>
       ) : (
         <section class="card">
-          <Progress<Undo>
+          <Progress<UndoJob>
             table="undos"
             id={job}
             onDone={received => {

@@ -1,31 +1,14 @@
 // The query history: recent write queries with their users, each linked to its undo page.
 import { plural, msOf, formatTime } from '../format';
 import { Empty, ErrorMessage } from '../components/controls';
+import type { WriteRow, WritesReport } from '../reql/rows';
 import { r, system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { href, setParams, query } from '../state/route';
 import { isAdmin } from '../state/server';
 import { fetchNow, session } from '../state/session';
 import { loadUndos, undoneQueries } from '../state/undos';
-import { type WriteQuery, urlOf, describeCounts, labelOf } from '../state/writes';
-
-interface Change {
-  change: string;
-  what: string;
-  name: string;
-  bring_back: string | null;
-}
-interface Listed extends Omit<WriteQuery, 'time'> {
-  time: unknown;
-  until: unknown;
-  queries: number;
-  changes: Change[];
-}
-interface WritesResult {
-  writes: Listed[];
-  more: number;
-  since: unknown;
-}
+import { urlOf, describeCounts, labelOf } from '../state/writes';
 
 /** The path segment of this page, in place of a query ID. */
 export const WRITES = 'writes';
@@ -39,7 +22,7 @@ const SPANS = [
 
 const listOf = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean);
 
-function Line({ write }: { write: Listed }) {
+function Line({ write }: { write: WriteRow }) {
   const isOfRows = write.inserted + write.changed + write.deleted > 0;
   const changes = write.changes
     .map(({ change, what, name }) => (OF_DATA.has(what) ? `${change} ${what} ${name}` : `${change} ${name} in ${what}`))
@@ -81,7 +64,7 @@ export function WritesPage() {
     ...(tables ? { tables: listOf(tables) } : {}),
   };
   const { value, error, isLoading } = useQuery(
-    signal => fetchNow<WritesResult>(system('writes').get(r.expr([since, 'latest', options])), {}, signal),
+    signal => fetchNow<WritesReport>(system('writes').get(r.expr([since, 'latest', options])), {}, signal),
     [since, options],
     10,
   );

@@ -4,6 +4,7 @@ import pytest
 
 from rewinddb.backup.service.documents import BACKUPS
 from rewinddb.backup.service.vault_inventory import VaultInventory
+from rewinddb.model.documents import to_datum
 from rewinddb.server.jobs.documents import Timestamp, time_at
 from tests.backup.service.kit import ScriptedServer, listing, stored_image
 
@@ -64,9 +65,9 @@ def test_listing_that_started_earlier_does_not_replace_a_later_one(server):
 
 def test_missing_vault_is_shown_as_empty_with_the_same_fields(server):
     server.list(one=1)
-    present = server.inventory.as_row("main")
+    present = to_datum(server.inventory.of("main"))
     server.inventory.record(server.vault(), None, server.now_ms + 5)
-    missing = server.inventory.as_row("main")
+    missing = to_datum(server.inventory.of("main"))
     assert missing.keys() == present.keys() and missing["log"].keys() == present["log"].keys()
     assert (missing["images"], missing["ranges"], missing["seen"]) == ([], [], time_at(server.now_ms + 5))
 

@@ -1,0 +1,79 @@
+// The lists of schedules and jobs on the Backups page.
+import { count, msOf, seconds, formatTime } from '../format';
+import { Pill } from '../components/controls';
+import { Icon } from '../components/icons';
+import type { BackupJob, ScheduleDocument, TaskJob, Timestamp } from '../reql/rows';
+import { type Term, system } from '../reql/terms';
+import { JOB_LABELS, describeCron } from './forms';
+
+export type Schedule = Omit<ScheduleDocument, 'last_due_ms'> & { next_run: Timestamp | null };
+
+export function Schedules({ schedules, onChange }: { schedules: Schedule[]; onChange: (write: Term) => void }) {
+  if (!schedules.length) return <p class="muted">There are no schedules yet.</p>;
+  const schedule = (one: Schedule): Term => system('backup_schedules').get(one.id);
+  return (
+    <ul class="list">
+      {schedules.map(one => (
+        <li key={one.id}>
+          <span class="grow">
+            <strong>{JOB_LABELS[one.full ? 'full' : one.action] ?? one.action}</strong> {describeCron(one.cron)},{' '}
+            {one.timezone.split('/').at(-1)!.replaceAll('_', ' ')}
+            <br />
+            <span class="muted">{one.enabled ? `next ${formatTime(msOf(one.next_run))}` : 'paused'}</span>
+          </span>
+          <button class="button plain" onClick={() => onChange(schedule(one).update({ enabled: !one.enabled }))}>
+            {one.enabled ? 'Pause' : 'Resume'}
+          </button>
+          <button
+            class="button plain icon"
+            aria-label={`Remove ${one.name}`}
+            onClick={() => onChange(schedule(one).delete())}
+          >
+            <Icon name="close" size={16} />
+          </button>
+        </li>
+      ))}
+    </ul>
+  );
+}
+
+export function Jobs({ jobs }: { jobs: (BackupJob | TaskJob)[] }) {
+  if (!jobs.length) return <p class="muted">None yet.</p>;
+  return (
+    <table class="plain">
+      <thead>
+        <tr>
+          <th>Requested</th>
+          <th>Job</th>
+          <th>State</th>
+          <th class="right">Rows</th>
+          <th class="right">Duration</th>
+          <th>By</th>
+        </tr>
+      </thead>
+      <tbody>
+        {[...jobs]
+          .sort((a, b) => msOf(b.requested) - msOf(a.requested))
+          .slice(0, 15)
+          .map(one => (
+            <tr key={one.id}>
+              <td class="nowrap">{formatTime(msOf(one.requested), true)}</td>
+              <td>{'task' in one ? (JOB_LABELS[one.task] ?? one.task) : `Backup ${one.name}`}</td>
+              <td>
+                {one.state === 'failed' ? (
+                  <span class="bad">{one.error}</span>
+                ) : one.state === 'successful' ? (
+                  <Pill tone="good">done</Pill>
+                ) : (
+                  `${one.state} ${Math.round(one.percent)} %`
+                )}
+              </td>
+              <td class="right">{count(one.rows)}</td>
+              <td class="right nowrap">{one.seconds === null ? '' : seconds(one.seconds)}</td>
+              <td>{one.requested_by}</td>
+            </tr>
+          ))}
+      </tbody>
+    </table>
+  );
+}

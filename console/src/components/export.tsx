@@ -1,0 +1,71 @@
+// Dialog that downloads all rows of a query at the viewed time. A file is saved only if it is complete.
+import type { ComponentChildren } from 'preact';
+import { useEffect, useRef, useState } from 'preact/hooks';
+import type { FileFormat } from '../files';
+import { bytes, plural } from '../format';
+import type { Term } from '../reql/terms';
+import { batchesOf, viewOptions } from '../state/session';
+import { Choice, Dialog, notify } from './controls';
+import { downloadResult } from './download';
+
+const MAX_JSON_BYTES = 200_000_000; // the browser holds all rows in memory
+
+export function ExportDialog({
+  name,
+  rows,
+  onClose,
+  children,
+}: {
+  name: string;
+  rows: () => Term;
+  onClose: () => void;
+  children: ComponentChildren;
+}) {
+  const [format, setFormat] = useState<FileFormat>('csv');
+  const [read, setRead] = useState<number>();
+  const closed = useRef(new AbortController()).current;
+  useEffect(() => () => closed.abort(), []);
+  const save = async (): Promise<void> => {
+    const all: unknown[] = [];
+    let size = 0;
+    try {
+      for await (const batch of batchesOf(rows(), viewOptions(), closed.signal)) {
+        size += JSON.stringify(batch).length;
+        if (size > MAX_JSON_BYTES)
+          throw new Error(
+            `The browser can export at most ${bytes(MAX_JSON_BYTES)}. Use a filter, or the command line.`,
+          );
+        for (const row of batch) all.push(row);
+        setRead(all.length);
+      }
+    } finally {
+      setRead(undefined);
+    }
+    downloadResult(name, format, all);
+    notify(`${plural(all.length, 'row')} saved.`);
+  };
+  return (
+    <Dialog title="Export" action="Download" onClose={onClose} onAction={save}>
+      {children}
+      <div class="field">
+        <span>Format</span>
+        <div>
+          <Choice
+            label="Format"
+            value={format}
+            onChange={setFormat}
+            options={[
+              ['csv', 'CSV'],
+              ['json', 'JSON'],
+            ]}
+          />
+        </div>
+      </div>
+      {read !== undefined && (
+        <p class="muted" role="status">
+          {plural(read, 'row')} so far
+        </p>
+      )}
+    </Dialog>
+  );
+}

@@ -1,0 +1,153 @@
+// The contents of the overview's cards.
+import { ago, count, plural, msOf, perSecond, seconds, formatTime } from '../format';
+import { Chart } from '../components/chart';
+import { Pill } from '../components/controls';
+import { href } from '../state/route';
+import type { Engine } from '../state/server';
+
+export interface TableStats {
+  db: string;
+  table: string;
+  query_engine: { read_docs_per_sec: number; written_docs_per_sec: number };
+}
+export interface Event {
+  time: unknown;
+  event: string;
+  message: string;
+  id: string;
+  rows?: number;
+  seconds?: number;
+  error?: string | null;
+  name?: string;
+  databases?: string[];
+  tables?: string[];
+}
+export interface Member {
+  id: string;
+  name: string;
+  process: { version: string; time_started: unknown };
+  network: { reql_port: number };
+}
+
+/** The row `stats.get(['history'])`: averages per interval, oldest first. */
+export interface RateHistory {
+  interval_s: number;
+  read_docs_per_sec: number[];
+  written_docs_per_sec: number[];
+}
+
+/** A short summary of a `backup_log` event. */
+function outcome(event: Event): string {
+  if (event.error) return event.error;
+  const what = [...(event.databases ?? []), ...(event.tables ?? [])].join(', ');
+  const parts = [
+    what,
+    event.rows ? plural(event.rows, 'row') : '',
+    event.seconds ? `in ${seconds(event.seconds)}` : '',
+  ].filter(Boolean);
+  return parts.join(' ') || event.message;
+}
+
+/** now: the server's time in seconds. latest: the current rates, which are the last point. */
+export function Rates({
+  history,
+  now,
+  latest,
+}: {
+  history: RateHistory | null;
+  now: number;
+  latest: Engine | undefined;
+}) {
+  const series = (name: 'read_docs_per_sec' | 'written_docs_per_sec'): number[] =>
+    latest ? [...(history?.[name] ?? []), latest[name]] : [];
+  const times = series('read_docs_per_sec').map(
+    (_, at, all) => now - (all.length - 1 - at) * (history?.interval_s ?? 0),
+  );
+  return (
+    <Chart
+      label={`Documents read and written per second, over the last ${seconds(Math.max(1, (times.at(-1) ?? 0) - (times[0] ?? 0)))}`}
+      height={220}
+      unit={count}
+      times={times}
+      lines={[
+        { label: 'read', color: '--accent', values: series('read_docs_per_sec') },
+        { label: 'written', color: '--good', values: series('written_docs_per_sec') },
+      ]}
+    />
+  );
+}
+
+export function Load({ members, latest }: { members: Member[]; latest: Engine | undefined }) {
+  return (
+    <>
+      <dl class="facts">
+        <dt>Queries</dt>
+        <dd class="right">
+          <span class="metric">{latest ? perSecond(latest.queries_per_sec) : '–'}</span> /s
+        </dd>
+        <dt>Connections</dt>
+        <dd class="right">
+          <span class="metric">{latest ? count(latest.client_connections) : '–'}</span>
+        </dd>
+        <dt>Servers</dt>
+        <dd class="right">
+          <span class="metric">{count(members.length)}</span>
+        </dd>
+      </dl>
+      <ul class="list" style={{ marginTop: '16px' }}>
+        {members.map(member => (
+          <li key={member.id}>
+            <i class="dot good" />
+            <span class="grow truncate">{member.name}</span>
+            <span class="muted nowrap">since {formatTime(msOf(member.process.time_started))}</span>
+          </li>
+        ))}
+      </ul>
+    </>
+  );
+}
+
+export function BusiestTables({ tables }: { tables: TableStats[] }) {
+  if (!tables.length) return <p class="muted">There are no tables yet.</p>;
+  return (
+    <table class="plain">
+      <thead>
+        <tr>
+          <th>Table</th>
+          <th class="right">Read</th>
+          <th class="right">Written</th>
+        </tr>
+      </thead>
+      <tbody>
+        {tables.map(row => (
+          <tr key={`${row.db}.${row.table}`}>
+            <td>
+              <a href={href(['data', row.db, row.table])}>
+                {row.db}.{row.table}
+              </a>
+            </td>
+            <td class="right">{perSecond(row.query_engine.read_docs_per_sec)}/s</td>
+            <td class="right">{perSecond(row.query_engine.written_docs_per_sec)}/s</td>
+          </tr>
+        ))}
+      </tbody>
+    </table>
+  );
+}
+
+export function Events({ events }: { events: Event[] }) {
+  if (!events.length) return <p class="muted">Nothing yet. Backups, drills and restores are listed here.</p>;
+  return (
+    <ul class="list">
+      {events.map(event => (
+        <li key={event.id}>
+          <Pill tone={/failed|cancelled/.test(event.event) ? 'bad' : 'good'}>{event.event}</Pill>
+          <span class="grow truncate" title={event.message}>
+            {outcome(event)}
+          </span>
+          <span class="muted nowrap">{ago(msOf(event.time))}</span>
+        </li>
+      ))}
+    </ul>
+  );
+}
