@@ -258,7 +258,7 @@ export interface IndexChange {
 }
 
 export interface IndexDefinition {
-  stored: Record<string, unknown>;
+  stored: unknown;
   unique: Unique | null;
   expiry: Expiry | null;
 }
@@ -718,6 +718,7 @@ export interface UndoJob {
   returned: FieldSample[];
   in_conflict: Record<string, number>;
   conflicts: FieldSample[];
+  counters?: Record<string, number>;
   opened: string[];
   warnings: string[];
   done: [number, string] | null;
@@ -804,4 +805,5 @@ export interface WritesReport {
   since: string | null;
   writes: WriteRow[];
   more: number;
+  unknown?: string[];
 }
