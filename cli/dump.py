@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import asdict
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import Any, Literal, NoReturn
 
 import click
 
@@ -218,6 +218,8 @@ def export(
 @click.option("--pkey", metavar="PRIMARY_KEY", help="Primary key of the created table.")
 @click.option("--delimiter", metavar="CHARACTER", help="CSV field delimiter; '\\t' is a tab. [detected]")
 @click.option("--skip-lines", metavar="COUNT", type=click.IntRange(0), help="Lines above the CSV header. [detected]")
+@click.option("--quoting", type=click.Choice(["csv", "none"]), help="Whether quotes enclose CSV fields. [detected]")
+@click.option("--rows-in", metavar="FIELD.FIELD", help="Where the rows are in a JSON file that is one object.")
 @click.option("--no-header", is_flag=True, help="The CSV file has no header line.")
 @click.option("--custom-header", metavar="FIELD,...", help="Field names to use for the CSV file.")
 @load_options
@@ -233,6 +235,8 @@ def import_(
     pkey: str | None,
     delimiter: str | None,
     skip_lines: int | None,
+    quoting: Literal["csv", "none"] | None,
+    rows_in: str | None,
     no_header: bool,
     custom_header: str | None,
     **flags: Any,
@@ -248,6 +252,8 @@ def import_(
         "--fields": fields,
         "--pkey": pkey,
         "--skip-lines": skip_lines,
+        "--quoting": quoting,
+        "--rows-in": rows_in,
         "--no-header": no_header,
         "--custom-header": custom_header,
     }
@@ -268,6 +274,8 @@ def import_(
             delimiter=parse_delimiter(delimiter) if delimiter else None,
             header=tuple(map(str.strip, parse_field_names(custom_header) or ())) or None,
             skip_lines=skip_lines,
+            quoting=quoting,
+            rows_in=rows_in,
             has_header=not no_header,
             show_progress=not output.quiet,
             **loading,

@@ -11,39 +11,32 @@ import io
 import re
 import shlex
 from collections import Counter
-from collections.abc import Sequence
 from typing import Final
 
+from rewinddb.dump.csv_values import has_named_column, is_row
 from rewinddb.model.errors import UnfitArchive
 
 DELIMITERS: Final = ";\t|,^~\x01\x1f"
 _MAX_EXCERPT: Final = 200
-_SPACED: Final = re.compile(r'\S {2,}\S|^[^"]* "[^"]*"')  # aligned columns, or `"name" "age"` minus its first quotes
+_SPACED: Final = re.compile(r'\S {2,}\S|^"[^"]*" "[^"]*"')  # aligned columns, or `"name" "age"`
 _SPACES_HINT: Final = (
     "If its names are separated by spaces, save it with commas (in R: write.csv(data, file, row.names = FALSE)). "
-)
-_NUMBER: Final = r"[-+]?\d+([.,]\d+)*"
-_VALUE_PATTERNS: Final = (  # patterns that are common in values and rare in column names
-    re.compile(r"\d{4}-\d\d?-\d\d?([T ].*)?|\d\d?[./]\d\d?[./]\d{2,4}"),
-    re.compile(r"[^@\s]{1,64}@[^@\s]{1,255}\.\w{1,63}"),
-    re.compile(r"https?://\S+"),
-    re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE),
 )
 
 
 def check_header(
-    names: list[str], first: list[str] | None, name: str, *, is_delimiter_given: bool, is_quoted: bool
+    names: list[str], rows: list[list[str]], name: str, *, is_delimiter_given: bool, is_quoted: bool
 ) -> None:
     """Raises UnfitArchive if the first line is not a plausible header.
 
     Args:
-        first: the first data record, or None.
+        rows: the first records below it.
         is_delimiter_given: the delimiter was given explicitly.
         is_quoted: the whole line is a single quoted string.
     """
     if names[0].startswith(("[{", '{"')) or names in (["["], ["{"]):
         raise UnfitArchive(f"{name} is JSON, not CSV.", "Use --format json.")
-    if first is not None and looks_like_row(names, first):
+    if is_row(names, rows):
         letters = ",".join(f"NAME{at}" for at in range(1, len(names) + 1))
         raise UnfitArchive(
             f"The first line of {name} holds values, not names of columns: {format_fields(names)}.",
@@ -51,24 +44,27 @@ def check_header(
             "--custom-header, without --no-header.",
         )
     check_distinct(names, name)
+    _check_unnamed(names, rows, name)
     if len(names) > 1 or is_delimiter_given:
         return
     other = next((separator for separator in DELIMITERS if separator in names[0]), None)
     if other is None and _SPACED.search(names[0]):
         raise UnfitArchive(
-            f"The first line of {name} has no comma: {names[0][:_MAX_EXCERPT]!r}. {_SPACES_HINT}"
-            "If it is one name, add --delimiter ','."
+            f"The first line of {name} has no comma: {names[0][:_MAX_EXCERPT]!r}.",
+            f"{_SPACES_HINT}If it is one name, add --delimiter ','.",
         )
     if other is not None and is_quoted:
         raise UnfitArchive(
-            f"The first line of {name} is in quotes as a whole: {names[0][:_MAX_EXCERPT]!r}. If all lines are, "
-            'remove the quotes around them, and write "" in them as "; if it is one name, add --delimiter \',\'.'
+            f"The first line of {name} is in quotes as a whole: {names[0][:_MAX_EXCERPT]!r}.",
+            'If all lines are, remove the quotes around them, and write "" in them as "; '
+            "if it is one name, add --delimiter ','.",
         )
     if other is not None:
         quoted = format_delimiter(other)
         raise UnfitArchive(
-            f"The first line of {name} has no comma: {names[0][:_MAX_EXCERPT]!r}. If its names are separated by "
-            f"{quoted}, add --delimiter {quoted}; if it is one name, add --delimiter ','."
+            f"The first line of {name} has no comma: {names[0][:_MAX_EXCERPT]!r}.",
+            f"If its names are separated by {quoted}, add --delimiter {quoted}; "
+            "if it is one name, add --delimiter ','.",
         )
 
 
@@ -90,8 +86,8 @@ def check_delimiter(names: list[str], first: list[str], name: str, delimiter: st
     """
     if len(names) == len(first) == 1 and re.match(rf"1( \S+){{{names[0].count(' ') + 1}}}$", first[0]):
         raise UnfitArchive(  # R starts each row with its number, in a column without a name
-            f"The first lines of {name} are {names[0][:_MAX_EXCERPT]!r} and {first[0][:_MAX_EXCERPT]!r}. "
-            f"{_SPACES_HINT}If they are one column, name it with --custom-header."
+            f"The first lines of {name} are {names[0][:_MAX_EXCERPT]!r} and {first[0][:_MAX_EXCERPT]!r}.",
+            f"{_SPACES_HINT}If they are one column, name it with --custom-header.",
         )
     for separator in DELIMITERS:
         if separator == delimiter or separator not in names[0] or separator not in first[0]:
@@ -106,15 +102,31 @@ def check_delimiter(names: list[str], first: list[str], name: str, delimiter: st
             )
 
 
-def unnamed_column_error(fields: list[str], columns: list[str], line: int, name: str) -> UnfitArchive:
-    """Returns the error for a record with a value in an unnamed column."""
-    if _could_be_names(fields):
-        return UnfitArchive(f"'{name}' line {line} holds the names: {format_fields(fields)}.", _skip_lines_hint(line))
-    at = next(at for at, column in enumerate(columns) if not column and fields[at])
-    return UnfitArchive(
-        f"'{name}' has no name for column {at + 1}, which holds {fields[at][:_MAX_EXCERPT]!r} in line {line}.",
-        f"Name all columns: {_custom_header_option(columns)}.",
+def _check_unnamed(names: list[str], rows: list[list[str]], name: str) -> None:
+    """Raises UnfitArchive if columns without a name hold values, and the line may also be a title or a sparse row."""
+    unnamed = {at for row in rows for at, cell in enumerate(row[: len(names)]) if cell and not names[at]}
+    if not unnamed or has_named_column(names, rows) or len(unnamed) < sum(map(bool, names)):
+        return
+    if name_columns(names) == names:
+        return
+    raise UnfitArchive(
+        f"The first line of {name} has no name for column {min(unnamed) + 1}: {format_fields(names)}.",
+        f"If the line holds names, give all of them: {_custom_header_option(names)}. If it is a row, also add "
+        "--no-header. If it is a title, add --skip-lines 1.",
     )
+
+
+def name_columns(names: list[str]) -> list[str]:
+    """Returns the names with `column_N` for each missing one. Only the row numbers of pandas and R keep the name ""."""
+    if len(names) > 1 and all(names[1:]):
+        return names
+    columns = list(names)
+    for at, name in enumerate(names):
+        if not name:
+            columns[at] = f"column_{at + 1}"
+            while columns[at] in names:
+                columns[at] += "_"
+    return columns
 
 
 def column_count_error(fields: list[str], columns: list[str], line: int, name: str, is_first: bool) -> UnfitArchive:
@@ -143,25 +155,6 @@ def format_delimiter(delimiter: str | None) -> str:
     if delimiter is None or delimiter.isprintable():
         return f"'{delimiter}'"
     return "'\\t'" if delimiter == "\t" else f"$'\\x{ord(delimiter):02x}'"
-
-
-def looks_like_row(names: Sequence[str], first: Sequence[str]) -> bool:
-    """Whether the supposed header looks like the data row below it.
-
-    Numbers count only in the first column, because years are common names for the others.
-    """
-    if re.fullmatch(_NUMBER, names[0]) and re.fullmatch(_NUMBER, first[0]):
-        return True
-    return any(
-        kind.fullmatch(above) and kind.fullmatch(below)
-        for above, below in zip(names, first, strict=False)
-        for kind in _VALUE_PATTERNS
-    )
-
-
-def looks_like_value(field: str) -> bool:
-    """Whether a field is a number, a date, an address or a UUID, and so hardly the name of a column."""
-    return re.fullmatch(_NUMBER, field) is not None or any(kind.fullmatch(field) for kind in _VALUE_PATTERNS)
 
 
 def _could_be_names(fields: list[str]) -> bool:

@@ -11,7 +11,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from rewinddb.dump.csv_header import DELIMITERS, format_delimiter, looks_like_row, looks_like_value
+from rewinddb.dump.csv_header import DELIMITERS, format_delimiter
+from rewinddb.dump.csv_quoting import Quoting, detect_tsv_quoting
+from rewinddb.dump.csv_values import has_named_column, is_row, is_value
 from rewinddb.model.errors import UnfitArchive
 
 MAX_TITLE_RECORDS: Final = 30
@@ -26,7 +28,7 @@ class CsvLayout:
 
 
 @dataclass(frozen=True, slots=True)
-class _SampleRecord:
+class SampleRecord:
     """A non-empty record of the sample.
 
     Attributes:
@@ -56,7 +58,7 @@ class _LayoutCandidate:
     """
 
     layout: CsvLayout
-    header: _SampleRecord
+    header: SampleRecord
     share: float
     is_certain: bool = True
 
@@ -68,6 +70,7 @@ def detect_layout(
     is_complete: bool,
     delimiter: str | None,
     columns: int | None = None,
+    quoting: Quoting | None = None,
     may_have_title: bool = True,
     first_line: int = 1,
 ) -> CsvLayout:
@@ -87,7 +90,9 @@ def detect_layout(
     ]
     found = {}
     for separator in separators if columns != 1 else ():
-        candidates = _candidates(_records(lines, separator, is_complete), separator, columns, may_have_title)
+        candidates = _candidates(
+            sample_records(lines, separator, quoting, is_complete), separator, columns, may_have_title
+        )
         if (best := max(candidates, key=lambda candidate: candidate.share, default=None)) is not None:
             found[separator] = best
     usual = found.pop(default, None)
@@ -132,9 +137,14 @@ def _beats(candidate: _LayoutCandidate, other: _LayoutCandidate) -> bool:
     return candidate.layout.title_lines < other.layout.title_lines
 
 
-def _records(lines: Sequence[str], delimiter: str, is_complete: bool) -> list[_SampleRecord]:
+def sample_records(
+    lines: Sequence[str], delimiter: str, quoting: Quoting | None, is_complete: bool
+) -> list[SampleRecord]:
     """Returns the records that are not empty. The last one of an incomplete sample may be cut, and is left out."""
-    reader = csv.reader(lines, delimiter=delimiter, skipinitialspace=delimiter != " ")
+    if quoting is None and delimiter == "\t":
+        quoting = detect_tsv_quoting(lines, None)
+    mode = csv.QUOTE_NONE if quoting == "none" else csv.QUOTE_MINIMAL
+    reader = csv.reader(lines, delimiter=delimiter, skipinitialspace=delimiter != " ", quoting=mode)
     records, lines_before, follows_gap = [], 0, False
     try:
         for fields in reader:
@@ -142,7 +152,7 @@ def _records(lines: Sequence[str], delimiter: str, is_complete: bool) -> list[_S
             if not is_empty:
                 line = lines[lines_before]
                 is_prose = line.count(delimiter) == line.count(delimiter + " ")
-                records.append(_SampleRecord(fields, lines_before, follows_gap, is_prose))
+                records.append(SampleRecord(fields, lines_before, follows_gap, is_prose))
             lines_before, follows_gap = reader.line_num, is_empty
     except csv.Error:  # `CsvReader.records` reports it, with its line number
         return records
@@ -150,10 +160,12 @@ def _records(lines: Sequence[str], delimiter: str, is_complete: bool) -> list[_S
 
 
 def _candidates(
-    records: list[_SampleRecord], delimiter: str, columns: int | None, may_have_title: bool
+    records: list[SampleRecord], delimiter: str, columns: int | None, may_have_title: bool
 ) -> Iterator[_LayoutCandidate]:
     for position, header in enumerate(records[: MAX_TITLE_RECORDS + 1 if may_have_title else 1]):
         title, rows, width = records[:position], records[position + 1 :], columns or header.width
+        if columns is None and _lacks_names(header, rows):
+            width = len(header.fields)
         fitting = [row for row in rows if len(row.fields) >= width >= row.width]
         share = len(fitting) / len(rows) if rows else 1.0
         if not title:
@@ -161,8 +173,11 @@ def _candidates(
                 yield _LayoutCandidate(CsvLayout(delimiter), header, share)
             continue
         names = [field.strip() for field in header.fields[:width]]
-        is_header = width >= 2 and all(names[1:]) and len(set(names)) == width and not looks_like_value(names[0])
-        if not is_header or share <= 0.5 or not fitting or looks_like_row(names, fitting[0].fields):
+        cells, named = [row.fields[:width] for row in fitting], [name for name in names if name]
+        is_header = len(named) >= max(width / 2, 2) or (width == 2 and bool(names[1]))
+        if not is_header or len(set(named)) < len(named) or is_value(names[0]):
+            continue
+        if share <= 0.5 or not fitting or is_row(names, cells):
             continue
         if any(record.width == width and not _is_comment(record) for record in title):
             return  # that line is the header, and this one a row
@@ -171,16 +186,16 @@ def _candidates(
         is_certain = (
             header.follows_gap
             or all(_is_comment(record) or record.width == 1 < len(record.fields) for record in title)
-            or any(_is_name_above_values(name, at, fitting) for at, name in enumerate(names))
+            or has_named_column(names, cells)
         )
         yield _LayoutCandidate(CsvLayout(delimiter, header.lines_before), header, share, is_certain)
 
 
-def _is_comment(record: _SampleRecord) -> bool:
+def _is_comment(record: SampleRecord) -> bool:
     """Whether a line begins with `# `. A column may be named `#`."""
     return record.fields[0].startswith("# ") or record.fields == ["#"]
 
 
-def _is_name_above_values(name: str, column: int, rows: list[_SampleRecord]) -> bool:
-    cells = [cell for row in rows if (cell := row.fields[column].strip())]
-    return bool(cells) and not looks_like_value(name) and all(map(looks_like_value, cells))
+def _lacks_names(header: SampleRecord, rows: list[SampleRecord]) -> bool:
+    """Whether a line is evidently the header, although its last columns have no names."""
+    return header.width >= 2 and has_named_column(header.fields, [row.fields for row in rows])

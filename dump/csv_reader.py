@@ -10,10 +10,10 @@ import codecs
 import csv
 import io
 import re
-from collections.abc import Callable, Iterator
-from functools import cache
+from collections.abc import Callable, Generator, Iterator
 from itertools import chain, islice
 
+from rewinddb.dump.csv_quoting import QUOTED, Quoting, detect_tsv_quoting, split_loosely
 from rewinddb.model.errors import UnfitArchive
 
 MAX_LINE_CHARACTERS = 128 << 20
@@ -22,22 +22,9 @@ _SAMPLE_LINES = 80
 _SAMPLE_CHARACTERS = 1 << 20
 _LINE_END = re.compile(r"[\r\n]")
 _EXCEL_SEPARATOR_LINE = re.compile(r'"?sep=(.)\1*"?[\r\n]*', re.IGNORECASE)
-_QUOTED = r'"[^"]*+(?:""[^"]*+)*+"'
-_IN_QUOTES = re.compile(rf"\s*{_QUOTED}\s*")
-
-
-@cache
-def _loose_record(delimiter: str) -> re.Pattern[str]:
-    """Returns a pattern for lines without nested quotes. `"id";"name"` does not count as nested.
-
-    It uses atomic groups because Python before 3.11.5 mishandles `)*+` when the repeated group fails after its first
-    character.
-    """
-    separator = re.escape(delimiter)
-    follower = rf"[ ;\t|]{_QUOTED}(?![^ ;\t|{separator}\r\n])"
-    after = rf'(?>(?:{follower}|[^" ;\t|{separator}\r\n]++|(?!{separator})[ ;\t|])*)'
-    field = rf' *+(?>(?:{_QUOTED}{after}|[^"{separator}\r\n][^{separator}\r\n]*+)?)'
-    return re.compile(rf"{field}(?:{separator}{field})*+[\r\n]*")
+_IN_QUOTES = re.compile(rf"\s*{QUOTED}\s*")
+_QUOTED_TSV_FIELD = re.compile(r'(?:^|\t)("[^\t\r\n]*)')
+_MAX_EXCERPT = 60
 
 
 class CsvReader:
@@ -98,13 +85,21 @@ class CsvReader:
         """Treats a space after a delimiter as part of it if the header line has one after every delimiter."""
         first = next(self._lines, "")
         self._lines = chain([first], self._lines) if first else self._lines
+        first = re.sub(QUOTED, '""', first)
         self._skips_spaces = first.count(delimiter) == first.count(delimiter + " ") > 0
 
-    def records(self, delimiter: str) -> Iterator[list[str]]:
-        """Yields the fields of each record, [] for an empty line. Raises UnfitArchive for invalid quoting."""
+    def records(self, delimiter: str, quoting: Quoting | None) -> Iterator[list[str]]:
+        """Yields the fields of each record, [] for an empty line. Raises UnfitArchive for invalid quoting.
+
+        Without `quoting`, tab-separated values are read up to the first quote, where it is detected.
+        """
         csv.field_size_limit(MAX_LINE_CHARACTERS)
+        if quoting is None and delimiter == "\t":
+            quoting = yield from self._records_before_quote()
+        self._skipped_lines, self._last = self.line, 0
+        mode = csv.QUOTE_NONE if quoting == "none" else csv.QUOTE_MINIMAL
         reader = csv.reader(
-            self._tracked_lines(), delimiter=delimiter, skipinitialspace=self._skips_spaces, strict=True
+            self._tracked_lines(), delimiter=delimiter, skipinitialspace=self._skips_spaces, quoting=mode, strict=True
         )
         while True:
             try:
@@ -117,30 +112,52 @@ class CsvReader:
                 self._last = reader.line_num
                 yield fields
 
+    def _records_before_quote(self) -> Generator[list[str], None, Quoting | None]:
+        """Yields tab-separated records until a line has a quote, and returns the quoting of the rest."""
+        width = None
+        while (line := next(self._lines, "")) and '"' not in line:
+            self._current, self._last = line, self._last + 1
+            fields = line.rstrip("\r\n").split("\t")
+            width = width or (len(fields) if any(fields) else None)
+            yield [field.lstrip(" ") for field in fields] if self._skips_spaces else fields
+        if not line:
+            return None
+        self._lines = chain([line], self._lines)
+        lines, _ = self.peek()
+        quoting = detect_tsv_quoting(lines or [line], width)
+        if quoting is None and (field := _QUOTED_TSV_FIELD.search(line)):
+            text = field[1][:_MAX_EXCERPT]
+            raise UnfitArchive(
+                f"'{self._name}' line {self.line + 1}: the quotes in {text} may or may not be part of the value.",
+                f"--quoting none reads {text!r}; --quoting csv reads {text.strip(chr(34))!r}.",
+            )
+        return quoting
+
     def _tracked_lines(self) -> Iterator[str]:
-        """Yields the lines, and keeps the last one for errors."""
-        for line in self._lines:
+        """Yields the lines, and keeps the last one for errors. `peek` may replace the iterator between two lines."""
+        while line := next(self._lines, ""):
             self._current = line
             yield line
 
     def _parse_leniently(self, delimiter: str, first: int, last: int, reason: str) -> list[str]:
-        """Parses a single-line record with non-standard quotes, reading `"Big" Joe` as `Big Joe` as other tools do."""
+        """Parses a single-line record with non-standard quotes."""
         if "unexpected end" in reason or "field larger" in reason:
             raise self._input_error(first, "a quote is opened and never closed")
         if last > first:
             raise self._input_error(first, f"a quote is opened, and the quoted text ends in the middle of line {last}")
         if '\\"' in self._current:
             raise self._input_error(first, 'a quote is written as \\"; in CSV it is ""')
-        if not _loose_record(delimiter).fullmatch(self._current):
+        fields = split_loosely(self._current, delimiter, self._skips_spaces)
+        if fields is None:
             raise self._input_error(first, 'a quoted field contains quotes; in CSV each of those is ""')
-        fields = next(csv.reader([self._current], delimiter=delimiter, skipinitialspace=self._skips_spaces), [])
-        if fields and fields[-1].endswith(("\n", "\r")):
-            raise self._input_error(first, "a quote is opened and never closed")
         return fields
 
     def _input_error(self, line: int, what: str) -> UnfitArchive:
         line += self._skipped_lines
-        return UnfitArchive(f"'{self._name}' line {line}: {what}.", f'Fix the quotes (") in line {line}.')
+        return UnfitArchive(
+            f"'{self._name}' line {line}: {what}.",
+            f'Fix the quotes (") in line {line}. If all quotes are part of the values, add --quoting none.',
+        )
 
     def _read_lines(self, read: Callable[[int], bytes]) -> Iterator[str]:
         """Yields the lines with their terminators."""

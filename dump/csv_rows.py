@@ -16,14 +16,16 @@ from rewinddb.dump.csv_header import (
     check_header,
     column_count_error,
     format_delimiter,
-    unnamed_column_error,
+    name_columns,
 )
-from rewinddb.dump.csv_layout import detect_layout
+from rewinddb.dump.csv_layout import detect_layout, sample_records
+from rewinddb.dump.csv_quoting import Quoting
 from rewinddb.dump.csv_reader import CsvReader
+from rewinddb.dump.csv_values import is_repeated_header
 from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.exact_bytes import compact_copy
 
 _BATCH_ROWS = 500
-_NAME_PADDING = '\ufeff" \t'
 
 
 def csv_rows(
@@ -34,6 +36,7 @@ def csv_rows(
     header: Sequence[str] | None = None,
     has_header: bool = True,
     skip_lines: int | None = None,
+    quoting: Quoting | None = None,
     is_exported: bool = False,
     note: Callable[[str], None] = lambda text: None,
 ) -> Iterator[list[bytes]]:
@@ -46,6 +49,7 @@ def csv_rows(
         header: column names that override those in the file.
         has_header: whether the file has a header line.
         skip_lines: number of lines above the header; None to detect a title.
+        quoting: None to detect it.
         is_exported: `export` wrote the file, so its first line is the header whatever it looks like.
         note: receives messages about what was detected.
     """
@@ -65,6 +69,7 @@ def csv_rows(
         is_complete=is_complete,
         delimiter=delimiter or declared,
         columns=None if header is None else len(header),
+        quoting=quoting,
         may_have_title=skip_lines is None and header is None and not is_exported,
         first_line=text.line + 1,
     )
@@ -74,35 +79,49 @@ def csv_rows(
         note(f"{name} is read with {format_delimiter(effective)} between its fields.")
     if layout.title_lines:
         note(f"{name} has the names of its columns in line {text.line + 1}; the lines above it are skipped.")
-    if has_header and effective != " ":
+    if has_header and effective != " " and not is_exported:
         text.detect_padding(effective)
-    records = text.records(effective)
-    columns = list(header) if header is not None else None
-    names: list[str] = []  # the header in the file
+    records = text.records(effective, "csv" if is_exported else quoting)
+    columns = list(header or ())
     if has_header:
         first = _next_nonempty(records)
+        if first is None and header is None:
+            raise UnfitArchive(f"The file {name} is empty.")
         names = [name.strip() for name in first or []]
-        if columns is None:
-            if first is None:
-                raise UnfitArchive(f"The file {name} is empty.")
-            columns = names
-            is_quoted = text.is_in_quotes
-            first = _next_nonempty(records)
-            if first is not None and _is_underline(first, names):
-                first = _next_nonempty(records)
-            if is_exported:
-                check_distinct(columns, name)
-            else:
-                check_header(
-                    columns, first, name, is_delimiter_given=(delimiter or declared) is not None, is_quoted=is_quoted
-                )
-            if first is not None:
-                if not is_exported and effective == (delimiter or declared or ","):
-                    check_delimiter(columns, first, name, effective)
-                records = chain([first], records)
-    if len(names) > 1:
-        records = (fields for fields in records if fields[-1:] != names[-1:] or not _is_repeated_header(names, fields))
-    yield from _batches(records, columns or [], text, name)
+        if header is None and is_exported:
+            check_distinct(names, name)
+        elif header is None:
+            is_given = (delimiter or declared) is not None
+            records = _checked_records(names, records, text, name, effective, is_given, quoting)
+        columns = columns or names
+        if not is_exported:
+            records = (row for row in records if row[-1:] != names[-1:] or not is_repeated_header(names, row))
+    yield from _batches(records, name_columns(columns), text, name)
+
+
+def _checked_records(
+    names: list[str],
+    records: Iterator[list[str]],
+    text: CsvReader,
+    name: str,
+    delimiter: str,
+    is_delimiter_given: bool,
+    quoting: Quoting | None,
+) -> Iterator[list[str]]:
+    """Checks the header `names`, which `text` has just read, and returns the records below it."""
+    is_quoted = text.is_in_quotes
+    lines, is_complete = text.peek()
+    sample = [record.fields for record in sample_records(lines, delimiter, quoting, is_complete)]
+    has_underline = bool(sample) and _is_underline(sample[0], names)
+    check_header(names, sample[has_underline:], name, is_delimiter_given=is_delimiter_given, is_quoted=is_quoted)
+    if has_underline:
+        _next_nonempty(records)
+    first = _next_nonempty(records)
+    if first is None:
+        return records
+    if is_delimiter_given or delimiter == ",":
+        check_delimiter(names, first, name, delimiter)
+    return chain([first], records)
 
 
 def _is_underline(fields: list[str], names: list[str]) -> bool:
@@ -112,16 +131,7 @@ def _is_underline(fields: list[str], names: list[str]) -> bool:
     return all(field == "-" * max(len(name), len(field), 1) for field, name in zip(fields, names, strict=True))
 
 
-def _is_repeated_header(names: list[str], fields: list[str]) -> bool:
-    """Whether a record repeats the header, as in concatenated files."""
-    return [field.strip(_NAME_PADDING) for field in fields] == names
-
-
 def _batches(records: Iterator[list[str]], columns: list[str], text: CsvReader, name: str) -> Iterator[list[bytes]]:
-    # pandas and R leave the first column, the row number, unnamed. Any other unnamed column suggests a title line.
-    unnamed = [at for at, column in enumerate(columns) if not column]
-    if unnamed == [0] and len(columns) > 1:
-        unnamed = []
     batch: list[bytes] = []
     is_first = True
     for fields in records:
@@ -133,11 +143,11 @@ def _batches(records: Iterator[list[str]], columns: list[str], text: CsvReader, 
             if len(fields) < len(columns) or any(fields[len(columns) :]):
                 raise column_count_error(fields, columns, text.line, name, is_first=is_first)
             del fields[len(columns) :]  # trailing delimiters
-        if unnamed and any(fields[at] for at in unnamed):
-            raise unnamed_column_error(fields, columns, text.line, name)
         is_first = False
         row = dict(zip(columns, fields, strict=True))
-        batch.append(orjson.dumps({key: value for key, value in row.items() if value} if "" in fields else row))
+        if "" in fields:
+            row = {key: value for key, value in row.items() if value}
+        batch.append(compact_copy(orjson.dumps(row)))
         if len(batch) == _BATCH_ROWS:
             yield batch
             batch = []

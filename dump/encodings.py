@@ -1,15 +1,16 @@
 """Determines the encoding of a text that is not UTF-8.
 
 Almost any bytes decode without an error in a single-byte encoding, so a wrong guess stores garbled text. An encoding is
-therefore chosen only if no other one gives plausible words, or if the detector prefers it by a wide margin. Otherwise
-the user sees the same word in each candidate, and decides.
+therefore chosen only if its words are plausible, and the detector prefers it by a wide margin to every other plausible
+reading. Otherwise the user sees the same word in each candidate, and decides.
 """
 
 from __future__ import annotations
 
 import codecs
 import re
-from collections.abc import Iterable
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
@@ -40,19 +41,34 @@ ENCODINGS: Final = {  # as they are typed after --encoding, the most common firs
     "cp874": "Thai",
     "big5": "Traditional Chinese",
     "euc-jp": "Japanese on Unix",
+    "iso-8859-15": "Western Europe on Unix",
+    "iso-8859-5": "Cyrillic, ISO",
+    "iso-8859-7": "Greek on Unix",
+    "koi8-u": "Ukrainian on Unix",
+    "windows-1258": "Vietnamese",
+    "iso-8859-16": "Romanian on Unix",
+    "cp1125": "MS-DOS, Ukrainian",
+    "kz1048": "Kazakh",
 }
 SAMPLE_BYTES: Final = 256 << 10
 _MAX_SUGGESTIONS: Final = 6
 _MAX_WORDS: Final = 2000
 _MAX_WORD_BYTES: Final = 200
 _MAX_EXCERPT: Final = 40
+_WESTERN: Final = "windows-1252"  # by far the most common, so it needs less evidence than the others
 _PLAUSIBLE: Final = 0.8  # of the best candidate's share of plausible words
-_CLEAR_MARGIN: Final = 3.0  # the factor by which the detector has to prefer one candidate to the next,
-_CLEAR_BYTES: Final = 12  # given at least so many bytes that are not ASCII
+_CLEAR_MARGIN: Final = 3.0  # the factor by which the detector has to prefer one candidate to another,
+_CLEAR_WORDS: Final = 2  # in at least so many words that they read differently
+_CLEAR_BYTES: Final = 12  # the bytes that are not ASCII, below which only _WESTERN can be clear
 _WESTERN_PRIOR: Final = 1.5  # where the detector is in doubt, the most common encoding is listed first
 _FIELD: Final = re.compile(rb"[^\s,;\"']+")
 _LATIN: Final = r"a-zA-Z\u00c0-\u024f"
 _LETTERS: Final = re.compile(r"[^\W\d_]+")
+# Signs of units and amounts, which Unicode counts as letters or which stand within words: µg/m³, 1½, nº
+_UNIT_SIGN: Final = re.compile(
+    r"(?<![^\W\d])(?:µ(?=[a-zA-Z]{0,3}(?:\b|[²³]))|[a-zA-Z]{0,2}[²³¹ºª]\b|[¼½¾\u00d7÷¢‰])"
+    r"|(?<=[a-zA-Z])\u00b4(?=[a-zA-Z])"  # an accent that is typed as an apostrophe
+)
 _ONE_SCRIPT: Final = re.compile(rf"[{_LATIN}]+|[^{_LATIN}]+|[a-zA-Z]*(?:[\u3000-\ud7ff]{{2,}}+[a-zA-Z]*)++")
 _SYMBOL_IN_WORD: Final = re.compile(
     r"[^\W\d_][^\w\x00-\x7f\u00a0\u0300-\u036f\u0e00-\u0e7f\u2013\u2014\u2019\u2026\u3000-\uffff][^\W\d_]"
@@ -69,7 +85,6 @@ class EncodingCandidate:
 
     words: tuple[str, ...]
     encodings: list[str] = field(default_factory=list)
-    confidence: float = 0.0
 
 
 @dataclass(frozen=True)
@@ -101,41 +116,56 @@ def detect_encoding(sample: bytes, among: Iterable[str] = ENCODINGS) -> Encoding
     for name in among:
         if decoded := _decode(words, name):
             by_words.setdefault(decoded, EncodingCandidate(decoded)).encodings.append(name)
+    if not by_words:
+        return EncodingDetection([], is_clear=False)
     shares = {decoded: sum(map(_is_plausible, decoded)) / len(decoded) for decoded in by_words}
-    best = max(shares.values(), default=0.0)
+    best = max(shares.values())
     candidates = [candidate for candidate in by_words.values() if shares[candidate.words] >= _PLAUSIBLE * best]
-    _rank(candidates, b" ".join(words))
+    if best >= _PLAUSIBLE and len(candidates) == 1 and _WESTERN in candidates[0].encodings:
+        return EncodingDetection(candidates, is_clear=True)
+
+    confidences = _confidences(words)
+    candidates.sort(key=lambda one: -confidences[one.words] * (_WESTERN_PRIOR if _WESTERN in one.encodings else 1))
     if b"\r" in sample and b"\n" not in sample:  # only classic Mac programs end lines with CR
         candidates.sort(key=lambda candidate: "mac-roman" not in candidate.encodings)
-    if not candidates or shares[candidates[0].words] < max(best, _PLAUSIBLE):
-        return EncodingDetection(candidates, is_clear=False)
     first, *others = candidates
-    has_evidence = sum(byte >= 0x80 for word in words for byte in word) >= _CLEAR_BYTES
-    has_margin = all(first.confidence > _CLEAR_MARGIN * other.confidence for other in others)
-    return EncodingDetection(candidates, is_clear=not others or (has_evidence and has_margin))
+    western = [one for one in by_words.values() if _WESTERN in one.encodings and one not in candidates]
+    is_clear = (
+        shares[first.words] >= max(best, _PLAUSIBLE)
+        and (_WESTERN in first.encodings or sum(byte >= 0x80 for word in words for byte in word) >= _CLEAR_BYTES)
+        and confidences[first.words] == max(confidences.values()) > 0
+        and all(_outweighs(first, other, words) for other in others)
+    )
+    return EncodingDetection([*candidates[: _MAX_SUGGESTIONS - len(western)], *western], is_clear)
 
 
-def _rank(candidates: list[EncodingCandidate], text: bytes) -> None:
-    """Sorts by the detector's confidence."""
-    if len(candidates) < 2:
-        return
+def _outweighs(candidate: EncodingCandidate, other: EncodingCandidate, words: list[bytes]) -> bool:
+    """Whether the words in which two readings differ clearly speak for the first."""
+    differing = [row for row in zip(words, candidate.words, other.words, strict=True) if row[1] != row[2]]
+    if len(differing) < _CLEAR_WORDS:
+        return False
+    raw, own, others = zip(*differing, strict=True)
+    if not any(map(_is_plausible, others)):
+        return True
+    confidences = _confidences(raw)
+    return confidences[own] > _CLEAR_MARGIN * confidences[others]
+
+
+def _confidences(words: Sequence[bytes]) -> defaultdict[tuple[str, ...], float]:
+    """Returns the detector's confidence in each reading of the words, in all encodings that it knows.
+
+    Limited to our candidates, it would report the best wrong one when the right one is missing.
+    """
     import chardet  # loads its language models, which UTF-8 files never need
 
-    names = [name for candidate in candidates for name in candidate.encodings]
-    results = chardet.detect_all(
-        text, ignore_threshold=True, compat_names=False, include_encodings=names, no_match_encoding=names[0]
-    )
-    for result in results:
-        words = _decode(text.split(b" "), result["encoding"]) if result["encoding"] else None
-        for candidate in candidates:
-            if candidate.words == words:
-                candidate.confidence = max(candidate.confidence, result["confidence"])
-    candidates.sort(
-        key=lambda candidate: -candidate.confidence * (_WESTERN_PRIOR if "windows-1252" in candidate.encodings else 1)
-    )
+    confidences: defaultdict[tuple[str, ...], float] = defaultdict(float)
+    for result in chardet.detect_all(b" ".join(words), ignore_threshold=True, compat_names=False):
+        if result["encoding"] and (decoded := _decode(words, result["encoding"])):
+            confidences[decoded] = max(confidences[decoded], result["confidence"])
+    return confidences
 
 
-def _decode(words: list[bytes], encoding: str) -> tuple[str, ...] | None:
+def _decode(words: Sequence[bytes], encoding: str) -> tuple[str, ...] | None:
     """Returns None unless all words are printable text in the encoding. A word may be cut within a character."""
     try:
         decoded = tuple(codecs.getincrementaldecoder(encoding)().decode(word) for word in words)
@@ -146,7 +176,10 @@ def _decode(words: list[bytes], encoding: str) -> tuple[str, ...] | None:
 
 def _is_plausible(word: str) -> bool:
     """Whether each run of letters has one script and a usual capitalization, and the symbols are usual ones."""
-    if word.isascii() or _RARE_SYMBOL.search(word) or _SYMBOL_IN_WORD.search(word) or _LATIN_AND_THAI.search(word):
+    if word.isascii():
+        return False
+    word = _UNIT_SIGN.sub(" ", word)
+    if _RARE_SYMBOL.search(word) or _SYMBOL_IN_WORD.search(word) or _LATIN_AND_THAI.search(word):
         return False
     return all(
         run.isascii() or (_ONE_SCRIPT.fullmatch(run) and (run[1:] == run[1:].lower() or run.replace("ß", "").isupper()))

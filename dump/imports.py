@@ -19,9 +19,10 @@ import msgspec
 from rewinddb.dump.archive_format import TableInfo
 from rewinddb.dump.cleanup import CreatedObjects, drop_on_failure
 from rewinddb.dump.codec import CountingReader, open_decompressed
+from rewinddb.dump.csv_quoting import Quoting
 from rewinddb.dump.csv_rows import csv_rows
 from rewinddb.dump.driver_client import DriverSession, server_version
-from rewinddb.dump.json_splitter import json_rows
+from rewinddb.dump.json_splitter import JsonRowSplitter
 from rewinddb.dump.loader import BATCH_ROWS, DuplicateKey, LoadedTable, LoadOptions, RowLoader
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.projection import Projection, decode_row
@@ -36,7 +37,7 @@ from rewinddb.dump.schema import (
 )
 from rewinddb.dump.table_files import TableFile, describe_file, scan_export_directory
 from rewinddb.dump.text_decoder import TextDecoder
-from rewinddb.dump.wrapped_rows import reject_pandas_table, unwrap_rows
+from rewinddb.dump.wrapped_rows import rows_at, unwrap_rows
 from rewinddb.model.errors import BadSetting, ToolFailed, UnfitArchive
 from rewinddb.model.selection import TableName
 
@@ -50,9 +51,10 @@ class ImportOptions(LoadOptions):
     Attributes:
         file_format: json, ndjson, csv or tsv; None to infer it from the name of `file`.
         encoding: as `parse_encoding` returns it; None to detect it.
-        delimiter, skip_lines: for csv; None to detect them.
+        delimiter, skip_lines, quoting: for csv; None to detect them.
         header: names of the csv columns.
         has_header: whether the csv has a header line.
+        rows_in: for json that is one object, the path of the rows in it; None to detect it.
     """
 
     directory: Path | None = None
@@ -65,6 +67,8 @@ class ImportOptions(LoadOptions):
     header: tuple[str, ...] | None = None
     has_header: bool = True
     skip_lines: int | None = None
+    quoting: Quoting | None = None
+    rows_in: str | None = None
 
 
 def import_files(options: ImportOptions, warn: Callable[[str], None], notify: Callable[[str], None]) -> RestoreSummary:
@@ -107,8 +111,10 @@ def _find_files(options: ImportOptions, warn: Callable[[str], None]) -> list[Tab
         file = describe_file(options.file, options.table, options.file_format)
         if file.file_format in ("json", "ndjson") and (options.delimiter or options.header or not options.has_header):
             raise BadSetting("--delimiter, --no-header and --custom-header are only valid for CSV file formats")
-        if file.file_format in ("json", "ndjson") and options.skip_lines is not None:
-            raise BadSetting("--skip-lines is only valid for CSV file formats")
+        if file.file_format in ("json", "ndjson") and (options.skip_lines is not None or options.quoting):
+            raise BadSetting("--skip-lines and --quoting are only valid for CSV file formats")
+        if file.file_format in ("csv", "tsv") and options.rows_in is not None:
+            raise BadSetting("--rows-in is only valid for JSON")
         return [file]
     assert options.directory is not None
     found, others = scan_export_directory(options.directory, options.selection)
@@ -139,7 +145,7 @@ def _plan_file(options: ImportOptions, file: TableFile, note: Callable[[str], No
     info = file.info or TableInfo()
     rows = []
     if file.path.is_file():  # a pipe can be read only once
-        batches = (batch for batch in _read_rows(options, file, _projection(options), lambda size: None, note) if batch)
+        batches = (batch for batch in read_rows(options, file, _projection(options), lambda size: None, note) if batch)
         rows = next(batches, [])
         if len(rows) == 1:  # the only row, or just the first line
             rows = rows + next(batches, [])
@@ -200,7 +206,7 @@ def _load(
     try:
         for file in files:
             fields, table = _projection(options), tables[file.table]
-            for batch in _read_rows(options, file, fields, lambda size: bar.add(parts=size), note):
+            for batch in read_rows(options, file, fields, lambda size: bar.add(parts=size), note):
                 if not table.rows_read:
                     for text in _likely_mistakes(list(map(decode_row, batch)), table.primary_key):
                         note(f"{file.path.name} has {text}")
@@ -222,13 +228,14 @@ def _projection(options: ImportOptions) -> Projection | None:
     return None if options.fields is None else Projection(options.fields)
 
 
-def _read_rows(
+def read_rows(
     options: ImportOptions,
     file: TableFile,
     fields: Projection | None,
     on_read: Callable[[int], None],
     note: Callable[[str], None],
 ) -> Iterator[list[bytes]]:
+    """Yields the rows of a file as JSON texts, in batches. `on_read` receives the number of bytes of each read."""
     name = str(file.path) if options.file is None else file.path.name
     try:
         with file.path.open("rb") as raw:
@@ -242,29 +249,36 @@ def _read_rows(
                     header=options.header,
                     has_header=options.has_header,
                     skip_lines=options.skip_lines,
+                    quoting=options.quoting,
                     is_exported=file.info is not None,
                     note=note,
                 )
             else:
-                is_empty_table = file.file_format == "ndjson" and file.info is not None  # `export` writes an empty file
-                batches = json_rows(text.read, name, options.row_bytes_max, may_be_empty=is_empty_table)
-                if file.info is None:  # files from `export` hold rows, whatever they look like
-                    batches = _unwrap_container(batches, _primary_key(options, file), name, note)
+                batches = _json_batches(options, file, text.read, name, note)
             for batch in batches:
                 yield batch if fields is None else list(map(fields.apply, batch))
     except OSError as error:
         raise ToolFailed(f"Cannot read {file.path}: {error.strerror or error}.") from error
 
 
-def _unwrap_container(
-    batches: Iterator[list[bytes]], key: str, name: str, note: Callable[[str], None]
+def _json_batches(
+    options: ImportOptions, file: TableFile, read: Callable[[int], bytes], name: str, note: Callable[[str], None]
 ) -> Iterator[list[bytes]]:
-    """Yields the batches; or, if they hold a single object that is a container of rows, those rows."""
+    """Yields the objects of a file in batches; or, if it is a single object that holds the rows, those."""
+    is_exported = file.info is not None
+    is_empty_table = is_exported and file.file_format == "ndjson"  # `export` writes an empty file
+    splitter = JsonRowSplitter(name, options.row_bytes_max, may_be_empty=is_empty_table)
+    batches = splitter.batches(read)
     first: list[bytes] = []
     while len(first) < 2 and (batch := next(batches, None)) is not None:
         first += batch
-    reject_pandas_table(first, name)
-    rows = unwrap_rows(decode_row(first[0]), key, name, note) if len(first) == 1 else None
+    key, rows = _primary_key(options, file), None
+    if options.rows_in is not None:
+        if len(first) != 1:
+            raise UnfitArchive(f"{name} is not a single object.", "Leave out --rows-in.")
+        rows = rows_at(decode_row(first[0]), options.rows_in, key, name)
+    elif len(first) == 1 and file.file_format == "json" and not splitter.is_array and not is_exported:
+        rows = unwrap_rows(decode_row(first[0]), key, name, note)
     if rows is None:
         yield from chain([first], batches)
     else:

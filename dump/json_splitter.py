@@ -54,10 +54,7 @@ def json_rows(
         name: the file's name, for errors.
         may_be_empty: accept an empty file as one without rows.
     """
-    splitter = JsonRowSplitter(name, row_bytes_max, may_be_empty=may_be_empty)
-    while chunk := read(_READ_BYTES):
-        yield splitter.feed(chunk)
-    yield splitter.finish()
+    return JsonRowSplitter(name, row_bytes_max, may_be_empty=may_be_empty).batches(read)
 
 
 class JsonRowSplitter:
@@ -70,11 +67,17 @@ class JsonRowSplitter:
         self._pending = b""
         self._unscanned: list[bytes] = []  # chunks after `_pending` that have not been scanned yet
         self._newline_count = 0  # newlines in all input so far
-        self._is_array: bool | None = None
+        self.is_array: bool | None = None
         self._ended = False
         self._last_token = _LastToken.START
         self._by_lines = True
         self._rescan_at_bytes = 0  # buffered bytes at which to scan again
+
+    def batches(self, read: Callable[[int], bytes]) -> Iterator[list[bytes]]:
+        """Yields the rows of a whole file."""
+        while chunk := read(_READ_BYTES):
+            yield self.feed(chunk)
+        yield self.finish()
 
     def feed(self, chunk: bytes) -> list[bytes]:
         """Consumes a chunk and returns the rows found to be complete."""
@@ -86,7 +89,7 @@ class JsonRowSplitter:
             if length < min(self._rescan_at_bytes, self._max_row_bytes):
                 return []
         text = self._take_pending()
-        if self._is_array is None:
+        if self.is_array is None:
             text = self._begin(text)
         if self._ended:
             return self._expect_nothing(text)
@@ -107,7 +110,7 @@ class JsonRowSplitter:
     def finish(self) -> list[bytes]:
         """Returns the remaining rows. Raises UnfitArchive if the file is truncated."""
         rest = self._take_pending()
-        if self._is_array is None:
+        if self.is_array is None:
             if self._may_be_empty:
                 return []
             raise self._input_error("is empty")
@@ -117,7 +120,7 @@ class JsonRowSplitter:
             raise self._input_error(
                 "is truncated, or a quote or bracket is missing: a row has no end", self._pending, start
             )
-        if self._is_array and not self._ended:
+        if self.is_array and not self._ended:
             raise self._input_error("is truncated: the ] at its end is missing")
         return rows
 
@@ -126,12 +129,12 @@ class JsonRowSplitter:
         stripped = text.lstrip(_SPACE)
         if not stripped:
             return b""
-        self._is_array = stripped[:1] == b"["
-        if not self._is_array and stripped[:1] != b"{":
+        self.is_array = stripped[:1] == b"["
+        if not self.is_array and stripped[:1] != b"{":
             raise self._input_error(
                 f"begins neither with an array nor with an object, but with {_excerpt(stripped)}", stripped
             )
-        return stripped[1:] if self._is_array else stripped
+        return stripped[1:] if self.is_array else stripped
 
     def _split(self, text: bytes) -> list[bytes]:
         end = text.rfind(b"\n") + 1
@@ -147,7 +150,7 @@ class JsonRowSplitter:
     def _split_lines(self, text: bytes) -> list[bytes] | None:
         """The fast path: parses complete lines with one row each. Returns None for any other layout."""
         body = text.strip(_SPACE)
-        if not self._is_array:
+        if not self.is_array:
             return self._split_values(body.replace(b"\n", b","))
         has_end = body == b"]" or body.endswith(b"\n]")
         if has_end:
@@ -184,7 +187,7 @@ class JsonRowSplitter:
             offset = end
         rest = text[offset:]
         remainder = rest.lstrip(_SPACE + b",")
-        if remainder[:1] == b"]" and self._is_array:
+        if remainder[:1] == b"]" and self.is_array:
             self._check_gap(text, offset, len(text) - len(remainder))
             self._ended = True
             return rows + self._expect_nothing(remainder[1:])
@@ -220,7 +223,7 @@ class JsonRowSplitter:
     def _check_gap(self, text: bytes, start: int, end: int) -> None:
         """Allows one comma after each row of an array, including the last, and otherwise only white space."""
         gap = text[start:end]
-        allowed = 1 if self._is_array and self._last_token is _LastToken.ROW else 0
+        allowed = 1 if self.is_array and self._last_token is _LastToken.ROW else 0
         if gap.count(b",") > allowed:
             raise self._input_error("has an extra comma", text, start + gap.rindex(b","))
         if gap.strip(_SPACE + b","):

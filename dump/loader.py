@@ -30,6 +30,7 @@ from rewinddb.model.errors import RewindError, ToolFailed
 from rewinddb.model.selection import Selection, TableName
 
 BATCH_ROWS, BATCH_BYTES = 1000, 1 << 20
+INTERRUPT_WAIT_S = 5
 LABEL_OPTION = "query_label"
 
 
@@ -122,9 +123,11 @@ class RowLoader:
         if keep:
             with suppress(RewindError, ReqlError):
                 self.finish()
+        # After a writer's error, the batches in flight are awaited, so that the count of written rows is exact.
+        timeout_s = INTERRUPT_WAIT_S if self._error is None else None
         self._error = self._error or ToolFailed("Interrupted")
         for thread in self._threads:
-            thread.join(timeout=5)
+            thread.join(timeout_s)
 
     def _raise_error(self) -> None:
         if self._error is not None:
@@ -168,18 +171,18 @@ class RowLoader:
                 conflict = self._retry_conflict_option(table, rows)
             except ReqlError as error:
                 raise ToolFailed(f"Error when importing into table '{table.name}': {error.message}") from error
-        if result["errors"]:
-            first_error = str(result.get("first_error"))
-            kind = DuplicateKey if first_error.startswith("Duplicate primary key") else ToolFailed
-            raise kind(f"Error when importing into table '{table.name}': {first_error}")
         done = result["inserted"] + result["replaced"] + result["unchanged"]
-        if done != len(rows):
-            raise ToolFailed(f"The server accepted {done} of {len(rows)} rows for table '{table.name}'.")
-        with table.lock:
+        with table.lock:  # the other rows of a batch with errors are written, too
             table.rows_written += done
             table.rows_replaced += result["replaced"] + result["unchanged"]
             table.has_generated_keys |= bool(result.get("generated_keys"))
         self._bar.add(rows=done)
+        if result["errors"]:
+            first_error = str(result.get("first_error"))
+            kind = DuplicateKey if first_error.startswith("Duplicate primary key") else ToolFailed
+            raise kind(f"Error when importing into table '{table.name}': {first_error}")
+        if done != len(rows):
+            raise ToolFailed(f"The server accepted {done} of {len(rows)} rows for table '{table.name}'.")
 
     def _insert(self, session: DriverSession, table: LoadedTable, rows: list[bytes], conflict: Any) -> Any:
         options: dict[str, Any] = {"durability": self._options.durability, "conflict": conflict}

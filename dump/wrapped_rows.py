@@ -1,25 +1,24 @@
 """Finds the rows of a JSON file that consists of one object: GeoJSON, a Firebase export, or the response of a service.
 
-Such an object is also a valid row. It is unwrapped only if it can hardly be meant as one, and refused if it holds
-several collections. Where it may be either, it is imported as one row, with a note.
+Such an object is also a valid row. It is unwrapped only if it holds one collection and nothing that would be lost.
+An object with other fields stays one row, unless the user names the collection.
 """
 
 from __future__ import annotations
 
-import json
 import re
 import shlex
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from typing import Any, Final
 
-from rewinddb.dump.projection import decode_row
 from rewinddb.model.errors import UnfitArchive
 
 _RECORDS_HINT: Final = 'Write rows: df.to_json(file, orient="records").'
+_ONE_ROW_HINT: Final = "If the object is one row, use --format ndjson."
 _MAX_DEPTH: Final = 4  # maximum nesting of wrapper objects around the rows
-# Firebase's push IDs, UUIDs, and long generated IDs with a digit or both cases
-_GENERATED_ID: Final = re.compile(r"-[\w-]{19}|(?=.*(\d|[a-z][A-Z]{2}))[A-Za-z0-9-]{20,40}|\d+", re.ASCII)
+_PUSH_ID_OR_UUID: Final = re.compile(r"-[\w-]{19}|[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.ASCII | re.IGNORECASE)
+_POSSIBLE_ID: Final = re.compile(r"(?=.*(\d|[a-z][A-Z]{2}))[A-Za-z0-9-]{20,40}|\d+", re.ASCII)
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,20 +28,42 @@ class _Collection:
     path: tuple[str, ...]
     rows: list[Any] | dict[str, Any]
 
-    def command(self, key: str, name: str) -> str:
-        """Returns a jq command that extracts the rows, one per line."""
-        steps = "".join(
-            f".{step}" if step.isascii() and step.isidentifier() else f".[{json.dumps(step)}]" for step in self.path
-        )
-        if isinstance(self.rows, list):
-            program = f"{steps}[]" + (" | values" if None in self.rows else "")
-        else:
-            program = f"{steps or '.'} | to_entries[] | {{{json.dumps(key)}: .key}} + .value"
-        return f"jq -c {shlex.quote(program)} {shlex.quote(name)} > rows.ndjson"
+    @property
+    def option(self) -> str:
+        return f"--rows-in {shlex.quote('.'.join(self.path) or '.')}"
 
     @property
     def location(self) -> str:
         return f"its field {'.'.join(self.path)!r}" if self.path else "its values"
+
+    def extract(self, key: str, name: str) -> list[dict[str, Any]]:
+        """Returns the rows. The IDs of a map become their primary key `key`."""
+        if isinstance(self.rows, list):
+            return [row for row in self.rows if row is not None]
+        if any(str(row.get(key, row_id)) != row_id for row_id, row in self.rows.items()):
+            raise UnfitArchive(
+                f"{name} holds one object with rows under their IDs, but the rows have another {key!r} of their own.",
+                "Name a field for the IDs with --pkey.",
+            )
+        return [{key: row_id, **row} for row_id, row in self.rows.items()]
+
+
+def rows_at(document: dict[str, Any], path: str, key: str, name: str) -> list[dict[str, Any]]:
+    """Returns the rows that --rows-in names: fields joined by dots, or "." for the object's own values."""
+    value: Any = document
+    rest = "" if path == "." else path
+    while rest and isinstance(value, dict):
+        fields = [field for field in value if f"{rest}.".startswith(f"{field}.")]  # a name may contain dots
+        field = max(fields, key=len, default=None)
+        if field is None:
+            break
+        value, rest = value[field], rest[len(field) + 1 :]
+    if rest or not (_is_list_of_rows(value, may_be_empty=True) or _is_map_of_rows(value)):
+        possible = _possible_collection(document)
+        raise UnfitArchive(
+            f"{name} has no list of objects at {path!r}.", f"Try {possible.option}." if possible else _ONE_ROW_HINT
+        )
+    return _Collection((path,), value).extract(key, name)
 
 
 def unwrap_rows(
@@ -50,52 +71,70 @@ def unwrap_rows(
 ) -> list[dict[str, Any]] | None:
     """Returns the rows in the only object of the file `name`, or None if the object is itself the row.
 
-    `key` is the table's primary key. Raises UnfitArchive.
+    `key` is the table's primary key. Raises UnfitArchive if it may be either.
     """
+    _reject_pandas_table(document, name)
     if key in document:
         return None
     if document.get("type") == "FeatureCollection" and _is_list_of_rows(document.get("features"), may_be_empty=True):
         note(f"{name} is a GeoJSON FeatureCollection: each feature is imported as a row.")
-        return [feature for feature in document["features"] if feature is not None]
-    found = _evident_collections(document)
+        return _Collection(("features",), document["features"]).extract(key, name)
+    found = _sole_collections(document)
     if not found:
         if (possible := _possible_collection(document)) is not None:
             note(
                 f"{name} holds one object, which is imported as one row. If the rows are in {possible.location}, "
-                f"write them out first: {possible.command(key, name)}"
+                f"use {possible.option}."
             )
         return None
-    first, as_row = found[0], f"If the object is meant as one row, give it a field {key!r}."
+    first = found[0]
     if len(found) > 1:
         fields = ", ".join(repr(".".join(collection.path)) for collection in found[:10])
         raise UnfitArchive(
             f"{name} holds one object with several collections of rows: {fields}.",
-            f"Import each into a table of its own: {first.command(key, name)}. {as_row}",
+            f"Import each into a table of its own, with {first.option} for the first. {_ONE_ROW_HINT}",
         )
-    if isinstance(first.rows, list):
-        note(f"{name} holds one object, and the rows are in {first.location}: each is imported as a row.")
-        return [row for row in first.rows if row is not None]
-    if any(str(row.get(key, row_id)) != row_id for row_id, row in first.rows.items()):
+    if isinstance(first.rows, dict) and not _are_generated_ids(first.rows):
         raise UnfitArchive(
-            f"{name} holds one object with rows under their IDs, but the rows have another {key!r} of their own.",
-            f"Name a field for the IDs with --pkey, or drop them: {first.command(key, name)}",
+            f"{name} holds one object, in which {next(iter(first.rows))!r} may be the ID of a row or a field's name.",
+            f"If it is an ID, use {first.option}. {_ONE_ROW_HINT}",
         )
-    note(f"{name} holds one object, and the rows are in {first.location}: each is imported with its ID as {key!r}.")
-    return [{key: row_id, **row} for row_id, row in first.rows.items()]
+    rows = first.extract(key, name)
+    how = "as a row" if isinstance(first.rows, list) else f"with its ID as {key!r}"
+    note(f"{name} holds one object, and the rows are in {first.location}: each is imported {how}.")
+    return rows
 
 
-def _evident_collections(document: dict[str, Any], path: tuple[str, ...] = ()) -> list[_Collection]:
-    if _is_map_of_rows(document) and all(map(_GENERATED_ID.fullmatch, document)):
+def _sole_collections(document: dict[str, Any], path: tuple[str, ...] = ()) -> list[_Collection]:
+    """Returns the collections in an object that holds no other data, or else nothing."""
+    if _is_map_of_rows(document) and all(
+        _PUSH_ID_OR_UUID.fullmatch(id) or _POSSIBLE_ID.fullmatch(id) for id in document
+    ):
         return [_Collection(path, document)]
     if len(path) >= _MAX_DEPTH:
         return []
     lists = [_Collection((*path, field), value) for field, value in document.items() if _is_list_of_rows(value)]
-    if len(lists) == 1 and any(value == len(lists[0].rows) and value is not True for value in document.values()):
-        return lists  # another field holds the row count
-    nested = [_evident_collections(value, (*path, field)) for field, value in document.items() if type(value) is dict]
-    if len(lists) + sum(map(bool, nested)) < len(document):
+    nested = [_sole_collections(value, (*path, field)) for field, value in document.items() if type(value) is dict]
+    redundant = [
+        field for field, value in document.items() if len(lists) == 1 and _is_redundant(field, value, lists[0])
+    ]
+    if len(lists) + sum(map(bool, nested)) + len(redundant) < len(document):
         return []
     return lists + [collection for found in nested for collection in found]
+
+
+def _is_redundant(field: str, value: Any, collection: _Collection) -> bool:
+    """Whether a field only says that the list is complete, as PowerShell and paged responses do."""
+    if field in ("count", "Count"):
+        return type(value) is int and value == len(collection.rows)
+    return field in ("next", "previous") and value is None
+
+
+def _are_generated_ids(ids: Collection[str]) -> bool:
+    """Numbers may be years, and a long word may be a name in camel case. Generated IDs have one length."""
+    if all(map(_PUSH_ID_OR_UUID.fullmatch, ids)):
+        return True
+    return len(ids) > 2 and len(set(map(len, ids))) == 1 and not any(map(str.isdigit, ids))
 
 
 def _possible_collection(document: dict[str, Any]) -> _Collection | None:
@@ -130,16 +169,14 @@ def _is_map_of_rows(value: Any) -> bool:
     return isinstance(value, dict) and bool(value) and all(isinstance(row, dict) for row in value.values())
 
 
-def reject_pandas_table(rows: list[bytes], name: str) -> None:
-    """Raises UnfitArchive if `rows`, the first rows of the file `name`, are a whole pandas table in one object.
+def _reject_pandas_table(document: dict[str, Any], name: str) -> None:
+    """Raises UnfitArchive if the only object of the file `name` is a whole pandas table.
 
     `DataFrame.to_json` writes that by default. Only pandas' own layouts are rejected.
     """
-    if len(rows) != 1:
-        return
-    document = decode_row(rows[0])
-    parts = set(document)
-    if parts == {"columns", "index", "data"} or (parts == {"schema", "data"} and "pandas_version" in rows[0].decode()):
+    parts, schema = set(document), document.get("schema")
+    has_schema = parts == {"schema", "data"} and isinstance(schema, dict) and "pandas_version" in schema
+    if parts == {"columns", "index", "data"} or has_schema:
         raise UnfitArchive(f"{name} holds a pandas table as one object, not rows.", _RECORDS_HINT)
     if not document or not all(isinstance(value, dict) and value for value in document.values()):
         return

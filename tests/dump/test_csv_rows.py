@@ -117,10 +117,13 @@ def test_spreadsheet_output() -> None:
 @pytest.mark.parametrize(
     ("data", "reason"),
     [
-        (
-            b"id,name,\n1,Ann,5\n",
-            "no name for column 3, which holds '5' in line 2. Name all columns: --custom-header id,",
-        ),
+        (b"Ann,,\nBob,Rome,5\n", "no name for column 2: ['Ann', '', '']. If the line holds names, give all of them"),
+        (b"2024/03/01,Bakery,-4.20\n2024/03/02,Rent,-750.00\n", "--no-header"),
+        (b"Bakery,-4.20\nRent,750\n", "--no-header"),
+        (b"Bakery,-4.20\n", "--no-header"),
+        (b"01-Mar-2024,Bakery\n02-Apr-2024,Rent\n", "--no-header"),
+        (b"ORD-1,Ann\nORD-2,Bob\n", "--no-header"),
+        (b"Ann,Bonn\nBob,Bonn\n", "--no-header"),
         (b"1,Ann\n2,Bob\n", "holds values, not names of columns: ['1', 'Ann']. Name the columns: --no-header"),
         (b"1,1\n2,2\n", "holds values, not names of columns"),
         (b"ann@example.org\nbob@example.org\n", "holds values, not names of columns"),
@@ -165,7 +168,7 @@ def test_column_name_containing_another_delimiter() -> None:
         (b"a\n1\na\n", None, [{"a": "1"}, {"a": "a"}]),
         (b'#TYPE System.IO.FileInfo\r\n"a"\r\n"1"\r\n', None, [{"a": "1"}]),
         (b"sep=;\r\na;b\r\n1;2\r\n", ";", [{"a": "1", "b": "2"}]),
-        (b'a,b\n1,"Big" Joe\n2,12" pipe\n', None, [{"a": "1", "b": "Big Joe"}, {"a": "2", "b": '12" pipe'}]),
+        (b'a,b\n1,"Big" Joe\n2,12" pipe\n', None, [{"a": "1", "b": '"Big" Joe'}, {"a": "2", "b": '12" pipe'}]),
         (b'id, name , city\n1, Ann,"Bonn, Rhein"\n2, Bob, " x"\n', None, SPACED),
         (b"id ,name \n1, Ann\n", None, [{"id": "1", "name": " Ann"}]),
         (b"full name\nAnn Smith\n", None, [{"full name": "Ann Smith"}]),
@@ -189,8 +192,19 @@ def test_column_name_containing_another_delimiter() -> None:
         (b"a b\n x\n", " ", [{"b": "x"}]),
         (b"a, b,c\n1, 2,3\n", None, [{"a": "1", "b": " 2", "c": "3"}]),
         (b"a\n 1\n", None, [{"a": " 1"}]),
-        (b'a, b\n1, "Big" Joe\n2, x\n', None, [{"a": "1", "b": "Big Joe"}, {"a": "2", "b": "x"}]),
-        (b'a\n"x" y\n"x" z\n', None, [{"a": "x y"}, {"a": "x z"}]),
+        (b'a, b\n1, "Big" Joe\n2, x\n', None, [{"a": "1", "b": '"Big" Joe'}, {"a": "2", "b": "x"}]),
+        (b'a\n"x" y\n"x" z\n', None, [{"a": '"x" y'}, {"a": '"x" z'}]),
+        (b'a,b\n"1,2" ,"Big" Joe\n', None, [{"a": "1,2", "b": '"Big" Joe'}]),
+        (b"id;name;\n1;Ann;5\n", None, [{"id": "1", "name": "Ann", "column_3": "5"}]),
+        (b"Bank\n\nday,,text\n1.2.2024,S,x\n", None, [{"day": "1.2.2024", "column_2": "S", "text": "x"}]),
+        (b"a,,column_2\n1,2,3\n", None, [{"a": "1", "column_2_": "2", "column_2": "3"}]),
+        (b"col1,col2\nval1,val2\n", None, [{"col1": "val1", "col2": "val2"}]),
+        (b'a\tb\n"x"\t"y" z\n', None, [{"a": '"x"', "b": '"y" z'}]),
+        (b'a\tb\n12"\tx\n"y"\tz\n', "\t", [{"a": '12"', "b": "x"}, {"a": '"y"', "b": "z"}]),
+        (b'a\tb\n"x"\t"""y"" z"\n', None, [{"a": "x", "b": '"y" z'}]),
+        (b'"a"\t"b"\n"x"\t1\n', None, [{"a": "x", "b": "1"}]),
+        (b'a\tb\r\n"x, y"\t1\r\n', None, [{"a": "x, y", "b": "1"}]),
+        (b'a\tb\n"x\ny"\t1\n', None, [{"a": "x\ny", "b": "1"}]),
     ],
 )
 def test_common_variants_are_accepted(data: bytes, delimiter: str | None, expected: list[Any], chunk: int) -> None:
@@ -201,6 +215,8 @@ def test_common_variants_are_accepted(data: bytes, delimiter: str | None, expect
 @pytest.mark.parametrize(
     ("data", "delimiter", "reason"),
     [
+        (b'a\tb\n1\t"x"\n', None, "line 2: .*--quoting none reads '\"x\"'; --quoting csv reads 'x'"),
+        (b'a\tb\n1\t"x\n2\t12"\n', "\t", "line 2: .*--quoting none"),
         (b'a,b\n1,"Ann\n2,Bob\n3,Cid\n', None, "line 2: a quote is opened and never closed"),
         (b'a,b\n1,"Ann\n2,"Bob"\n3,Cid\n', None, "line 2: a quote is opened, .* in the middle of line 3"),
         (b'sep=,\na,b\n0,0\n1,"Ann\n', None, "line 4: a quote is opened and never closed"),
@@ -222,6 +238,17 @@ def test_common_variants_are_accepted(data: bytes, delimiter: str | None, expect
 def test_ambiguous_files_are_rejected(data: bytes, delimiter: str | None, reason: str, chunk: int) -> None:
     with pytest.raises(UnfitArchive, match=reason):
         rows_of(data, chunk, delimiter=delimiter)
+
+
+@pytest.mark.parametrize(("quoting", "value"), [("none", '"x"'), ("csv", "x")])
+@pytest.mark.parametrize("delimiter", ",\t")
+def test_named_quoting_is_used(delimiter: str, quoting: str, value: str) -> None:
+    data = f'a{delimiter}b\n1{delimiter}"x"\n'.encode()
+    assert rows_of(data, delimiter=None, quoting=quoting) == [{"a": "1", "b": value}]
+
+
+def test_exported_row_that_equals_the_header_is_kept() -> None:
+    assert rows_of(b"id,to\n--,--\nid,to\n", is_exported=True) == [{"id": "--", "to": "--"}, {"id": "id", "to": "to"}]
 
 
 @pytest.mark.parametrize("data", [b"", b"a,b\n1\n", b"a,b\n1,2,3\n", b"a\n\xff\n"])
@@ -253,8 +280,6 @@ NUMBERED = (
         (b"a\n1\n2,3\n", "2 for 1 names", TITLE.format(3, 2)),
         (b"a,b,c\nx,y\n", "2 for 3 names", QUOTE_HINT),
         (b"a,b\n" + b"1," * 100 + b"1\n", "....", QUOTE_HINT),
-        (b"a,,b,\n1,,2,3\n", "column 4, which holds '3'", "Name all columns: --custom-header a,NAME2,b,NAME4."),
-        (b",a,\n1,2,\n", "column 1, which holds '1'", "Name all columns: --custom-header NAME1,a,NAME3."),
         (b"1,Ann\n2,Bob\n", "holds values", "Name the columns: --no-header --custom-header NAME1,NAME2. If"),
     ],
 )

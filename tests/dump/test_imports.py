@@ -52,7 +52,7 @@ def test_format_follows_file_name_and_options(load, name, content, flags):
     ("name", "content", "flags", "why"),
     [
         ("t.json", '{"id": {"0": 1, "1": 2}}', [], "t.json holds columns, not rows, as pandas writes them."),
-        ("t.json", '{"a": [{"n": 1}], "b": [{"n": 1}]}', ["--pkey", "n"], "give it a field 'n'"),
+        ("t.json", '{"a": [{"n": 1}], "b": [{"n": 1}]}', ["--pkey", "n"], "--format ndjson"),
         ("t.json", '[{"id": 1e400}]', [], "infinity"),
         ("t.ndjson", "", [], "The file t.ndjson is empty."),
         ("t.csv", "id;a\n1;2\n", ["--delimiter", "|"], "--delimiter ';'"),
@@ -97,15 +97,38 @@ def test_force_hint_warns_of_duplicates(load, content, is_doubled):
     ("name", "content", "notes"),
     [
         ("t.csv", "Sales, 2024\r\n\r\nid;a\r\n1;é\r\n2;x\r\n".encode("utf-16-le"), 3),
-        ("t.json", json.dumps({"people": {row["id"]: {"a": row["a"]} for row in ROWS}}), 1),
+        ("t.json", json.dumps({"people": ROWS}), 1),
         ("t.geojson", json.dumps({"type": "FeatureCollection", "name": "x", "features": ROWS}), 1),
     ],
-    ids=["csv", "firebase", "geojson"],
+    ids=["csv", "wrapped", "geojson"],
 )
 def test_detected_settings_are_used_and_reported_once(load, name, content, notes):
     server = FakeServer()
     assert len(load(server, name, content).splitlines()) == notes
     assert server.run(r.table("t").order_by("id")) == ROWS
+
+
+def test_hint_for_an_ambiguous_object_works(load):
+    server, content = FakeServer(), json.dumps({"people": {row["id"]: {"a": row["a"]} for row in ROWS}})
+    assert "--rows-in people" in load(server, "t.json", content, code=1)
+    load(server, "t.json", content, "--rows-in", "people")
+    assert server.run(r.table("t").order_by("id")) == ROWS
+
+
+@pytest.mark.parametrize(("name", "form"), [("t.jsonl", "{}\n"), ("t.json", "[{}]")])
+def test_only_record_of_a_list_of_records_is_never_unwrapped(load, name, form):
+    server, record = FakeServer(), {"count": 1, "data": [{"city": "Leeds"}]}
+    load(server, name, form.format(json.dumps(record)))
+    assert server.run(r.table("t").without("id").coerce_to("array")) == [record]
+
+
+def test_rows_written_beside_a_violation_are_counted(load):
+    server = FakeServer()
+    server.make_table("t", [{"id": 0, "email": 2}])
+    server.run(r.table("t").index_create("email", unique=True))
+    rows = [{"id": number, "email": number} for number in range(1, 10)]
+    assert "test.t (8)" in load(server, "t.json", json.dumps(rows), "--force", code=1)
+    assert server.run(r.table("t").count()) == 9
 
 
 def test_duplicate_key_suggests_another_primary_key(load):

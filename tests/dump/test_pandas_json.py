@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import json
 from typing import Any
 
 import pytest
 
-from rewinddb.dump.wrapped_rows import reject_pandas_table
+from rewinddb.dump.wrapped_rows import unwrap_rows
 from rewinddb.model.errors import UnfitArchive
 
 
@@ -23,25 +22,23 @@ from rewinddb.model.errors import UnfitArchive
 )
 def test_pandas_table_is_rejected_with_the_right_call(document: dict[str, Any]) -> None:
     with pytest.raises(UnfitArchive, match=r'orient="records"'):
-        reject_pandas_table([json.dumps(document).encode()], "t.json")
+        unwrap_rows(document, "id", "t.json", len)
 
 
 @pytest.mark.parametrize(
-    "rows",
+    "row",
     [
-        [],
-        [{}],
-        [{"id": 1, "a": {"0": 1}}],
-        [{"a": {"x": 1}, "b": {"x": 2}}],
-        [{"a": {"0": 1}, "b": {"1": 2}}],
-        [{"schema": {}, "data": []}],
-        [{"pandas_version": "1.4.0"}],
-        [{"a": {}, "b": {}}],
-        [{"a": "0", "b": "0"}],
-        [{"0": 1, "1": 2}],
-        [{"a": {"0": 1}, "b": {"0": 1, "1": 2}}],
-        [{"id": {"0": 1}}, {"id": {"0": 2}}],
+        {},
+        {"id": 1, "a": {"0": 1}},
+        {"a": {"x": 1}, "b": {"x": 2}},
+        {"a": {"0": 1}, "b": {"1": 2}},
+        {"schema": {}, "data": []},
+        {"pandas_version": "1.4.0"},
+        {"a": {}, "b": {}},
+        {"a": "0", "b": "0"},
+        {"0": 1, "1": 2},
+        {"a": {"0": 1}, "b": {"0": 1, "1": 2}},
     ],
 )
-def test_ordinary_rows_are_accepted(rows: list[dict[str, Any]]) -> None:
-    reject_pandas_table([json.dumps(row).encode() for row in rows], "t.json")
+def test_ordinary_row_is_accepted(row: dict[str, Any]) -> None:
+    assert unwrap_rows(row, "id", "t.json", len) is None

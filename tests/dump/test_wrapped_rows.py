@@ -2,7 +2,7 @@
 
 import pytest
 
-from rewinddb.dump.wrapped_rows import unwrap_rows
+from rewinddb.dump.wrapped_rows import rows_at, unwrap_rows
 from rewinddb.model.errors import UnfitArchive
 
 ROWS = [{"id": 1}, {"id": 2}]
@@ -36,8 +36,10 @@ def test_container_is_unwrapped_with_a_note(document, rows):
 @pytest.mark.parametrize(
     ("document", "command"),
     [
-        ({"all posts": ROWS, "authors": ROWS[:1]}, """jq -c '.["all posts"][]' t.json"""),
-        ({"people": PUSHED, "posts": PUSHED}, """jq -c '.people | to_entries[] | {"id": .key} + .value' t.json"""),
+        ({"all posts": ROWS, "authors": ROWS[:1]}, "--rows-in 'all posts'"),
+        ({"people": PUSHED, "posts": PUSHED}, "--rows-in people"),
+        ({"2023": {"sales": 1}, "2024": {"sales": 2}}, "--rows-in ."),
+        ({"shippingAddressLine1": {"city": "Bonn"}}, "--format ndjson"),
         ({key: {"id": 5} for key in PUSHED}, "--pkey"),
     ],
 )
@@ -54,6 +56,8 @@ def test_ambiguous_container_is_refused(document, command):
         ({"id": 1, "data": ROWS}, False),
         ({"is_paid": True, "items": ROWS[:1]}, False),
         ({"tags": ["a", "b"], "count": 2}, False),
+        ({"user": "kim", "logins": 1, "addresses": ROWS[:1]}, False),
+        ({"user": "kim", "count": 2, "addresses": ROWS}, True),
         ({"data": []}, False),
         ({"data": [{"id": 1}, 2]}, False),
         ({"customer": "Ann", "items": ROWS}, True),
@@ -64,3 +68,17 @@ def test_ambiguous_container_is_refused(document, command):
 def test_other_object_stays_one_row_with_a_note_if_it_may_hold_rows(document, has_note):
     found, notes = unwrap(document)
     assert (found, bool(notes)) == (None, has_note)
+
+
+@pytest.mark.parametrize(
+    ("document", "path", "rows"),
+    [({"total": 9, "a.b": {"c": ROWS}}, "a.b.c", ROWS), (PUSHED, ".", WITH_IDS), ({"data": []}, "data", [])],
+)
+def test_named_collection_is_extracted(document, path, rows):
+    assert rows_at(document, path, "id", "t.json") == rows
+
+
+@pytest.mark.parametrize("path", ["total", "dat", "data.rows", "."])
+def test_path_without_rows_is_refused(path):
+    with pytest.raises(UnfitArchive, match="Try --rows-in data"):
+        rows_at({"total": 9, "data": ROWS}, path, "id", "t.json")

@@ -120,12 +120,11 @@ def dump_metadata(directory):
 def json_import(directory):
     from rewinddb.dump.json_splitter import json_rows
     from rewinddb.dump.projection import decode_row
-    from rewinddb.dump.wrapped_rows import reject_pandas_table, unwrap_rows
+    from rewinddb.dump.wrapped_rows import unwrap_rows
 
     def read(data):
         chunks = filter(None, halves(data))
         rows = [row for batch in json_rows(lambda size: next(chunks, b""), "t.json") for row in batch]
-        reject_pandas_table(rows, "t.json")
         if len(rows) == 1:
             unwrap_rows(decode_row(rows[0]), "key", "t.json", len)
 

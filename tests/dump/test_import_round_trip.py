@@ -1,0 +1,49 @@
+"""A file that is imported without options gives the values that were saved, or is refused."""
+
+from collections import Counter
+from random import Random
+
+import orjson
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from rewinddb.dump.driver_client import ConnectionParams
+from rewinddb.dump.imports import ImportOptions, read_rows
+from rewinddb.dump.table_files import describe_file
+from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.selection import TableName
+from tests.dump.saved_tables import saved_table
+from tests.example_counts import examples
+
+TABLES_PER_EXAMPLE = 10
+
+
+def is_imported(table, directory):
+    """Returns False if the table is refused, and fails if it is misread."""
+    path = directory / table.name
+    path.write_bytes(table.data)
+    options = ImportOptions(target=ConnectionParams(), file=path)
+    file = describe_file(path, TableName("test", "t"), None)
+    try:
+        batches = list(read_rows(options, file, None, lambda size: None, lambda note: None))
+    except UnfitArchive as refusal:
+        assert refusal.hint, table
+        return False
+    assert [orjson.loads(row) for batch in batches for row in batch] == table.rows, table
+    return True
+
+
+@settings(max_examples=examples(100))
+@given(st.integers(0, 1 << 64))
+def test_values_are_never_misread(tmp_path_factory, rng_seed):
+    rng = Random(rng_seed)
+    for _ in range(TABLES_PER_EXAMPLE):
+        is_imported(saved_table(rng), tmp_path_factory.getbasetemp())
+
+
+def test_refusals_are_rare(tmp_path):
+    rng, outcomes = Random(1), Counter()
+    for table in (saved_table(rng) for _ in range(300)):
+        outcomes[table.is_plain, is_imported(table, tmp_path)] += 1
+    assert outcomes[True, False] <= 0.02 * outcomes[True, True]
+    assert outcomes[False, True] >= 0.25 * outcomes[False, False]
