@@ -82,23 +82,30 @@ def create(name: str, expires: str | None, **flags: Any) -> None:
 
 @branch.command("run", context_settings={"allow_interspersed_args": False})
 @click.argument("command", nargs=-1, required=True, metavar="-- COMMAND [ARGS]...")
-@click.option("--allow-unused", is_flag=True, help="Succeed even if the command never connects to the branch.")
+@click.option("--require-use", is_flag=True, help="Fail if the command never connects to the branch.")
+@click.option("--allow-unused", is_flag=True, help="Do not warn if the command never connects to the branch.")
 @click.option("--keep", is_flag=True, help="Keep the branch if the command fails.")
 @click.option("--diff", "shows_diff", is_flag=True, help="At the end, show what the command changed.")
 @branch_options
 @client_options
-def run(command: tuple[str, ...], allow_unused: bool, keep: bool, shows_diff: bool, **flags: Any) -> None:
+def run(
+    command: tuple[str, ...], require_use: bool, allow_unused: bool, keep: bool, shows_diff: bool, **flags: Any
+) -> None:
     """Run a command, such as a test suite, against a temporary branch.
 
     The command finds the branch in its environment: RETHINKDB_HOSTNAME, RETHINKDB_DRIVER_PORT, and
-    RETHINKDB_PASSWORD if there is one. The exit code is that of the command, or 1 if the command succeeds
-    without ever connecting to the branch.
+    RETHINKDB_PASSWORD if there is one. The exit code is that of the command. With --require-use, it is 1 if the
+    command succeeds without ever connecting to the branch.
     """
     output = Output(flags, to_stderr=True)
     environment = click.get_current_context().find_root().obj
     with output.errors():
+        if require_use and allow_unused:
+            raise BadSetting("Use either --require-use or --allow-unused.")
         fields, server = pop_branch_fields(flags), pop_connection_params(flags)
-        options = RunOptions(environment, allows_unused=allow_unused, keeps_failed=keep, shows_diff=shows_diff)
+        options = RunOptions(
+            environment, allows_unused=allow_unused, requires_use=require_use, keeps_failed=keep, shows_diff=shows_diff
+        )
         code, changes = run_in_branch(command, fields, server, output, options)
     if changes is not None:
         output.done(format_branch_diff(changes), changes, code)

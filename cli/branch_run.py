@@ -33,6 +33,7 @@ class RunOptions:
 
     environment: Mapping[str, str]
     allows_unused: bool = False
+    requires_use: bool = False
     keeps_failed: bool = False
     shows_diff: bool = False
 
@@ -73,10 +74,10 @@ def run_in_branch(
         if options.keeps_failed and code:
             _keep(client, branch, output)
         if options.shows_diff:
-            with _warning_after_failure(code, output):
+            with _raise_or_warn(code == 0, output):
                 changes = read_branch_diff(client, branch["name"])
-        if not options.allows_unused:
-            with _warning_after_failure(code, output):
+        if options.requires_use or not options.allows_unused:
+            with _raise_or_warn(options.requires_use and code == 0, output):
                 _check_used(client, branch["name"])
         return code, changes
 
@@ -94,12 +95,12 @@ def warn_about_branch(branch: Row, output: Output) -> None:
 
 
 @contextmanager
-def _warning_after_failure(code: int, output: Output) -> Iterator[None]:
-    """Turns ToolFailed into a warning if the command has failed anyway, so that its exit code is kept."""
+def _raise_or_warn(raises: bool, output: Output) -> Iterator[None]:
+    """Turns ToolFailed into a warning unless it `raises`, so that the command's exit code is kept."""
     try:
         yield
     except ToolFailed as error:
-        if code == 0:
+        if raises:
             raise
         output.warn(str(error))
 
@@ -129,7 +130,7 @@ def _check_used(client: AdminClient, name: str) -> None:
     if not row.get("used", True):  # a server of an earlier release does not report it
         raise ToolFailed(
             "The command never connected to the branch. If it used a database, that may have been production.",
-            "Make it read RETHINKDB_HOSTNAME and RETHINKDB_DRIVER_PORT, or pass --allow-unused.",
+            "Make it read RETHINKDB_HOSTNAME and RETHINKDB_DRIVER_PORT. If it needs no database, pass --allow-unused.",
         )
 
 

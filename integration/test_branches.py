@@ -267,11 +267,13 @@ def test_run_uses_temporary_branch(serve, tmp_path, password):
 PORT_PROBE = "import os, socket; socket.create_connection(('127.0.0.1', os.environ['RETHINKDB_DRIVER_PORT'])).close()"
 
 
-def test_run_fails_if_command_never_logs_in(serve):
+def test_run_reports_a_command_that_never_logs_in(serve):
     server = serve()
-    assert said(server, "run", "--", sys.executable, "-c", PORT_PROBE)[0] == 1
-    assert said(server, "run", "--", "sh", "-c", "exit 5")[0] == 5
-    assert said(server, "run", "--allow-unused", "--", "true")[0] == 0
+    assert said(server, "run", "--require-use", "--", sys.executable, "-c", PORT_PROBE)[0] == 1
+    assert said(server, "run", "--require-use", "--", "sh", "-c", "exit 5")[0] == 5
+    for flags, warns in (((), True), (("--allow-unused",), False)):
+        code, _, complaints = said(server, "run", *flags, "--", "true")
+        assert (code, "never connected" in complaints) == (0, warns)
     conn = server.connect()
     row = make(conn, "a")
     assert row["used"] is False
