@@ -1,5 +1,7 @@
 """Programs written for released versions import modules by their former paths."""
 
+import subprocess
+import sys
 from importlib import import_module
 from importlib.util import find_spec
 
@@ -34,6 +36,16 @@ def test_module_can_be_imported_from_its_former_package():
 def test_every_alias_leads_to_a_module_and_is_not_hidden_by_one():
     assert [current for current in aliases().values() if find_spec(current) is None] == []
     assert [former for former in aliases() if import_module(former).__spec__.name == former and is_file(former)] == []
+
+
+@pytest.mark.slow
+def test_python_m_runs_a_former_path():
+    former, current = (
+        subprocess.run([sys.executable, "-m", f"rewinddb.{name}"], capture_output=True, text=True, check=True)
+        for name in ("server.commands.compatibility", "cli.compatibility")
+    )
+    assert (former.stdout, former.stderr) == (current.stdout, "")
+    assert "get_all" in former.stdout
 
 
 def is_file(name):

@@ -10,7 +10,7 @@ from importlib import import_module
 from importlib.abc import Loader
 from importlib.machinery import ModuleSpec
 from pathlib import Path
-from types import ModuleType
+from types import CodeType, ModuleType
 
 
 @cache
@@ -40,6 +40,11 @@ class _AliasLoader(Loader):
             module = package
         self._own_spec = module.__spec__ or spec
         return module
+
+    def get_code(self, name: str) -> CodeType:
+        """Returns the program that `python -m` runs for the former path."""
+        program = f"import runpy; runpy.run_module({self._current!r}, run_name='__main__', alter_sys=True)"
+        return compile(program, f"<alias {name}>", "exec")
 
     def exec_module(self, module: ModuleType) -> None:
         module.__spec__ = self._own_spec  # the import system has replaced it with that of the alias
