@@ -16,6 +16,7 @@ if TYPE_CHECKING:  # slow imports are deferred until a schedule is evaluated
     from zoneinfo import ZoneInfo
 
 MAX_REPEAT: Final = timedelta(hours=3)  # no time zone has set its clocks back by more since 1995
+_MAX_EXCERPT: Final = 80
 
 
 def check_cron(cron: str, zone: str) -> None:
@@ -36,11 +37,18 @@ def next_due_ms(cron: str, zone: str, after_ms: int) -> int:
     try:
         due = _next_due(cron, tz, datetime.fromtimestamp(after_ms / 1000, UTC))
     except (CronSimError, StopIteration) as error:
-        raise BadSetting(
-            f"{cron!r} is not a cron expression ({str(error) or 'it is never due'}).",
-            "It has five fields: minute, hour, day of the month, month, day of the week.",
-        ) from error
+        raise _invalid(cron, str(error) or "it is never due") from error
+    except (ValueError, OverflowError) as error:  # cronsim converts digits without checking them
+        raise _invalid(cron, "a number is invalid or too long") from error
     return int(due.timestamp() * 1000)
+
+
+def _invalid(cron: str, reason: str) -> BadSetting:
+    shown = cron if len(cron) <= _MAX_EXCERPT else f"{cron[:_MAX_EXCERPT]}..."
+    return BadSetting(
+        f"{shown!r} is not a cron expression ({reason}).",
+        "It has five fields: minute, hour, day of the month, month, day of the week.",
+    )
 
 
 def _next_due(cron: str, tz: ZoneInfo, after: datetime) -> datetime:

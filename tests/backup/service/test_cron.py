@@ -117,3 +117,10 @@ def test_skipped_time_is_due_at_the_change_and_seconds_are_accepted():
         ms(f"{BACK} 00:30"),
         ms(f"{BACK} 00:30:30"),
     ]
+
+
+@pytest.mark.parametrize("field", ["9" * 5000, "*/" + "9" * 5000, "1-" + "9" * 5000, "\u00b2"], ids=range(4))
+def test_unreadable_number_is_a_bad_setting_with_a_short_message(field):
+    with pytest.raises(BadSetting, match="is not a cron expression") as refused:
+        next_due_ms(f"{field} * * * *", "UTC", 0)
+    assert len(str(refused.value)) < 300
