@@ -117,12 +117,14 @@ spec:
         resources:
           requests: {storage: 20Gi}
 ---
-# Has all changes and an image each night kept in the vault. It ends once that is arranged.
+# Adds the vault, takes the first base backup and schedules a nightly one. It does nothing if that schedule exists.
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: rewinddb-backups
+  name: rewinddb-set-up-backups
 spec:
+  # A Job's template cannot be changed, so a finished Job would make the next `kubectl apply` with a new image fail.
+  ttlSecondsAfterFinished: 0
   backoffLimit: 20
   template:
     spec:

@@ -69,6 +69,25 @@ def test_the_manifest_for_kubernetes_is_valid(version):
     assert asked == {"/health/live", "/health/ready"}
 
 
+def test_the_manifest_applies_over_earlier_ones():
+    """Kubernetes refuses a change of a Job's template, and of most fields of a StatefulSet."""
+    found = {document["kind"]: document for document in yaml.safe_load_all(KUBERNETES.read_text())}
+    assert found["Job"]["metadata"]["name"] != "rewinddb-backups", "released manifests leave this Job behind"
+    assert found["Job"]["spec"]["ttlSecondsAfterFinished"] == 0
+    servers = found["StatefulSet"]["spec"]
+    assert {name: servers[name] for name in servers.keys() - {"replicas", "template", "updateStrategy"}} == {
+        "serviceName": "rewinddb",
+        "podManagementPolicy": "Parallel",
+        "selector": {"matchLabels": {"app": "rewinddb"}},
+        "volumeClaimTemplates": [
+            {
+                "metadata": {"name": "data"},
+                "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "20Gi"}}},
+            }
+        ],
+    }
+
+
 def test_the_compose_file_is_valid():
     read = yaml.safe_load(COMPOSE.read_text())
     services = PyCompose.from_json(json.dumps(read)).service_names()
