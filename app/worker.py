@@ -87,7 +87,7 @@ NICENESS_OF: Final = {
 LAZY_IMPORTS: Final = {
     "rebuild_table": ("rewinddb.backup.service.time_travel.indexes",),
     "rebuild_all": ("rewinddb.backup.service.time_travel.indexes",),
-    "look": ("fsspec.core", "fsspec.implementations.chained", "cryptography.hazmat.primitives.poly1305"),
+    "look": ("fsspec.core", "cryptography.hazmat.primitives.poly1305"),
 }
 """Modules that jobs import on first use. The fork server imports them, so that each worker need not do so again.
 
