@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from rewinddb.dump.csv_header import DELIMITERS, format_delimiter
-from rewinddb.dump.csv_quoting import Quoting, detect_tsv_quoting
+from rewinddb.dump.csv_quoting import Quoting, csv_mode, detect_tsv_quoting
 from rewinddb.dump.csv_values import has_named_column, is_row, is_value
 from rewinddb.model.errors import UnfitArchive
 
@@ -143,8 +143,7 @@ def sample_records(
     """Returns the records that are not empty. The last one of an incomplete sample may be cut, and is left out."""
     if quoting is None and delimiter == "\t":
         quoting = detect_tsv_quoting(lines, None)
-    mode = csv.QUOTE_NONE if quoting == "none" else csv.QUOTE_MINIMAL
-    reader = csv.reader(lines, delimiter=delimiter, skipinitialspace=delimiter != " ", quoting=mode)
+    reader = csv.reader(lines, delimiter=delimiter, skipinitialspace=delimiter != " ", quoting=csv_mode(quoting))
     records, lines_before, follows_gap = [], 0, False
     try:
         for fields in reader:

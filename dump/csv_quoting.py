@@ -6,6 +6,7 @@ and scripts write each value as it is. `"Blue"` is valid in both, with different
 
 from __future__ import annotations
 
+import csv
 import re
 from collections.abc import Sequence
 from functools import cache
@@ -16,6 +17,11 @@ Quoting = Literal["csv", "none"]
 QUOTED: Final = r'"[^"]*+(?:""[^"]*+)*+"'
 _TSV_FIELD: Final = re.compile(rf'({QUOTED}|[^"\t\r\n]*+)(\t|\r\n|\r|\n|\Z)')
 _OPEN_FIELD: Final = re.compile(r'"[^"]*+(?:""[^"]*+)*+\Z')
+
+
+def csv_mode(quoting: Quoting | None) -> Literal[0, 3]:
+    """Returns the `quoting` argument of `csv.reader`."""
+    return csv.QUOTE_NONE if quoting == "none" else csv.QUOTE_MINIMAL
 
 
 def detect_tsv_quoting(lines: Sequence[str], width: int | None) -> Quoting | None:

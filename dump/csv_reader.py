@@ -13,7 +13,7 @@ import re
 from collections.abc import Callable, Generator, Iterator
 from itertools import chain, islice
 
-from rewinddb.dump.csv_quoting import QUOTED, Quoting, detect_tsv_quoting, split_loosely
+from rewinddb.dump.csv_quoting import QUOTED, Quoting, csv_mode, detect_tsv_quoting, split_loosely
 from rewinddb.model.errors import UnfitArchive
 
 MAX_LINE_CHARACTERS = 128 << 20
@@ -97,9 +97,12 @@ class CsvReader:
         if quoting is None and delimiter == "\t":
             quoting = yield from self._records_before_quote()
         self._skipped_lines, self._last = self.line, 0
-        mode = csv.QUOTE_NONE if quoting == "none" else csv.QUOTE_MINIMAL
         reader = csv.reader(
-            self._tracked_lines(), delimiter=delimiter, skipinitialspace=self._skips_spaces, quoting=mode, strict=True
+            self._tracked_lines(),
+            delimiter=delimiter,
+            skipinitialspace=self._skips_spaces,
+            quoting=csv_mode(quoting),
+            strict=True,
         )
         while True:
             try:
