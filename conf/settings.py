@@ -168,6 +168,7 @@ class Reql:
     http_private_addresses: bool = False
     http_max_bytes: int = integer(64 * MIB, 1024, 1 * GIB)
     js_enabled: bool = True
+    filter_uses_indexes: bool = True
 
 
 @dataclass(frozen=True, slots=True)

@@ -167,7 +167,7 @@ admin:
   # For a lost password: the first line of this file replaces the password of `admin` at every start.
   reset_password_file: ""
 
-# ReQL terms that access resources outside the database.
+# ReQL terms that access resources outside the database, and query planning.
 reql:
   # r.http: lets queries make the server fetch URLs. http_private_addresses also allows loopback and private networks.
   http_enabled: false
@@ -176,6 +176,8 @@ reql:
   http_max_bytes: 67_108_864
   # r.js: lets queries run JavaScript, in sandboxed processes without file or network access.
   js_enabled: true
+  # false: filter always scans the table, even if an index could find its rows (docs/filters.md).
+  filter_uses_indexes: true
 
 # Settings for all vaults. The vaults and schedules themselves are rows of system tables (docs/backup.md).
 backup:

@@ -13,7 +13,7 @@ Messages are MessagePack arrays; the follower assigns each query its `number`:
                          [MORE, number]              fetch the next batch of an open stream
                          [STOP, number]              cancel the query
                          [OPEN, 0, numbers]          all open queries; no query has number 0, so older leaders ignore it
-    leader ─► follower   [ANSWER, number, kind, items, notes, profile, is open]
+    leader ─► follower   [ANSWER, number, kind, items, notes, profile, is open, rows read, index]
                          [ERROR, number, class, message, path]
 """
 
@@ -63,6 +63,7 @@ log = logging.getLogger("rewinddb.proxy")
 START, MORE, STOP, ANSWER, ERROR, OPEN = range(6)
 RETURNS_EMPTY: Final = 1
 NOREPLY: Final = 2
+REPORTS_READS: Final = 4  # requests the last two items of ANSWER, which older followers do not accept
 
 QUERY_ID_NAMESPACE: Final = UUID("0d9b0b60-6a0e-4a3f-8a8e-2f9f6c0f5f5c")  # namespace of the ids of forwarded queries
 
@@ -177,7 +178,7 @@ class Forwarder:
                 raise NotLeader("the login has to be confirmed first")
         self._last_number += 1
         query = _ForwardedQuery(self, leader, self._last_number, context)
-        flags = RETURNS_EMPTY * context.returns_empty_batches | NOREPLY * context.noreply
+        flags = RETURNS_EMPTY * context.returns_empty_batches | NOREPLY * context.noreply | REPORTS_READS
         host, port = context.address
         return query.exchange((START, query.number, context.user, host, port, flags, body, *checked))
 
@@ -313,7 +314,9 @@ class Forwarder:
             accepts_deferred=True,
             login=login,
         )
-        text = _ServedQuery(self, member, number, body, context).start(number, body, context)
+        query = _ServedQuery(self, member, number, body, context)
+        query.reports_reads = bool(flags & REPORTS_READS)
+        text = query.start(number, body, context)
         if text is not None:
             self.answer(member, (ANSWER, number, ATOM, [text], [], None, False))
 
@@ -345,11 +348,14 @@ class _ForwardedQuery:
             raise
         finally:
             self._done = None
-        kind, items, notes, profile, self._is_open = answer
+        kind, items, notes, profile, self._is_open, *reads = answer
         if not self._is_open:
             self._forget()
         cursor: Cursor | None = self if self._is_open else None
-        return Response(kind, items, notes, profile, cursor)
+        response = Response(kind, items, notes, profile, cursor)
+        if reads:
+            response.rows_read, response.index_used = reads
+        return response
 
     def next_batch(self) -> Response:
         """Fetches the next batch from the leader."""
@@ -391,6 +397,8 @@ class _ForwardedQuery:
 
 class _ServedQuery(QueryEntryPoint):
     """A query that another server forwarded to this one. It acts as its own `QueryEntryPoint`."""
+
+    reports_reads = False
 
     def __init__(self, forwarder: Forwarder, member: int, number: int, body: bytes, context: QueryContext) -> None:
         super().__init__(forwarder._local, forwarder._pool)
@@ -468,9 +476,10 @@ class _ServedQuery(QueryEntryPoint):
             reply: tuple[Any, ...] = (ERROR, self._number, name, message, path)
         else:
             assert answer is not None
+            reads = (answer.rows_read, answer.index_used) if self.reports_reads else ()
             answer = as_atom(answer)  # older members do not support the "array" kind
             is_open = answer.cursor is not None
-            reply = (ANSWER, self._number, answer.kind, answer.items, answer.notes, answer.profile, is_open)
+            reply = (ANSWER, self._number, answer.kind, answer.items, answer.notes, answer.profile, is_open, *reads)
         self._forwarder.answer(self._member, reply)
 
     def _end(self) -> None:

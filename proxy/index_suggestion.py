@@ -6,37 +6,57 @@ The analysis reads only the query's text, so it is safe for any user and for que
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import count
 from typing import Any, Final
 
 import msgspec
 
+from rewinddb.model.catalog import Table
+from rewinddb.reql.conditions import (
+    AllOf,
+    Comparison,
+    Condition,
+    FieldPath,
+    field_path,
+    field_subject,
+    function_condition,
+    pattern_condition,
+)
 from rewinddb.reql.ids import Term
 from rewinddb.reql.permissions import SYSTEM_DB
+from rewinddb.reql.planner import index_subject
 from rewinddb.reql.query_parser import parse_query
 
 MAX_ANALYZED_BYTES: Final = 8 << 10  # the analysis runs on the main thread, and is quadratic in the nesting depth
 DEFAULT_DB: Final = "test"
 
-_CONVERSES: Final = {Term.EQ: Term.EQ, Term.LT: Term.GT, Term.LE: Term.GE}  # for swapped operands
-_MIRRORED: Final = _CONVERSES | {converse: operator for operator, converse in _CONVERSES.items()}
-
-
-class Bound(msgspec.Struct, frozen=True):
-    """One end of a range. `value` is a raw term."""
-
-    value: Any
-    is_closed: bool
-
 
 class IndexSuggestion(msgspec.Struct, frozen=True):
-    """An index on `field`, and its use: `get_all(equals)`, or else `between(low, high)`. Values are raw terms."""
+    """An index on the field at `path`, and its use: `between` if there is a bound, or else `get_all`.
+
+    Attributes:
+        low: Whether the lower bound is "open" or "closed"; empty if there is none. Likewise `high`.
+    """
 
     db: str
     table: str
-    field: str
-    equals: Any = None
-    low: Bound | None = None
-    high: Bound | None = None
+    path: FieldPath
+    low: str = ""
+    high: str = ""
+
+    def existing_index(self, table: Table) -> str | None:
+        """The name of an index whose function selects just this field."""
+        if self.path == (table.primary_key,):
+            return table.primary_key
+        subject = field_subject(*self.path)
+        plain = (index for index in table.indexes.values() if not index.definition.get("multi"))
+        return next((index.name for index in plain if index_subject(index) == subject), None)
+
+    def unused_name(self, table: Table) -> str:
+        """A name under which the index can be created."""
+        name = "_".join(self.path)
+        names = (name if number == 1 else f"{name}_{number}" for number in count(1))
+        return next(one for one in names if one != table.primary_key and one not in table.indexes)
 
 
 def suggest_index(body: bytes) -> IndexSuggestion | None:
@@ -54,25 +74,35 @@ def suggest_index(body: bytes) -> IndexSuggestion | None:
         return None
     for term in terms:
         scanned = _scanned_table(term, default_db) if term[0] == Term.FILTER and not _options(term) else None
-        if scanned and (suggestion := _for_conditions(*scanned, list(_conditions(term[1][1])))):
+        if scanned and (suggestion := _for_conditions(*scanned, term[1][1])):
             return suggestion
     return None
 
 
-def _for_conditions(db: str, table: str, conditions: list[tuple[str, int, Any]]) -> IndexSuggestion | None:
+def _for_conditions(db: str, table: str, predicate: Any) -> IndexSuggestion | None:
     """Prefers an equality, which is usually more selective than a range."""
-    for field, operator, value in conditions:
-        if operator == Term.EQ:
-            return IndexSuggestion(db, table, field, equals=value)
-    if not conditions:
+    condition = pattern_condition(predicate) if isinstance(predicate, dict) else function_condition(predicate)
+    found = [(path, one.operator) for one in _required(condition) if (path := field_path(one.subject))]
+    for path, operator in sorted(found, key=lambda one: len(one[0])):
+        if operator in (Term.EQ, Term.CONTAINS):
+            return IndexSuggestion(db, table, path)
+    if not found:
         return None
-    first, low, high = conditions[0][0], None, None
-    for field, operator, value in conditions:
-        if field == first and operator in (Term.GT, Term.GE):
-            low = Bound(value, operator == Term.GE)
-        elif field == first:
-            high = Bound(value, operator == Term.LE)
-    return IndexSuggestion(db, table, first, low=low, high=high)
+    operators = {operator for path, operator in found if path == found[0][0]}
+    low = "open" if Term.GT in operators else "closed" if Term.GE in operators else ""
+    high = "open" if Term.LT in operators else "closed" if Term.LE in operators else ""
+    return IndexSuggestion(db, table, found[0][0], low, high)
+
+
+def _required(condition: Condition) -> list[Comparison]:
+    """The comparisons with keys that every matching row satisfies. Alternative values of a field count as one."""
+    if isinstance(condition, Comparison):
+        return [condition] if _is_key(condition.operand) else []
+    parts = list(map(_required, condition.parts))
+    if isinstance(condition, AllOf):
+        return [one for part in parts for one in part]
+    subjects = [[one.subject for one in part if one.operator in (Term.EQ, Term.CONTAINS)] for part in parts]
+    return [Comparison(one, Term.EQ, None) for one in subjects[0] if all(one in other for other in subjects)]
 
 
 def _scanned_table(raw: Any, default_db: str | None) -> tuple[str, str] | None:
@@ -89,38 +119,9 @@ def _db_name(raw: Any) -> str | None:
     return raw[1][0] if _is(raw, Term.DB) and isinstance(raw[1][0], str) else None
 
 
-def _conditions(predicate: Any) -> Iterator[tuple[str, int, Any]]:
-    """Yields (field, operator, value) for the comparisons that every matching row satisfies."""
-    if isinstance(predicate, dict):
-        yield from ((field, Term.EQ, value) for field, value in predicate.items() if _is_key(value, None))
-    elif _is(predicate, Term.FUNC):
-        parameters, body = predicate[1][0], predicate[1][1]
-        yield from _comparisons(body, parameters[1][0] if _is(parameters, Term.MAKE_ARRAY) else None)
-
-
-def _comparisons(raw: Any, row: int | None) -> Iterator[tuple[str, int, Any]]:
-    pending = [raw]
-    while pending:
-        raw = pending.pop()
-        if _is(raw, Term.AND):
-            pending += reversed(raw[1])
-        elif _is(raw, *_MIRRORED) and len(raw[1]) == 2:
-            left, right = raw[1]
-            for subject, operator, value in ((left, raw[0], right), (right, _MIRRORED[raw[0]], left)):
-                is_field = _is(subject, Term.BRACKET, Term.GET_FIELD) and isinstance(subject[1][-1], str)
-                if is_field and _is_row(subject[1][0], row) and _is_key(value, row):
-                    yield subject[1][-1], operator, value
-
-
-def _is_key(value: Any, row: int | None) -> bool:
-    """Whether a value does not depend on the row, and can be looked up: null and objects are not indexed."""
-    if value is None or (isinstance(value, dict) and value.get("$reql_type$") not in ("TIME", "BINARY")):
-        return False
-    return not any(_is_row(term, row) for term in _subterms(value))
-
-
-def _is_row(raw: Any, row: int | None) -> bool:
-    return _is(raw, Term.IMPLICIT_VAR) or (_is(raw, Term.VAR) and raw[1] == [row])
+def _is_key(operand: Any) -> bool:
+    """Whether a raw term may be looked up: null and objects are not indexed."""
+    return operand is not None and (not isinstance(operand, dict) or operand.get("$reql_type$") in ("TIME", "BINARY"))
 
 
 def _is(raw: Any, *kinds: int) -> bool:

@@ -20,6 +20,7 @@ from rewinddb.reql.ids import Term
 from rewinddb.reql.permissions import SYSTEM_DB
 from rewinddb.reql.query_parser import parse_query
 from rewinddb.reql.query_text import query_text, redact
+from rewinddb.reql.responses import Response
 
 log = logging.getLogger("rewinddb.queries")
 
@@ -77,10 +78,15 @@ class QueryLog:
         """Describes a query together with its user and address."""
         return f"{self.text(body)} (user {json.dumps(user)} from {address[0]}:{address[1]})"
 
-    def slow(self, user: str, address: tuple[str, int], body: bytes, seconds: float) -> None:
+    def slow(
+        self, user: str, address: tuple[str, int], body: bytes, seconds: float, response: Response | None = None
+    ) -> None:
         """Logs a query that took `seconds` to finish or to return its first batch."""
         name = self.name(user, address, body)
-        log.warning("slow query, %.3f s: %s%s", seconds, name, self._index_advice(body, name))
+        rows, index = (0, "") if response is None else (response.rows_read, response.index_used)
+        reads = f"; read {rows:,} row{'s' * (rows != 1)}" if rows or index else ""
+        ending = f" with index {json.dumps(index)}" if index else self._index_advice(body, name)
+        log.warning("slow query, %.3f s: %s%s%s", seconds, name, reads, ending)
 
     def _index_advice(self, body: bytes, logged: str) -> str:
         """The end of a slow query's line. It names a field only if `logged` does, since a key may be data."""
@@ -88,16 +94,20 @@ class QueryLog:
             found = suggest_index(body)
         except (ReqlError, LookupError, TypeError):
             return ""
-        if found is None or self._catalog is None or found.field not in logged:
+        if found is None or self._catalog is None or not all(name in logged for name in found.path):
             return ""
         database = self._catalog.databases.get(found.db)
         table = None if database is None else database.tables.get(found.table)
         if table is None:
             return ""
         source = f"r.db({json.dumps(found.db)}).table({json.dumps(found.table)})"
-        has_index = found.field == table.primary_key or found.field in table.indexes
-        create = "" if has_index else f"run {source}.index_create({json.dumps(found.field)}) and "
-        return f"; to avoid the table scan, {create}use {source}.{_lookup_text(found)}"
+        index, create = found.existing_index(table), ""
+        if index is None:
+            index = found.unused_name(table)
+            function = "" if (index,) == found.path else ", r.row" + "".join(f"[{_string(one)}]" for one in found.path)
+            name = _string(index)
+            create = f"run {source}.index_create({name}{function}) and {source}.index_wait({name}), and "
+        return f"; to avoid the table scan, {create}use {source}.{_lookup_text(found, index)}"
 
     def text(self, body: bytes) -> str:
         """Formats a query as one line of ReQL. `body` is the JSON text of [1, term, optargs]."""
@@ -112,17 +122,22 @@ class QueryLog:
         return text if len(text) <= MAX_CHARACTERS else text[:MAX_CHARACTERS] + "..."
 
 
-def _lookup_text(found: IndexSuggestion) -> str:
+def _lookup_text(found: IndexSuggestion, index: str) -> str:
     """The term that uses a suggested index, with its values redacted."""
-    index, low, high = f"index={json.dumps(found.field)}", found.low, found.high
-    if low is None and high is None:
-        return f"get_all(..., {index})"
-    arguments = ["..." if low else "r.minval", "..." if high else "r.maxval", index]
-    if low and not low.is_closed:
+    option = f"index={_string(index)}"
+    if not found.low and not found.high:
+        return f"get_all(..., {option})"
+    arguments = ["..." if found.low else "r.minval", "..." if found.high else "r.maxval", option]
+    if found.low == "open":
         arguments.append('left_bound="open"')
-    if high and high.is_closed:
+    if found.high == "closed":
         arguments.append('right_bound="closed"')
     return f"between({', '.join(arguments)})"
+
+
+def _string(text: str) -> str:
+    """A Python literal of printable ASCII. JSON would split a character beyond 16 bits into two."""
+    return json.dumps(text) if text.isascii() else ascii(text)
 
 
 def _literal(value: Any) -> str:

@@ -328,22 +328,22 @@ class SessionRunner(QueryEntryPoint):
     def _evaluate(self, query: Query) -> Response | DeferredResponse:
         return self.clients.evaluator.start(query.body, self._noreply_context if query.noreply else self._context)
 
-    def _record_latency(self, query: Query) -> None:
+    def _record_latency(self, query: Query, answer: Response | None) -> None:
         """Records the time to the first response in the metrics and, if slow, in the log."""
         elapsed_s = self._pool.seconds() - query.started_s
         self.clients.latencies.observe(elapsed_s)
         if not query.is_feed:
-            self._log_if_slow(query.body, elapsed_s)
+            self._log_if_slow(query.body, elapsed_s, answer)
 
-    def _log_if_slow(self, body: bytes, seconds: float) -> None:
+    def _log_if_slow(self, body: bytes, seconds: float, answer: Response | None = None) -> None:
         if seconds >= self.clients.slow_s:
-            self.clients.query_log.slow(self.user, self.address, body, seconds)
+            self.clients.query_log.slow(self.user, self.address, body, seconds, answer)
 
     def _answered(self, query: Query, answer: Response | None, error: ReqlError | Interrupted | None) -> None:
         session = self.session
         assert session is not None
         try:
-            self._record_latency(query)
+            self._record_latency(query, answer)
             response = None
             if answer is not None and answer.kind is ATOM and not self._is_finishing:
                 response = session.answered(query, answer)

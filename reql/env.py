@@ -236,6 +236,7 @@ class World(Protocol):
     array_limit: int  # default for queries
     durability: str  # default for tables and writes
     runs_write_hooks: bool
+    plans_filters: bool  # whether `filter` may use an index
 
     def traffic(self, table_id: int) -> TableCounters:
         """Returns a table's read and write counters."""
@@ -265,6 +266,7 @@ class Env:
         "feeds",
         "fibers",
         "has_copies",
+        "index_used",
         "is_atomic",
         "javascript",
         "may_be_slow_per_row",
@@ -281,6 +283,7 @@ class Env:
         "read_prepared",
         "resolved",
         "resources",
+        "rows_read",
         "slots",
         "stored",
         "user",
@@ -301,6 +304,8 @@ class Env:
         self.read_prepared = False
         self.resolved: dict[Hashable, Any] = {}  # the tables and indexes that its names stood for when first used
         self.resources: list[Resource] | None = None  # see `own`
+        self.rows_read = 0  # from stored tables, so far
+        self.index_used = ""  # the name of the last index through which it found rows
         self.options: dict[str, Any] = {}
         self.batch_error: ReqlError | None = None  # from invalid batch options; raised when rows are read
         self.profile: Trace | None = None  # of a query that is profiled
@@ -334,6 +339,7 @@ class Env:
         response = None
         try:
             response = build(*arguments)
+            response.rows_read, response.index_used = self.rows_read, self.index_used
             return response
         finally:
             if self.resources is not None and (response is None or response.cursor is None):

@@ -28,6 +28,7 @@ class Node:
         slots: For a function, the slots of its variables.
         plan: For a term on objects, how it evaluates its other arguments.
         code: For a function body, the code that `row_code` generates after enough rows.
+        condition: For the body of a predicate, its `FunctionCondition`, once that is needed.
         run_inline: For a write, a non-blocking `run`. It returns None, with no effect, if the general path is needed
             (see `single_row_write`).
     """
@@ -35,6 +36,7 @@ class Node:
     __slots__ = (
         "arguments",
         "code",
+        "condition",
         "constant",
         "determinism",
         "is_not_generatable",
@@ -75,6 +77,7 @@ class Node:
         self.plan: Any = None
         self.rows_seen = 0
         self.code: Any = None
+        self.condition: Any = None
         self.is_not_generatable = False
         self.run_inline: Run | None = None
         self.producer: Callable[[Any], Node | None] | None = None

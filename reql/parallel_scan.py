@@ -23,8 +23,9 @@ class NotParallelizable(Exception):
 class PartDone(Exception):
     """Ends a part. `result` is the partial result, as plain data; `rest` is the unread key range."""
 
-    def __init__(self, result: Any, rest: Range | None) -> None:
+    def __init__(self, result: Any, rest: Range | None, rows_read: int) -> None:
         super().__init__()
+        self.rows_read = rows_read
         self.result = result
         self.rest = rest
 
@@ -136,5 +137,6 @@ class PartScan:
             raise NotParallelizable("the part reached a different scan")
         scan.restrict(*self._keys)
         scan.ends = self._ends
+        env.rows_read = 0  # the requester has counted what came before
         part.read(env, stream)
-        raise PartDone(part.partial_result(env), scan.rest)
+        raise PartDone(part.partial_result(env), scan.rest, env.rows_read)

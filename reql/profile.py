@@ -128,17 +128,21 @@ class TimedData(ForwardingData):
 
     def __init__(self, data: Data, trace: Trace) -> None:
         super().__init__(data)
+        self.untimed = data
         self._trace = trace
         self.get = self._timed(READ, data.get, lambda row: row is not None)
         self.get_pending = self._timed(READ, data.get_pending, lambda row: row is not None)
         self.get_many = self._timed(READ, data.get_many, _count_found)
         self.get_pending_many = self._timed(READ, data.get_pending_many, _count_found)
         self.scan_rows = self._timed(SCAN, data.scan_rows, lambda found: len(found[0]))
-        self.scan_index_chunk = self._timed(INDEX_SCAN, data.scan_index_chunk, lambda found: len(found[0]))
-        self.scan_index_rows = self._timed(INDEX_SCAN, data.scan_index_rows, lambda found: len(found[0]))
+        self.scan_index_chunk = self.timed_index_scan(data.scan_index_chunk)
+        self.scan_index_rows = self.timed_index_scan(data.scan_index_rows)
         self.hold = lambda: _HeldTimedData(data.hold(), trace)
         self.writing = self._writing
         self.write_row = _decline
+
+    def timed_index_scan(self, scan: Callable[_P, Any]) -> Callable[_P, Any]:
+        return self._timed(INDEX_SCAN, scan, lambda found: len(found[0]))
 
     def _timed(self, description: str, read: Callable[_P, _T], count: Callable[[_T], int]) -> Callable[_P, _T]:
         """`read` takes the ID of a table first, or that of an index for an index scan."""

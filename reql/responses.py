@@ -97,9 +97,11 @@ class Response:
         notes: The numbers for `n`; empty for atoms.
         profile: The JSON text for `p`.
         body: The complete response as JSON, if already known. It overrides `items`.
+        rows_read: The stored rows that the query has read up to this response.
+        index_used: The name of the last index through which it found rows; empty if there is none.
     """
 
-    __slots__ = ("body", "cursor", "items", "kind", "notes", "profile")
+    __slots__ = ("body", "cursor", "index_used", "items", "kind", "notes", "profile", "rows_read")
 
     def __init__(
         self,
@@ -116,6 +118,8 @@ class Response:
         self.profile = profile
         self.cursor = cursor
         self.body = body
+        self.rows_read = 0
+        self.index_used = ""
 
     def __repr__(self) -> str:
         return f"Answer({self.kind}, {len(self.items)} items, notes={self.notes}, open={self.cursor is not None})"

@@ -19,6 +19,8 @@ from rewinddb.reql.env import Env
 from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import Node
 from rewinddb.reql.permissions import SYSTEM_DB
+from rewinddb.reql.planned_reads import ALL_KEYS, PlannedRead
+from rewinddb.reql.planner import RowFilter, TableIndexes, plan_scan
 from rewinddb.reql.prefetch import prefetch_rows, prefetch_scan
 from rewinddb.reql.row_sources import FIRST_CHUNK, MAX_CHUNK, IteratorStream, Rows, Stream, chunked
 from rewinddb.reql.traffic import TableCounters
@@ -33,7 +35,7 @@ PREFETCHED_RANGES: Final = 8  # index ranges that one lookup loads from the disk
 class StoredTable:
     """Implements `TableSource` for a table in the catalog."""
 
-    __slots__ = ("db_name", "primary_key", "table", "traffic", "uuid")
+    __slots__ = ("_indexes", "db_name", "primary_key", "table", "traffic", "uuid")
 
     def __init__(self, table: CatalogTable, db_name: str, traffic: TableCounters) -> None:
         self.table = table
@@ -41,6 +43,18 @@ class StoredTable:
         self.db_name = db_name
         self.uuid = table.uuid
         self.primary_key = table.primary_key
+        self._indexes: TableIndexes | None = None
+
+    def indexes(self) -> TableIndexes:
+        """The indexes as of the first call. A query gets a new `StoredTable` after each change of the catalog."""
+        if self._indexes is None:
+            self._indexes = TableIndexes(self.table)
+        return self._indexes
+
+    def count_chunk(self, env: Env, rows: list[bytes]) -> None:
+        """Counts rows that a query has read together."""
+        self.traffic.add_chunk(rows)
+        env.rows_read += len(rows)
 
     def get(self, env: Env, key: Any) -> bytes | None:
         """The row's JSON text; raises RethinkDB's errors for data that cannot be keys."""
@@ -53,6 +67,7 @@ class StoredTable:
         if env.world.disk.is_slow:
             prefetch_rows(env, self.table, [encoded])
         self.traffic.read += 1
+        env.rows_read += 1
         row: bytes | None = env.data.get(table_id, encoded)
         return row
 
@@ -67,7 +82,7 @@ class StoredTable:
         """Reads and counts the rows of encoded keys. The read must be prepared."""
         rows: list[bytes | None] = env.data.get_many(self.table.table_id, keys)
         found = list(filter(None, rows))
-        self.traffic.add_chunk(found)
+        self.count_chunk(env, found)
         self.traffic.read += len(keys) - len(found)
         return rows
 
@@ -113,6 +128,7 @@ class StoredTable:
                 f"Index `{name}` on table `{self.db_name}.{self.table.name}` "
                 "was accessed before its construction was finished."
             )
+        env.index_used = name
         return index
 
     def ordered_index(self, env: Env, name: str) -> Index:
@@ -129,7 +145,9 @@ class StoredTable:
         """Returns the rows of a slice, in its order if it has one. Errors are deferred until the stream is read."""
         try:
             if part.index is None or part.index == self.primary_key:
-                bounds = key_range(part.low, part.high, part.low_open, part.high_open, primary=True)
+                bounds = ALL_KEYS
+                if part.bounded:
+                    bounds = key_range(part.low, part.high, part.low_open, part.high_open, primary=True)
                 scan: Stream = TableScan(self, bounds, part)
             else:
                 index = self.ordered_index(env, part.index)
@@ -236,12 +254,47 @@ class RangeScan(Stream):
 
 
 class TableScan(RangeScan):
-    """Rows in the order of their primary keys."""
+    """Rows in the order of their primary keys. With filters, it may skip rows that cannot pass (`planner`)."""
 
-    __slots__ = ()
+    __slots__ = ("_filters", "_planned")
 
     def __init__(self, source: StoredTable, bounds: Range, part: TableSlice) -> None:
         super().__init__(source, bounds, part, FIRST_CHUNK)
+
+    def restrict(self, low: bytes, high: bytes) -> None:
+        """Also discards the plan: a scan is divided into parts only if it has none."""
+        super().restrict(low, high)
+        self._filters: tuple[RowFilter, ...] = ()  # until the first read
+        self._planned: PlannedRead | None = None
+
+    def narrow(self, row_filter: RowFilter) -> None:
+        if len(self._filters) == len(self.operations):  # only filters precede it
+            self._filters += (row_filter,)
+
+    def _plan(self, env: Env) -> None:
+        filters, self._filters = self._filters, ()
+        if env.world.plans_filters and not self._done:
+            self.source.prepare_read(env)
+            bounds, planned = plan_scan(env, self.source, filters)
+            if bounds is not None:
+                self.restrict(max(self._low, bounds[0]), min(self._high, bounds[1]))
+            self._planned = planned
+
+    def _planned_texts(self, env: Env, planned: PlannedRead) -> list[bytes] | None:
+        """Ignores `ends`, since parallel scans would read all the rows that the plan skips."""
+        if self._done:
+            return None
+        self.source.prepare_read(env)
+        self._limit = limit = min(self._limit, self.chunk_size.rows, self.source.traffic.chunk_rows)
+        chunk = planned.chunk(env, (self._low, self._high), limit, self.is_reverse)
+        if chunk is None:
+            if planned.is_abandoned:
+                self._planned = None
+            return self._scan_chunk(env)
+        rows, last = chunk
+        self.source.count_chunk(env, rows)
+        self._advance(limit if last else 0, last)
+        return rows
 
     @property
     def scan_id(self) -> tuple[int, int]:
@@ -252,14 +305,19 @@ class TableScan(RangeScan):
         return key
 
     def source_texts(self, env: Env) -> list[bytes] | None:
-        if not self._may_read(env):
-            return None
+        if self._filters:
+            self._plan(env)
+        if self._planned is not None:
+            return self._planned_texts(env, self._planned)
+        return self._scan_chunk(env) if self._may_read(env) else None
+
+    def _scan_chunk(self, env: Env) -> list[bytes]:
         table_id, traffic = self.source.table.table_id, self.source.traffic
         self._limit = min(self._limit, traffic.chunk_rows)
         if env.world.disk.is_cold(table_id):
             self.prefetch(env)
         rows, last = env.data.scan_rows(table_id, self._low, self._high, self._limit, self.is_reverse)
-        traffic.add_chunk(rows)
+        self.source.count_chunk(env, rows)
         self._advance(len(rows), last)
         return rows
 
@@ -290,6 +348,7 @@ class IndexScan(RangeScan):
             self.index.index_id, self._low, self._high, self._limit, self.is_reverse
         )
         self.source.traffic.read += len(keys)
+        env.rows_read += len(keys)
         self._advance(len(keys), index_keys[-1] if index_keys else b"")
         return index_keys, keys
 
@@ -307,7 +366,7 @@ class IndexScan(RangeScan):
         rows, count, last = env.data.scan_index_rows(
             self.index.index_id, self.source.table.table_id, self._low, self._high, self._limit, self.is_reverse
         )
-        traffic.add_chunk(rows)
+        self.source.count_chunk(env, rows)
         self._advance(count, last)
         return rows
 
@@ -432,7 +491,7 @@ class IndexLookup(Stream):
                 self._limit = min(limit * 4, MAX_CHUNK)
             if len(rows) >= target_rows:
                 break
-        source.traffic.add_chunk(rows)
+        source.count_chunk(env, rows)
         return rows
 
     def _prefetch(self, env: Env, target_rows: int, max_rows: int) -> int:
@@ -453,6 +512,7 @@ class IndexLookup(Stream):
         self.source.prefetch(env, self.index.index_id, (self._low, self._high), MAX_CHUNK)
         entries, _ = env.data.scan_index_chunk(self.index.index_id, self._low, self._high, MAX_CHUNK)
         self.source.traffic.read += len(entries)
+        env.rows_read += len(entries)
         self._low = entries[-1] + b"\x00" if len(entries) == MAX_CHUNK else b""
         return len(entries)
 

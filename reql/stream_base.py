@@ -122,6 +122,9 @@ class Stream(Value):
     def expect(self, rows: int) -> None:
         """Hints that at most this many rows will be read, so that the source need not read ahead."""
 
+    def narrow(self, row_filter: Any) -> None:
+        """Hints that only the rows which pass a `planner.RowFilter` matter, so that the source may skip others."""
+
     def set_chunk_size(self, chunk_size: ChunkSize) -> None:
         """Limits the chunk size of this stream and of its input streams."""
         self.chunk_size = chunk_size

@@ -89,6 +89,7 @@ class OfflineWorld:
     feeds = http = javascript = threads = None
     disk = NO_DISK
     runs_write_hooks = False
+    plans_filters = True
     server_name = lineage = ""
     array_limit = 100_000
     durability = "soft"

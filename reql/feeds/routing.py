@@ -20,12 +20,14 @@ from typing import Any, Final, NamedTuple
 from rewinddb.model.index_function import IndexFunction
 from rewinddb.model.key_splits import Range
 from rewinddb.model.keys import after_prefix, index_key_bytes
-from rewinddb.reql.equalities import SCALAR_TYPES, Equalities, FieldPath
+from rewinddb.reql.conditions import FieldPath
 from rewinddb.reql.feeds.channel import FeedChannel, SharedChange
 from rewinddb.reql.index_functions import row_decoder
+from rewinddb.reql.key_sets import Equalities
 
 PRIMARY_INDEX: Final = 0
 
+_SCALAR_TYPES: Final = frozenset({str, int, float, bool})
 _LOW: Final = itemgetter(0)
 _HIGH: Final = itemgetter(1)
 
@@ -58,7 +60,7 @@ def make_route(
 ) -> Route:
     """Returns the route of the rows that satisfy all equalities and have an index key in one of the ranges."""
     paths = tuple(sorted(equalities))
-    prefix = b"".join(index_key_bytes(equalities[path]) for path in paths)
+    prefix = b"".join(equalities[path] for path in paths)
     prefixed = frozenset((prefix + low, prefix + high) for low, high in ranges if low < high)
     return Route(KeySpace(paths, index_id), prefixed, compile_index)
 
@@ -184,7 +186,7 @@ class Router:
             value = row
             for name in path:
                 value = value.get(name) if value.__class__ is dict else None
-            if value.__class__ not in SCALAR_TYPES:
+            if value.__class__ not in _SCALAR_TYPES:
                 return None
             prefix += index_key_bytes(value)
         return prefix

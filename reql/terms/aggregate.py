@@ -126,15 +126,15 @@ def count(env: Env, value: Any, *conditions: Any) -> Any:
     condition = conditions[0]
     if isinstance(condition, Func):
         predicate = Predicate(condition)
-        keep, reads = predicate.keep, predicate.reads()
-    else:
-        reads = None
-        datum = convert_argument(as_datum, env, condition, 1)
+        stream = as_stream(env, value)
+        stream.narrow(predicate)
+        return run_terminal(env, stream, CountMatching(predicate.keep, predicate.reads()))
+    datum = convert_argument(as_datum, env, condition, 1)
 
-        def keep(rows: Rows) -> Rows:
-            return [row for row in rows if order.equal(row, datum)]
+    def keep(rows: Rows) -> Rows:
+        return [row for row in rows if order.equal(row, datum)]
 
-    return run_terminal(env, as_stream(env, value), CountMatching(keep, reads))
+    return run_terminal(env, as_stream(env, value), CountMatching(keep, None))
 
 
 def _count_all(env: Env, value: Any) -> Any:

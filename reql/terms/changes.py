@@ -15,7 +15,6 @@ from rewinddb.model.key_splits import Range
 from rewinddb.model.keys import bound_key, key_range, prefix_range, primary_key_bytes
 from rewinddb.model.users import HISTORY
 from rewinddb.reql.env import Env
-from rewinddb.reql.equalities import Equalities
 from rewinddb.reql.feeds.channel import Subscription
 from rewinddb.reql.feeds.hub import Selector
 from rewinddb.reql.feeds.limit import MAX_STEPS, LimitFeed, SliceOrder
@@ -26,6 +25,7 @@ from rewinddb.reql.feeds.streams import FeedOptions, FeedStream, PolledFeed, app
 from rewinddb.reql.geo.lookups import IntersectingRows
 from rewinddb.reql.ids import Term
 from rewinddb.reql.index_functions import index_function
+from rewinddb.reql.key_sets import Equalities
 from rewinddb.reql.prefetch import prefetch_rows
 from rewinddb.reql.registry import CONSTANT_NOW, NEVER, SINGLE_SERVER, fail, term
 from rewinddb.reql.responses import ATOM_FEED, SEQUENCE_FEED

@@ -6,18 +6,24 @@ A row that raises a non-existence error does not match, unless the filter's `def
 from __future__ import annotations
 
 from collections.abc import Callable
+from operator import attrgetter
 from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.errors import Path, ReqlEmptyUserError, ReqlError, ReqlNonExistenceError
 from rewinddb.model.index_function import Fields
-from rewinddb.reql.equalities import Equalities, function_equalities, pattern_equalities
+from rewinddb.reql.conditions import pattern_condition
+from rewinddb.reql.key_sets import KeySets, key_sets
 from rewinddb.reql.partial_decoding import fields_read
+from rewinddb.reql.planner import TableIndexes
+from rewinddb.reql.predicate_keys import FunctionCondition
 from rewinddb.reql.row_code import USE_FALLBACK
 from rewinddb.reql.values import DATUM_TYPES, Func, NativeFunc, yielding_rows
 
 Default = Callable[[], bool]
+
+_subject_and_operand: Final = attrgetter("subject", "operand")
 
 
 class Predicate:
@@ -89,11 +95,29 @@ class Predicate:
             return read | body.keys() if body.__class__ is dict else None
         return read
 
-    def equalities(self) -> Equalities:
-        """Returns field values that every matching row has."""
+    def mentions(self, known: TableIndexes) -> bool:
+        """See `planner.RowFilter`."""
+        if self._pattern is not None:
+            return not known.fields.isdisjoint(self._pattern)
+        condition = self._function_condition()
+        return condition is not None and condition.mentions(known.subjects)
+
+    def key_sets(self) -> KeySets:
+        """Returns the keys that the fields of every matching row have."""
         if self._default is not None:
-            return {}  # a row that lacks the field may match
-        return pattern_equalities(self._pattern) if self.func.matches_object else function_equalities(self.func)
+            return {}  # a row that lacks a field may match
+        if self._pattern is not None:
+            return key_sets(pattern_condition(self._pattern), _subject_and_operand)
+        condition = self._function_condition()
+        return {} if condition is None else condition.key_sets(self.func.env)
+
+    def _function_condition(self) -> FunctionCondition | None:
+        body = self.func.compiled_body
+        if body is None:
+            return None
+        condition: FunctionCondition = body.condition or FunctionCondition(self.func.raw, body)
+        body.condition = condition
+        return condition
 
     def holds(self, row: Any) -> bool:
         """Whether it holds for one row."""

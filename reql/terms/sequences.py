@@ -12,8 +12,8 @@ from rewinddb.model.index_function import Fields
 from rewinddb.reql.chunk_size import ChunkSize
 from rewinddb.reql.compiler import Compiler
 from rewinddb.reql.env import Env
-from rewinddb.reql.equalities import Equalities
 from rewinddb.reql.ids import Term
+from rewinddb.reql.key_sets import Equalities, scalar_fields
 from rewinddb.reql.literals import is_func
 from rewinddb.reql.nodes import Node, combined_determinism, convert_at_path, convert_value, producer_path
 from rewinddb.reql.partial_decoding import fields_read
@@ -233,7 +233,7 @@ class Filter(Operation):
 
     def equalities(self) -> Equalities:
         """Returns field values that every row that passes has."""
-        return self._predicate.equalities()
+        return scalar_fields(self._predicate.key_sets())
 
 
 @special(
@@ -312,6 +312,7 @@ def _filter(env: Env, value: Any, condition: Any, nodes: Sequence[Node], path: P
     predicate = Predicate(func, decide, default is not None and default.constant is True)
     try:
         stream = as_stream(env, value)
+        stream.narrow(predicate)
         return preserve_selection(value, stream.add(Filter(predicate, path, default_func)), env)
     except ReqlError as error:
         if error.path is None:

@@ -40,6 +40,7 @@ class ConfirmedData(ReadOnlyData):
     def __init__(self, rows: LiveRows, reads: FollowerReads, fibers: FiberWaiter) -> None:
         super().__init__(rows)
         self.catalog = rows.catalog
+        self.view = rows.view
         self._rows = rows
         self._reads = reads
         self._fibers = fibers

@@ -61,7 +61,12 @@ def query_log_of(settings: Settings, catalog: Catalog) -> QueryLog:
 
 
 def defaults_of(settings: Settings) -> QueryDefaults:
-    return QueryDefaults(settings.limits.array_limit, settings.writes.durability, settings.writes.hooks)
+    return QueryDefaults(
+        settings.limits.array_limit,
+        settings.writes.durability,
+        settings.writes.hooks,
+        settings.reql.filter_uses_indexes,
+    )
 
 
 class DriverService:

@@ -94,3 +94,4 @@ class ScanPartResult(msgspec.Struct, frozen=True, array_like=True):
 
     state: bytes | None
     rest: Range | None
+    rows_read: int = 0

@@ -255,6 +255,7 @@ class ParallelScan:
         else:
             del self._in_flight[peer]
             self._is_abandoned |= result.state is None or len(result.state) > MAX_PART_RESULT_BYTES
+            self._env.rows_read += result.rows_read
             if result.state is not None:
                 self._store_result(keys, msgspec.msgpack.decode(result.state), result.rest)
             self._assign_ranges()

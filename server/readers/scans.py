@@ -106,7 +106,7 @@ class ScanningEvaluator(ReqlEvaluator):
         try:
             self.run(part.body, QueryContext(part.user, ("", 0), 0, fibers), scan)
         except PartDone as done:
-            return ScanPartResult(msgspec.msgpack.encode(done.result), done.rest)
+            return ScanPartResult(msgspec.msgpack.encode(done.result), done.rest, done.rows_read)
         except (NotParallelizable, ReqlError):
             pass  # the requester reruns the range and raises the error, if it gets that far
         return ScanPartResult(None, None)

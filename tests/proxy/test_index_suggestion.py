@@ -1,13 +1,16 @@
 """Index suggestions for table scans, and their line in the slow-query log."""
 
+import re
+
 import pytest
 from rethinkdb import r
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
-from rewinddb.proxy.index_suggestion import Bound, IndexSuggestion, suggest_index
+from rewinddb.proxy.index_suggestion import IndexSuggestion, suggest_index
 from rewinddb.proxy.query_log import QueryLog
 from tests.proxy.test_query_log import body_of
+from tests.reql.conftest import SmallWorld
 
 T = r.table("t")
 
@@ -15,15 +18,18 @@ T = r.table("t")
 @pytest.mark.parametrize(
     ("query", "expected"),
     [
-        (T.filter({"a": {"b": 1}, "c": False}).count(), {"field": "c", "equals": False}),
-        (T.order_by("x").filter(r.row["a"] == 1), {"field": "a", "equals": 1}),
-        (T.filter(lambda x: (x["a"] > 1) & (x["b"] == "s")), {"field": "b", "equals": "s"}),
+        (T.filter({"a": {"b": 1}, "c": False}).count(), {"path": ("c",)}),
+        (T.filter({"a": {"b": 1}}), {"path": ("a", "b")}),
+        (T.order_by("x").filter(r.row["a"] == 1), {"path": ("a",)}),
+        (T.filter(lambda x: (x["a"] > 1) & (x["b"] == "s")), {"path": ("b",)}),
+        (T.filter(lambda x: (x["a"] == 1) | r.expr([2, 3]).contains(x["a"])), {"path": ("a",)}),
+        (T.filter(r.row["a"].during(r.now() - 1, r.now())), {"path": ("a",), "low": "closed", "high": "open"}),
         (
             T.filter(lambda x: r.lt(1, x["a"]) & (x["b"] < 9) & (x["a"] <= 5)),
-            {"field": "a", "low": Bound(1, False), "high": Bound(5, True)},
+            {"path": ("a",), "low": "open", "high": "closed"},
         ),
     ],
-    ids=range(4),
+    ids=range(7),
 )
 def test_equality_and_range_scans_get_a_suggestion(query, expected):
     assert suggest_index(body_of(query, db=r.db("shop"))) == IndexSuggestion("shop", "t", **expected)
@@ -60,3 +66,39 @@ def test_slow_query_log_suggests_without_revealing_data(caplog):
     assert "index_create" not in primary and 'get_all(..., index="isbn")' in primary
     assert "index" not in hidden
     assert "hunter2" not in caplog.text and "jo@" not in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("predicate", "indexes", "creates"),
+    [
+        ({"a": 1}, {}, True),
+        ({"a": 1}, {"a": r.row["b"]}, True),
+        ({"a": 1}, {"other": r.row["a"]}, False),
+        (r.row["a"] >= 1, {"a": [r.row["a"], r.row["b"]]}, True),
+        (r.row["o"]["o"] <= 1, {"o_o": r.row["b"]}, True),
+    ],
+    ids=range(5),
+)
+def test_advice_works_when_pasted(caplog, predicate, indexes, creates):
+    world = SmallWorld()
+    world.make_table("t", [{"id": n, "a": n, "b": -n, "o": {"o": n}} for n in range(4)])
+    for name, function in indexes.items():
+        world.run(T.index_create(name, function))
+    query_log = QueryLog(shows_data=True, catalog=world.machine.catalog)
+    query_log.slow("ann", ("::1", 9), body_of(T.filter(predicate)), 1.0)
+    advice = caplog.messages[0].partition("table scan, ")[2].replace("...", "1")
+    *setup, lookup = re.split(r",? and (?:use )?", advice.removeprefix("run ").removeprefix("use "))
+    assert bool(setup) == creates
+    for text in setup:
+        world.run(eval(text))
+    assert world.run(eval(lookup)) == world.run(T.filter(predicate))
+
+
+def test_slow_query_log_names_the_index_and_the_rows_read(caplog):
+    world = SmallWorld()
+    world.make_table("t", [{"id": n, "a": n % 2, "b": n} for n in range(4)])
+    world.run(T.index_create("by_a", r.row["a"]))
+    for query in (T.filter({"a": 1}), T.filter({"b": 1})):
+        QueryLog(catalog=world.machine.catalog).slow("ann", ("::1", 9), body_of(query), 1.0, world.start(query))
+    assert caplog.messages[0].endswith('; read 2 rows with index "by_a"')
+    assert "; read 4 rows; to avoid the table scan" in caplog.messages[1]

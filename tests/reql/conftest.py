@@ -104,6 +104,7 @@ class SmallWorld:
     threads: Any = None
     disk: Any = NO_DISK
     runs_write_hooks = True
+    plans_filters = True
 
     def __init__(
         self,

@@ -49,7 +49,7 @@ def test_tasks_nest_like_terms(profile: Callable[..., list[Any]]) -> None:
 def test_shows_whether_an_index_is_used(profile: Callable[..., list[Any]]) -> None:
     *_, stream = profile(T.get_all(3, index="a"))
     assert stream[2] == [["Do range scan on secondary index.", {"table": "test.t", "index": "a", "rows": 200}, []]]
-    ((_, _, tasks),) = profile(T.filter({"a": 3}).count())
+    ((_, _, tasks),) = profile(T.filter(r.row["a"] != 3).count())
     assert tasks[-1] == ["Do range scan on primary index.", {"table": "test.t", "rows": 2000}, []]
 
 

@@ -1,0 +1,270 @@
+"""Finds the comparisons that a predicate requires of a row. The planner, feed routing and index advice all use them.
+
+The analysis reads raw terms and evaluates nothing. `key_sets` turns its result into the keys that a row may have.
+
+Invariant: every row that passes the predicate satisfies the condition. The predicate may require more.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
+from typing import Any, Final, NamedTuple
+
+from rewinddb.model import datum as d
+from rewinddb.reql.ids import Term
+from rewinddb.reql.nodes import Parameter
+
+MAX_TERMS: Final = 5000  # a larger predicate is not analyzed, since the analysis does not yield
+MAX_DEPTH: Final = 100
+
+Subject = tuple[Any, ...]
+"""An expression of the row in a normal form: ROW, or (term, *arguments), whose arguments are subjects or `Literal`s.
+
+Two expressions with equal subjects have the same value for every row.
+"""
+
+ROW: Final[Subject] = ()
+
+FieldPath = tuple[str, ...]
+"""The names that lead to a field, through nested objects."""
+
+_SUBJECT_TERMS: Final = frozenset(
+    {
+        Term.BRACKET, Term.GET_FIELD, Term.NTH, Term.DEFAULT, Term.MAKE_ARRAY, Term.DOWNCASE, Term.UPCASE, Term.ADD,
+        Term.SUB, Term.MUL, Term.DIV, Term.MOD, Term.DATE, Term.YEAR, Term.MONTH, Term.DAY,
+    }
+)  # fmt: skip
+"""These have no loop, so the step limit of index functions cannot leave a row out of an index."""
+
+_CONVERSES: Final = {Term.EQ: Term.EQ, Term.LT: Term.GT, Term.LE: Term.GE, Term.GT: Term.LT, Term.GE: Term.LE}
+_PSEUDO_FIELDS: Final = ("epoch_time", "timezone", "coordinates", "crs")
+_GEOMETRY_TYPES: Final = ("Point", "LineString", "Polygon", "MultiPoint", "MultiLineString", "MultiPolygon")
+_SCALARS: Final = (str, int, float, bool, type(None))
+
+
+class Literal(NamedTuple):
+    """A scalar in a subject. Its type is part of it, since Python equates `true` with 1."""
+
+    kind: type
+    value: Any
+
+
+class Comparison(NamedTuple):
+    """`subject operator operand`, where the operand is a raw term that does not depend on the row.
+
+    The operator CONTAINS means that the operand is an array that contains the subject.
+
+    Attributes:
+        may_be_equal: A run option may close this open bound.
+    """
+
+    subject: Subject
+    operator: int
+    operand: Any
+    may_be_equal: bool = False
+
+
+class AllOf(NamedTuple):
+    parts: tuple[Condition, ...]
+
+
+class AnyOf(NamedTuple):
+    parts: tuple[Condition, ...]
+
+
+Condition = Comparison | AllOf | AnyOf
+
+UNKNOWN: Final = AllOf(())
+"""Holds for every row."""
+
+
+def field_subject(*path: str) -> Subject:
+    subject = ROW
+    for name in path:
+        subject = (Term.BRACKET, subject, Literal(str, name))
+    return subject
+
+
+def field_path(subject: Subject) -> FieldPath | None:
+    """Returns the path of a subject that is a field of the row, else None."""
+    path: list[str] = []
+    while subject:
+        if len(subject) != 3 or subject[0] != Term.BRACKET or subject[2].__class__ is not Literal:
+            return None
+        if subject[2].kind is not str:
+            return None
+        path.append(subject[2].value)
+        subject = subject[1]
+    return tuple(reversed(path)) or None
+
+
+def element_of(subject: Subject) -> Subject:
+    """The subject that stands for some element of an array."""
+    return (Term.CONTAINS, subject)
+
+
+def bind(subject: Any, parameters: Sequence[Any]) -> Any:
+    """Replaces the parameters in a subject with the literals of one query."""
+    if subject.__class__ is Parameter:
+        value = parameters[subject[1]]
+        return Literal(value.__class__, value if value.__class__ in _SCALARS else object())
+    return tuple(bind(part, parameters) for part in subject) if subject.__class__ is tuple else subject
+
+
+def has_parameters(subject: Any) -> bool:
+    return subject.__class__ is Parameter or (subject.__class__ is tuple and any(map(has_parameters, subject)))
+
+
+def comparisons(condition: Condition) -> Iterator[Comparison]:
+    """Yields all comparisons in a condition, whether they are required or alternatives."""
+    if isinstance(condition, Comparison):
+        yield condition
+    else:
+        for part in condition.parts:
+            yield from comparisons(part)
+
+
+def pattern_condition(pattern: Any, subject: Subject = ROW) -> Condition:
+    """The condition of an object that rows must match. Its operands are the object's own values."""
+    if pattern.__class__ is not dict or d.PTYPE_KEY in pattern:
+        return Comparison(subject, Term.EQ, pattern) if subject else UNKNOWN
+    parts = [
+        pattern_condition(value, (Term.BRACKET, subject, Literal(str, name)))
+        for name, value in pattern.items()  # a nested object matches every object that has these fields
+        if not subject or not _may_be_of_pseudo_type(name, value)
+    ]
+    return parts[0] if len(parts) == 1 else AllOf(tuple(parts))
+
+
+def _may_be_of_pseudo_type(name: str, value: Any) -> bool:
+    """A pattern can match the fields of a time or geometry, but no function can select them."""
+    return name in _PSEUDO_FIELDS or (name == "type" and value in _GEOMETRY_TYPES)
+
+
+def function_condition(raw: Any) -> Condition:
+    """The condition of a raw function of one row."""
+    function = _Function.of(raw)
+    return UNKNOWN if function is None else function.condition(function.body)
+
+
+def function_subject(raw: Any) -> Subject | None:
+    """The subject that a raw function of one row returns, such as that of an index. None if it has no normal form."""
+    function = _Function.of(raw)
+    return None if function is None else function.subject(function.body)
+
+
+class _Function:
+    """A raw function of one row."""
+
+    def __init__(self, variable: int, body: Any) -> None:
+        self.body = body
+        self._variable = variable
+        self._dependent: set[int] = set()  # the `id` of each part of the body that mentions the row
+        self._terms_left = MAX_TERMS
+
+    @classmethod
+    def of(cls, raw: Any) -> _Function | None:
+        arguments = _arguments(raw, Term.FUNC)
+        variables = _arguments(arguments[0], Term.MAKE_ARRAY) if len(arguments) == 2 else []
+        if len(variables) != 1 or variables[0].__class__ not in (int, float):
+            return None
+        function = cls(int(variables[0]), arguments[1])
+        function._mark_dependent(function.body, 0)
+        return function if function._terms_left >= 0 else None
+
+    def _mark_dependent(self, raw: Any, depth: int) -> bool:
+        if raw.__class__ in _SCALARS or raw.__class__ is Parameter:
+            return False
+        self._terms_left -= 1 if depth < MAX_DEPTH else MAX_TERMS
+        parts: list[Any] = []
+        if raw.__class__ is dict:
+            is_dependent, parts = False, [*raw.values()]
+        elif raw.__class__ is not list or not raw or self._terms_left < 0:
+            is_dependent = True
+        elif raw[0] in (Term.VAR, Term.IMPLICIT_VAR):
+            is_dependent = _variable_of(raw) in (None, self._variable)
+        else:
+            is_dependent = False
+            for part in raw[1:] if raw[0] != Term.DATUM else ():  # the arguments and the optargs
+                parts += part if part.__class__ is list else [part]
+        for part in parts:
+            is_dependent |= self._mark_dependent(part, depth + 1)
+        if is_dependent:
+            self._dependent.add(id(raw))
+        return is_dependent
+
+    def condition(self, raw: Any) -> Condition:
+        if parts := _arguments(raw, Term.AND):
+            return AllOf(tuple(map(self.condition, parts)))
+        if parts := _arguments(raw, Term.OR):
+            return AnyOf(tuple(map(self.condition, parts)))
+        found: list[Condition] = []
+        for operator, converse in _CONVERSES.items():
+            for left, right in pairwise(_arguments(raw, operator)):
+                found += self._compare(left, operator, right) + self._compare(right, converse, left)
+        if sequence_and_values := _arguments(raw, Term.CONTAINS):
+            sequence, *values = sequence_and_values
+            for value in values:
+                found += self._compare(value, Term.CONTAINS, sequence)
+                found += [
+                    one._replace(subject=element_of(one.subject)) for one in self._compare(sequence, Term.EQ, value)
+                ]
+        found += self._during(raw)
+        return found[0] if len(found) == 1 else AllOf(tuple(found))
+
+    def _during(self, raw: Any) -> list[Comparison]:
+        arguments = _arguments(raw[:2], Term.DURING) if raw.__class__ is list else []
+        if len(arguments) != 3:
+            return []
+        time, start, end = arguments
+        options = raw[2] if len(raw) > 2 and raw[2].__class__ is dict else {}
+        after = Term.GT if options.get("left_bound") == "open" else Term.GE
+        before = Term.LT if options.get("right_bound", "open") == "open" else Term.LE
+        ends = [one._replace(may_be_equal="right_bound" not in options) for one in self._compare(time, before, end)]
+        return self._compare(time, after, start) + ends
+
+    def _compare(self, raw_subject: Any, operator: int, operand: Any) -> list[Comparison]:
+        subject = None if id(operand) in self._dependent else self.subject(raw_subject)
+        return [Comparison(subject, operator, operand)] if subject else []
+
+    def subject(self, raw: Any) -> Subject | None:
+        if id(raw) not in self._dependent or raw.__class__ is not list or not raw:
+            return None
+        binds_implicit_row = self._variable >= 0  # the server's own functions have negative variables
+        if _variable_of(raw) == self._variable or (raw[0] == Term.IMPLICIT_VAR and binds_implicit_row):
+            return ROW
+        term = raw[0]
+        if term.__class__ is not int or term not in _SUBJECT_TERMS:
+            return None
+        parts = [self._subject_argument(argument) for argument in _arguments(raw, term)]
+        if not parts or any(part is None for part in parts):
+            return None
+        if term == Term.GET_FIELD and parts[-1].__class__ is Literal and parts[-1].kind is str:
+            term = Term.BRACKET
+        return (term, *parts)
+
+    def _subject_argument(self, raw: Any) -> Any:
+        if raw.__class__ is Parameter:
+            return raw
+        raw = _unwrapped(raw)
+        return Literal(raw.__class__, raw) if raw.__class__ in _SCALARS else self.subject(raw)
+
+
+def _unwrapped(raw: Any) -> Any:
+    """Returns a scalar that is written as a DATUM term, as in functions that come from RethinkDB."""
+    is_wrapped = raw.__class__ is list and len(raw) == 2 and raw[0] == Term.DATUM and raw[1].__class__ in _SCALARS
+    return raw[1] if is_wrapped else raw
+
+
+def _variable_of(raw: Any) -> int | None:
+    names = list(map(_unwrapped, _arguments(raw, Term.VAR)))
+    return int(names[0]) if len(names) == 1 and names[0].__class__ in (int, float) else None
+
+
+def _arguments(raw: Any, term: int) -> list[Any]:
+    """Returns the arguments of a raw term of this type that has neither optargs nor `r.args`, else []."""
+    if raw.__class__ is not list or len(raw) < 2 or raw[0] != term or any(raw[2:]) or raw[1].__class__ is not list:
+        return []
+    arguments: list[Any] = raw[1]
+    return [] if any(one.__class__ is list and one[:1] == [Term.ARGS] for one in arguments) else arguments
