@@ -70,6 +70,7 @@ from rewinddb.server.cluster.shared_status import SharedStatus
 from rewinddb.server.context import ServerContext
 from rewinddb.server.data.attempt import AtomicLimits
 from rewinddb.server.data.commit import refuse_row_effects
+from rewinddb.server.data.constraint_audit import ConstraintAudit
 from rewinddb.server.data.disk_reads import DiskReads, PrefetchingMachine
 from rewinddb.server.data.disk_space import DiskSpaceMonitor
 from rewinddb.server.data.dropped_space import DroppedSpaceCollector
@@ -81,7 +82,7 @@ from rewinddb.server.data.views import Views, views_table
 from rewinddb.server.data.world import ServerWorld
 from rewinddb.server.external.javascript import JavascriptEngines
 from rewinddb.server.host.data_directory import DataDirectory
-from rewinddb.server.host.log_time import LogTime
+from rewinddb.server.host.log_time import CLOCK_FILE, LogTime
 from rewinddb.server.host.loop_timers import LoopTimers
 from rewinddb.server.host.periodic_tasks import PeriodicTasks
 from rewinddb.server.host.ports import reachable_addresses
@@ -173,7 +174,7 @@ class Assembly:
         )
         kept = CheckpointDirectory(directory)
         self.store = open_log(directory, self.machine, settings.log.segment_bytes, loop, kept)
-        self.log_time = LogTime(directory.path / "clock.json", self.store)
+        self.log_time = LogTime(directory.path / CLOCK_FILE, self.store)
         self.checkpoints = create_checkpoint_manager(
             settings.checkpoints,
             data=directory,
@@ -471,6 +472,8 @@ class Assembly:
 
         self.jobs_table = self._add_monitoring(context)
         context.issues.add(paused_issues)
+        self._audit = ConstraintAudit(self.replica, self.fibers, lambda: self.node.core.raft_term)
+        context.issues.add(self._audit.issues)
         context.issues.add(self._feature_gate.issues)
         self._tick_alerts = start_alerting(context)
 
@@ -540,6 +543,7 @@ class Assembly:
             self.replica.transactions.tick,
             self.replica.unique_builds.tick,
             self._expiry.tick,
+            *([] if self.inherited.is_branch else [self._audit.tick]),
             *([] if self.readers is None else [self.readers.tick]),
         ).calls(self.reactor)
 

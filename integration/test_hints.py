@@ -1,10 +1,15 @@
-"""Whatever a command prints for the user to run works when it is pasted."""
+"""Whatever a command prints for the user to run works when it is pasted, and a mistyped name is an error."""
+
+import json
+import shlex
 
 import pytest
 from rethinkdb import r
 from rethinkdb.errors import ReqlOpFailedError
 
 from integration.backup_kit import SYSTEM, moment
+from integration.cli import run_cli
+from integration.test_constraints import cli, newest_query  # noqa: F401 - a fixture
 
 T = r.table("hinted")
 ROW = {"id": 1, "s": "Aé'\"\\😀\n", "n": 2.5, "tags": ["x", "y"], "at": r.epoch_time(1 << 33), "p": r.point(1, 2)}
@@ -37,8 +42,8 @@ def dropped_indexes(conn, since):
     return [one for write in writes for one in write["changes"] if (one["change"], one["what"]) == ("dropped", "index")]
 
 
-def check_index_hints(conn, paste):
-    """`paste` runs the hints of the given changes."""
+def check_index_hints(conn, run_hints):
+    """`run_hints` runs the hints of the given changes."""
     r.table_create("hinted").run(conn)
     T.insert(ROW).run(conn)
     for name, (function, options) in INDEXES.items():
@@ -46,7 +51,7 @@ def check_index_hints(conn, paste):
     T.config().update({"expiry": {"index": "at"}}).run(conn)
     before, since = index_state(conn), moment(conn)
     T.index_list().for_each(lambda name: T.index_drop(name)).run(conn)
-    paste(dropped_indexes(conn, since))
+    run_hints(dropped_indexes(conn, since))
     assert index_state(conn) == before
 
 
@@ -62,3 +67,50 @@ def test_index_that_cannot_be_created_again_has_no_hint(conn):
         T.index_create("n", unique=True).run(conn)
     r.expr([T.index_create("old"), T.index_create("new"), T.index_rename("new", "old", overwrite=True)]).run(conn)
     assert [one["bring_back"] for one in dropped_indexes(conn, since)] == [None, None]
+
+
+def paste(output, marker):
+    """Runs the command that follows `marker` in a line of the output."""
+    [line] = [line for line in output.splitlines() if marker in line]
+    program, *words = shlex.split(line.partition(marker)[2])
+    assert program == "rewinddb"
+    return run_cli(*words)
+
+
+def test_printed_commands_reach_the_same_server(conn, cli):  # noqa: F811
+    r.expr([r.table_create("hinted"), T.insert({"id": 1, "n": 1}), T.update({"n": 2})]).run(conn)
+    paste(cli("undo", newest_query(conn)).stdout, "To reverse this:")
+    since = moment(conn)
+    r.table_drop("hinted").run(conn)
+    paste(cli("writes", "test.hinted", "--since", since).stdout, "restore with:")
+    assert T.get(1)["n"].run(conn) == 2
+
+
+def test_undo_names_the_counters_and_the_rest_of_the_query_that_it_leaves(conn, cli):  # noqa: F811
+    r.expr([r.table_create("hinted"), T.insert([{"id": 1, "n": 10}, {"id": 2, "n": 10}])]).run(conn)
+    T.update({"n": r.row["n"] - 3}).run(conn)
+    whole = newest_query(conn)
+    [line] = json.loads(cli("writes", "test.hinted", "--key", "2", "--json", "--limit", "1").stdout)["writes"]
+    assert f"only a part of query {whole}." in cli("undo", line["query"], "--dry-run").stderr
+    T.get(1).update({"n": r.row["n"] + 3}).run(conn)
+    result = cli("undo", whole)
+    assert "only a part" not in result.stderr
+    assert "1 row not reverted in `n`" in result.stdout and "`--delta n`" in result.stdout
+    assert "not reverted" not in cli("undo", whole, "--delta", "n").stdout
+    assert T.order_by("id")["n"].run(conn) == [13, 10]
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "writes test.typo",
+        "writes typo",
+        "writes test.hinted test.typo",
+        "writes --by typo",
+        "undrop test.typo --list",
+        "undo --by typo --since -1h",
+    ],
+)
+def test_name_that_does_not_exist_is_an_error(conn, cli, words):  # noqa: F811
+    r.table_create("hinted").run(conn)
+    assert "typo" in cli(*words.split(), expect=1).stderr

@@ -1,10 +1,26 @@
 """Every way to copy a table keeps its whole definition, says what it lifts, and is predicted by its dry run."""
 
+import subprocess
+import sys
+
 import pytest
 from rethinkdb import r
 
-from integration.backup_kit import moment
-from integration.test_constraints import PAUSED, RUNNING, T, cli, constraints, create  # noqa: F401 - a fixture
+from integration import DEADLINE_S
+from integration.backup_kit import SYSTEM, done, job, moment, until
+from integration.test_constraints import PAUSED, RUNNING, T, cli, constraints, create, newest_query  # noqa: F401
+from rewinddb.app.server_process import COMMAND
+
+IGNORING_SERVER = """
+from rewinddb.server.data import constraint_audit, unique
+constraint_audit.ConstraintAudit.tick = unique.UniqueIndexes.guard = lambda *arguments: None
+from rewinddb.cli.main import main
+main()"""
+
+
+def issues(conn):
+    kinds = r.expr(["constraint_lost", "unique_violated"])
+    return list(SYSTEM.table("current_issues").filter(lambda issue: kinds.contains(issue["type"]))["info"].run(conn))
 
 
 def rows(conn, table=T):
@@ -81,3 +97,74 @@ def test_forced_load_keeps_the_indexes_that_constraints_depend_on(conn, cli, tmp
     assert "unique constraint on `u`" in warnings
     assert "row expiry by `at`" in warnings
     assert constraints(conn) == RUNNING
+
+
+def test_restore_and_its_dry_run_report_the_rows_and_constraints_that_are_lost(conn, cli):  # noqa: F811
+    r.table_create("t").run(conn)
+    r.expr([T.index_create("u"), T.index_create("at"), T.insert([{"id": 1}, {"id": 2}])]).run(conn)
+    restore = ("restore", "--to", moment(conn), "-i", "test.t", "--replace")
+    r.expr([T.config().update(RUNNING), T.get(1).delete(), T.insert([{"id": 3}, {"id": 4}])]).run(conn)
+    preview = cli(*restore, "--dry-run")
+    assert "1 row would be inserted, 0 changed, 2 deleted" in preview.stdout
+    for result in (preview, cli(*restore)):
+        assert "test.t loses the unique constraint on `u` and the row expiry by `at`" in result.stderr
+    assert (constraints(conn), issues(conn)) == ({}, [])
+
+
+def test_dry_run_of_keys_fails_like_the_restore(conn, cli):  # noqa: F811
+    r.expr([r.table_create("t"), r.table_create("other", primary_key="name"), T.insert({"id": 1})]).run(conn)
+    for name in ("missing", "other"):
+        restore = ("restore", "--to", "latest", "-i", "test.t", "--key", "1", "--as", f"test.t=test.{name}")
+        assert cli(*restore, "--dry-run", expect=1).stderr == cli(*restore, expect=1).stderr
+
+
+def test_undo_beyond_the_atomic_limits_agrees_with_its_dry_run(conn):
+    create(conn)
+    T.insert(r.range(170).map(lambda at: {"id": at, "u": at, "text": "x" * 100_000, "n": 1})).run(conn)
+    T.update({"n": 0}).run(conn)
+    queries = [newest_query(conn)]
+    for is_dry_run in (True, False):
+        assert "atomic_bytes" in job(conn, "undos", queries=queries, atomic=True, dry_run=is_dry_run)[1]
+    for is_dry_run in (True, False):
+        assert done(conn, "undos", queries=queries, dry_run=is_dry_run)["changed"] == 170
+    assert T.sum("n").run(conn) == 170
+
+
+def test_constraints_that_rethinkdb_restore_loses_are_an_issue(conn, cli, server, tmp_path):  # noqa: F811
+    create(conn)
+    cli("dump", "-e", "test.t", "-f", tmp_path / "dump.tar.gz")
+    command = [sys.executable, "-m", "rethinkdb._restore", tmp_path / "dump.tar.gz", "-c", f"127.0.0.1:{server.port}"]
+    subprocess.run([*command, "--force"], check=True, capture_output=True, timeout=DEADLINE_S)
+    assert issues(conn) == [{"table": "test.t", "unique_indexes": ["u"], "expiry": "at"}]
+    T.config().update({"durability": "soft", "unique_indexes": ["u"]}).run(conn)
+    assert issues(conn) == [{"table": "test.t", "unique_indexes": [], "expiry": "at"}]
+    T.config().update({"lost_constraints": None}).run(conn)
+    assert issues(conn) == []
+
+
+def test_constraints_that_a_user_lifts_are_no_issue(conn):
+    create(conn)
+    r.expr([T.index_drop("u"), T.index_create("u"), T.config().update({"expiry": None})]).run(conn)
+    assert issues(conn) == []
+    T.config().update(RUNNING).run(conn)
+    T.config().update({"unique_indexes": []}).run(conn)
+    assert issues(conn) == []
+    r.expr([r.table_drop("t"), r.table_create("t"), T.index_create("at")]).run(conn)
+    assert issues(conn) == []
+
+
+def test_duplicates_that_an_earlier_release_wrote_are_an_issue_until_they_are_gone(start):
+    for command, row in ((COMMAND, {"id": 1, "u": 0}), ((sys.executable, "-c", IGNORING_SERVER), {"id": 2, "u": 0})):
+        server = start(command=command)
+        with server.connect() as conn:
+            if row["id"] == 1:
+                create(conn)
+            assert T.insert(row).run(conn)["inserted"] == 1
+        server.stop()
+    with start().connect() as conn:
+        assert until(lambda: issues(conn)) == [{"table": "test.t", "index": "u"}]
+        target = moment(conn)
+        T.get(2).delete().run(conn)
+        until(lambda: not issues(conn))
+        done(conn, "restores", table="test.t", to=target, replace=True)
+        assert until(lambda: issues(conn)) == [{"table": "test.t", "index": "u"}]

@@ -27,7 +27,7 @@ from rewinddb.reql.historical_permissions import with_permission_effects
 from rewinddb.reql.responses import DoneCallback
 from rewinddb.server.data.attempt import DEFAULT_LIMITS, AtomicLimits
 from rewinddb.server.data.catalog_lock import CatalogLock
-from rewinddb.server.data.commit import CommitGate, refuse_row_effects
+from rewinddb.server.data.commit import CommitGate, PreviewBatch, refuse_row_effects
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows, ReplicatedLog, RetainedEntries, SnapshotRows
 from rewinddb.server.data.transactions import Transactions, attempt_seconds
 from rewinddb.server.data.unique import UniqueIndexes
@@ -216,7 +216,6 @@ class Replica:
         self.get_pending = pending.get
         self.get_pending_many = pending.get_many
         self.writing = gate.writing
-        self.previewing = gate.previewing
         self.write_row = gate.write_row
         self._attempts = self.transactions.running
 
@@ -292,6 +291,11 @@ class Replica:
         if not self._log.can_serve:
             raise _not_leader_error()
         self._fibers.wait_for(self._log.read_index)
+
+    def previewing(self, table_id: int) -> PreviewBatch:
+        """Returns the batch of a dry run. Raises what `writing` and its commit would."""
+        self.read_only.check([(PUT_ROW, table_id)], self._fibers.current)
+        return self._gate.previewing(table_id)
 
     def run_atomically(self, execute: Callable[[Data], T], may_write: bool) -> tuple[T, Subscribe | None]:
         """See `Data.run_atomically`."""
