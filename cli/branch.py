@@ -13,7 +13,7 @@ from rewinddb.cli.admin_client import Row, system_table, times_to_iso
 from rewinddb.cli.branch_diff import format_branch_diff, read_branch_diff
 from rewinddb.cli.branch_run import RunOptions, create_branch, local_client, run_in_branch, warn_about_branch
 from rewinddb.cli.click_classes import PathArgument, SectionedGroup
-from rewinddb.cli.options import RECOVERY_TARGETS, client_options, combine, pop_connection_params
+from rewinddb.cli.options import RECOVERY_TARGETS, client_options, combine, pop_connection_params, same_server
 from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, EXIT_OK, EXIT_USAGE, Output, format_table, format_timestamp
 from rewinddb.dump.driver_client import r
 from rewinddb.model.errors import BadSetting, ToolFailed
@@ -74,7 +74,9 @@ def create(name: str, expires: str | None, **flags: Any) -> None:
         server = pop_connection_params(flags)
         with local_client(server) as client:
             if client.row("branches", name) is not None:
-                raise ToolFailed(f"The branch {name} already exists.", f"`rewinddb branch reset {name}` recreates it.")
+                raise ToolFailed(
+                    f"The branch {name} already exists.", f"`{same_server('branch', 'reset', name)}` recreates it."
+                )
             row = create_branch(client, fields)
         warn_about_branch(row, output)
         output.done(_format_ready(row, server.host), row)

@@ -17,6 +17,7 @@ from typing import Final
 
 from rewinddb.cli.admin_client import AdminClient, Row, system_table, times_to_iso
 from rewinddb.cli.branch_diff import read_branch_diff
+from rewinddb.cli.options import same_server
 from rewinddb.cli.output import Output
 from rewinddb.dump.driver_client import ConnectionParams, r
 from rewinddb.model.errors import BadSetting, ToolFailed
@@ -118,7 +119,8 @@ def _keep(client: AdminClient, branch: Row, output: Output) -> None:
     password = f", with the password {branch['password']}" if branch.get("password") else ""
     output.warn(
         f"The command failed, so the branch {name} is kept{until} on port {branch['port']}{password}. "
-        f"`rewinddb branch diff {name}` shows its changes, and `rewinddb branch drop {name}` drops it."
+        f"`{same_server('branch', 'diff', name)}` shows its changes, and "
+        f"`{same_server('branch', 'drop', name)}` drops it."
     )
 
 

@@ -30,6 +30,7 @@ from rewinddb.cli.options import (
     pop_connection_params,
     pop_load_options,
     rename_option,
+    same_server,
 )
 from rewinddb.cli.output import EXIT_OK, Output
 from rewinddb.model.errors import BadSetting
@@ -122,7 +123,7 @@ def restore(
     path = None if file == "-" else Path(file)
     with output.errors(name_options=False):
         if path is not None and path.is_dir():
-            raise BadSetting(f"{file} is a directory.", f"Load it with `rewinddb import -d {file}`.")
+            raise BadSetting(f"{file} is a directory.", f"Load it with `{same_server('import', '-d', file)}`.")
         if path is not None and not path.is_file():
             raise BadSetting(f"Archive file does not exist: {file}")
         options = RestoreOptions(

@@ -12,11 +12,8 @@ from typing import Any, Final, Literal
 import msgspec
 from msgspec.structs import replace
 
-from rewinddb.model.catalog import Catalog, Index, Table
+from rewinddb.model.catalog import Index, Table
 from rewinddb.model.effect import Effect, Kind
-from rewinddb.model.erasure import ERASURE_LIST
-from rewinddb.model.features import ERASURE, HISTORY_PERMISSION, ROW_EXPIRY, UNIQUE_INDEXES
-from rewinddb.model.users import HISTORY, USERS
 
 UNIQUE: Final = "unique_indexes"  # the name of the option, and of the field of `table_config`
 EXPIRY: Final = "expiry"  # likewise
@@ -105,12 +102,3 @@ def drop_index_effects(table: Table, index_id: int) -> list[Effect]:
     """Drops an index together with its constraints."""
     others = {one: one for one in indexes_by_id(table) if one != index_id}
     return [*constraints_of(table).moved(others).effects(table), (int(Kind.DROP_INDEX), table.table_id, index_id)]
-
-
-def features_in_use(catalog: Catalog) -> list[str]:
-    """The gated features that stored tables, erasures and users depend on."""
-    found = [constraints_of(table) for table in catalog.tables.values()]
-    uses = {UNIQUE_INDEXES: any(one.unique_indexes for one in found), ROW_EXPIRY: any(one.expiry for one in found)}
-    uses[ERASURE] = bool(catalog.documents(ERASURE_LIST.name))
-    uses[HISTORY_PERMISSION] = any(user.permissions.denies_anywhere(HISTORY) for user in USERS.all(catalog).values())
-    return [feature for feature, is_used in uses.items() if is_used]
