@@ -24,6 +24,7 @@ nav:
   - Start:
       - Installation: docs/install.md
       - Quick start: docs/quick-start.md
+      - JavaScript and TypeScript: docs/javascript.md
   - Concepts:
       - Architecture: docs/architecture.md
       - Guarantees: docs/guarantees.md

@@ -4,13 +4,17 @@ Each runs against a server, and through one to another (a real RethinkDB where R
 """
 
 import json
+import re
+import shlex
+import shutil
 import subprocess
 
 import pytest
 
-from integration import DEADLINE_S
+from integration import DEADLINE_S, ROOT
 from integration.js_kit import programs  # noqa: F401 - a fixture
 from integration.test_hints import check_index_hints
+from tests.manual.code_blocks import read_blocks
 
 
 @pytest.fixture(params=["server", "front"])
@@ -18,17 +22,34 @@ def port(request):
     return request.getfixturevalue(request.param).port
 
 
+def output_of(command, directory):
+    done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
 @pytest.mark.parametrize("program", ["official", "dash", "typescript", "orm"])
 def test_program(program, port, programs):  # noqa: F811
-    done = subprocess.run(
-        ["node", f"{program}.js", str(port)],
-        cwd=programs,
-        capture_output=True,
-        text=True,
-        timeout=DEADLINE_S,
-        check=False,
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
+    output_of(["node", f"{program}.js", str(port)], programs)
+
+
+def test_examples_of_the_manual_compile_and_print_what_their_comments_say(start, programs, tmp_path):  # noqa: F811
+    server, blocks = start(), read_blocks("docs/javascript.md")
+
+    def code_in(language):
+        code = "".join(block.code for block in blocks if block.language == language)
+        code = code.replace("'localhost', port: 28015", f"'127.0.0.1', port: {server.port}")
+        assert "28015" not in code
+        return code.replace("/var/", f"{tmp_path}/")
+
+    shutil.copy(ROOT / "deploy/rewinddb.d.ts", programs)
+    (programs / "bank.mts").write_text(code_in("typescript"))
+    (programs / "bank_official.mjs").write_text(code_in("javascript"))
+    [compiler] = re.findall(r"^npx (tsc .*)", code_in("sh"), re.MULTILINE)
+    output_of(["npx", "--no", "--", *shlex.split(compiler), "options.mts"], programs)
+    for file, language in (("bank.mjs", "typescript"), ("bank_official.mjs", "javascript")):
+        expected = re.findall(r"^console\.log\(.*; // (.*)", code_in(language), re.MULTILINE)
+        assert output_of(["node", file], programs).splitlines() == expected != []
 
 
 def test_hints_for_dropped_indexes_work_when_pasted(server, conn, programs):  # noqa: F811

@@ -1,0 +1,77 @@
+// Adds RewindDB's options and fields to the types of rethinkdb-ts. Copy it next to your sources: docs/javascript.md.
+import 'rethinkdb-ts';
+
+declare module 'rethinkdb-ts/lib/types' {
+  interface RunOptions {
+    /** Runs the query as a serializable transaction. */
+    atomic?: boolean;
+    /** Reads the data at a recovery target, such as '-10m', 'index:48210' or a time. */
+    at?: string | Date | RDatum<Date>;
+    /** Labels the query's writes in the query history. */
+    queryLabel?: string;
+    /** Reads from the snapshot with this ID in `rethinkdb.views`. */
+    view?: string;
+  }
+
+  /** `readMode: 'atomic'` means the same as `atomic: true`. */
+  type AtomicReadOptions = Omit<RunOptions, 'readMode' | 'noreply' | 'profile'> & { readMode: 'atomic' };
+
+  interface RQuery<T = any> {
+    run(options: AtomicReadOptions): Promise<T>;
+    run(connection: Connection, options: AtomicReadOptions): Promise<T>;
+  }
+
+  interface ChangesOptions {
+    /** Adds `position` to each change. */
+    includePositions?: boolean;
+    /** Starts after the change with this `position`. Implies `includePositions`. */
+    resumeAfter?: string;
+  }
+
+  interface Changes<T = any> {
+    position?: string;
+  }
+
+  interface IndexOptions {
+    /** Refuses a row whose key in this index belongs to another row. */
+    unique?: boolean;
+  }
+
+  interface IndexStatus {
+    unique?: boolean;
+  }
+
+  interface TableConfig {
+    unique_indexes?: string[];
+    /** Deletes each row when its time in the index has passed. null ends that. */
+    expiry?: { index: string; paused?: boolean } | null;
+  }
+
+  interface Grants {
+    read?: boolean | null;
+    write?: boolean | null;
+    connect?: boolean | null;
+    config?: boolean | null;
+    /** Whether the user may read earlier versions of rows. It is granted unless it is denied. */
+    history?: boolean | null;
+  }
+
+  interface GrantResult {
+    granted: number;
+    permissions_changes: Array<ValueChange<Grants>>;
+  }
+
+  interface RTable<T = any> {
+    config(): RSingleSelection<TableConfig>;
+    indexCreate(indexName: RValue<string>, options: IndexOptions): RDatum<IndexChangeResult>;
+    grant(userName: string, options: Grants): RDatum<GrantResult>;
+  }
+
+  interface RDatabase {
+    grant(userName: string, options: Grants): RDatum<GrantResult>;
+  }
+
+  interface R {
+    grant(userName: string, options: Grants): RDatum<GrantResult>;
+  }
+}
