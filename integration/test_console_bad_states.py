@@ -110,10 +110,11 @@ def test_no_leader(tmp_path, browser):
             browser.until("#main", "You can restore any point in time")
             second.kill()
             until(lambda: has_issue(conn, "cluster_unavailable"))
+        browser.until("#main", "The cluster has no leader")
         texts = visit_all_pages(browser, "no-leader")
     finally:
         cluster.close()
-    assert "The cluster has no leader" in texts["overview"]
+    assert re.search(r"may be out of date[\s\S]*P1", texts[TABLE_TABS[0]])
     assert not re.search("All good|of changes would be lost", texts["overview"])
     assert "No quorum" in texts["cluster"]
 

@@ -22,7 +22,9 @@ export function VaultCard({
   const last = (task: string): TaskJob | undefined =>
     tasks.find(one => one.task === task && one.vaults.includes(vault.name));
   const verified = last('verify');
-  const isHealthy = vault.state === 'ok';
+  const isDamaged = inventory?.damaged.length || inventory?.images.some(image => image.damage);
+  const state = vault.state === 'ok' && isDamaged ? 'damaged' : vault.state.replace('new image', 'base backup');
+  const isHealthy = state === 'ok';
   return (
     <section class="card">
       <header>
@@ -30,7 +32,7 @@ export function VaultCard({
           <i class={`dot ${isHealthy ? 'good' : 'bad'}`} />
           {vault.name}
         </h2>
-        <Pill tone={isHealthy ? 'good' : 'bad'}>{vault.state.replace('new image', 'base backup')}</Pill>
+        <Pill tone={isHealthy ? 'good' : 'bad'}>{state}</Pill>
       </header>
       <p class="muted truncate" title={vault.url}>
         {vault.url}
@@ -38,7 +40,7 @@ export function VaultCard({
       {vault.error && <p class="bad wraps">{vault.error}</p>}
       {inventory?.damaged.map(({ name, why }) => (
         <p class="bad wraps" key={name}>
-          Damaged: {name}: {why}
+          Damaged: {why}
         </p>
       ))}
       <dl class="facts" style={{ margin: '12px 0' }}>

@@ -2,7 +2,7 @@
 // In a branch, it shows the branch's name instead.
 import { formatTime } from '../format';
 import { viewAt, viewedTime, viewedMs, page, path } from '../state/route';
-import { hasHistory, span } from '../state/activity';
+import { activityError, hasHistory, span } from '../state/activity';
 import { openBranch } from '../state/branch';
 import { isAdmin } from '../state/server';
 import { Icon } from './icons';
@@ -28,7 +28,7 @@ export function TimeBar() {
       </section>
     );
   const isElsewhere = page.value === 'time' && path.value.length === 1; // the Time page has its own timeline
-  const isLoading = isAdmin.value && span.value === null; // reserve the space, to avoid a layout shift
+  const isLoading = isAdmin.value && span.value === null && !activityError.value; // reserve the space, to avoid a layout shift
   if (viewedTime.value === null && (isElsewhere || !(hasHistory.value || isLoading))) return null;
   return (
     <section class="time" aria-label="Time">

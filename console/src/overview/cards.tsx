@@ -59,9 +59,9 @@ export function Rates({
   latest: Engine | undefined;
 }) {
   const series = (name: 'read_docs_per_sec' | 'written_docs_per_sec'): number[] =>
-    latest ? [...(history?.[name] ?? []), latest[name]] : [];
+    latest ? [...(history?.[name].length ? history[name] : [latest[name]]), latest[name]] : [];
   const times = series('read_docs_per_sec').map(
-    (_, at, all) => now - (all.length - 1 - at) * (history?.interval_s ?? 0),
+    (_, at, all) => now - (all.length - 1 - at) * (history?.interval_s ?? 1),
   );
   return (
     <Chart

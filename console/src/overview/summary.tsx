@@ -5,6 +5,7 @@ import { Icon } from '../components/icons';
 import { href } from '../state/route';
 import { span } from '../state/activity';
 import { isUnavailable, issues, recoveryWindow, reportsOf, serverStatus, statusError } from '../state/server';
+import { isLeaderless } from '../state/session';
 
 /** Describes the current RPO. gapS: the archive lag in seconds. */
 const describeRpo = (gapS: number): string =>
@@ -14,6 +15,12 @@ const describeRpo = (gapS: number): string =>
 
 export function Summary() {
   const status = serverStatus.value;
+  if (isLeaderless.value)
+    return (
+      <p class="headline">
+        Writes are unavailable. <span class="muted">The state of the backups is unknown until there is a leader.</span>
+      </p>
+    );
   if (statusError.value)
     return (
       <>

@@ -9,7 +9,7 @@ import { type Term, r, system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { refreshActivity } from '../state/activity';
 import { type Vault, refresh, canReadSystem, serverStatus, statusError } from '../state/server';
-import { fetchNow, write } from '../state/session';
+import { fetchNow, isLeaderless, write } from '../state/session';
 import { Calendar, Drills, StoredBackups, VaultCard } from '../backups/cards';
 import { AddSchedule, AddVault } from '../backups/forms';
 import { Jobs, type Schedule, Schedules } from '../backups/lists';
@@ -93,6 +93,11 @@ export default function Backups() {
         )}
       </header>
       <ErrorMessage error={statusError.value ?? error} />
+      {isLeaderless.value && (
+        <p class="note" role="note">
+          The cluster has no leader. Until it has one, nothing is archived, and the state of the vaults is unknown.
+        </p>
+      )}
       {status && !vaults.length && (
         <section class="card">
           <Empty title="There is no vault yet">

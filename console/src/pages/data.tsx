@@ -8,6 +8,7 @@ import { viewedTime, path } from '../state/route';
 import { loadCatalog } from '../state/catalog';
 import { mayConfigure, mayCreateDatabases } from '../state/permissions';
 import { isAdmin } from '../state/server';
+import { isLeaderless } from '../state/session';
 import { TablePage } from './table';
 
 export default function Data() {
@@ -16,7 +17,7 @@ export default function Data() {
       const found = await loadCatalog(viewedTime.value === null, signal);
       return Promise.all(found.map(async db => ({ ...db, canConfigure: await mayConfigure(db.name, signal) })));
     },
-    [viewedTime.value, isAdmin.value],
+    [viewedTime.value, isAdmin.value, isLeaderless.value],
     viewedTime.value === null ? 20 : 0,
   );
   const known = catalog.value?.[0]?.name;
@@ -30,6 +31,11 @@ export default function Data() {
     <div class={`page full data ${table ? 'open' : ''}`}>
       <Databases catalog={catalog} canCreate={canCreate} />
       <div class="content">
+        {isLeaderless.value && (
+          <p class="note" role="note">
+            The cluster has no leader. This is this server's copy, which may be out of date.
+          </p>
+        )}
         {db && table ? (
           <TablePage
             key={`${db}.${table}`}

@@ -1,14 +1,14 @@
 import { useState } from 'preact/hooks';
 import { formatTime } from '../format';
 import { droppedTables } from '../data/undrop';
-import { Choice, Empty } from '../components/controls';
+import { Choice, Empty, ErrorMessage } from '../components/controls';
 import { EraseDialog } from '../components/erase';
 import { RestoreDialog, type RestoreRequest } from '../components/restore';
 import { iso } from '../components/strip';
 import { TimeField } from '../components/timefield';
 import { go, href, viewAt, viewedMs, path, setParams, query } from '../state/route';
 import { loadCatalog } from '../state/catalog';
-import { hasHistory, span } from '../state/activity';
+import { activityError, hasHistory, span } from '../state/activity';
 import { useQuery } from '../state/query';
 import { isAdmin } from '../state/server';
 import { Comparison } from '../time/comparison';
@@ -77,7 +77,11 @@ function Past() {
     return (
       <div class="page">
         <h1>Time</h1>
-        <p class="muted">Loading the history …</p>
+        {activityError.value ? (
+          <ErrorMessage error={activityError.value} />
+        ) : (
+          <p class="muted">Loading the history …</p>
+        )}
       </div>
     );
   if (!hasHistory.value)
@@ -109,6 +113,7 @@ function Past() {
           ]}
         />
       </header>
+      <ErrorMessage error={activityError.value} />
       <Timeline
         chosen={mode === 'one' ? at : start}
         until={mode === 'one' ? undefined : at}

@@ -19,6 +19,7 @@ export interface Span extends Range {
 const MINUTE = 60_000,
   SHORT_SPAN = 15 * MINUTE,
   STEPS = 360;
+const RETRY_MS = 15_000;
 const STORAGE_KEY = 'rewinddb.console.activity';
 const YEAR = 366 * 24 * 60 * MINUTE;
 
@@ -38,6 +39,8 @@ export async function activityOf(low: number, high: number, signal?: AbortSignal
 }
 
 const loaded = signal<Span | null>(null);
+/** Why the activity could not be loaded the last time. */
+export const activityError = signal<Error | undefined>(undefined);
 /** The whole recovery window. `activity` is null until it has loaded. */
 export const span = computed<Span | null>(() => {
   if (loaded.value || !isAdmin.value || !recoveryWindow.value) return loaded.value;
@@ -78,9 +81,15 @@ let timer: ReturnType<typeof setTimeout> | undefined;
 async function poll(): Promise<void> {
   clearTimeout(timer);
   if (document.hidden || !isAdmin.value || openBranch !== null) return;
-  await load().catch(() => undefined); // keep the previous activity
+  activityError.value = await load().then(
+    () => undefined,
+    (error: Error) => error,
+  ); // the previous activity stays
   clearTimeout(timer);
-  timer = setTimeout(poll, loaded.value?.activity?.is_complete === false ? 2000 : MINUTE);
+  timer = setTimeout(
+    poll,
+    loaded.value?.activity?.is_complete === false ? 2000 : activityError.value ? RETRY_MS : MINUTE,
+  );
 }
 
 const ARCHIVE_DELAY_MS = 2500; // the time after which a write has normally been archived

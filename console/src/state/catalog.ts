@@ -1,6 +1,6 @@
 // The databases and tables that are visible to this user.
 import { type Term, r } from '../reql/terms';
-import { fetchViewed, fetchNow, isPermissionError } from './session';
+import { browseOptions, fetchViewed, fetchNow, isPermissionError } from './session';
 
 export interface TableName {
   name: string;
@@ -49,7 +49,7 @@ export async function loadCatalog(isNow: boolean, signal?: AbortSignal): Promise
       databases(db =>
         tables(db, table => ({ info: r.db(db).table(table).info(), rows: r.db(db).table(table).count() })),
       ),
-      {},
+      browseOptions(),
       signal,
     );
     return received.map(({ name, tables: found }) => ({

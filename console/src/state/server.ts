@@ -4,7 +4,7 @@ import { batch, computed, effect, signal, untracked } from '@preact/signals';
 import type { DrillReport, TaskJob, VaultDocument, VaultStatus } from '../reql/rows';
 import { r, system } from '../reql/terms';
 import { openBranch } from './branch';
-import { fetchNow, isPermissionError, session } from './session';
+import { fetchNow, isLeaderless, isPermissionError, session } from './session';
 
 export interface Issue {
   id: string;
@@ -101,6 +101,9 @@ effect(() => {
 });
 effect(() => {
   if (everyS.value < 8) untracked(() => void poll());
+});
+effect(() => {
+  isLeaderless.value = issues.value.some(issue => issue.type === 'cluster_unavailable');
 });
 document.addEventListener('visibilitychange', () => void poll());
 

@@ -7,6 +7,8 @@ import { viewedTime } from './route';
 
 export const session = signal<SessionState | null>(null);
 export const isReachable = signal(true);
+/** Whether the server last reported that its cluster has no leader. */
+export const isLeaderless = signal(false);
 export const connection = new Connection();
 
 const setSession = (received: SessionState): void => {
@@ -94,10 +96,13 @@ export async function write<T>(term: Term): Promise<T> {
 
 /** Runs a query at the viewed time and returns its complete result. */
 export const fetchViewed = <T>(term: Term, options: Record<string, Raw> = {}, signal?: AbortSignal): Promise<T> =>
-  fetchNow<T>(term, { ...viewOptions(), ...options }, signal);
+  fetchNow<T>(term, { ...viewOptions(), ...browseOptions(), ...options }, signal);
 
 /** The run options that make a query read at the viewed time. */
 export const viewOptions = (): Record<string, Raw> => (viewedTime.value === null ? {} : { at: viewedTime.value });
+
+/** The run options for browsing. Without a leader, only this server's own copy can be read. */
+export const browseOptions = (): Record<string, Raw> => (isLeaderless.value ? { read_mode: 'outdated' } : {});
 
 /** Whether an error is a permission error. */
 export const isPermissionError = (error: unknown): boolean => error instanceof QueryError && error.isPermissionError;

@@ -2,7 +2,7 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
 import type { QueryResponse } from '../reql/connection';
 import type { Term } from '../reql/terms';
-import { viewOptions, connection, trackError } from './session';
+import { browseOptions, viewOptions, connection, trackError } from './session';
 
 const BATCH = 200;
 
@@ -23,7 +23,7 @@ export function useStream(make: () => Term, key: string) {
   useEffect(() => {
     const mine = (open.current = { token: 0, isFetching: false });
     setState({ isLoading: true, isOver: false });
-    const options = { max_batch_rows: BATCH, first_batch_scaledown_factor: 1, ...viewOptions() };
+    const options = { max_batch_rows: BATCH, first_batch_scaledown_factor: 1, ...viewOptions(), ...browseOptions() };
     const start = async (): Promise<QueryResponse> => connection.start(make(), options); // async, so that a build error rejects
     start().then(
       response => {

@@ -14,7 +14,7 @@ import { useQuery } from '../state/query';
 import { viewedTime, setParams, query } from '../state/route';
 import type { Permissions } from '../state/permissions';
 import type { TableName } from '../state/catalog';
-import { write } from '../state/session';
+import { isLeaderless, write } from '../state/session';
 import { useStream } from '../state/stream';
 import { CellEditor } from './cell';
 import { ConditionRows } from './conditions';
@@ -89,7 +89,7 @@ export function Documents({
   };
   const { rows, isStale, error, isLoading, isOver, more, put } = useStream(
     selection,
-    JSON.stringify([db, table, filter, viewedTime.value, round]),
+    JSON.stringify([db, table, filter, viewedTime.value, isLeaderless.value, round]),
   );
   for (const row of rows.slice(0, SAMPLE)) for (const name of Object.keys(row as Row)) fields.add(name);
   const indexes = [primaryKey, ...known.indexes];

@@ -30,5 +30,5 @@ export function definitionOf({ query }: IndexStatus): string {
   const [, name, body] = /^function\((\w+)\) \{ return ([^]*); \}$/.exec(written) ?? [];
   if (name === undefined || body === undefined) return written;
   const [, field] = new RegExp(`^(?:${name}|r\\.row)(?:\\.getField)?\\("([^"]+)"\\)$`).exec(body) ?? [];
-  return field ?? (body.includes('r.row') ? body : `${name} => ${body}`);
+  return field ?? (body.includes('r.row') ? body : `${name} => ${body}`.replace(new RegExp(`\\b${name}\\b`, 'g'), 'row'));
 }
