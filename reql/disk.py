@@ -5,11 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple, Protocol
 
+from rewinddb.model.catalog import Table
 from rewinddb.model.key_splits import Range
 from rewinddb.reql.responses import DoneCallback
 
 Load = Callable[[DoneCallback], object]
 """Starts loading, and calls its argument when that has ended."""
+
+RowChange = tuple[bytes, bytes | None, bytes | None]
+"""(key, old row, new row)"""
 
 
 class ScanChunk(NamedTuple):
@@ -41,6 +45,9 @@ class Disk(Protocol):
     ) -> Load | None:
         """Later queries on the rows of a write, or on a single row, wait for this one, which `query` identifies."""
 
+    def plan_unique(self, table: Table, changes: Sequence[RowChange], query: object) -> Load | None:
+        """Plans the load of what the check of unique indexes reads. Later queries on the rows wait for this one."""
+
     def plan_scan(self, table_id: int, chunk: ScanChunk) -> Load | None: ...
     def primary_keys(self, chunk: ScanChunk) -> list[bytes]:
         """Reads the primary keys in a chunk of an index."""
@@ -61,6 +68,9 @@ class _NoDisk:
     def plan_rows(
         self, table_id: int, keys: Sequence[bytes], is_view: bool, is_write: bool, query: object = None
     ) -> None:
+        return None
+
+    def plan_unique(self, table: Table, changes: Sequence[RowChange], query: object) -> None:
         return None
 
     def plan_scan(self, table_id: int, chunk: ScanChunk) -> None:

@@ -10,8 +10,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from rewinddb.model.constraints import UNIQUE
 from rewinddb.model.errors import Overloaded
-from rewinddb.reql.disk import Load, ScanChunk
+from rewinddb.reql.disk import Load, RowChange, ScanChunk
 from rewinddb.reql.no_fibers import ATOMIC, NoFiber
 
 if TYPE_CHECKING:
@@ -34,9 +35,16 @@ def prefetch_rows(env: Env, table: Table, keys: Sequence[bytes]) -> None:
         _wait_to_read(env, table, env.world.disk.plan_rows(table.table_id, keys, is_view, is_write=False, query=env))
 
 
-def prefetch_old_rows(env: Env, table: Table, keys: Sequence[bytes]) -> None:
-    """Prefetches the rows that a write replaces, which are not read from a view unless the query is atomic."""
-    _wait(env, env.world.disk.plan_rows(table.table_id, keys, env.is_atomic, is_write=True, query=env))
+def plan_old_rows(env: Env, table: Table, keys: Sequence[bytes]) -> Load | None:
+    """Plans the load of the rows that a write replaces, which are not read from a view unless the query is atomic."""
+    return env.world.disk.plan_rows(table.table_id, keys, env.is_atomic, is_write=True, query=env)
+
+
+def plan_unique(env: Env, table: Table, changes: Sequence[RowChange]) -> Load | None:
+    """Plans the load for the check of unique indexes. An atomic query is checked later, on a view."""
+    if UNIQUE not in table.options or env.is_atomic:
+        return None
+    return env.world.disk.plan_unique(table, changes, env)
 
 
 def prefetch_scan(env: Env, table: Table, chunk: ScanChunk, with_rows: bool = False) -> None:
@@ -55,12 +63,13 @@ def _reads_live_files(env: Env) -> bool:
 
 
 def _wait_to_read(env: Env, table: Table, load: Load | None) -> None:
-    _wait(env, load)
+    wait_for_load(env, load)
     if load is not None and env.permissions is not None:  # it may have been revoked meanwhile
         env.permissions.require("read", table.database, table.uuid)
 
 
-def _wait(env: Env, load: Load | None) -> None:
+def wait_for_load(env: Env, load: Load | None) -> None:
+    """Waits for a planned load, except in a section that must not yield. Without a fiber, raises NeedsDisk."""
     if load is None or env.fibers is ATOMIC:
         return
     if isinstance(env.fibers, NoFiber):

@@ -7,10 +7,12 @@ still current when the batch is proposed. Nothing blocks before `flush`.
 from __future__ import annotations
 
 from collections.abc import Callable, Container
+from contextlib import suppress
 from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model import order
+from rewinddb.model.constraints import UNIQUE
 from rewinddb.model.datum_types import TIME
 from rewinddb.model.errors import (
     ReqlError,
@@ -20,14 +22,14 @@ from rewinddb.model.errors import (
     ReqlResourceLimitError,
     ReqlRuntimeError,
 )
-from rewinddb.model.exact_bytes import compact_copy
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.pseudo_time import make_time
 from rewinddb.reql.atomic import abort_if_atomic
 from rewinddb.reql.commit import RowBatch, TableDropped
+from rewinddb.reql.disk import RowChange
 from rewinddb.reql.env import Env
 from rewinddb.reql.no_fibers import ATOMIC
-from rewinddb.reql.prefetch import prefetch_old_rows
+from rewinddb.reql.prefetch import plan_old_rows, plan_unique, wait_for_load
 from rewinddb.reql.stored_tables import StoredTable
 from rewinddb.reql.values import Func, Table, begin_row
 
@@ -146,7 +148,7 @@ def stored_text(new: Any) -> bytes:
         raise
     if len(text) > 2 * MAX_STORED_ARRAY and _has_long_array(new):
         raise ReqlQueryLogicError(f"Array too large for disk writes (limit {MAX_STORED_ARRAY:,} elements).")
-    return compact_copy(text)
+    return text
 
 
 def is_changed(old: Any, old_text: bytes | None, new: Any, new_text: bytes | None) -> bool:
@@ -186,6 +188,7 @@ class RowWriter:
         self._stats = stats
         self._disk = env.world.disk
         self._loaded: Container[bytes] = ()  # the keys of the last `prefetch`
+        self._checked: Container[bytes] = ()  # the keys of the rows whose unique index entries were prefetched last
         self._hook = write_hook(env, source) if use_hook else None
         self._batch: RowBatch | None = None  # the open one
         self._pending: dict[bytes, bytes | None] = {}  # its rows
@@ -224,10 +227,15 @@ class RowWriter:
             else:
                 new_text = None
             has_changed = is_changed(old, old_text, new, new_text)
-            if has_changed:
+            must_wait = has_changed and self._disk.is_slow and self._has_uncached_entries((key, old_text, new_text))
+            if has_changed and not must_wait:
                 batch.put(key, old_text, new_text)
         except ReqlRuntimeError as error:
             self._fail(old, new, error)
+            return
+        if must_wait:
+            self._prefetch_entries([(key, old_text, new_text)])
+            self.write(key, update, attempted)  # the row may have changed meanwhile
             return
         if old is None:
             name = "skipped" if new is None else "inserted"
@@ -264,17 +272,38 @@ class RowWriter:
                 self.flush()
             self.prefetch([key])
 
-    def prefetch(self, keys: list[bytes]) -> None:
-        """Loads the rows for the next writes from the disk, in parallel. Does nothing within a batch."""
+    def prefetch(self, keys: list[bytes], rows: list[Any] | None = None) -> None:
+        """Loads from the disk, in parallel, what the next writes will read. Does nothing within a batch.
+
+        `rows` are the rows that an insert will write under the keys.
+        """
         if self._batch is None and self._disk.is_slow:
             self.require_permission()
-            try:
-                prefetch_old_rows(self._env, self._source.table, keys)
-            except ReqlOpFailedError:
-                if self._table_id in self._env.data.catalog.tables:
-                    raise
-                raise self._dropped_error() from None
+            table = self._source.table
+            wait_for_load(self._env, plan_old_rows(self._env, table, keys))
             self._loaded = set(keys)
+            if rows is not None and UNIQUE in table.options and self._disk.is_cold(self._table_id):
+                changes: list[RowChange] = []
+                for key, row in zip(keys, rows, strict=True):
+                    with suppress(ReqlRuntimeError):  # reported when the row is written
+                        changes.append((key, None, stored_text(row)))
+                self._prefetch_entries(changes)
+
+    def _has_uncached_entries(self, change: RowChange) -> bool:
+        return change[0] not in self._checked and plan_unique(self._env, self._source.table, (change,)) is not None
+
+    def _prefetch_entries(self, changes: list[RowChange]) -> None:
+        """Waits for what the check of unique indexes reads, after committing or abandoning the open batch."""
+        if self._batch is not None and self._batch.effects:
+            self.flush()
+        elif self._batch is not None:  # the next batch confirms what this one has read
+            self._end_batch()
+        if self._table_id in self._env.data.catalog.tables:
+            wait_for_load(self._env, plan_unique(self._env, self._source.table, changes))
+        self._checked = {key for key, _, _ in changes}
+
+    def _end_batch(self) -> None:
+        self._env.fibers, self._batch, self._pending, self._ahead = self._fibers, None, {}, {}
 
     def _old_text(self, key: bytes) -> bytes | None:
         if self._pending and key in self._pending:
@@ -291,13 +320,12 @@ class RowWriter:
 
     def read_ahead(self, keys: list[bytes]) -> None:
         """Reads the rows for the next writes in one call."""
-        self.prefetch(keys)
         if self._batch is None:
             self._begin()
         self._ahead = dict(zip(keys, self._env.data.get_pending_many(self._table_id, keys), strict=True))
 
     def insert_new(self, key: bytes, row: dict[str, Any]) -> bool:
-        """Fast path of `write` for a new row. Returns False if the key exists.
+        """Fast path of `write` for a new row. Returns False if the key exists, or the write has to wait.
 
         Only if `may_insert_new`, and not for pseudo-types.
         """
@@ -311,7 +339,10 @@ class RowWriter:
         stats = self._stats
         stats.was_used = True
         try:
-            batch.put(key, None, stored_text(row))
+            text = stored_text(row)
+            if self._disk.is_slow and self._has_uncached_entries((key, None, text)):
+                return False
+            batch.put(key, None, text)
         except ReqlRuntimeError as error:
             self._fail(None, row, error)
             return True
@@ -361,7 +392,7 @@ class RowWriter:
         env, batch = self._env, self._batch
         if batch is None:
             return
-        env.fibers, self._batch, self._pending, self._ahead = self._fibers, None, {}, {}
+        self._end_batch()
         if batch.effects:
             self._source.traffic.written += len(batch.effects)
             if is_last and env.may_defer_response:

@@ -4,7 +4,8 @@ Anything unusual about the query, user, table, row or new value falls back to th
 so errors, backtraces, statistics and waits come from there. `tests/reql/test_single_row_write.py` checks that both
 paths produce the same responses and rows.
 
-A write that is the whole query and can be answered with a promise needs no fiber (`write_inline`).
+A write that is the whole query and can be answered with a promise needs no fiber (`write_inline`), unless it misses
+the cache. In a fiber, it waits for the disk and then takes the fast path again.
 """
 
 from __future__ import annotations
@@ -17,16 +18,19 @@ from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import WritingQuery
 from rewinddb.reql.commit import WriteDeclined
+from rewinddb.reql.disk import Load
 from rewinddb.reql.env import Env, World
 from rewinddb.reql.ids import Term
 from rewinddb.reql.no_fibers import ATOMIC
 from rewinddb.reql.nodes import Node, Run
 from rewinddb.reql.permissions import require_table
+from rewinddb.reql.prefetch import NeedsDisk, plan_old_rows, plan_unique, wait_for_load
 from rewinddb.reql.registry import CONSTANT_NOW
 from rewinddb.reql.responses import ATOM, DeferredResponse, Response
 from rewinddb.reql.row_writer import is_changed, stored_text
 from rewinddb.reql.stored_tables import StoredTable, has_constant_name
 
+MAX_DISK_WAITS: Final = 2  # for the old row, and for unique indexes
 _PLAIN_KEYS: Final = (str, int, float)
 _UNKNOWN: Final = object()
 
@@ -58,7 +62,7 @@ def write_inline(
     try:
         result = write(env)
     except (ReqlError, RewindError):
-        return None  # no effect: errors precede the proposal, or reject it
+        return None  # no effect: errors and misses precede the proposal, or reject it
     if result is None:
         return None
     response = _RESPONSES.get(id(result)) or Response(ATOM, [d.dumps(result)])
@@ -94,7 +98,9 @@ def insert_runner(node: Node) -> Run:
                 generated_key = env.world.new_uuid()
                 row = {**row, source.primary_key: generated_key}
             key = primary_key_bytes(row[source.primary_key])
-            if _needs_disk(env, table_id, key) or env.data.get_pending(table_id, key) is not None:
+            if env.world.disk.is_slow:
+                _require_cached(plan_old_rows(env, source.table, (key,)))
+            if env.data.get_pending(table_id, key) is not None:
                 return None
             text = stored_text(row)
         except ReqlError:
@@ -141,7 +147,9 @@ def change_runner(node: Node, rule_of: Callable[[Any], Callable[[Any], Any]]) ->
             require_table(env, "write", table)
             rule = rule_of(env)
             key = primary_key_bytes(row_key)
-            old_text = None if _needs_disk(env, table_id, key) else env.data.get_pending(table_id, key)
+            if env.world.disk.is_slow:
+                _require_cached(plan_old_rows(env, source.table, (key,)))
+            old_text = env.data.get_pending(table_id, key)
             if old_text is None:
                 return None
             old = d.loads(old_text)
@@ -167,17 +175,25 @@ def change_runner(node: Node, rule_of: Callable[[Any], Callable[[Any], Any]]) ->
     return _with_fallback(write, node.run)
 
 
-def _needs_disk(env: Env, table_id: int, key: bytes) -> bool:
-    disk = env.world.disk
-    return disk.is_slow and not disk.is_cached(table_id, key)
+def _require_cached(load: Load | None) -> None:
+    if load is not None:
+        raise NeedsDisk(load)
 
 
 def _with_fallback(write: Run, general: Run) -> Run:
-    """Tries the fast path, and falls back to the general one if it returns None."""
+    """Tries the fast path, again after each wait for the disk, and falls back to the general one if it returns None."""
 
-    def run(env: Env) -> Any:
-        result = write(env)
-        return general(env) if result is None else result
+    def run(env: Env, waits_left: int = MAX_DISK_WAITS) -> Any:
+        try:
+            result = write(env)
+        except NeedsDisk as miss:
+            load = miss.load
+        else:
+            return general(env) if result is None else result
+        if not waits_left:
+            return general(env)
+        wait_for_load(env, load)
+        return run(env, waits_left - 1)
 
     return run
 
@@ -205,6 +221,8 @@ def _commit(
 ) -> bool:
     """Returns False if the general path has to make the write."""
     table = source.table
+    if env.world.disk.is_slow:
+        _require_cached(plan_unique(env, table, ((key, old, new),)))
     durability = durability or table.options.get("durability") or "hard"
     try:
         env.promise = env.data.write_row(table.table_id, key, old, new, durability, env.query, env.may_defer_response)

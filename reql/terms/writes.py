@@ -189,12 +189,11 @@ class _Insertion:
     def add_all(self, rows: list[Any]) -> None:
         """Like `add` for each row, but prefetches their keys in one read."""
         writer = self._writer
-        needs_prefetch = self._env.world.disk.is_slow and writer.__class__ is RowWriter
-        if needs_prefetch:  # a bloom filter's false positive sends even a generated key to the disk
-            rows = list(map(self._with_key, rows))
+        if self._env.world.disk.is_slow and writer.__class__ is RowWriter:
+            rows = list(map(self._with_key, rows))  # a bloom filter's false positive sends even a new key to the disk
+            keyed = {key: row for row in rows if (key := self._plain_key(row)) is not None}
+            writer.prefetch(list(keyed), list(keyed.values()))
         if len(rows) < MIN_PREFETCH_ROWS or not self._may_insert_new:
-            if needs_prefetch:
-                writer.prefetch([key for key in map(self._plain_key, rows) if key is not None])
             for row in rows:
                 self.add(row)
             return

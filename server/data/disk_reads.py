@@ -10,10 +10,13 @@ from typing import Final, cast
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import EntryKind
 from rewinddb.consensus.ports import StateMachine
+from rewinddb.model.catalog import Table
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, decode_stored
 from rewinddb.model.errors import Corrupt, Overloaded
-from rewinddb.reql.disk import Load, ScanChunk
+from rewinddb.model.keys import prefix_range
+from rewinddb.reql.disk import Load, RowChange, ScanChunk
 from rewinddb.reql.responses import DoneCallback
+from rewinddb.server.data.unique import EnforcedIndexes
 from rewinddb.server.data.write_order import WriteOrder
 from rewinddb.storage.layout import sindex_prefix, table_prefix
 from rewinddb.storage.machine import Machine
@@ -38,6 +41,7 @@ class DiskReads:
         self._warm: set[int] = set()  # table IDs
         self._hits: Counter[int] = Counter()  # by table ID, in this period
         self._missed: set[int] = set()
+        self._enforced: dict[int, EnforcedIndexes] = {}  # by table ID, in this period
         self._ticks = self._stall_count = 0
         self.is_slow = False  # a plain attribute, since every read tests it; cleared by `tick`
         self._attach()
@@ -101,6 +105,30 @@ class DiskReads:
     def _load_keys(self, keys: list[bytes], keeps: bool, done: DoneCallback) -> None:
         self._prefetcher.load_keys(keys, keeps, self._soon, partial(done, None))
 
+    def plan_unique(self, table: Table, changes: Sequence[RowChange], query: object) -> Load | None:
+        table_id = table.table_id
+        if not self.is_cold(table_id):
+            return None
+        enforced = self._enforced.get(table_id)
+        if enforced is None or enforced.options is not table.options:
+            enforced = self._enforced[table_id] = EnforcedIndexes(table)
+        gained = {key for _, old, new in changes for key in enforced.keys_of(new) - enforced.keys_of(old)}
+        ranges = [prefix_range(sindex_prefix(index_id) + key) for index_id, key in gained]
+        prefix = table_prefix(table_id)
+        entries = self._load([job for low, high in ranges for job in self._prefetcher.range_jobs(low, high, 1)])
+        plan_holders = partial(self._plan_holders, prefix, ranges)
+        load = plan_holders() if entries is None else partial(_load_in_turn, entries, plan_holders)
+        self._count(table_id, len(ranges), load)
+        return None if load is None else self._order.ordered(load, [prefix + key for key, *_ in changes], True, query)
+
+    def _plan_holders(self, prefix: bytes, ranges: Sequence[tuple[bytes, bytes]]) -> Load | None:
+        """Plans the load of the first row in each range of index entries."""
+        try:
+            keys = [prefix + key for low, high in ranges for key in self._engine.scan_chunk(low, high, 1)[1]]
+        except Corrupt:
+            return None  # the check reports it
+        return self._plan_keys(keys)
+
     def plan_scan(self, table_id: int, chunk: ScanChunk) -> Load | None:
         engine = self._engine
         prefix = sindex_prefix(chunk.index_id) if chunk.index_id else table_prefix(table_id)
@@ -148,6 +176,7 @@ class DiskReads:
             self._warm.update(table_id for table_id, hits in self._hits.items() if hits >= WARM_HITS)
             self._warm -= self._missed
             self._hits.clear()
+            self._enforced.clear()
             self._missed.clear()
 
     def _count(self, table_id: int, rows: int, load: Load | None) -> None:
@@ -162,6 +191,17 @@ class DiskReads:
 
     def _start(self, jobs: list[Job], done: DoneCallback) -> None:
         self._prefetcher.start(jobs, self._soon, partial(done, None))
+
+
+def _load_in_turn(first: Load, plan_second: Callable[[], Load | None], done: DoneCallback) -> None:
+    def load_second(error: BaseException | None) -> None:
+        second = plan_second()
+        if second is None:
+            done(None)
+        else:
+            second(done)
+
+    first(load_second)
 
 
 class PrefetchingMachine:

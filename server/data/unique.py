@@ -36,7 +36,7 @@ IndexKey = tuple[int, bytes]
 """(index ID, encoded key)"""
 
 
-class _EnforcedIndexes:
+class EnforcedIndexes:
     """The unique indexes of one table that writes are checked against, as of its `options`."""
 
     def __init__(self, table: Table) -> None:
@@ -67,7 +67,7 @@ class _PendingKeys:
     again once most of them are outdated. They hold hashes, since keys can be long.
     """
 
-    def __init__(self, enforced: _EnforcedIndexes, pending: PendingRows) -> None:
+    def __init__(self, enforced: EnforcedIndexes, pending: PendingRows) -> None:
         self.enforced = enforced
         self._pending = pending
         self._clear()
@@ -222,7 +222,7 @@ class UniqueIndexes:
             return None
         if known is None or known.enforced.options is not table.options:
             self._tables = {one: kept for one, kept in self._tables.items() if one in tables}
-            known = self._tables[table_id] = _PendingKeys(_EnforcedIndexes(table), self._pending)
+            known = self._tables[table_id] = _PendingKeys(EnforcedIndexes(table), self._pending)
         return known if known.enforced.indexes else None
 
     def _is_ready(self, table_id: int) -> bool:
@@ -264,7 +264,7 @@ class UniqueIndexes:
                     attempt.maybe_yield()
 
 
-def _check_row(attempt: Attempt, enforced: _EnforcedIndexes, key: bytes, row: bytes) -> None:
+def _check_row(attempt: Attempt, enforced: EnforcedIndexes, key: bytes, row: bytes) -> None:
     table_id = enforced.table.table_id
 
     def first_in(index_id: int, low: bytes, high: bytes) -> list[bytes]:

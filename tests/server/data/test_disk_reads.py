@@ -33,7 +33,12 @@ pytestmark = pytest.mark.skipif(not IO.exists(), reason="needs the I/O counters 
 ROWS = 1200
 BLOCK_BYTES = 16 << 10
 SETTINGS = RocksSettings(cache_bytes=64 << 20, compacts=False)
-table = r.table("t")
+table, unique = r.table("t"), r.table("u")
+
+
+def name_of(number):
+    """A long key, so that the index has many blocks."""
+    return random.Random(str(number)).randbytes(300).hex()
 
 
 def read_bytes():
@@ -42,7 +47,7 @@ def read_bytes():
 
 @pytest.fixture(scope="module")
 def files(tmp_path_factory):
-    """A table and its index, each spread over two files."""
+    """A table with an index and one with a unique index, each spread over two files."""
     directory = tmp_path_factory.mktemp("disk") / "rows"
     machine = Machine(RocksEngine(directory, SETTINGS), index_function)
     world, rng = SmallWorld(machine), random.Random(1)
@@ -50,9 +55,12 @@ def files(tmp_path_factory):
     world.run(table.index_create("group"))
     while machine.build_step():
         pass
+    world.make_table("u", [])
+    world.run(unique.index_create("name", unique=True))
     for half in (0, 1):
         rows = [{"id": n, "group": n % 400, "text": rng.randbytes(500).hex()} for n in range(half, ROWS, 2)]
         world.run(table.insert(r.json(orjson.dumps(rows).decode())))
+        world.run(unique.insert([{"id": n, "name": name_of(n)} for n in range(half, ROWS, 2)]))
         machine.flush()
     machine.close()
     return directory
@@ -169,6 +177,12 @@ QUERIES = {
     "upsert": table.insert([{"id": n} for n in SCATTERED], conflict="update", return_changes="always"),
     "generated keys": table.insert([{"n": n} for n in range(300)]),
     "range update": table.between(301, 600).update({"n": 1}),
+    "unique insert": unique.insert({"id": -1, "name": name_of(-1)}),
+    "unique duplicate": unique.insert({"id": -1, "name": name_of(700)}),
+    "unique bulk insert": unique.insert([{"id": -n, "name": name_of(n * 3)} for n in SCATTERED]),
+    "unique update": unique.get(700).update({"name": name_of(-1)}),
+    "unique update with changes": unique.get(700).update({"name": name_of(-1)}, return_changes=True),
+    "unique range update": unique.between(700, 720).update({"name": r.row["name"].slice(9)}),
     "write from a view": table.between(100, 300, index="group").update({"group": r.row["group"] + 1}),
 }
 
@@ -180,7 +194,7 @@ def test_query_has_the_same_result_without_reading_on_the_serving_thread(cold, n
     before = read_bytes()
     assert prefetching.run(QUERIES[name]) == expected
     assert read_bytes() - before < BLOCK_BYTES // 2
-    assert prefetching.run(table) == plain.run(table)
+    assert prefetching.run(table.union(unique, interleave=False)) == plain.run(table.union(unique, interleave=False))
 
 
 def test_reverse_scan_reads_little_on_the_serving_thread(cold):
@@ -232,6 +246,31 @@ def test_queries_on_a_row_keep_their_order_whichever_load_ends_first(cold, monke
     server.serve_until(lambda: all(outcomes) and all(outcome for outcome, _ in reads))
     assert {key: server.run(table.get(key)["seen"].default([])) for key in expected} == expected
     assert all(number in outcome[0] for outcome, number in reads)
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_writes_to_a_row_keep_their_order_while_they_wait_for_a_unique_index(cold, monkeypatch, seed):
+    server, rng = cold(), random.Random(seed)
+    outcomes, loads = [], server.hold_loads(monkeypatch)
+    for number in range(12):
+        change = {"seen": r.row["seen"].default([]).append(number), "name": name_of(-1 - rng.randrange(4))}
+        if rng.random() < 0.3:
+            del change["name"]
+        outcomes.append(server.start(unique.get(700).update(change, return_changes=rng.random() < 0.5)))
+    while not all(outcomes):
+        server.serve_until(lambda: loads or all(outcomes))
+        if loads:
+            loads.pop(rng.randrange(len(loads)))()
+    assert server.run(unique.get(700)["seen"]) == list(range(12))
+
+
+def test_unique_key_that_is_taken_during_the_load_is_refused(cold, monkeypatch):
+    server = cold()
+    loads = server.hold_loads(monkeypatch)
+    outcomes = [server.start(unique.insert({"id": key, "name": name_of(-1)})) for key in (-1, -2)]
+    while loads:
+        loads.pop()()
+    assert [(result["inserted"], result["errors"]) for (result,) in outcomes] == [(0, 1), (1, 0)]
 
 
 @pytest.mark.parametrize("query", [table.get(700), table.between(300, 400), table.get(700).update({"n": 1})])
