@@ -4,10 +4,13 @@
 
 Bytes reach the copy only when they are synced. Directory operations reach it immediately, as on a journaling file
 system. The tests of `wal/` cover directory operations that are delayed.
+
+While the file IMAGE.stall exists, syncs of the log hang. Creating IMAGE.once lets one of them pass.
 """
 
 import os
 import sys
+import time
 from collections import defaultdict
 from pathlib import Path
 
@@ -23,6 +26,14 @@ class Image:
         self.directory.mkdir(parents=True, exist_ok=True)
         self.names = {}  # handle -> name
         self.dirty = defaultdict(list)  # name -> (offset, bytes) not synced
+        self.stall, self.once = self.directory.with_suffix(".stall"), self.directory.with_suffix(".once")
+
+    def wait_for_disk(self, handle):
+        name = self.names[handle]
+        if name.endswith(".wal") and not name.startswith("spare"):
+            while self.stall.exists() and not self.once.exists():
+                time.sleep(0.01)
+            self.once.unlink(missing_ok=True)
 
     def opened(self, handle, path):
         self.names[handle] = path.name
@@ -65,6 +76,7 @@ def watch(image):
         return written
 
     def datasync(self, handle):
+        image.wait_for_disk(handle)
         plain["datasync"](self, handle)
         image.synced(handle)
 
@@ -78,7 +90,7 @@ def watch(image):
                 image.synced(handle)
             ended(error)
 
-        return begin(self, handle, on_synced)
+        return not image.stall.exists() and begin(self, handle, on_synced)  # otherwise a thread syncs
 
     def rename(self, old, new):
         plain["rename"](self, old, new)

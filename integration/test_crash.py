@@ -4,6 +4,8 @@ import shutil
 import subprocess
 import sys
 import threading
+from itertools import chain, repeat
+from types import SimpleNamespace
 
 import pytest
 from rethinkdb import errors, r
@@ -166,26 +168,36 @@ def small_flushes(directory):
     return path
 
 
-def test_soft_writes_are_lost_whole_or_not_at_all(start, rng):
-    server = start()
+def test_soft_writes_are_lost_whole_or_not_at_all(start, rng, tmp_path):
+    """The disk hangs while soft writes are acknowledged. The power fails when it has written some of their pages."""
+    image, writes = tmp_path / "image", 8
+    server = start(command=(sys.executable, "-m", "integration.power_cut", str(image)))
     conn = server.connect()
     r.table_create("t").run(conn)
-    delay = threading.Event()
-    for run_number in range(3):
-        for n in range(50):
-            rows = [{"id": f"{run_number}-{n}-{i}", "v": n} for i in range(10)]
-            r.table("t").insert(rows, durability="soft").run(conn)
-            assert r.table("t").get(f"{run_number}-{n}-9").run(conn) is not None, (
-                "a soft write has to be visible at once"
+    image.with_suffix(".stall").touch()
+    sent = [[{"id": [n, part], "text": f"<{n}.{part}>" * 1600} for part in range(2)] for n in range(writes)]  # 4 pages
+    for n, rows in enumerate(sent):
+        assert r.table("t").insert(rows, durability="soft").run(conn, atomic=True)["inserted"] == 2
+        if n == 0:
+            wait_until(
+                lambda: b"<0.1>" in last_segment(server.data_dir).read_bytes(), "the first write is being synced"
             )
-        delay.wait(rng.uniform(0, 0.05))
-        server.kill()
-        server = start()
-        conn = server.connect()
-        found = set(r.table("t").filter(r.row["id"].match(f"^{run_number}-"))["id"].run(conn))
-        whole = [n for n in range(50) if f"{run_number}-{n}-0" in found]
-        assert whole == list(range(len(whole))), "an earlier write was lost and a later one kept"
-        assert found == {f"{run_number}-{n}-{i}" for n in whole for i in range(10)}
+    image.with_suffix(".once").touch()  # the other writes now reach the file together
+    last = sent[-1][-1]["text"].encode()
+    wait_until(lambda: last in last_segment(server.data_dir).read_bytes(), "all writes are in the page cache")
+    server.kill()
+    survivors = []
+    for kept_pages in (3, 9, 15):
+        directory = tmp_path / f"cut-{kept_pages}"
+        shutil.copytree(server.data_dir, directory)
+        chances = chain(repeat(0, kept_pages), [1], iter(rng.random, None))
+        cut_power(directory / "log", image, SimpleNamespace(random=chances.__next__))
+        with start(data_dir=directory) as survivor:
+            found = list(r.table("t").order_by(index="id").run(survivor.connect()))
+        assert [row["id"] for row in found] == [row["id"] for rows in sent[: len(found) // 2] for row in rows]
+        assert all(row == sent[row["id"][0]][row["id"][1]] for row in found)
+        survivors.append(len(found) // 2)
+    assert 0 < survivors[0] < survivors[-1] < writes, "each cut has to keep some writes and lose others"
 
 
 @pytest.mark.timeout(3600)

@@ -115,7 +115,7 @@ def restore_of_keys(world, name):
 
 def restore_of_a_copy(world, name, **scope):
     world.fill("old")
-    is_successful, _ = yield "restores", {"to": "latest", "as": {"test.t": f"test.{name}"}, **scope}
+    is_successful, _ = yield "restores", {"to": "latest", "table": "test.t", "as": {"test.t": f"test.{name}"}, **scope}
     has_rows = r.branch(r.table_list().contains(name), r.table(name).count(), 0).run(world.conn)
     assert has_rows == (ROWS if is_successful else 0)
     erased = done(world.conn, "erasures", table="test.t", keys=[0], dry_run=True)["tables"]
@@ -124,7 +124,7 @@ def restore_of_a_copy(world, name, **scope):
 
 def restore_of_keys_into_another_table(world, name):
     r.table_create(name).run(world.conn)
-    yield from restore_of_a_copy(world, name, table="test.t", keys=list(range(ROWS)))
+    yield from restore_of_a_copy(world, name, keys=list(range(ROWS)))
 
 
 def undo(world, name, **options):

@@ -6,7 +6,9 @@ import msgspec
 import pytest
 import zstandard
 
+from rewinddb.model.documents import put_effect
 from rewinddb.model.effect import (
+    DELETE_ROW,
     PUT_ROW,
     PUT_ROWS,
     Batch,
@@ -14,6 +16,7 @@ from rewinddb.model.effect import (
     decode_for_tables,
     decode_stored,
     encode,
+    has_row_effects,
     is_packed,
     time_of,
 )
@@ -85,3 +88,10 @@ def test_oversized_packed_rows_are_not_decompressed() -> None:
 
 def test_empty_packed_rows() -> None:
     assert unpack_rows(pack_rows([], [])) == ([], [])
+
+
+@pytest.mark.parametrize("count", [1, 20, 70_000])
+def test_entry_with_a_document_before_or_after_its_rows_is_not_skipped_as_rows(count: int) -> None:
+    rows, document = [(DELETE_ROW, 1, b"k")] * count, put_effect("jobs", "j", {})
+    entries = (rows, [(PUT_ROWS, 1, pack_rows(KEYS, ROWS))], [*rows, document], [document, *rows], [])
+    assert [has_row_effects(encode(effects, 0)) for effects in entries] == [True, True, False, False, False]

@@ -267,3 +267,18 @@ def test_writes_wait_for_a_leader_that_has_not_built_the_index(atomic):
         pass
     server.run_until(lambda: call.is_done)
     assert (call.error.message if atomic else call.value["first_error"]).startswith(DUPLICATE)
+
+
+@pytest.mark.parametrize("atomic", [False, True])
+@pytest.mark.parametrize("is_applied", [False, True])
+def test_moving_many_keys_decodes_each_row_a_few_times(monkeypatch, is_applied, atomic):
+    server, codes, decoded = unique_server([{"id": 1, "codes": list(range(100))}]), list(range(100)), []
+    server.run(T.index_create("codes", multi=True, unique=True))
+    keys_of = unique._EnforcedIndexes.keys_of
+    monkeypatch.setattr(unique._EnforcedIndexes, "keys_of", lambda *given: decoded.append(1) or keys_of(*given))
+    release = server.start(T.get(1).update({"codes": [-1 - code for code in codes]}))
+    server.run_until(lambda: release.is_done if is_applied else server.log.pending.copy_staged(), is_applied)
+    take = server.start(T.insert({"id": 2, "codes": codes}), atomic=atomic)
+    server.run_until(lambda: take.is_done or len(server.log.pending.copy_staged()) > (not is_applied), applies=False)
+    assert server.finish(take)["inserted"] == 1
+    assert len(decoded) < 20

@@ -433,6 +433,12 @@ def test_checkpoint_is_refused_when_compactions_lag(
         assert other.submit(engine.checkpoint, tmp_path / "copy").result() == 2
 
 
+def test_checkpoint_of_a_closed_engine_is_not_reported_as_damage(engine: RocksEngine, tmp_path: Path) -> None:
+    engine.close()
+    with pytest.raises(Overloaded, match="closed"):
+        engine.checkpoint(tmp_path / "copy")
+
+
 def test_failed_checkpoint_raises(engine: RocksEngine, tmp_path: Path) -> None:
     (tmp_path / "copy").mkdir()
     with pytest.raises(Corrupt):
