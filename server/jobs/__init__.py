@@ -2,6 +2,7 @@
 
     documents                   typed system documents, and the one way to update them
     queue, table                queued jobs, and the system table through which users start and cancel them
+    registry                    the queues of a server
     messages                    the requests, events, commands and results that are exchanged with a worker
     launcher, pipe              the server's and the worker's end of that exchange
     supervisor                  a long-running worker that is restarted after failures
