@@ -16,6 +16,7 @@ from rethinkdb.errors import ReqlError
 
 from rewinddb.dump.driver_client import RAW_FORMATS, ConnectionParams, DriverSession, r
 from rewinddb.dump.progress import ProgressBar
+from rewinddb.model.documents import Row as Row  # untyped, because --json prints the rows of any release whole
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.suggestions import did_you_mean
 
@@ -23,9 +24,6 @@ POLL_INTERVAL_S: Final = 0.05
 PROGRESS_STEPS: Final = 1000
 SUCCESSFUL: Final = "successful"
 FAILED: Final = "failed"
-
-Row = dict[str, Any]
-"""A row of a system table. It stays untyped because --json prints it whole, whichever release the server runs."""
 
 
 class JobFailed(ToolFailed):

@@ -1,6 +1,6 @@
 """The interfaces that the Raft node depends on: state machine, transport, snapshots and reactor.
 
-`server.process.assemble` provides the implementations.
+`app/assembly` provides the implementations.
 """
 
 from __future__ import annotations

@@ -12,8 +12,8 @@ also applies to the following effects, up to the next mark. Effects before the f
         place       the position of that first write within its entry
         atomic      1 if these effects are all rows of an atomic query; older readers ignore it
 
-A number refers to its latest definition. All definitions are repeated in each chapter of the log (4096 entries or 8
-MB). A reader that starts one chapter early can therefore resolve every query, and a truncated log resolves nearly all.
+A number refers to its latest definition. All definitions are repeated in each window of the log (4096 entries or 8
+MB). A reader that starts one window early can therefore resolve every query, and a truncated log resolves nearly all.
 
 Catalog effects carry no mark. They are preceded by the deletion of a system document that never existed:
 
@@ -156,7 +156,7 @@ class WritingQuery:
         self.entry = 0
         self.position = 0
         self.is_atomic = False
-        self.window: object = None  # the chapter for which `marks` (for zero and one new row) is valid
+        self.window: object = None  # the window for which `marks` (for zero and one new row) is valid
         self.marks: tuple[Mark, Mark] = (UNKNOWN_MARK, UNKNOWN_MARK)
 
     def began(self, entry: int, position: int) -> None:
@@ -179,7 +179,7 @@ class OriginMarks:
         self._left_bytes = WINDOW_BYTES
 
     def count_entry(self, size: int) -> None:
-        """Counts an entry with `size` payload bytes towards the chapter limit. Call for every entry."""
+        """Counts an entry with `size` payload bytes towards the window limit. Call for every entry."""
         self._left_bytes -= size + ENTRY_BYTES
         if self._left_bytes < 0:
             self.begin_window()
@@ -204,10 +204,6 @@ class OriginMarks:
                 (client, text, new, query.entry, query.position) if query.position else (client, text, new, query.entry)
             )
         return (client, text, new) if new else (client, text)
-
-
-def with_mark(effect: Effect, mark: Mark) -> Effect:
-    return (*effect, mark)
 
 
 def catalog_mark(query: WritingQuery, done: Sequence[str] = ()) -> Effect:

@@ -36,7 +36,7 @@ from rewinddb.model.field_changes import (
     subtract_delta,
 )
 
-Row = bytes | None
+RowText = bytes | None
 """A row's JSON text; None if the row does not exist"""
 
 EVERYTHING: Final = "*"  # as a field name: every field, and whole rows
@@ -64,8 +64,8 @@ class WriteRun(msgspec.Struct, array_like=True):
     first: int
     last: int
     is_target: bool
-    before: Row = None
-    after: Row = None
+    before: RowText = None
+    after: RowText = None
     changed: dict[Path, FieldChange] = {}
     reverts: tuple[Reverted, ...] = ()
     unit: str = ""
@@ -75,9 +75,9 @@ class RowHistory(msgspec.Struct, array_like=True):
     """The writes to a row, oldest first, and the row after the last of them."""
 
     runs: list[WriteRun]
-    row: Row
+    row: RowText
 
-    def replace(self, row: Row, position: int = LATEST, discarded_from: int = LATEST + 1) -> None:
+    def replace(self, row: RowText, position: int = LATEST, discarded_from: int = LATEST + 1) -> None:
         """Accounts for a version that no write to this row explains, such as that of a restored table.
 
         discarded_from: the position of the first write that a restore discarded. A counter that such writes changed
@@ -102,7 +102,7 @@ class RowHistory(msgspec.Struct, array_like=True):
                 self.runs[at] = kept = WriteRun(run.first, run.last, False, reverts=run.reverts)
                 add_changes(kept.changed, changes_between(_loaded(run.before), _loaded(run.after), ()))
 
-    def append(self, row: Row, position: int) -> None:
+    def append(self, row: RowText, position: int) -> None:
         """Adds a write that is not targeted to the last run."""
         add_changes(self.runs[-1].changed, changes_between(_loaded(self.row), _loaded(row), ()))
         self.runs[-1].last = position
@@ -115,12 +115,14 @@ class HistoryBuilder:
     row: the row before the first write. reverted: what undos among the writes reverted; runs end where these do.
     """
 
-    def __init__(self, row: Row, reverted: Collection[Reverted] = ()) -> None:
+    def __init__(self, row: RowText, reverted: Collection[Reverted] = ()) -> None:
         self.history = RowHistory([], row)
         self._firsts = {one.first for one in reverted}
         self._lasts = {one.last for one in reverted}
 
-    def add(self, row: Row, position: int, is_target: bool, reverts: Sequence[Reverted] = (), unit: str = "") -> None:
+    def add(
+        self, row: RowText, position: int, is_target: bool, reverts: Sequence[Reverted] = (), unit: str = ""
+    ) -> None:
         """Adds the next write."""
         history = self.history
         run = history.runs[-1] if history.runs else None
@@ -173,7 +175,7 @@ class UndoResult(NamedTuple):
     that are left alone because later writes happened to return them to their old value.
     """
 
-    row: Row
+    row: RowText
     conflicts: list[FieldConflict]
     reverted: list[Reverted]
     units: Mapping[str, UnitState] = {}
@@ -413,5 +415,5 @@ def _overlap(one: Path, other: Path) -> bool:
     return _is_prefix(one, other) or _is_prefix(other, one)
 
 
-def _loaded(row: Row) -> Any:
+def _loaded(row: RowText) -> Any:
     return MISSING if row is None else d.loads(row)

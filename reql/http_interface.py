@@ -1,15 +1,12 @@
-"""The HTTP client interface of `r.http`, with its request and response types.
+"""The request and response types of `r.http`.
 
-The implementation decides which addresses may be reached. This module opens no connections.
+The client (`server/external/http_client`) decides which addresses may be reached. This module opens no connections.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Protocol
-
-from rewinddb.reql.env import Env
 
 
 @dataclass(slots=True, frozen=True)
@@ -55,8 +52,3 @@ class HttpFailure(Exception):
         super().__init__(message)
         self.message = message
         self.in_time = in_time
-
-
-class HttpFetcher(Protocol):
-    def fetch(self, env: Env, request: HttpRequest) -> HttpResponse:
-        """Waits for the response; raises HttpFailure."""

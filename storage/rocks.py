@@ -128,12 +128,12 @@ def _open(
         raise convert_error(error) from error
 
 
-Row = tuple[bytes, bytes]
+KeyValue = tuple[bytes, bytes]
 
 
-def _walk(cursor: RdictIter, low: bytes, high: bytes, limit: int, reverse: bool) -> list[Row]:
+def _walk(cursor: RdictIter, low: bytes, high: bytes, limit: int, reverse: bool) -> list[KeyValue]:
     """Reads up to `limit` (key, value) pairs of [low, high) with an iterator. Raises Corrupt on a read error."""
-    rows: list[Row] = []
+    rows: list[KeyValue] = []
     add, valid, key_of, value_of = rows.append, cursor.valid, cursor.key, cursor.value
     if reverse:
         step = cursor.prev
@@ -180,11 +180,11 @@ def _walk_values(cursor: RdictIter, low: bytes, limit: int) -> tuple[list[bytes]
     return values, b""
 
 
-def _last_key(rows: list[Row], limit: int) -> bytes:
+def _last_key(rows: list[KeyValue], limit: int) -> bytes:
     return rows[-1][0] if len(rows) == limit else b""
 
 
-def _columns(rows: list[Row], skip: int) -> tuple[list[bytes], list[bytes]]:
+def _columns(rows: list[KeyValue], skip: int) -> tuple[list[bytes], list[bytes]]:
     """The keys, without their first `skip` bytes, and the values. Two comprehensions are the fastest: 0.1 µs a row."""
     return [key[skip:] for key, _ in rows], [value for _, value in rows]
 
@@ -238,7 +238,7 @@ class RocksReader:
         options.set_iterate_upper_bound(high)
         return _walk_values(self._db.iter(options), low, limit)
 
-    def _rows(self, low: bytes, high: bytes, limit: int, reverse: bool) -> list[Row]:
+    def _rows(self, low: bytes, high: bytes, limit: int, reverse: bool) -> list[KeyValue]:
         """Reads a chunk of rows: 4 µs of setup, then 0.5 µs per row (0.7 µs in short chunks).
 
         A short range, such as an index lookup, uses one iterator, which can distinguish the end from an error. A longer
@@ -261,16 +261,16 @@ class RocksReader:
                 return _walk(self._db.iter(options), first[0][0], high, limit, True) if first else []
         if limit <= STEPPED_ROWS:
             return _walk(self._db.iter(options), low, high, limit, False)
-        rows: list[Row] = list(islice(self._db.items(False, low, options), limit))
+        rows: list[KeyValue] = list(islice(self._db.items(False, low, options), limit))
         if len(rows) < limit:
             start = rows[-1][0] + b"\0" if rows else low
             rows += _walk(self._db.iter(options), start, high, limit - len(rows), False)
         return rows
 
-    def _reverse_rows(self, options: ReadOptions, low: bytes, high: bytes, limit: int) -> list[Row]:
+    def _reverse_rows(self, options: ReadOptions, low: bytes, high: bytes, limit: int) -> list[KeyValue]:
         if limit <= STEPPED_ROWS:
             return _walk(self._db.iter(options), low, high, limit, True)
-        rows: list[Row] = list(islice(self._db.items(True, high, options), limit))
+        rows: list[KeyValue] = list(islice(self._db.items(True, high, options), limit))
         if rows and rows[0][0] >= high:
             del rows[0]
         if rows and rows[-1][0] < low:
@@ -279,7 +279,7 @@ class RocksReader:
             rows += _walk(self._db.iter(options), low, rows[-1][0] if rows else high, limit - len(rows), True)
         return rows
 
-    def row_reader(self, low: bytes, high: bytes) -> Callable[[int], list[Row]]:
+    def row_reader(self, low: bytes, high: bytes) -> Callable[[int], list[KeyValue]]:
         """Returns a function that reads the next n rows of [low, high), or fewer at the end. Raises Corrupt.
 
         It keeps one iterator for the whole range, so read-ahead data is not read twice as in a chunked scan.
@@ -292,9 +292,9 @@ class RocksReader:
         following = self._db.items(False, low, options) if low < high else iter(())
         start = low
 
-        def next_rows(limit: int) -> list[Row]:
+        def next_rows(limit: int) -> list[KeyValue]:
             nonlocal start
-            rows: list[Row] = list(islice(following, limit))
+            rows: list[KeyValue] = list(islice(following, limit))
             if rows:
                 start = rows[-1][0] + b"\0"
             if len(rows) < limit and start < high:
@@ -415,8 +415,8 @@ class RocksEngine(RocksReader):
             self._find_gaps(low, high, limit, False)
         return found
 
-    def _rows(self, low: bytes, high: bytes, limit: int, reverse: bool) -> list[Row]:
-        rows: list[Row] = []
+    def _rows(self, low: bytes, high: bytes, limit: int, reverse: bool) -> list[KeyValue]:
+        rows: list[KeyValue] = []
         for start, end in (
             self._tombstones.subranges(low, high, reverse) if self._tombstones.has_gaps(low) else ((low, high),)
         ):

@@ -33,7 +33,7 @@ from rewinddb.backup.service.table_successors import successors, uuids_named
 from rewinddb.backup.vaults.recovery_target import parse_recovery_target
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog_changes import DATABASE, DROPPED, TABLE
-from rewinddb.model.documents import replace, to_datum
+from rewinddb.model.documents import Row, replace, to_datum
 from rewinddb.model.errors import ReqlOpFailedError, RewindError
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
@@ -44,7 +44,6 @@ from rewinddb.reql.driver_syntax import JAVASCRIPT, PYTHON
 from rewinddb.reql.env import Env
 from rewinddb.server.system_tables import SystemTable
 from rewinddb.server.system_tables.row_parser import RowParser
-from rewinddb.server.system_tables.server_info import Row
 
 MAX_KEYS: Final = 1000  # keys listed per table; the counts include all
 MAX_ROWS: Final = 200  # the same limit when rows are included

@@ -153,12 +153,6 @@ class BackupService:
         self.undo_queue = JobQueue(
             UNDOS, documents, seconds=seconds, work=self.undos.undo, describe=describe_undo, is_resumable=True
         )
-        self.job_queues: dict[str, JobQueue[Any]] = {
-            BACKUPS.name: self.backup_queue,
-            TASKS.name: self.task_queue,
-            RESTORES.name: self.restore_queue,
-            UNDOS.name: self.undo_queue,
-        }
 
     # -- lifecycle
 
@@ -184,8 +178,6 @@ class BackupService:
         self._update_key_filters()
         summary = None if self.documents.is_leader() else self.peers.summary_of_leader()
         self._checks.tick(() if summary is None else summary.vaults)
-        for queue in self.job_queues.values():
-            queue.tick()
         if self._image_requests is not None:
             self._image_requests.tick()
 
@@ -193,8 +185,6 @@ class BackupService:
         """Called at shutdown or after a fatal error. Kills all workers of this server."""
         if self._image_requests is not None:
             self._image_requests.stop()
-        for queue in self.job_queues.values():
-            queue.stop()
         self.archiver.stop()
         self.launcher.stop()
 

@@ -9,8 +9,9 @@
 Names, IDs, row shapes and messages are RethinkDB's. RewindDB's additional tables are unlisted but accessible by name.
 """
 
+from rewinddb.model.documents import Row
 from rewinddb.server.system_tables.collection import SystemTables
-from rewinddb.server.system_tables.server_info import Row, ServerInfo
+from rewinddb.server.system_tables.server_info import ServerInfo
 from rewinddb.server.system_tables.table import RowChange, SystemTable
 
 __all__ = ["Row", "RowChange", "ServerInfo", "SystemTable", "SystemTables"]

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.documents import Row
 from rewinddb.model.errors import ReqlOpFailedError, ReqlResourceLimitError
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.proxy.auth import Credential
@@ -20,7 +21,6 @@ from rewinddb.server.system_tables.permissions import permissions_table
 from rewinddb.server.system_tables.server_info import (
     ClusterServer,
     ListServers,
-    Row,
     ServerInfo,
     ServerRegistry,
     single_server,

@@ -6,12 +6,12 @@ from collections.abc import Iterator
 from typing import Any
 
 from rewinddb.model.catalog import Catalog, Database
+from rewinddb.model.documents import Row
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.reql.env import Env
 from rewinddb.reql.permissions import SYSTEM_DB, require_config, require_config_of_all
 from rewinddb.server.system_tables import fields
-from rewinddb.server.system_tables.server_info import Row
 from rewinddb.server.system_tables.table import RowChange, SystemTable
 
 WRONG_FORMAT = "The change you're trying to make to `rethinkdb.db_config` has the wrong format. "

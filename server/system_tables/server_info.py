@@ -14,8 +14,6 @@ from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import Collection, Document, Number
 from rewinddb.reql.layouts import DEFAULT_TAG, TaggedServer
 
-Row = dict[str, Any]
-
 CacheSize = Number | Literal["auto"]
 """In MiB."""
 

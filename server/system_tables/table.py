@@ -17,13 +17,13 @@ from uuid import UUID, uuid5
 from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.documents import Row
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.users import SYSTEM_DB_UUID
 from rewinddb.reql.env import Env
 from rewinddb.reql.permissions import ADMIN, SYSTEM_DB
 from rewinddb.reql.stored_tables import SystemTableRows
-from rewinddb.server.system_tables.server_info import Row
 
 TABLE_UUID_NAMESPACE: Final = UUID("0eabef01-6deb-4069-9a2d-448db057ab1e")
 

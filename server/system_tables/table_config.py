@@ -12,6 +12,7 @@ from typing import Any
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.constraints import NO_CONSTRAINTS, Constraints
+from rewinddb.model.documents import Row
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.table_definition import DEFAULT_SETTINGS, MAX_SHARDS, SETTINGS
@@ -19,7 +20,7 @@ from rewinddb.reql.env import Env
 from rewinddb.reql.permissions import require_config
 from rewinddb.reql.terms.indexes import write_hook_row
 from rewinddb.server.system_tables import fields
-from rewinddb.server.system_tables.server_info import ClusterServer, Row, ServerRegistry, database_identifier
+from rewinddb.server.system_tables.server_info import ClusterServer, ServerRegistry, database_identifier
 from rewinddb.server.system_tables.table import RowChange, SystemTable
 from rewinddb.server.system_tables.table_constraints import change_constraints, definition_fields, parse_constraints
 

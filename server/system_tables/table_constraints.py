@@ -10,6 +10,7 @@ from typing import Any, Final
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Index, Table
 from rewinddb.model.constraints import EXPIRY, UNIQUE, Constraints, Expiry, Unique, constraints_of, indexes_by_id
+from rewinddb.model.documents import Row
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.expected_constraints import NOTHING, Expected, change_effects, lost_constraints
@@ -17,7 +18,6 @@ from rewinddb.model.features import ROW_EXPIRY, UNIQUE_INDEXES
 from rewinddb.model.table_definition import TableDefinition
 from rewinddb.reql.terms.indexes import finish_unique
 from rewinddb.server.system_tables import fields
-from rewinddb.server.system_tables.server_info import Row
 from rewinddb.server.system_tables.table import RowChange
 
 LOST: Final = "lost_constraints"

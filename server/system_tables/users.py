@@ -13,14 +13,13 @@ from typing import Any, Final
 from twisted.internet import threads
 
 from rewinddb.model import datum as d
-from rewinddb.model.documents import replace, to_datum
+from rewinddb.model.documents import Row, replace, to_datum
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError
 from rewinddb.model.users import USERS, User, with_credential
 from rewinddb.proxy.auth import Credential, make_credential
 from rewinddb.reql.env import Env
 from rewinddb.reql.permissions import ADMIN, reject_unexpected_keys
 from rewinddb.server.system_tables import fields
-from rewinddb.server.system_tables.server_info import Row
 from rewinddb.server.system_tables.table import RowChange, SystemTable
 
 MAX_ITERATIONS: Final = 10_000_000  # about four seconds of work; more is a mistake or an attack

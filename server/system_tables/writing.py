@@ -13,12 +13,12 @@ from typing import Any, Final
 from rewinddb.model import order
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog_changes import CHANGED, CREATED, DROPPED
+from rewinddb.model.documents import Row
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError, ReqlPermissionError, ReqlRuntimeError, RewindError
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.reql.env import Env
 from rewinddb.reql.row_writer import ALWAYS_CHANGES, WriteStats, check_row
-from rewinddb.server.system_tables.server_info import Row
 from rewinddb.server.system_tables.table import RowChange, SystemTableSource, refuse_writes
 
 log = logging.getLogger("rewinddb.server")

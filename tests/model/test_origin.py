@@ -22,7 +22,6 @@ from rewinddb.model.origin import (
     WritingQuery,
     catalog_mark,
     key_digest,
-    with_mark,
 )
 
 PUT, DELETE = (PUT_ROW, 7, b"k", b'{"id":1}'), (DELETE_ROW, 7, b"k")
@@ -50,9 +49,9 @@ class Log:
             place = len(effects)
             name, origin = QueryId(log_index, place), UNKNOWN
             if query is None:
-                effects += [with_mark(own[0], 0), *own[1:]]
+                effects += [(*own[0], 0), *own[1:]]
             else:
-                effects += [with_mark(own[0], self.marks.mark(query, new)), *own[1:]]
+                effects += [(*own[0], self.marks.mark(query, new)), *own[1:]]
                 query.began(log_index, place)
                 name, origin = QueryId(query.entry, query.position), Origin(*query.client, query.text)
             expected.append(QueryEffects(name, origin, new if query else 0, effects[place:]))

@@ -33,7 +33,6 @@ class ErasureService:
         queue = JobQueue(
             ERASURES, server.documents, seconds=server.launcher.seconds, work=runner.run, describe=describe_erasure
         )
-        backups.job_queues[ERASURES.name] = queue
         server.system_tables.add(erasures_table(queue, runner.keys))
         backups.issue_sources.append(runner.delivery.issues)
 

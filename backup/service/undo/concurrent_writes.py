@@ -15,11 +15,11 @@ import msgspec
 
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, decode_for_tables
 from rewinddb.model.errors import RewindError
-from rewinddb.model.undo_rules import LATEST, Row, RowHistory, WriteRun
+from rewinddb.model.undo_rules import LATEST, RowHistory, RowText, WriteRun
 
 READ_BYTES: Final = 128 << 10  # bytes of log read between two yields
 
-_Written = tuple[Row, RowHistory]
+_Written = tuple[RowText, RowHistory]
 """The first version of a row that was written, and its later history."""
 
 _DECODER: Final = msgspec.msgpack.Decoder(_Written)

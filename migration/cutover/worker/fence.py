@@ -13,12 +13,11 @@ from rewinddb.dump.driver_client import r
 from rewinddb.dump.stored_functions import binary_datum
 from rewinddb.migration.cutover.worker.connections import SourcePool
 from rewinddb.migration.cutover.worker.messages import Hooks
+from rewinddb.model.documents import Row
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.selection import SYSTEM_DATABASE
 
 FENCE_MARKER: Final = "This table is served by RewindDB"  # in the hook's error: distinguishes a fence from other hooks
-
-Row = dict[str, Any]
 
 
 def fence(connections: SourcePool, former: Hooks, address: str) -> None:

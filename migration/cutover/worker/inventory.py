@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, Final
+from typing import Final
 
 from msgspec import Struct
 
+from rewinddb.model.documents import Row
 from rewinddb.model.selection import SYSTEM_DATABASE
 
 EVERYTHING: Final = ""  # the scope of a global grant
 _DELETED_DATABASE: Final = "__deleted_database__"
 
-Row = dict[str, Any]
 Grants = dict[str, dict[str, bool]]
 """A user's permissions by scope: EVERYTHING, "db" or "db.table"."""
 

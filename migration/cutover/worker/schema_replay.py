@@ -19,6 +19,7 @@ from rewinddb.migration.cutover.worker.identity import SourceUnavailable
 from rewinddb.migration.cutover.worker.inventory import grants_by_user, is_granted
 from rewinddb.migration.cutover.worker.layouts import Layout, fits, shape_of, usual_layout, with_shards
 from rewinddb.migration.cutover.worker.messages import LocalCatalog, ReverseState
+from rewinddb.model.documents import Row
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.scratch_databases import SCRATCH_NAME
@@ -27,8 +28,6 @@ from rewinddb.model.selection import SYSTEM_DATABASE
 SETTINGS: Final = ("durability", "write_acks")
 MAX_LAYOUTS: Final = 200  # of dropped tables; the oldest are forgotten
 READY_TIMEOUT_S: Final = 30
-
-Row = dict[str, Any]
 
 
 class SourceTable(NamedTuple):

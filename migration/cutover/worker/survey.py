@@ -19,13 +19,13 @@ from rewinddb.migration.cutover.worker.fence import hook_of, is_fenced
 from rewinddb.migration.cutover.worker.inventory import (
     IndexEntry,
     Inventory,
-    Row,
     TableEntry,
     UserEntry,
     grants_by_user,
 )
 from rewinddb.migration.cutover.worker.layouts import shape_of
 from rewinddb.migration.cutover.worker.messages import DirectClient, ReadInventory, SurveyResult
+from rewinddb.model.documents import Row
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.selection import SYSTEM_DATABASE
 

@@ -16,6 +16,7 @@ from rewinddb.dump.driver_client import RAW_FORMATS, r
 from rewinddb.migration.cutover.worker.fence import hook_of, is_fenced
 from rewinddb.migration.replication.worker.messages import Grant, ReadSource, SourceCatalog, TableRef, TableSchema
 from rewinddb.model.clocks import MonotonicClock
+from rewinddb.model.documents import Row
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.selection import SYSTEM_DATABASE, Selection
 from rewinddb.model.suggestions import did_you_mean
@@ -26,8 +27,6 @@ INDEX_REFRESH_S: Final = 20.0  # `table_config` has only index names, so it does
 PERMISSION_HINT: Final = (
     "Before RethinkDB 2.4 only `admin` may read this; since 2.4, `grant` on the table allows others."
 )
-
-Row = dict[str, Any]
 
 
 class AbsenceTracker:

@@ -11,7 +11,7 @@ from rewinddb.backup.recovery import large_writes
 from rewinddb.backup.recovery.large_writes import DAY_MS, MAX_PER_DAY, MIN_ROWS, LargeWriteDetector, LargeWrites
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind
-from rewinddb.model.origin import OriginMarks, OriginReader, WritingQuery, catalog_mark, with_mark
+from rewinddb.model.origin import OriginMarks, OriginReader, WritingQuery, catalog_mark
 from tests.backup.history_requests import as_json
 from tests.backup.scripted_history import HIDDEN, HIDE, make_table
 
@@ -40,7 +40,7 @@ class Log:
         self.log_index += 1
         effects = [(PUT_ROW, table, b"%d" % at, b"{}") for at in range(puts)]
         effects += [(DELETE_ROW, table, b"%d" % at) for at in range(deletes)]
-        effects[0] = with_mark(effects[0], self._marks.mark(query, new))
+        effects[0] = (*effects[0], self._marks.mark(query, new))
         query.began(self.log_index, 0)
         self.read(self.log_index, time_ms, effects)
         if self.log_index % self._reload_every == 0:
@@ -225,7 +225,7 @@ def test_skipped_first_write_counts_as_one_row():
 
 def test_large_query_is_found_in_shared_entry():
     log, marks, row = Log(), OriginMarks(), (DELETE_ROW, 1, b"1")
-    single, large = (with_mark(row, marks.mark(WritingQuery("anna", "", text), 0)) for text in ("single", "large"))
+    single, large = ((*row, marks.mark(WritingQuery("anna", "", text), 0)) for text in ("single", "large"))
     log.read(1, 0, [row, single, large, *[row] * MIN_ROWS])
     assert brief(log) == [("1.2", 0, MIN_ROWS + 1, 1)]
 

@@ -584,9 +584,9 @@ def test_retention_runs_after_a_synthetic_backup(world):
 def test_job_cancelled_while_waiting_for_a_vault_reads_nothing(world, table, row):
     add_vaults(world, main={})
     world.ask(SYSTEM.table(table).insert({"id": "j", **row}))
-    assert world.service.job_queues[table].running is not None
+    assert world.documents.queues[table].running is not None
     world.ask(SYSTEM.table(table).get("j").delete())
     for _ in range(5):
         world.turn(0, 1)
-    assert world.service.job_queues[table].running is None
+    assert world.documents.queues[table].running is None
     assert [worker.job["job"] for worker in world.launcher.started] == ["ship"]

@@ -18,7 +18,7 @@ def quiet(world):
     for name in ("main", "far"):
         world.ask(SYSTEM.table("vaults").insert({"id": name, "url": world.url(name), "pause": True}))
     world.service.tick = lambda: None
-    for job_queue in world.service.job_queues.values():
+    for job_queue in world.documents.queues.values():
         job_queue.tick = lambda: None
     return world
 

@@ -78,7 +78,7 @@ def test_counters_and_arrays_are_reverted_once_whatever_interrupts(world, interr
         world = world.again()
     else:
         world.log.can_serve = False
-        world.until(lambda: world.service.job_queues["undos"].running is None)
+        world.until(lambda: world.documents.queues["undos"].running is None)
         world.log.can_serve = True
     undo(world, wrong, delta=["n"])
     again = undo(world, wrong, delta=["n"])

@@ -194,7 +194,7 @@ def begin(world, *queries, rows=20, asker="admin", **fields):
     intercept_commits(world.data, slow)
     said = world.ask(SYSTEM.table("undos").insert({"id": "u", "queries": list(queries), **fields}), asker)
     assert said["inserted"] == 1, said
-    world.until(lambda: (job := world.service.job_queues["undos"].running) and job.row.rows >= rows)
+    world.until(lambda: (job := world.documents.queues["undos"].running) and job.row.rows >= rows)
 
 
 def states(world):
@@ -223,7 +223,7 @@ def test_undo_resumes_after_crash(shop):
 def test_undo_resumes_after_failover(shop):
     begin(shop, shop.wrong)
     shop.log.can_serve = False
-    shop.until(lambda: shop.service.job_queues["undos"].running is None)
+    shop.until(lambda: shop.documents.queues["undos"].running is None)
     shop.log.can_serve = True
     shop.until(lambda: states(shop) == ["successful"])
     assert shop.rows("items") == right(shop)
@@ -232,7 +232,7 @@ def test_undo_resumes_after_failover(shop):
 def test_repeated_undo_finishes_cancelled_one(shop):
     begin(shop, shop.wrong)
     assert shop.ask(SYSTEM.table("undos").get("u").delete())["deleted"] == 1
-    shop.until(lambda: shop.service.job_queues["undos"].running is None)
+    shop.until(lambda: shop.documents.queues["undos"].running is None)
     assert states(shop) == [] and 0 < shop.ask(ITEMS.filter({"price": 0}).count()) < ROWS
     undo(shop, shop.wrong)
     assert shop.rows("items") == right(shop)
@@ -315,7 +315,7 @@ def test_concurrent_writes_are_not_lost(shop):
     """Another client increments every row throughout."""
     begin(shop, shop.wrong, rows=1)
     ups = 0
-    while shop.service.job_queues["undos"].running is not None:
+    while shop.documents.queues["undos"].running is not None:
         shop.ask(ITEMS.update({"stock": r.row["stock"] + 1}), "bob")
         ups += 1
     expected = right(shop)
