@@ -35,8 +35,8 @@ def test_driver_over_tls(start, tmp_path, files):
     r.table_create("t").run(conn)
     assert r.table("t").insert(rows).run(conn)["inserted"] == 3000
     assert sorted(row["id"] for row in r.table("t").run(conn)) == list(range(3000))
-    conn.close()
     assert server.stop() == 0, server.output
+    assert "did not close in time" not in server.output, "an idle client delays the shutdown"
 
 
 def test_sighup_reloads_certificates_and_log_files(start, tmp_path, files):

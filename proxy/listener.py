@@ -17,7 +17,7 @@ from typing import Any
 
 from OpenSSL import SSL
 from twisted.internet import defer, endpoints, protocol, ssl
-from twisted.protocols.tls import TLSMemoryBIOFactory
+from twisted.protocols.tls import TLSMemoryBIOFactory, TLSMemoryBIOProtocol
 
 from rewinddb.open_files import DESCRIPTORS
 from rewinddb.proxy.acceptor import BACKLOG, Acceptor
@@ -247,6 +247,10 @@ class TwistedAdapter(protocol.Protocol):
         transport: Any = self.transport
         transport.unregisterProducer()
         transport.loseConnection()
+        if isinstance(transport, TLSMemoryBIOProtocol):
+            # Twisted would wait for the client's close_notify, which a client that is not reading never sends.
+            tcp: Any = transport.transport
+            tcp.loseConnection()
 
     def abort(self) -> None:
         transport: Any = self.transport
