@@ -125,7 +125,14 @@ def index_function(table: Table, index: Index) -> IndexFunction:
                     out.append([])  # a value that cannot be a key: the row is not in the index
         return out
 
-    return IndexFunction(keys_of, fields_read(function), row_decoder)
+    def keys_or_none(rows: list[Any]) -> list[list[bytes]]:
+        """Runs while the log is applied, where an exception would stop every member, also after a restart."""
+        try:
+            return keys_of(rows)
+        except RecursionError:  # the function built a value that is nested too deeply
+            return [keys_or_none([row])[0] for row in rows] if len(rows) > 1 else [[]]
+
+    return IndexFunction(keys_or_none, fields_read(function), row_decoder)
 
 
 def row_decoder(fields: Fields | None) -> Decode:
