@@ -113,7 +113,7 @@ class SnapshotManager:
         self._creating_at: int | None = None
         self._conf_changes = 0
         self._verifying: set[bytes] = set()
-        self._verified: dict[bytes, Path] = {}
+        self._verified: dict[bytes, tuple[int, Path]] = {}  # (log index, directory) by transfer ID
         self._remove_leftovers()
 
     # -- outgoing snapshots
@@ -239,7 +239,7 @@ class SnapshotManager:
 
         def sealed(_: None) -> None:
             self._verifying.discard(ship)
-            self._verified[ship] = verified
+            self._verified[ship] = incoming.snapshot.index, verified
             done(None)
 
         def failed(failure: Failure) -> None:
@@ -253,7 +253,7 @@ class SnapshotManager:
 
     def install(self, snapshot: Snapshot, done: Done) -> None:
         """Durably replaces the applied state with a received snapshot, then calls `done`."""
-        directory = self._verified.pop(transfer_id_of(snapshot), None)
+        _, directory = self._verified.pop(transfer_id_of(snapshot), (0, None))
         if directory is None:
             done(RewindError(f"The snapshot at log index {snapshot.index} was not received before its Raft message."))
             return
@@ -272,18 +272,20 @@ class SnapshotManager:
                 return
             log.info("installed a snapshot at log index %d", snapshot.index)
             self._in_thread(lambda: _close_and_remove(old, before))
-            self._discard_unused(directory)
+            self._discard_up_to(snapshot.index)
             done(None)
 
         self._in_thread(lambda: self._open_engine(directory)).addCallbacks(
             opened, lambda failure: done(_as_exception(failure))
         )
 
-    def _discard_unused(self, used: Path) -> None:
-        for directory in self._verified.values():
-            if directory != used:
-                self._discard(directory)
-        self._verified.clear()
+    def _discard_up_to(self, log_index: int) -> None:
+        """Keeps a later snapshot that arrived during the installation, since the node installs that one next."""
+        for ship, (index, directory) in list(self._verified.items()):
+            if index <= log_index:
+                del self._verified[ship]
+                if directory != self._data_directory.rows:
+                    self._discard(directory)
 
     def _remove_leftovers(self) -> None:
         """Deletes what an earlier process left. Incomplete snapshots stay for a day."""

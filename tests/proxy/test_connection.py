@@ -916,3 +916,23 @@ def test_handoff_to_a_draining_server_closes_the_connection(world):
     connection, wire = Connection(w.clients, HandoffState(Login("admin"), False)), FakeTransport()
     connection.connected(wire, ("10.0.0.7", 4711))
     assert wire.is_closed
+
+
+@pytest.mark.parametrize("event", ["finish", "kill"])
+def test_failing_transport_closes_only_its_connection(world, frame, event):
+    w = world()
+    (broken, broken_wire), (_, other_wire) = w.connect(), w.connect()
+    broken.data_received(frame(1, [1, [WAIT, []]]))
+
+    def fail(*_):
+        raise RuntimeError("the handle is closed")
+
+    broken_wire.write = broken_wire.close = fail
+    if event == "finish":
+        broken.finish("Stop.")
+    else:
+        assert w.clients.kill(w.clients.running()[0].query_id)
+    w.reactor.advance(0)
+    assert broken_wire.is_aborted
+    assert not other_wire.is_closed
+    assert w.clients.users.counts == {"admin": 1}

@@ -155,6 +155,20 @@ def test_installed_state_equals_the_source(pair):
     assert follower.machine.store.count(1) == 3500
 
 
+def test_snapshot_received_during_an_installation_is_installed_next(pair):
+    leader, follower = pair
+    leader.fill(100)
+    first = leader.newest()
+    ship(leader, follower, first)
+    leader.fill(200)
+    leader.log.first = first.index + 2
+    second = leader.newest()
+    ship(leader, follower, second)
+    install(follower, first)
+    install(follower, second)
+    assert follower.machine.store.count(1) == 200
+
+
 def test_installed_snapshot_survives_a_restart(pair, tmp_path):
     leader, follower = pair
     leader.fill(500)
