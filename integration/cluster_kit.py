@@ -13,6 +13,7 @@ import resource
 import secrets
 import signal
 import socket
+import struct
 import threading
 import time
 from contextlib import suppress
@@ -51,6 +52,11 @@ def wait_until(condition, what, deadline_s=DEADLINE_S):
     raise AssertionError(f"{what} did not happen within {deadline_s} s; last seen: {last!r}")
 
 
+def reset_on_close(connected):
+    """Makes closing a socket send a TCP reset."""
+    connected.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+
+
 class LinkProxies:
     """The proxies of a cluster, on their own thread. `cut` holds the partitioned (from, to) pairs of member IDs."""
 
@@ -82,6 +88,19 @@ class LinkProxies:
                 writer.transport.abort()
 
         self._loop.call_soon_threadsafe(close)
+
+    def reset(self, member):
+        """Sends a TCP reset on every connection to or from a member, and discards the bytes held back."""
+
+        async def reset():
+            for pair in [pair for pair in self._connections if pair and member in pair]:
+                for writer in self._connections.pop(pair):
+                    if not writer.transport.is_closing():
+                        reset_on_close(writer.get_extra_info("socket"))
+                        writer.transport.abort()
+            await asyncio.sleep(0)  # transports close in the next iteration
+
+        asyncio.run_coroutine_threadsafe(reset(), self._loop).result(DEADLINE_S)
 
     def close(self):
         async def end():
