@@ -67,12 +67,16 @@ def _cancellation_hint(row: Row) -> str:
 def format_erasure(row: Row, keys: Sequence[str]) -> Iterator[str]:
     """Describes a finished row of the system table `erasures`. `keys` are those of the request, as typed."""
     is_dry = row["dry_run"]
-    yield f"{'Would erase' if is_dry else 'Erased'} {plural(row['key_count'], 'key')} with all earlier versions:"
+    versions = row.get("versions")  # earlier releases do not count them
+    if versions and not any(versions):
+        yield f"Found nothing to erase for {plural(row['key_count'], 'key')} in:"
+    else:
+        yield f"{'Would erase' if is_dry else 'Erased'} {plural(row['key_count'], 'key')} with all earlier versions:"
     for table in row["tables"]:
         rows = "dropped" if table["is_dropped"] else plural(table["rows"], "current row")
-        yield f"  {table['table']}{' (a copy)' if table['is_copy'] else ''}: {rows}"
-    for at in row["not_there"]:
-        yield "; ".join([f"The key {keys[at]} has no current row", *string_key_hint(keys[at])])
+        role = " (a copy)" if table["is_copy"] else " (a source)" if table.get("is_source") else ""
+        yield f"  {table['table']}{role}: {rows}"
+    yield from (_format_key(row, at, key) for at, key in enumerate(keys) if versions or at in row["not_there"])
     yield ""
     if row["purge"]:
         since = "" if row["lost_since"] is None else f" from {format_timestamp(row['lost_since'])} UTC until now"
@@ -80,12 +84,27 @@ def format_erasure(row: Row, keys: Sequence[str]) -> Iterator[str]:
             yield "The purge deletes the history of all tables and branches, after a full backup into every vault."
             yield f"The recovery window{since} would be lost."
         else:
-            yield f"The bytes are removed from all servers, branches and vaults. The recovery window{since} is gone."
+            vaults = "this cluster's backups" if row["remains"] else "vaults"
+            yield f"The bytes are removed from all servers, branches and {vaults}. The recovery window{since} is gone."
+        if row["remains"]:
+            yield from ("", "A purge does not reach these:", "")
+            yield from format_table(("WHERE", "WHAT", "UNTIL"), map(_remainder_cells, row["remains"]))
+            yield ""
     else:
         yield from (f"Their bytes {'would ' if is_dry else ''}remain on disk, where no command returns them:", "")
         yield from format_table(("WHERE", "WHAT", "UNTIL"), map(_remainder_cells, row["remains"]))
         yield from ("", "--purge removes them now.")
     yield ELSEWHERE
+
+
+def _format_key(row: Row, at: int, key: str) -> str:
+    if not row.get("versions"):
+        return "; ".join([f"The key {key} has no current row", *string_key_hint(key)])
+    if count := row["versions"][at]:
+        return f"Key {key}: {plural(count, 'version')}{', but no current row' if at in row['not_there'] else ''}"
+    if at in row["erased_before"]:
+        return f"Key {key}: no versions since it was last erased"
+    return "; ".join([f"Key {key}: no versions", *string_key_hint(key)])
 
 
 def _remainder_cells(remainder: Row) -> list[str]:

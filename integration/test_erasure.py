@@ -13,6 +13,7 @@ from integration.cli import run_cli
 from integration.cluster_kit import Cluster
 from integration.erasure_kit import files_with
 from rewinddb.backup.vaults.sealing import read_key_file
+from rewinddb.model.keys import primary_key_bytes
 
 PEOPLE = r.table("people")
 KEY = "zq7Xv2kW9e@p4Lm.example"
@@ -190,10 +191,60 @@ def test_branches_and_copies_are_not_forgotten_with_the_history(start, config):
 
     assert erase(conn, key="other", purge=True) is None
     assert PEOPLE["id"].coerce_to("array").run(migrated) == [KEY]
-    [warning] = json.loads(cli(server, "erase", "test.people", KEY, "--json").stdout)["warnings"]
+    SYSTEM.table("restores").delete().run(conn)
+    row = json.loads(cli(server, "erase", "test.people", KEY, "--json").stdout)
 
-    assert warning.startswith("test.copy may be a copy of test.people")
+    assert row["warnings"] == []
     assert [PEOPLE.count().run(one) for one in (conn, older, migrated)] == [0, 0, 0]
+    assert r.table("copy").count().run(conn) == 0
+
+
+def test_versions_are_counted_for_each_key(conn, server):
+    create_people(conn)
+    PEOPLE.get(KEY).update({"n": 1}).run(conn)
+    PEOPLE.get(KEY).delete().run(conn)
+    since = moment(conn)
+
+    row = json.loads(cli(server, "erase", "test.people", "mistyped", KEY, "other", "--json").stdout)
+
+    assert (row["versions"], row["not_there"], row["erased_before"]) == ([0, 2, 1], [0, 1], [])
+    assert any("no version of 1 key" in warning for warning in row["warnings"])
+    assert SYSTEM.table("writes").get([since, "latest"])["writes"].sum("deleted").run(conn) == 1
+    again = cli(server, "erase", "test.people", KEY, "unknown").stdout
+    assert "Found nothing to erase" in again
+    assert f"Key {KEY}: no versions since it was last erased\nKey unknown: no versions\n" in again
+
+
+def test_restored_key_is_erased_in_the_other_table_and_leaves_no_trace(start, config, tmp_path):
+    conn = start(*config).connect()
+    create_people(conn)
+    r.table_create("staff").run(conn)
+    r.table("staff").insert({"id": "other"}).run(conn)
+    done(conn, "restores", to="latest", tables=["test.people"], key=KEY, **{"as": {"test.people": "test.staff"}})
+    hexadecimal = primary_key_bytes(KEY).hex()
+    assert files_with([hexadecimal], tmp_path / "data")
+
+    assert erase(conn, key=None, keys=[KEY, "other"], purge=True) is None
+
+    assert list(r.table("staff").run(conn)) == [{"id": "other"}]
+    assert files_with([*NEEDLES, hexadecimal], tmp_path / "data") == []
+
+
+def test_purge_names_the_backups_from_before_a_recovery(start, config, tmp_path):
+    lost, url = start(*config), (tmp_path / "vault").as_uri()
+    conn = lost.connect()
+    create_people(conn)
+    add_vault(conn, url)
+    done(conn)
+    shipped(conn)
+    lost.kill()
+    conn = start(*config, "--bootstrap-vault", url, data_dir=tmp_path / "recovered").connect()
+    until(lambda: vault(conn)["state"] == "ok")
+
+    row = done(conn, "erasures", table="test.people", key=KEY, purge=True)
+
+    assert [one["what"] for one in row["remains"]] == [f"the backups of earlier clusters in {url}"]
+    assert url in row["warnings"][0]
 
 
 def test_conflict_with_unique_index_does_not_show_erased_row(conn):

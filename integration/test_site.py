@@ -25,6 +25,7 @@ FIRST_RESULTS = {
     "authentication": "users",
     "consistency": "guarantees",
     "transaction": "atomic-queries",
+    "GDPR": "erasure",
     "throughput": "performance",
 }
 

@@ -23,7 +23,9 @@ DATABASE: Final = "database"
 TABLE: Final = "table"
 INDEX: Final = "index"
 WRITE_HOOK: Final = "write hook"
-DERIVED_COLLECTIONS: Final = frozenset({"backup_log", "dropped_rights", "expected_constraints", "unique_audit"})
+DERIVED_COLLECTIONS: Final = frozenset(
+    {"backup_log", "dropped_rights", "table_lineage", "lineage_derivation", "expected_constraints", "unique_audit"}
+)
 """The collections whose changes are not reported."""
 
 

@@ -41,6 +41,9 @@ class Erasure(Document, frozen=True, kw_only=True):
         cluster_id, log_index: the log entry that deleted the rows.
         tables: (ID, UUID) of each table that it applies to, including dropped ones.
         replaced: the UUIDs of older tables that restores replaced by the named one, which a branch may still have.
+        primary_key: that of the named table. Empty if an earlier release erased.
+        spared: (ID, UUID) of the related tables that it leaves alone, and that a branch must leave alone too.
+        keeps_copies: whether it leaves alone the copies that were made in a branch.
     """
 
     id: str
@@ -50,10 +53,9 @@ class Erasure(Document, frozen=True, kw_only=True):
     tables: tuple[tuple[int, str], ...]
     keys: KeyDigests
     replaced: tuple[str, ...] = ()
-
-    @property
-    def uuids(self) -> set[str]:
-        return {*self.replaced, *(uuid for _, uuid in self.tables)}
+    primary_key: str = ""
+    spared: tuple[tuple[int, str], ...] = ()
+    keeps_copies: bool = False
 
 
 ERASURE_LIST: Final = Collection("erasure_list", Erasure)  # its documents are never changed or deleted

@@ -28,6 +28,7 @@ from rewinddb.branches.prepare.table_changes import PrepareFailed, RowChange
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import encode
 from rewinddb.model.errors import FolderInUse, ReqlError
+from rewinddb.model.lineage import forget_keys_effects
 from rewinddb.model.table_definition import TableDefinition
 from rewinddb.reql.ids import Term
 from rewinddb.reql.index_functions import index_function
@@ -47,7 +48,7 @@ def prepare_branch(request: PrepareBranch, pipe: SimplePipe) -> list[StatementRe
     folder = request.folder
     preparer = BranchPreparer(folder, pipe.step)
     with preparer.opened() as machine:
-        effects = detach_effects(machine.catalog, "", request.credential)
+        effects = [*detach_effects(machine.catalog, "", request.credential), *forget_keys_effects(machine.catalog)]
         machine.apply([(machine.applied_index + 1, encode(effects, request.now_ms))])
     for step in plan_steps(read_statements(request.prepare)):
         if isinstance(step, Statement):

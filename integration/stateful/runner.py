@@ -16,6 +16,7 @@ from integration.stateful.rules.compaction import ENVIRONMENT, CompactionRules
 from integration.stateful.rules.constraints import ConstraintRules
 from integration.stateful.rules.erasure import ErasureRules
 from integration.stateful.rules.interruptions import InterruptionRules
+from integration.stateful.rules.lineage import LineageRules
 from integration.stateful.rules.restart import RestartRules
 from integration.stateful.rules.restore import RestoreRules
 from integration.stateful.rules.time_travel import TimeTravelRules
@@ -33,13 +34,15 @@ GROUPS = {
     "branches": BranchRules,
     "vaults": VaultRules,
     "erasure": ErasureRules,
+    "lineage": LineageRules,
     "constraints": ConstraintRules,
     "restart": RestartRules,
     "compaction": CompactionRules,
     "interruptions": InterruptionRules,
 }
 CRASHING_GROUPS = ("compaction", "interruptions")  # these need a server with ENVIRONMENT
-DEFAULT_GROUPS = tuple(name for name in GROUPS if name not in CRASHING_GROUPS)
+SOLITARY_GROUPS = ("lineage",)  # these cannot be combined with others
+DEFAULT_GROUPS = tuple(name for name in GROUPS if name not in (*CRASHING_GROUPS, *SOLITARY_GROUPS))
 BATCH = 9  # histories per seed and server. Every job reads the whole log, so more would be slower
 STEPS = 12  # per history; a step may be several commands
 

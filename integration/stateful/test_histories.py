@@ -40,6 +40,14 @@ def test_constraints_agree_with_model():
     assert report.passed
 
 
+@pytest.mark.parametrize("batch", range(BATCHES if IS_EXPLORING else 1))
+def test_erasure_follows_rows_through_copies(monkeypatch, batch):
+    monkeypatch.setattr("integration.stateful.runner.BATCH", 9 if IS_EXPLORING else 5)
+    report = Report()
+    run_batch(COMMAND, report, FIRST_SEED + batch, ("lineage",))
+    assert report.steps["erase_with_lineage"] or IS_EXPLORING
+
+
 def test_vaults_agree_with_model_across_compaction_and_its_crashes(monkeypatch):
     monkeypatch.setattr(VaultRules, "share", 1.0)
     monkeypatch.setattr("integration.stateful.runner.BATCH", 9 if IS_EXPLORING else 2)

@@ -19,6 +19,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind, encode
 from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlOpFailedError
+from rewinddb.model.lineage import with_lineage_effects
 from rewinddb.model.origin import UNKNOWN_MARK, OriginMarks, WritingQuery, catalog_mark
 from rewinddb.reql.commit import Subscribe
 from rewinddb.reql.env import CatalogChange, Data
@@ -353,7 +354,8 @@ class Replica:
             if not effects:
                 return None, result
             refuse_row_effects(effects)
-            return self._propose(with_permission_effects(self.catalog, effects), query, are_rows=False), result
+            effects = with_lineage_effects(self.catalog, with_permission_effects(self.catalog, effects))
+            return self._propose(effects, query, are_rows=False), result
 
         return self._under_catalog_lock(propose)
 

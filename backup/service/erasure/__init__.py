@@ -2,7 +2,10 @@
 
 request         the table `erasures`
 runner          a job: erase, check, report and purge
-related_tables  which tables of the past and present hold versions of the rows
+past_tables     completes the recorded lineage of tables from the history
+related_tables  which tables an erasure covers, and which it only names
+key_versions    counts the versions of the keys in the history
+report          what a job found, as its row shows it
 eraser          the log entry that deletes the rows and extends the list
 job_rows        removes keys and values from the rows of other jobs
 delivery        keeps the list in every vault

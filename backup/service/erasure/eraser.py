@@ -1,35 +1,31 @@
 """Writes the log entry of an erasure, on a server or in one of its branches.
 
-Invariant: one entry deletes the rows, extends the erasure list and rewrites the rows of jobs. No restore or undo runs
-meanwhile, since it could write versions that it has read before.
+Invariant: one entry deletes the rows, extends the erasure list and removes the keys from the lineage and from the rows
+of jobs. No restore or undo runs meanwhile, since it could write versions that it has read before.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterator, Sequence
 from contextlib import asynccontextmanager, closing
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
 
 from twisted.internet.defer import DeferredLock
 
-from rewinddb.backup.recovery.history_source import HistorySource
+from rewinddb.backup.recovery.history_source import HistorySource, SimpleHistoryRequest
 from rewinddb.backup.service.erasure.job_rows import scrub_jobs
-from rewinddb.backup.service.erasure.related_tables import (
-    FindTables,
-    PastTable,
-    TableGraph,
-    replaced_uuids,
-    tables_with_uuids,
-)
+from rewinddb.backup.service.erasure.key_versions import CountVersions
+from rewinddb.backup.service.erasure.past_tables import FindTables, PastTables, derived_index
+from rewinddb.backup.service.erasure.related_tables import Coverage, TableGraph
 from rewinddb.backup.service.erasure.request import ErasureJob
 from rewinddb.backup.service.service import BackupService
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import DELETE_ROW, Effect
-from rewinddb.model.erasure import ERASURE_LIST, Erasure, KeyDigests, keyed_digest
+from rewinddb.model.erasure import ERASURE_LIST, Erasure, keyed_digest
 from rewinddb.model.errors import ReqlError, RewindError
+from rewinddb.model.lineage import TableRecord
 from rewinddb.model.origin import WritingQuery
-from rewinddb.model.selection import parse_name
 from rewinddb.server.context import ServerContext
 from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.server.jobs.queue import Job, JobQueue
@@ -38,16 +34,17 @@ POLL_S: Final = 0.05
 SCAN_ROWS: Final = 500
 INHERITED_QUERY: Final = "erasure on the server of this branch"  # the query text in the log
 
+T = TypeVar("T")
+
 
 class PlannedErasure(NamedTuple):
-    """An erasure before it has a log index. `rows` has (table ID, key) of the rows to delete."""
+    """An erasure before it has a log index. `rows` has (table ID, key) of the rows to delete if they exist."""
 
     id: str
     name: str
-    keys: KeyDigests
-    tables: Sequence[PastTable]
+    coverage: Coverage
+    keeps_copies: bool
     rows: Sequence[tuple[int, bytes]]
-    replaced: tuple[str, ...]
 
 
 class Eraser:
@@ -70,28 +67,43 @@ class Eraser:
             for queue in queues:
                 queue.holds -= 1
 
-    async def read_graph(self) -> tuple[TableGraph, list[str]]:
-        """Returns the tables of every source of history, and an error message for each that cannot be read."""
-        history, graph = self._backups.history, TableGraph()
+    async def read_tables(self) -> PastTables:
+        log_index = self._server.node.applied_index
+        found, unread = await self._read_history(FindTables(derived_index=derived_index(self._server.machine.catalog)))
+        return PastTables([seen for tables in found for seen in tables], log_index, unread)
+
+    async def count_versions(
+        self, table_ids: Collection[int], keys: Collection[bytes]
+    ) -> tuple[dict[tuple[int, bytes], int], list[str]]:
+        """Returns the versions by (table ID, key), and an error message for each source that cannot be read."""
+        found, unread = await self._read_history(CountVersions(table_ids=frozenset(table_ids), keys=frozenset(keys)))
+        ascending = sorted((one for counts in found for one in counts), key=lambda one: one[2])
+        return {(table_id, key): count for table_id, key, count in ascending}, unread
+
+    async def _read_history(self, request: SimpleHistoryRequest[T]) -> tuple[list[T], list[str]]:
+        """Returns the result for every source of history, and an error message for each that cannot be read."""
+        history = self._backups.history
+        results: list[T] = []
         errors: list[str] = []
         await history.wait_until_readable(self._server.node.applied_index)
         *vaults, local = await history.sources(())
 
-        async def attempt(name: str, source: HistorySource) -> TableGraph:
-            return await self._backups.launcher.start(FindTables(source=source)).done
+        async def attempt(name: str, source: HistorySource) -> T:
+            return await self._backups.launcher.start(replace(request, source=source)).done
 
         for named in (*vaults, local):
             if named is local and len(errors) < len(vaults):
                 break  # each vault is read together with the local history
             try:
-                graph.merge(await history.try_sources([named], attempt))
+                results.append(await history.try_sources([named], attempt))
             except WorkerFailed as error:
                 errors.append(f"The history in {named.name} could not be read: {error.message}")
-        return graph, errors
+        return results, errors
 
     async def commit(
         self,
-        plan: Callable[[Catalog], Sequence[PlannedErasure]],
+        past: PastTables,
+        plan: Callable[[TableGraph], Sequence[PlannedErasure]],
         query: WritingQuery,
         job: Job[ErasureJob] | None,
     ) -> int:
@@ -106,7 +118,16 @@ class Eraser:
             nonlocal log_index
             log_index = server.node.last_index + 1
             recorded = [] if job is None else job.record(replace(job.row, log_index=log_index, phase=None), catalog)
-            return [*_effects(catalog, plan(catalog), server.directory.identity.cluster_id, log_index), *recorded]
+            graph = TableGraph(past.records(catalog), catalog)
+            planned, cluster_id = plan(graph), server.directory.identity.cluster_id
+            rows = dict.fromkeys(row for one in planned for row in one.rows if row[0] in graph.live)
+            return [
+                *((DELETE_ROW, *row) for row in rows if server.replica.get_pending(*row) is not None),
+                *(ERASURE_LIST.put(catalog, one.id, _erasure(graph, one, cluster_id, log_index)) for one in planned),
+                *past.effects(catalog, _without_erased_keys(graph, planned)),
+                *scrub_jobs(catalog, [(_covered(graph, one), one.coverage.keys) for one in planned]),
+                *recorded,
+            ]
 
         try:
             await server.fibers.run_task(lambda: server.replica.erase_rows(effects, query, is_inherited=job is None))
@@ -123,29 +144,25 @@ class Eraser:
             if not missing:
                 return
             async with self.holding(backups.restore_queue, backups.undo_queue):
-                graph, errors = await self.read_graph()
-                if errors:
-                    raise RewindError(errors[0])
-                planned = await server.fibers.run_task(lambda: self._plan_inherited(graph, missing, erasures))
-                await self.commit(lambda catalog: planned, WritingQuery("", "", INHERITED_QUERY), None)
+                past = await self.read_tables()
+                if past.unread:
+                    raise RewindError(past.unread[0])
+                planned = await server.fibers.run_task(lambda: self._plan_inherited(past, missing))
+                await self.commit(past, lambda graph: planned, WritingQuery("", "", INHERITED_QUERY), None)
 
-    def _plan_inherited(
-        self, graph: TableGraph, missing: Sequence[Erasure], inherited: Sequence[Erasure]
-    ) -> list[PlannedErasure]:
+    def _plan_inherited(self, past: PastTables, missing: Sequence[Erasure]) -> list[PlannedErasure]:
         """Scans each affected table once for the rows, because the list has no keys. Runs in a fiber."""
         catalog, planned = self._server.machine.catalog, []
-        graph.add_catalog(catalog, self._server.node.applied_index)
+        graph = TableGraph(past.records(catalog), catalog)
         rows_by_digest: dict[int, dict[str, dict[str, list[tuple[int, bytes]]]]] = {}  # by table ID and secret
-        added = _added_uuids(catalog, inherited)
         for erasure in missing:
-            uuids = erasure.uuids | added.get(erasure.name, set())
-            related = tables_with_uuids(graph, catalog, parse_name(erasure.name), uuids, erasure.keys.__contains__)
-            rows: list[tuple[int, bytes]] = []
-            tables, replaced = related.own + related.copies, replaced_uuids(catalog, related.own)
-            planned.append(PlannedErasure(erasure.id, erasure.name, erasure.keys, tables, rows, replaced))
-            for table in tables:
-                by_digest = rows_by_digest.setdefault(table.table_id, {}).setdefault(erasure.keys.secret, {})
-                by_digest.update(dict.fromkeys(erasure.keys.digests, rows))
+            for part, coverage in enumerate(graph.cover_in_branch(erasure)):
+                rows: list[tuple[int, bytes]] = []
+                erasure_id = f"{erasure.id}-{part}" if part else erasure.id
+                planned.append(PlannedErasure(erasure_id, erasure.name, coverage, erasure.keeps_copies, rows))
+                for table_id in coverage.covered:
+                    by_digest = rows_by_digest.setdefault(table_id, {}).setdefault(coverage.keys.secret, {})
+                    by_digest.update(dict.fromkeys(coverage.keys.digests, rows))
         for table_id in rows_by_digest.keys() & catalog.tables.keys():
             for key in self._keys(table_id):
                 for secret, by_digest in rows_by_digest[table_id].items():
@@ -163,26 +180,30 @@ class Eraser:
                 self._server.fibers.maybe_yield()
 
 
-def _added_uuids(catalog: Catalog, inherited: Iterable[Erasure]) -> dict[str, set[str]]:
-    """Returns by name the tables that a branch added to its server's erasures. A purge deletes the history of why."""
-    added: dict[str, set[str]] = {}
-    for erasure in inherited:
-        if (applied := ERASURE_LIST.get(catalog, erasure.id)) is not None:
-            added.setdefault(erasure.name, set()).update({uuid for _, uuid in applied.tables} - erasure.uuids)
-    return added
+def _covered(graph: TableGraph, planned: PlannedErasure) -> list[TableRecord]:
+    return [graph.records[table_id] for table_id in sorted(planned.coverage.covered)]
 
 
-def _effects(catalog: Catalog, planned: Sequence[PlannedErasure], cluster_id: str, log_index: int) -> Iterator[Effect]:
+def _erasure(graph: TableGraph, planned: PlannedErasure, cluster_id: str, log_index: int) -> Erasure:
+    coverage = planned.coverage
+    return Erasure(
+        id=planned.id,
+        name=planned.name,
+        cluster_id=cluster_id,
+        log_index=log_index,
+        tables=tuple((record.table_id, record.uuid) for record in _covered(graph, planned)),
+        keys=coverage.keys,
+        replaced=graph.replaced_uuids(coverage),
+        primary_key=coverage.primary_key,
+        spared=tuple((one, graph.records[one].uuid) for one in sorted(coverage.spared)),
+        keeps_copies=planned.keeps_copies,
+    )
+
+
+def _without_erased_keys(graph: TableGraph, planned: Sequence[PlannedErasure]) -> dict[int, TableRecord]:
+    records = dict(graph.records)
     for one in planned:
-        yield from ((DELETE_ROW, *row) for row in one.rows)
-        erasure = Erasure(
-            id=one.id,
-            name=one.name,
-            cluster_id=cluster_id,
-            log_index=log_index,
-            tables=tuple((table.table_id, table.uuid) for table in one.tables),
-            keys=one.keys,
-            replaced=one.replaced,
-        )
-        yield ERASURE_LIST.put(catalog, one.id, erasure)
-    yield from scrub_jobs(catalog, [(one.tables, one.keys) for one in planned])
+        for table_id in one.coverage.covered:
+            if graph.may_forget_keys(table_id, one.coverage):
+                records[table_id] = records[table_id].without_keys(one.coverage.keys)
+    return records

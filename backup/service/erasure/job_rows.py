@@ -7,7 +7,6 @@ from typing import Any, Final
 
 from msgspec import UNSET
 
-from rewinddb.backup.service.erasure.related_tables import PastTable
 from rewinddb.backup.service.restore.request import RESTORES
 from rewinddb.backup.service.undo.request import UNDOS, FieldSample
 from rewinddb.model.catalog import Catalog
@@ -16,17 +15,15 @@ from rewinddb.model.effect import Effect
 from rewinddb.model.erasure import KeyDigests
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.keys import key_from_bytes, primary_key_bytes
+from rewinddb.model.lineage import TableRecord
 from rewinddb.server.jobs.queue import ACTIVE
 
 ERASED: Final = "(erased)"  # in place of a key
 
 
-def scrub_jobs(catalog: Catalog, erasures: Iterable[tuple[Sequence[PastTable], KeyDigests]]) -> Iterator[Effect]:
+def scrub_jobs(catalog: Catalog, erasures: Iterable[tuple[Sequence[TableRecord], KeyDigests]]) -> Iterator[Effect]:
     """Yields the effects that rewrite the jobs. One that has yet to run keeps the keys that select its rows."""
-    named = [
-        ({text for table in tables for _, name in table.names for text in (str(name), name.database)}, keys)
-        for tables, keys in erasures
-    ]
+    named = [(_names(tables), keys) for tables, keys in erasures]
 
     def is_erased(key: Any, tables: Sequence[str]) -> bool:
         """`tables` has the names of the tables or databases that the key may belong to; none stands for all."""
@@ -34,7 +31,7 @@ def scrub_jobs(catalog: Catalog, erasures: Iterable[tuple[Sequence[PastTable], K
             encoded = primary_key_bytes(key)
         except ReqlError:  # a restore fails on an invalid key, but keeps it
             return False
-        return any((not tables or not names.isdisjoint(tables)) and encoded in keys for names, keys in named)
+        return any(encoded in keys for names, keys in named if not tables or names is None or names & {*tables})
 
     def scrub_keys(listed: Sequence[Any], tables: Sequence[str]) -> list[Any]:
         return [ERASED if is_erased(key, tables) else key for key in listed]
@@ -62,3 +59,10 @@ def scrub_jobs(catalog: Catalog, erasures: Iterable[tuple[Sequence[PastTable], K
                 scrubbed = replace(scrubbed, not_there=scrub_keys(restore.not_there, restore.tables))
             if scrubbed != restore:
                 yield RESTORES.put(catalog, restore.id, scrubbed)
+
+
+def _names(tables: Sequence[TableRecord]) -> set[str] | None:
+    """Returns all names of the tables and of their databases, or None if some are unknown."""
+    if not all(table.is_complete for table in tables):
+        return None
+    return {text for table in tables for name in table.names for text in (name, name.partition(".")[0])}

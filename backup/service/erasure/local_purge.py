@@ -25,9 +25,10 @@ from rewinddb.server.context import ServerContext
 from rewinddb.server.data.disk_space import spare_bytes
 from rewinddb.server.data.log_retention import LogRetention
 from rewinddb.storage.layout import UNUSED_PREFIX, prefix_end, sindex_prefix, table_prefix
+from rewinddb.storage.machine import Machine
 from rewinddb.storage.replaced_rows import REPLACED_NAME
 from rewinddb.storage.rocks import RocksEngine
-from rewinddb.storage.wiping import wipe_deleted
+from rewinddb.storage.wiping import rewrite_bytes, wipe_deleted
 
 POLL_S: Final = 0.2
 NOT_SEARCHED: Final = ("branches", "superseded-")  # directories with other data sets
@@ -57,6 +58,12 @@ class LocalPurge:
         self._ports = ports
         self.phase = ""
         self.log_start = 0
+
+    def spare_bytes(self) -> int:
+        try:
+            return spare_bytes(self._server.directory.path)
+        except OSError:  # the data directory is gone, and the server about to stop
+            return 0
 
     async def run(self) -> None:
         """Raises RewindError or OSError."""
@@ -102,6 +109,13 @@ class LocalPurge:
         store.keep_spares()
         for torn in store.directory.glob("*.broken"):
             torn.unlink()
+
+
+def required_bytes(machine: Machine, planned: Collection[int]) -> int:
+    """Estimates the disk space that a purge takes after an erasure in the tables `planned`."""
+    engine = machine.engine
+    assert isinstance(engine, RocksEngine)
+    return rewrite_bytes(engine.files(), affected_ranges(machine.catalog, planned)) + engine.sizes()["memtable_bytes"]
 
 
 def affected_ranges(catalog: Catalog, planned: Collection[int] = ()) -> list[tuple[bytes, bytes]]:

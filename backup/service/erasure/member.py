@@ -39,6 +39,7 @@ class MemberState(msgspec.Struct, frozen=True, kw_only=True):
         erased_index, purged_index: the last erasure that it has applied to all its branches, and purged.
         phase, log_start: see `LocalPurge`.
         error: why its last attempt at the erasure `failed_index` failed.
+        spare_bytes: the disk space that a purge may use. Earlier releases do not report it.
     """
 
     erased_index: int = 0
@@ -48,6 +49,7 @@ class MemberState(msgspec.Struct, frozen=True, kw_only=True):
     failed_index: int = 0
     error: str = ""
     branches: list[str] = []
+    spare_bytes: int | None = None
 
 
 class Branches(Protocol):
@@ -81,7 +83,11 @@ class MemberErasures:
     def state(self) -> MemberState:
         purge = self._purge
         return msgspec.structs.replace(
-            self._state, phase=purge.phase, log_start=purge.log_start, branches=self._branches.names()
+            self._state,
+            phase=purge.phase,
+            log_start=purge.log_start,
+            branches=self._branches.names(),
+            spare_bytes=purge.spare_bytes(),
         )
 
     def state_of(self, member_id: int) -> MemberState | None:

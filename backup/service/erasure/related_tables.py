@@ -1,244 +1,225 @@
-"""Finds the tables that hold versions of a table's rows.
+"""Decides from the lineage (`model/lineage`) which tables an erasure covers, and which it only names. No I/O.
 
-These are the table itself, with every ID that restores have given it; dropped tables that last had its name; and copies
-that restores and undos made of any of them. A worker reads the catalog changes of the available history.
+Invariant: rows are deleted only in the named table, and in the tables into which their keys were copied from there.
+Of any other covered table, only the past is left.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator
-from contextlib import suppress
-from dataclasses import replace
-from typing import NamedTuple
+import sys
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from enum import Enum, auto
 
-from msgspec import Struct
-
-from rewinddb.backup.recovery.history import HistorySpan
-from rewinddb.backup.recovery.history_source import SimpleHistoryRequest
-from rewinddb.backup.recovery.image_rows import image_catalog
-from rewinddb.backup.recovery.query_scan import PROGRESS_EVERY, table_name
-from rewinddb.backup.service.documents import VAULTS
-from rewinddb.backup.service.restore.request import RESTORES, RestoreJob, find_table, rename_tables
-from rewinddb.backup.service.undo.request import UNDOS
-from rewinddb.backup.vaults.recovery_target import LogWalk
-from rewinddb.backup.vaults.row_filter import rows_of
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect, Kind, has_row_effects
+from rewinddb.model.erasure import Erasure, KeyDigests, keyed_digest
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.scratch_databases import is_scratch
-from rewinddb.model.selection import TableName, parse_name
+from rewinddb.model.lineage import Source, TableRecord
 from rewinddb.reql.historical_permissions import DROPPED_GRANTS, latest_successor
-from rewinddb.server.jobs.pipe import SimplePipe
+
+Carries = Callable[[Source], bool]
+"""Returns whether the keys in question were copied from a source."""
 
 
-class PastTable(Struct, frozen=True):
-    """A table of the past or present. `names` has (log index, name) for each name that it took, in order."""
+class Relation(Enum):
+    """What a table is to the named one."""
 
-    table_id: int
-    uuid: str
+    OWN = auto()  # the table itself under any of its IDs, or a dropped one that last had its name
+    COPY = auto()
+    SOURCE = auto()
+    NAMESAKE = auto()  # it once had the name
+    RELATIVE = auto()  # connected in another way, such as a second copy of a source
+    UNDECIDED = auto()  # an earlier release may have connected them
+
+
+@dataclass(frozen=True, slots=True)
+class Coverage:
+    """The tables that an erasure covers for some of its keys, and the related ones that it spares, by ID."""
+
+    keys: KeyDigests
     primary_key: str
-    names: list[tuple[int, TableName]]
-
-    @property
-    def name(self) -> TableName:
-        return self.names[-1][1]
-
-    def name_at(self, log_index: int) -> TableName:
-        return [self.names[0][1], *(name for since, name in self.names if since <= log_index)][-1]
+    covered: dict[int, Relation]
+    spared: dict[int, Relation]
 
 
-class Copy(Struct, frozen=True):
-    """Rows of one table were written into another: all of them, or those with `keys`."""
+class TableGraph:
+    """The tables of the past and present, and the copies between them.
 
-    source_id: int
-    copy_id: int
-    keys: tuple[bytes, ...] | None = None
-
-
-class TableGraph(Struct):
-    """The tables of a history, and the copies between them."""
-
-    tables: dict[int, PastTable] = {}
-    copies: set[Copy] = set()
-
-    def add_catalog(self, catalog: Catalog, log_index: int) -> None:
-        for table_id in catalog.tables:
-            self.add_table(catalog, table_id, log_index)
-
-    def add_table(self, catalog: Catalog, table_id: int, log_index: int) -> None:
-        table = catalog.tables.get(table_id)
-        if table is not None and not is_scratch(catalog.databases_by_uuid[table.database]):
-            self._add(PastTable(table_id, table.uuid, table.primary_key, [(log_index, table_name(catalog, table))]))
-
-    def merge(self, other: TableGraph) -> None:
-        for table in other.tables.values():
-            self._add(table)
-        self.copies |= other.copies
-
-    def _add(self, table: PastTable) -> None:
-        known = self.tables.setdefault(table.table_id, table)
-        known.names[:] = sorted({*known.names, *table.names})
-
-
-class FindTables(SimpleHistoryRequest[TableGraph], tag="find_tables", frozen=True, kw_only=True):
-    """Returns the graph of the whole history."""
-
-
-def find_tables(request: FindTables, pipe: SimplePipe) -> TableGraph:
-    history, graph = request.source.open(), TableGraph()
-    for image in () if history.vault is None else history.vault.contents.images:  # spans omit partial backups
-        graph.add_catalog(image_catalog(image), image.log_index)
-    for span in history.spans():
-        _add_span(graph, span, pipe.step)
-    return graph
-
-
-def _add_span(graph: TableGraph, span: HistorySpan, progress: Callable[[str, int, int], None]) -> None:
-    plan = span.plan
-
-    def catalog_entries() -> Iterator[tuple[int, int, int, bytes]]:
-        for entry in span.read(replace(plan, only=rows_of(()))):
-            if entry[0] % PROGRESS_EVERY == 0:
-                progress("log", entry[0] - plan.image.log_index, plan.last_index - plan.image.log_index)
-            if entry[3] and not has_row_effects(entry[3]):
-                yield entry
-
-    walk = LogWalk(plan, catalog_entries(), expand_rows=False)
-    graph.add_catalog(walk.catalog, plan.image.log_index)
-    for entry in walk:
-        for effect in entry.catalog_effects:
-            if effect[0] in (Kind.CREATE_TABLE, Kind.ALTER_TABLE):
-                graph.add_table(walk.catalog, effect[1], entry.log_index)
-            elif effect[0] == Kind.RENAME_DATABASE:
-                graph.add_catalog(walk.catalog, entry.log_index)
-            elif effect[0] == Kind.PUT_SYSTEM:
-                graph.copies.update(_copies(graph, walk.catalog, effect))
-
-
-def _copies(graph: TableGraph, catalog: Catalog, effect: Effect) -> Iterator[Copy]:
-    """Yields the copies that a job's document reports."""
-    if effect[1] == RESTORES.name:
-        job = RESTORES.decode(effect[3])
-        own_urls = {vault.access.url for vault in VAULTS.all(catalog).values()}
-        if job.restored and not job.dry_run and (not isinstance(job.vault, dict) or job.vault["url"] in own_urls):
-            keys = None if job.keys is None else tuple(map(primary_key_bytes, job.keys))
-            for name, source_id in _tables_at(graph, job.log_index or 0).items():
-                target = _restored_as(job, name)
-                if target is not None and (copy := find_table(catalog, target)) is not None:
-                    yield Copy(source_id, copy.table_id, keys)
-    elif effect[1] == UNDOS.name and (undo := UNDOS.decode(effect[3])).into_from and not undo.finished:
-        copy = find_table(catalog, parse_name(undo.into or ""))
-        sources = (table.table_id for table in graph.tables.values() if table.uuid == undo.into_from)
-        yield from () if copy is None else (Copy(source_id, copy.table_id) for source_id in sources)
-
-
-def _tables_at(graph: TableGraph, log_index: int) -> dict[TableName, int]:
-    """Maps each name to the table that had taken it last at a log index."""
-    taken = sorted((since, table.table_id, name) for table in graph.tables.values() for since, name in table.names)
-    return {
-        name: table_id
-        for since, table_id, name in taken
-        if since <= log_index and graph.tables[table_id].name_at(log_index) == name
-    }
-
-
-def _restored_as(job: RestoreJob, name: TableName) -> TableName | None:
-    """Returns the name under which a job has restored a table, if it has."""
-    if (job.databases or job.tables) and name.database not in job.databases and str(name) not in job.tables:
-        return None
-    renames = {old: new for old, new in job.renames.items() if old in (name.database, str(name))}
-    with suppress(BadSetting):
-        [target] = rename_tables([name], renames, job.affixes)
-        return target if str(target) in job.restored else None
-    return None
-
-
-class RelatedTables(NamedTuple):
-    """The tables that hold versions of some rows.
-
-    Attributes:
-        namesakes: the other tables that once had the requested name, including dropped ones.
+    A family has the IDs of what users regard as one table: a restore in place or an undrop gives it a new ID.
     """
 
-    own: list[PastTable]
-    copies: list[PastTable]
-    namesakes: list[PastTable] = []
+    def __init__(self, records: Mapping[int, TableRecord], catalog: Catalog) -> None:
+        self.records = records
+        self.live = {table_id for table_id in records if table_id in catalog.tables}
+        self._catalog = catalog
+        self._families: dict[int, list[int]] = {}  # by each of its IDs; oldest first
+        self._sources: dict[int, list[tuple[int, Source]]] = {table_id: [] for table_id in records}
+        self._copies: dict[int, list[tuple[int, Source]]] = {table_id: [] for table_id in records}
+        by_uuid: dict[str, int] = {}
+        for table_id, record in sorted(records.items()):
+            for source in record.sources:
+                known = records.get(source.table_id)
+                source_id = source.table_id if known and known.uuid == source.uuid else by_uuid.get(source.uuid)
+                if source_id is not None:
+                    self._sources[table_id].append((source_id, source))
+                    self._copies[source_id].append((table_id, source))
+            family = self._families.get(record.replaces or 0, [])
+            if not family and not record.is_fork and record.uuid in by_uuid:
+                undropped = self._families[by_uuid[record.uuid]]
+                family = [] if undropped[-1] in self.live else undropped
+            family.append(table_id)
+            self._families[table_id], by_uuid[record.uuid] = family, table_id
+
+    def latest(self, table_id: int) -> TableRecord:
+        """Returns the table as it is now, or was when it was dropped."""
+        return self.records[self._families[table_id][-1]]
+
+    def cover(self, name: str, keys: KeyDigests, with_copies: bool) -> list[Coverage]:
+        """Plans an erasure. Keys that went to different tables are planned apart. Raises BadSetting."""
+        named = self._last_named(name)
+        namesakes = [table_id for table_id, record in self.records.items() if name in record.names]
+        if not named:
+            hint = f"It was renamed to {self.latest(max(namesakes)).name}." if namesakes else ""
+            raise BadSetting(f"There is no table {name}, and none was dropped in the available history.", hint)
+        newest = max(named, key=lambda table_id: (table_id in self.live, table_id))
+        primary_key = self.records[newest].primary_key
+        own = self._members(named, primary_key)
+        is_clear = newest in self.live or len(named) == 1  # otherwise it is unknown whose copies are meant
+        table = self._members([newest] if is_clear else [], primary_key)
+        planned = []
+        for part, carries in self._divide(keys):
+            copies = self._copies_of(table, carries) - own
+            covered = dict.fromkeys(own, Relation.OWN) | dict.fromkeys(copies if with_copies else (), Relation.COPY)
+            dropped, live = self._sources_of(table, carries, covered)
+            covered = dict.fromkeys(dropped, Relation.SOURCE) | covered
+            related = dict.fromkeys(self._undecided(covered, primary_key), Relation.UNDECIDED)
+            related |= dict.fromkeys(self._connected(covered, carries), Relation.RELATIVE)
+            related |= dict.fromkeys(self._members(namesakes), Relation.NAMESAKE)
+            related |= dict.fromkeys(copies, Relation.COPY) | dict.fromkeys(live, Relation.SOURCE)
+            spared = {table_id: relation for table_id, relation in related.items() if table_id not in covered}
+            planned.append(Coverage(part, primary_key, covered, spared))
+        return planned
+
+    def cover_in_branch(self, erasure: Erasure) -> list[Coverage]:
+        """Plans in a branch an erasure of its server.
+
+        It covers the tables that the server covered, and one that has the erased table's name and primary key here.
+        It never covers a table that the server spared.
+        """
+        spared = self._matching(erasure.spared)
+        matched = self._matching(erasure.tables)
+        matched |= {table_id for table_id, record in self.records.items() if record.uuid in erasure.replaced} - spared
+        primary_key = erasure.primary_key or next((self.records[one].primary_key for one in sorted(matched)), "")
+        named = [one for one in self._last_named(erasure.name) if spared.isdisjoint(self._families[one])]
+        named_here = self._members(named, primary_key) - matched
+        own = (self._members(matched, primary_key) - spared) | named_here
+        planned = []
+        for part, carries in self._divide(erasure.keys):
+            copies = () if erasure.keeps_copies else self._copies_of(own, carries, spared)
+            covered = dict.fromkeys(copies, Relation.COPY) | dict.fromkeys(own, Relation.OWN)
+            dropped = self._sources_of(named_here, carries, covered)[0] - spared
+            covered = dict.fromkeys(dropped, Relation.SOURCE) | covered
+            others = self._connected(covered, carries) | spared
+            others |= self._members(one for one, record in self.records.items() if erasure.name in record.names)
+            planned.append(Coverage(part, primary_key, covered, dict.fromkeys(others - {*covered}, Relation.RELATIVE)))
+        return planned
+
+    def may_forget_keys(self, table_id: int, coverage: Coverage) -> bool:
+        """Whether a covered table's sources list keys that no later erasure needs to reach a spared copy of it."""
+
+        def carries(source: Source) -> bool:
+            return source.keys is None or any(bytes.fromhex(key) in coverage.keys for key in source.keys)
+
+        has_keys = any(source.keys for source in self.records[table_id].sources)
+        return has_keys and self._copies_of([table_id], carries) <= coverage.covered.keys()
+
+    def replaced_uuids(self, coverage: Coverage) -> tuple[str, ...]:
+        """Returns the UUIDs of the tables that earlier releases replaced by the named one, and that have no record."""
+        own = {self.records[one].uuid for one, relation in coverage.covered.items() if relation is Relation.OWN}
+        unknown = self._catalog.documents(DROPPED_GRANTS.name).keys() - {one.uuid for one in self.records.values()}
+        return tuple(sorted(uuid for uuid in unknown if latest_successor(self._catalog, uuid) in own))
+
+    def _matching(self, tables: Iterable[tuple[int, str]]) -> set[int]:
+        """A branch gives its own tables the IDs that its server gives to others."""
+        return {one for one, uuid in tables if one in self.records and self.records[one].uuid == uuid}
+
+    def _last_named(self, name: str) -> list[int]:
+        return [one for one, record in self.records.items() if record.name == name and self._families[one][-1] == one]
+
+    def _members(self, table_ids: Iterable[int], primary_key: str | None = None) -> set[int]:
+        """Returns the families of the tables, without the members that have another primary key."""
+        families = {self._families[table_id][0] for table_id in table_ids}
+        members = (member for first in families for member in self._families[first])
+        return {one for one in members if primary_key in (None, self.records[one].primary_key)}
+
+    def _divide(self, keys: KeyDigests) -> Iterator[tuple[KeyDigests, Carries]]:
+        """Groups the keys by the restores of single rows that copied them."""
+        copied: dict[str, set[int]] = {digest: set() for digest in keys.digests}  # digest -> `id` of each source
+        for source in (source for record in self.records.values() for source in record.sources):
+            for key in source.keys or ():
+                if (digest := keyed_digest(keys.secret, bytes.fromhex(key))) in copied:
+                    copied[digest].add(id(source))
+        groups: dict[frozenset[int], set[str]] = {}
+        for digest, sources in sorted(copied.items()):
+            groups.setdefault(frozenset(sources), set()).add(digest)
+        for listing, digests in groups.items():
+            yield KeyDigests(secret=keys.secret, digests=frozenset(digests)), _carrying(listing)
+
+    def _copies_of(self, table_ids: Collection[int], carries: Carries, barred: Collection[int] = ()) -> set[int]:
+        """Follows the rows forwards. A copy that was made of a table before they arrived there does not have them."""
+        arrivals = dict.fromkeys(table_ids, -1)
+        pending = list(table_ids)
+        while pending:
+            table_id = pending.pop()
+            for copy_id, source in self._copies[table_id]:
+                is_earlier = source.copied_after < arrivals.get(copy_id, sys.maxsize)
+                if is_earlier and source.as_of > arrivals[table_id] and carries(source) and copy_id not in barred:
+                    arrivals[copy_id] = source.copied_after
+                    pending.append(copy_id)
+        return set(arrivals)
+
+    def _sources_of(
+        self, table_ids: Collection[int], carries: Carries, covered: Collection[int]
+    ) -> tuple[set[int], set[int]]:
+        """Follows the rows backwards. Returns the dropped tables that they came from, and the live ones."""
+        limits = dict.fromkeys(table_ids, sys.maxsize)  # rows that arrived in a table later do not count
+        pending, live = list(table_ids), set()
+        while pending:
+            table_id = pending.pop()
+            for source_id, source in self._sources[table_id]:
+                is_later = source.as_of > limits.get(source_id, -1)
+                if not (is_later and source.copied_after < limits[table_id] and carries(source)):
+                    continue
+                family, latest = self._members([source_id], self.records[table_id].primary_key), self.latest(source_id)
+                if latest.table_id in self.live and latest.table_id not in covered:
+                    live |= family
+                    continue
+                for member in family:
+                    if source.as_of > limits.get(member, -1):
+                        limits[member] = source.as_of
+                        pending.append(member)
+        return set(limits) - self.live, live
+
+    def _connected(self, table_ids: Collection[int], carries: Carries) -> set[int]:
+        found = self._members(table_ids)
+        pending = list(found)
+        while pending:
+            table_id = pending.pop()
+            for other, source in (*self._sources[table_id], *self._copies[table_id]):
+                if other not in found and carries(source):
+                    found.update(self._families[other])
+                    pending += self._families[other]
+        return found
+
+    def _undecided(self, covered: Collection[int], primary_key: str) -> Iterator[int]:
+        """Yields the tables between which and the covered ones an earlier release may have copied rows unrecorded."""
+        last_filled = max((one for one in covered if self.records[one].has_unknown_source), default=0)
+        is_complete = all(self.records[one].is_complete for one in covered)
+        for table_id, record in self.records.items():
+            is_unknown = table_id < last_filled or record.has_unknown_source or not (is_complete or record.is_complete)
+            if is_unknown and record.primary_key == primary_key:
+                yield table_id
 
 
-def tables_named(
-    graph: TableGraph, catalog: Catalog, name: TableName, has_key: Callable[[bytes], bool]
-) -> RelatedTables:
-    """Returns the tables related to a name. `graph` must include `catalog`. Raises BadSetting if no table had it."""
-    lineages = _lineages(graph, catalog)
-    named = [lineage for lineage in lineages if lineage[-1].name == name]
-    others = [lineage[-1] for lineage in lineages if any(name == old for one in lineage for _, old in one.names)]
-    if not named:
-        hint = f"It was renamed to {others[-1].name}." if others else ""
-        raise BadSetting(f"There is no table {name}, and none was dropped in the available history.", hint)
-    newest = max((lineage[-1] for lineage in named), key=lambda one: (one.table_id in catalog.tables, one.table_id))
-    own = [table for lineage in named for table in lineage if table.primary_key == newest.primary_key]
-    copies = _copies_of(graph, lineages, own, has_key)
-    return RelatedTables(own, copies, [table for table in others if table not in (*own, *copies)])
-
-
-def tables_with_uuids(
-    graph: TableGraph, catalog: Catalog, name: TableName, uuids: Collection[str], has_key: Callable[[bytes], bool]
-) -> RelatedTables:
-    """Like `tables_named`, for the tables of a branch that have the UUIDs of its server's.
-
-    A table that was given `name` in the branch, as by a migration, counts too, unless it has another primary key.
-    """
-    lineages = _lineages(graph, catalog)
-    own = [table for lineage in lineages if any(one.uuid in uuids for one in lineage) for table in lineage]
-    start = min((table.names[0][0] for table in graph.tables.values()), default=0)
-    primary_keys = {table.primary_key for table in own}
-    for lineage in lineages:
-        has_taken_name = lineage[-1].name == name and (start, name) not in lineage[0].names
-        if has_taken_name and lineage[-1].primary_key in primary_keys:
-            own += [table for table in lineage if table not in own]
-    return RelatedTables(own, _copies_of(graph, lineages, own, has_key))
-
-
-def replaced_uuids(catalog: Catalog, tables: Iterable[PastTable]) -> tuple[str, ...]:
-    """Returns the UUIDs of other tables that restores replaced by `tables`, also before the available history."""
-    uuids = {table.uuid for table in tables}
-    dropped = catalog.documents(DROPPED_GRANTS.name).keys() - uuids
-    return tuple(sorted(uuid for uuid in dropped if latest_successor(catalog, uuid) in uuids))
-
-
-def older_copies(catalog: Catalog, name: TableName, related: RelatedTables) -> set[TableName]:
-    """Returns the other existing tables that the rows of `restores` report as whole copies of a table.
-
-    Without their history, it is unknown whether these names still mean the same tables.
-    """
-    known = {table.table_id for tables in related for table in tables}
-    jobs = (job for job in RESTORES.all(catalog).values() if job.keys is None and not job.dry_run)
-    targets = filter(None, (_restored_as(job, name) for job in jobs))
-    return {target for target in targets if (table := find_table(catalog, target)) and table.table_id not in known}
-
-
-def _lineages(graph: TableGraph, catalog: Catalog) -> list[list[PastTable]]:
-    """Groups the tables that replaced each other, oldest first."""
-    lineages: dict[str, list[PastTable]] = {}
-    for _, table in sorted(graph.tables.items()):
-        lineages.setdefault(latest_successor(catalog, table.uuid), []).append(table)
-    return list(lineages.values())
-
-
-def _copies_of(
-    graph: TableGraph, lineages: Iterable[list[PastTable]], own: list[PastTable], has_key: Callable[[bytes], bool]
-) -> list[PastTable]:
-    """Returns the copies of `own` and of those, with their successors."""
-    successors = {one.table_id: lineage[at:] for lineage in lineages for at, one in enumerate(lineage)}
-    found = {table.table_id: table for table in own}
-    pending = list(own)
-    while pending:
-        source = pending.pop()
-        for copy in graph.copies:
-            if copy.source_id == source.table_id and (copy.keys is None or any(map(has_key, copy.keys))):
-                for table in successors.get(copy.copy_id, ()):
-                    if table.table_id not in found and table.primary_key == source.primary_key:
-                        found[table.table_id] = table
-                        pending.append(table)
-    return [table for _, table in sorted(found.items()) if table not in own]
+def _carrying(listing: Collection[int]) -> Carries:
+    return lambda source: source.keys is None or id(source) in listing

@@ -8,6 +8,7 @@ from typing import Final
 from rewinddb.backup.service.documents import VaultDocument
 from rewinddb.backup.service.erasure.request import Remainder
 from rewinddb.backup.vaults.inventory import VaultListing
+from rewinddb.backup.vaults.lineage import base_url
 from rewinddb.backup.vaults.retention import DAY_MS, parse_policy
 from rewinddb.conf.settings import Settings
 from rewinddb.model.formatting import format_size, plural
@@ -32,6 +33,13 @@ def on_servers(settings: Settings, now_ms: int) -> Iterator[Remainder]:
 
 def in_branch(server: str, name: str) -> Remainder:
     return Remainder(where=f"branch {name} on {server}", what="storage files and log", until="it is dropped")
+
+
+def of_earlier_clusters(vault: VaultDocument) -> Iterator[Remainder]:
+    """A cluster that was recovered or copied from another writes below that one's backups, and leaves them alone."""
+    if (url := base_url(vault.url)) != vault.url.rstrip("/"):
+        what = f"the backups of earlier clusters in {url}"
+        yield Remainder(where=f"vault {vault.name}", what=what, until=f"you delete them; keep {vault.url}")
 
 
 def in_vault(vault: VaultDocument, listing: VaultListing | None, now_ms: int) -> Iterator[Remainder]:

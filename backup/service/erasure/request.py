@@ -25,12 +25,18 @@ MAX_KEYS: Final = 1000
 
 
 class ErasedTable(Document, frozen=True, kw_only=True):
-    """A table that an erasure applies to. `rows` counts the keys that had a row in it."""
+    """A table that an erasure applies to. `rows` counts the keys that had a row in it.
+
+    Attributes:
+        is_source: it is a dropped table that the rows came from.
+    """
 
     table: str
     is_copy: bool
     is_dropped: bool
     rows: int
+    is_source: bool = False
+    versions: int = 0
 
 
 class Remainder(Document, frozen=True, kw_only=True):
@@ -47,7 +53,8 @@ class ErasureJob(JobDocument, frozen=True, kw_only=True):
 
     Attributes:
         copies: whether the rows are also erased in the tables that restores and undos copied from `table`.
-        not_there: the positions in the request of the keys that had no row.
+        versions: for each key of the request, the versions that it had in all `tables`.
+        not_there, erased_before: the positions of the keys that had no row, and that an earlier erasure covered.
         lost_since: for a purge, the start of the recovery window that it deletes.
     """
 
@@ -59,7 +66,9 @@ class ErasureJob(JobDocument, frozen=True, kw_only=True):
     requested_from: str = ""
     phase: str | None = None
     tables: list[ErasedTable] = []
+    versions: list[int] = []
     not_there: list[int] = []
+    erased_before: list[int] = []
     remains: list[Remainder] = []
     lost_since: Timestamp | None = None
     warnings: list[str] = []

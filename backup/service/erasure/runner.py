@@ -9,33 +9,28 @@ second step, the rows stay erased, and vaults and members get the list when they
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import nullcontext
+from functools import partial
 from typing import Final
 
 from rewinddb.backup.service.documents import VAULTS
 from rewinddb.backup.service.erasure import remains
 from rewinddb.backup.service.erasure.delivery import ListDelivery
 from rewinddb.backup.service.erasure.eraser import Eraser, PlannedErasure
+from rewinddb.backup.service.erasure.local_purge import required_bytes
 from rewinddb.backup.service.erasure.member import MemberErasures, MemberState
+from rewinddb.backup.service.erasure.past_tables import PastTables
 from rewinddb.backup.service.erasure.purge_runner import PurgeRunner
-from rewinddb.backup.service.erasure.related_tables import (
-    PastTable,
-    RelatedTables,
-    TableGraph,
-    older_copies,
-    replaced_uuids,
-    tables_named,
-)
-from rewinddb.backup.service.erasure.request import ERASURES, ErasedTable, ErasureJob, Remainder
+from rewinddb.backup.service.erasure.related_tables import Coverage, Relation, TableGraph
+from rewinddb.backup.service.erasure.report import Findings
+from rewinddb.backup.service.erasure.request import ERASURES, ErasureJob, Remainder
 from rewinddb.backup.service.service import BackupService
-from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
-from rewinddb.model.erasure import ERASURE_LIST, SECRET_BYTES, KeyDigests
+from rewinddb.model.erasure import ERASURE_LIST, SECRET_BYTES, ErasureList, KeyDigests
 from rewinddb.model.errors import RewindError
-from rewinddb.model.formatting import plural
+from rewinddb.model.formatting import format_size, plural
 from rewinddb.model.origin import WritingQuery
-from rewinddb.model.selection import parse_name
 from rewinddb.server.context import ServerContext
 from rewinddb.server.jobs.documents import LogEvent, Timestamp
 from rewinddb.server.jobs.queue import SUCCESSFUL, Job
@@ -67,20 +62,20 @@ class ErasureRunner:
         held = self._eraser.holding(backups.restore_queue, backups.undo_queue, check=job.check_cancelled)
         async with nullcontext() if row.dry_run else held:
             job.row = replace(row, phase="finding the tables")
-            graph, unread = await self._eraser.read_graph()
+            past = await self._eraser.read_tables()
             for vault in self._documents.all(VAULTS).values():
                 await backups.tasks.refresh_listing(vault)
-            await self._server.fibers.run_task(lambda: self._preview(job, graph, keys))
+            covered, named = await self._preview(job, past, keys)
             if row.purge:
-                self._check_purge(unread)
+                self._check_purge(past.unread, covered)
             if row.dry_run:
-                return replace(job.row, phase=None, warnings=[*job.row.warnings, *unread])
+                return replace(job.row, phase=None, warnings=[*job.row.warnings, *past.unread])
             job.check_cancelled()
             query = WritingQuery(row.requested_by, row.requested_from, f"erase {_subject(row)}")
-            log_index = await self._eraser.commit(lambda catalog: [self._plan(row, graph, keys, catalog)], query, job)
+            log_index = await self._eraser.commit(past, partial(self._plan, row, keys, named), query, job)
         job.row = replace(job.row, log_index=log_index, phase="checking vaults and members")
         try:
-            await self._check(job, log_index, unread)
+            await self._check(job, log_index, past.unread)
             if row.purge:
                 await self._purge(job, log_index)
         except RewindError:
@@ -90,50 +85,62 @@ class ErasureRunner:
 
     # -- planning
 
-    def _related(self, row: ErasureJob, graph: TableGraph, keys: Sequence[bytes], catalog: Catalog) -> RelatedTables:
-        graph.add_catalog(catalog, self._server.node.applied_index)
-        return tables_named(graph, catalog, parse_name(row.table), set(keys).__contains__)
-
-    def _plan(self, row: ErasureJob, graph: TableGraph, keys: Sequence[bytes], catalog: Catalog) -> PlannedErasure:
-        related, unique = self._related(row, graph, keys, catalog), sorted(set(keys))
-        tables = related.own + related.copies if row.copies else related.own
-        earlier = next(iter(ERASURE_LIST.all(catalog).values()), None)
+    def _cover(self, row: ErasureJob, keys: Sequence[bytes], graph: TableGraph) -> list[Coverage]:
+        earlier = next(iter(self._documents.all(ERASURE_LIST).values()), None)
         secret = secrets.token_hex(SECRET_BYTES) if earlier is None else earlier.keys.secret  # one hash per row
-        rows = [(table.table_id, key) for table in tables if table.table_id in catalog.tables for key in unique]
-        digests, replaced = KeyDigests.of(secret, unique), replaced_uuids(catalog, related.own)
-        return PlannedErasure(secrets.token_hex(8), row.table, digests, tables, rows, replaced)
+        return graph.cover(row.table, KeyDigests.of(secret, keys), row.copies)
 
-    def _preview(self, job: Job[ErasureJob], graph: TableGraph, keys: Sequence[bytes]) -> None:
-        """Describes in the job's row what it erases. Runs in a fiber."""
+    def _plan(
+        self, row: ErasureJob, keys: Sequence[bytes], named: Collection[int], graph: TableGraph
+    ) -> list[PlannedErasure]:
+        """Of the undecided tables, the list has only the `named` ones, since they may be all tables."""
+        planned = []
+        for coverage in self._cover(row, keys, graph):
+            own_keys = sorted({key for key in keys if key in coverage.keys})
+            rows = [(table_id, key) for table_id in sorted(graph.live & coverage.covered.keys()) for key in own_keys]
+            spared = {one: why for one, why in coverage.spared.items() if why is not Relation.UNDECIDED or one in named}
+            listed = Coverage(coverage.keys, coverage.primary_key, coverage.covered, spared)
+            planned.append(PlannedErasure(secrets.token_hex(8), row.table, listed, not row.copies, rows))
+        return planned
+
+    async def _preview(
+        self, job: Job[ErasureJob], past: PastTables, keys: Sequence[bytes]
+    ) -> tuple[set[int], set[int]]:
+        """Describes the erasure in the job's row. Returns the IDs of the covered tables, and of the named ones."""
         row, data = job.row, self._server.replica
-        related = self._related(row, graph, keys, data.catalog)
-        erased = related.own + related.copies if row.copies else related.own
-        for reason in filter(None, (data.read_only.reasons.get(table.table_id) for table in erased)):
+        graph = TableGraph(past.records(data.catalog), data.catalog)
+        planned = self._cover(row, keys, graph)
+        covered = {table_id for coverage in planned for table_id in coverage.covered}
+        for reason in filter(None, map(data.read_only.reasons.get, covered)):
             raise RewindError(reason)
-        present = {
-            table.table_id: {key for key in keys if data.get(table.table_id, key) is not None}
-            for table in erased
-            if table.table_id in data.catalog.tables
-        }
-
-        def describe(table: PastTable) -> ErasedTable:
-            rows, is_copy = present.get(table.table_id), table in related.copies
-            return ErasedTable(table=str(table.name), is_copy=is_copy, is_dropped=rows is None, rows=len(rows or ()))
-
-        tables = {
-            (one.table, one.is_copy): one for one in sorted(map(describe, erased), key=lambda one: -one.is_dropped)
-        }
-        found = set().union(*(present.get(table.table_id, ()) for table in erased))
+        searched = covered.union(*(coverage.spared for coverage in planned))
+        job.row = replace(row, phase="counting the versions")
+        versions, unread = await self._eraser.count_versions(searched, keys)
+        current = await self._server.fibers.run_task(lambda: set(self._current_rows(searched, keys)))
+        findings = Findings(graph, planned, keys, versions, current)
+        row = findings.describe(row, ErasureList(self._documents.all(ERASURE_LIST).values()))
+        others = [one for vault in self._documents.all(VAULTS).values() for one in remains.of_earlier_clusters(vault)]
         window = self._backups.recovery_window()
         job.row = replace(
             row,
-            rows=sum(table.rows for table in tables.values()),
-            tables=sorted(tables.values(), key=lambda table: (table.is_copy, table.table)),
-            not_there=[at for at, key in enumerate(keys) if key not in found],
-            warnings=sorted(set(_spared_warnings(row, related, data.catalog))),
-            remains=[] if row.purge else list(self._remains()),
+            warnings=[
+                *row.warnings,
+                *(f"Versions may be missing from the counts. {error}" for error in unread if not past.unread),
+                *(f"A restore from {one.what} still returns the rows." for one in others),
+            ],
+            remains=others if row.purge else list(self._remains()),
             lost_since=self._oldest_time(None if window is None else window.since_ms) if row.purge else None,
         )
+        return covered, set(findings.spared())
+
+    def _current_rows(self, table_ids: Collection[int], keys: Sequence[bytes]) -> Iterator[tuple[int, bytes]]:
+        """Runs in a fiber."""
+        data = self._server.replica
+        for table_id in table_ids:
+            for key in keys:
+                if table_id in data.catalog.tables and data.get(table_id, key) is not None:
+                    yield table_id, key
+            self._server.fibers.maybe_yield()
 
     def _oldest_time(self, window_ms: int | None) -> Timestamp | None:
         """Returns the oldest recovery target, which may be a base backup before a gap."""
@@ -150,9 +157,16 @@ class ErasureRunner:
         for vault in self._documents.all(VAULTS).values():
             yield from remains.in_vault(vault, self._backups.inventory.listing(vault), now_ms)
 
-    def _check_purge(self, unread: Sequence[str]) -> None:
+    def _check_purge(self, unread: Sequence[str], table_ids: Collection[int]) -> None:
         """Raises RewindError if a purge cannot succeed."""
         reasons = [*unread, *(f"Server {name} is unreachable." for name, state in self._states().items() if not state)]
+        needed = required_bytes(self._server.machine, table_ids)  # the members have the same rows
+        for name, state in self._states().items():
+            if state is not None and state.spare_bytes is not None and state.spare_bytes < needed:
+                reasons.append(
+                    f"Rewriting the storage files takes about {format_size(needed)} of disk space, but server {name} "
+                    f"can spare only {format_size(state.spare_bytes)}."
+                )
         for vault in self._documents.all(VAULTS).values():
             listing = self._backups.inventory.listing(vault)
             reasons += [f"Vault {vault.name} is paused."] if vault.pause else []
@@ -217,19 +231,6 @@ class ErasureRunner:
         if not self._server.replica.catalog_lock.is_locked:  # otherwise a job may be on its way into the catalog
             for job_id in [job_id for job_id in self.keys if job_id not in jobs or jobs[job_id].finished]:
                 del self.keys[job_id]
-
-
-def _spared_warnings(job: ErasureJob, related: RelatedTables, catalog: Catalog) -> Iterator[str]:
-    """Names the tables that may hold the rows, and that the erasure leaves alone."""
-    spared = [(table, f"was once named {job.table}") for table in related.namesakes]
-    spared += [(table, f"is a copy of {job.table}") for table in related.copies if not job.copies]
-    for table, why in spared:
-        if table.table_id in catalog.tables:
-            yield f"{table.name} {why}, and keeps its rows and their past."
-        else:
-            yield f"The dropped table {table.name} {why}, and keeps the past of its rows."
-    for name in older_copies(catalog, parse_name(job.table), related):
-        yield f"{name} may be a copy of {job.table} that was restored earlier, and keeps its rows and their past."
 
 
 def _subject(job: ErasureJob) -> str:

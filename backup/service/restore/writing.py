@@ -17,6 +17,7 @@ from typing import Final, NamedTuple, Protocol
 from uuid import uuid4
 
 from rewinddb.backup.service.restore.grants import TableCopy, exposure_warnings, grant_effects
+from rewinddb.backup.service.restore.lineage import restored_rows_effects, restored_table_effect
 from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore, check_names_free, find_table
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
@@ -31,6 +32,7 @@ from rewinddb.reql.env import Data
 from rewinddb.reql.historical_permissions import HistoricalTable
 from rewinddb.reql.responses import Fibers, WaitTimeout
 from rewinddb.reql.unique import DuplicateKey, shown_key
+from rewinddb.server.data.catalog_lock import CatalogLock
 from rewinddb.server.data.commit import GatedBatch, PreviewBatch
 from rewinddb.server.data.transactions import Transactions
 from rewinddb.server.jobs.queue import Job
@@ -55,6 +57,7 @@ class PipelinedData(Data, Protocol):
     """The leader's own `Data`, with the whole interface of the commit gate."""
 
     transactions: Transactions
+    catalog_lock: CatalogLock
 
     def writing(
         self, table_id: int, query: WritingQuery, prepare: Callable[[], object] | None = None
@@ -205,6 +208,7 @@ class TableRestore:
             definition = target.source.definition
             effects += definition.finish_effects(table, copy.database, str(target.name.table))
             effects += expect_effects(catalog, copy.name, Expected.of(definition, table.uuid))
+            effects.append(restored_table_effect(catalog, row, target, table, self._data.applied_index))
         effects.append((int(Kind.DROP_DATABASE), self.scratch_uuid))
         row = replace(row, opened=places.opened)
         return [*effects, *places.grants, *self._job.finish(row, catalog)], row
@@ -315,6 +319,21 @@ def put_documents(
 
     A dry run makes the same checks. Raises BadSetting if the table is missing or has another primary key.
     """
+    data.catalog_lock.acquire()  # a rename rewrites the table's lineage too
+    try:
+        return _put_documents(data, target, rows, query, job, row)
+    finally:
+        data.catalog_lock.release()
+
+
+def _put_documents(
+    data: PipelinedData,
+    target: TableToRestore,
+    rows: Sequence[tuple[bytes, bytes]],
+    query: WritingQuery,
+    job: Job[RestoreJob],
+    row: RestoreJob,
+) -> RestoreJob:
     table = find_table(data.catalog, target.name)
     if table is None:
         raise BadSetting(
@@ -330,5 +349,6 @@ def put_documents(
     fill_batch(batch, rows)
     row = replace(row, opened=exposure_warnings(data.catalog, [table_copy(target, table.database, table.uuid)]))
     if rows:
-        batch.commit(job=partial(job.finish, row))
+        lineage = restored_rows_effects(data.catalog, row, target, table, data.applied_index, dict(rows))
+        batch.commit(job=lambda catalog: [*lineage, *job.finish(row, catalog)])
     return row

@@ -6,7 +6,7 @@ change.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from typing import Final
 from uuid import uuid4
 
@@ -17,6 +17,7 @@ from rewinddb.backup.service.undo.request import check_table_permissions
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import BadSetting, RewindError
+from rewinddb.model.lineage import Source, copy_effect
 from rewinddb.model.selection import parse_name
 from rewinddb.model.table_definition import TableDefinition
 from rewinddb.model.users import current_grants
@@ -33,12 +34,14 @@ def create_into_table(
     tables: Collection[WrittenTable],
     user: str,
     count: Callable[[int], int],
+    sources: Sequence[Source],
 ) -> tuple[list[Effect], list[str]]:
-    """Returns the effects that create the table if it is missing, and warnings about who can read it.
+    """Returns the effects that create the table if it is missing and record its sources, and warnings.
 
     Args:
         tables: those that the queries wrote to.
         count: returns a table's row count.
+        sources: for the table's lineage.
 
     Raises BadSetting.
     """
@@ -62,13 +65,15 @@ def create_into_table(
             raise BadSetting(
                 f"Table {name} already exists.", "Name a new table, or an empty one with the same primary key."
             )
-        return [], exposure_warnings(catalog, copies)
+        return [copy_effect(catalog, existing, sources)], exposure_warnings(catalog, copies)
     for permission in REQUIRED_PERMISSIONS if user != ADMIN else ():
         if not current_grants(catalog, user).has(permission, database.uuid, uuid):
             raise BadSetting(f"User `{user}` does not have the required `{permission}` permission on {name}.")
     definition = TableDefinition(primary_key=past_table.primary_key)
     grants, opened = grant_effects(catalog, copies, {})
-    return [definition.create_effect(allocate_id(), uuid, database.uuid, str(name.table)), *grants], opened
+    table = Table(allocate_id(), uuid, database.uuid, str(name.table), definition.primary_key, {})
+    created = definition.create_effect(table.table_id, uuid, database.uuid, table.name)
+    return [created, copy_effect(catalog, table, sources), *grants], opened
 
 
 def get_into_table(catalog: Catalog, name: str, primary_key: str, user: str) -> Table:

@@ -30,6 +30,7 @@ from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import Overloaded, RewindError
+from rewinddb.model.lineage import Source
 from rewinddb.model.origin import QueryId, WritingQuery
 from rewinddb.model.table_definition import pause_effects
 from rewinddb.model.undo_rules import Reverted, RowHistory, UndoResult, undo_row
@@ -201,7 +202,7 @@ class RowUndo:
         self._check()  # it may have been cancelled while it waited for the catalog
         made, opened = self._make_into(catalog, allocate_id)
         self._job.row = replace(self._job.row, opened=opened)
-        if self._job.row.into is not None:  # an erasure follows such copies
+        if self._job.row.into is not None:
             self._job.row = replace(self._job.row, into_from=next(iter(self._source.tables.values())).uuid)
         made += pause_effects(current_tables(catalog, self._source.expired))
         return [*self._job.record(self._job.row, catalog), *made], None
@@ -214,7 +215,13 @@ class RowUndo:
             self._source.successors.get(past_table.uuid, past_table.uuid): past_table
             for past_table in self._source.tables.values()
         }
-        return create_into_table(catalog, allocate_id, row.into, tables.values(), row.requested_by, self._data.count)
+        past_tables, now = self._source.tables, self._data.applied_index
+        read = {table_id: past_table.uuid for table_id, past_table in past_tables.items()}
+        read |= {table.table_id: table.uuid for table in current_tables(catalog, past_tables.values())}
+        sources = [Source.of(table_id, uuid, now, now) for table_id, uuid in read.items()]
+        return create_into_table(
+            catalog, allocate_id, row.into, tables.values(), row.requested_by, self._data.count, sources
+        )
 
     def _catch_up(self) -> None:
         self._source.later.catch_up(self._pending_keys(), self._fibers.maybe_yield)

@@ -1,121 +1,157 @@
-"""Which tables an erasure applies to."""
+"""Which tables an erasure covers, and which it spares."""
 
-from __future__ import annotations
+from copy import deepcopy
 
 import pytest
 
-from rewinddb.backup.service.erasure.related_tables import (
-    Copy,
-    TableGraph,
-    replaced_uuids,
-    tables_named,
-    tables_with_uuids,
-)
-from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect, Kind
+from rewinddb.backup.service.erasure.past_tables import PastTables
+from rewinddb.backup.service.erasure.related_tables import Relation, TableGraph
+from rewinddb.model.erasure import Erasure, KeyDigests
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.selection import TableName
 from rewinddb.reql.historical_permissions import successor_effect
+from tests.lineage_kit import Tables
+
+OWN, COPY, SOURCE, NAMESAKE, RELATIVE, UNDECIDED = Relation
+KEYS = KeyDigests.of("secret", [b"key"])
 
 
-class Tables:
-    """A catalog with one database, and the graph of its history."""
+def graph(tables):
+    return TableGraph(PastTables([], 0, []).records(tables.catalog), tables.catalog)
 
-    def __init__(self) -> None:
-        self.catalog, self.graph, self.log_index = Catalog(), TableGraph(), 0
-        self.apply((Kind.CREATE_DATABASE, "d", "db"))
 
-    def apply(self, *effects: Effect) -> None:
-        self.log_index += 1
-        for effect in effects:
-            self.catalog.apply(effect)
-        self.graph.add_catalog(self.catalog, self.log_index)
+def plan(tables, name, with_copies=True):
+    """(covered, spared)"""
+    [coverage] = graph(tables).cover(f"db.{name}", KEYS, with_copies)
+    return coverage.covered, coverage.spared
 
-    def create(self, table_id: int, name: str, uuid: str = "", primary_key: str = "id") -> None:
-        self.apply((Kind.CREATE_TABLE, table_id, uuid or f"u{table_id}", "d", name, primary_key, {}))
 
-    def drop(self, table_id: int) -> None:
-        self.apply((Kind.DROP_TABLE, table_id))
-
-    def rename(self, table_id: int, name: str) -> None:
-        self.apply((Kind.ALTER_TABLE, table_id, {"name": name}))
-
-    def replace(self, old_id: int, new_id: int) -> None:
-        name = self.catalog.tables[old_id].name
-        self.drop(old_id)
-        self.create(new_id, name)
-        self.apply(successor_effect(self.catalog, f"u{old_id}", f"u{new_id}"))
-
-    def related(self, name: str) -> list[list[int]]:
-        """The IDs of the own tables, the copies and the namesakes."""
-        found = tables_named(self.graph, self.catalog, TableName("db", name), {b"erased"}.__contains__)
-        return [sorted(table.table_id for table in tables) for tables in found]
-
-    def in_branch(self, name: str, *uuids: str) -> list[int]:
-        found = tables_with_uuids(self.graph, self.catalog, TableName("db", name), uuids, bool)
-        return [table.table_id for table in found.own + found.copies]
+def in_branch(server, branch, name, with_copies=True):
+    covered, spared = (tuple((one, server.uuids[one]) for one in ids) for ids in plan(server, name, with_copies))
+    fields = {"tables": covered, "spared": spared, "primary_key": "id", "keeps_copies": not with_copies}
+    erasure = Erasure(id="", name=f"db.{name}", cluster_id="", log_index=0, keys=KEYS, **fields)
+    [coverage] = graph(branch).cover_in_branch(erasure)
+    return set(coverage.covered)
 
 
 @pytest.fixture
-def tables() -> Tables:
+def tables():
     tables = Tables()
-    tables.create(1, "t")
+    assert tables.create("t") == 1
     return tables
 
 
-def test_table_is_followed_through_restores_and_renames(tables: Tables) -> None:
-    tables.replace(1, 2)
-    tables.drop(2)
-    tables.create(3, "t", uuid="u2")  # undrop
-    tables.rename(3, "u")
-    assert tables.related("u") == [[1, 2, 3], [], []]
+def test_table_is_followed_through_restores_and_renames(tables):
+    second = tables.restore(1, "t")
+    tables.drop(second)
+    undropped = tables.restore(second, "t", keeps_uuid=True)
+    tables.rename(undropped, "u")
+    assert plan(tables, "u", with_copies=False) == ({1: OWN, second: OWN, undropped: OWN}, {})
     with pytest.raises(BadSetting, match=r"renamed to db\.u"):
-        tables.related("t")
-    tables.create(4, "t")
-    assert tables.related("t") == [[4], [], [3]]
-    tables.drop(3)
-    assert tables.related("t") == [[4], [], [3]]
+        plan(tables, "t")
+    new = tables.create("t")
+    assert plan(tables, "t") == ({new: OWN}, {1: NAMESAKE, second: NAMESAKE, undropped: NAMESAKE})
 
 
-def test_dropped_tables_of_the_name_count_if_primary_key_is_the_same(tables: Tables) -> None:
+def test_dropped_table_of_the_name_is_covered_but_not_its_copy(tables):
+    copy = tables.restore(1, "archive")
     tables.drop(1)
-    assert tables.related("t") == [[1], [], []]
-    tables.create(2, "t", primary_key="mail")
-    tables.drop(2)
-    tables.create(3, "t")
-    assert tables.related("t") == [[1, 3], [], [2]]
+    assert plan(tables, "t") == ({1: OWN, copy: COPY}, {})
+    tables.drop(other_key := tables.create("t", primary_key="mail"))
+    new = tables.create("t")
+    assert plan(tables, "t") == ({1: OWN, new: OWN}, {other_key: NAMESAKE, copy: RELATIVE})
 
 
-def test_copies_count_forwards_only(tables: Tables) -> None:
-    tables.create(2, "copy")
-    tables.replace(2, 3)  # with the rows of `t`
-    tables.replace(3, 4)
-    for table_id in (5, 6, 7):
-        tables.create(table_id, f"t{table_id}")
-    tables.graph.copies |= {Copy(1, 3), Copy(4, 5), Copy(1, 6, (b"erased",)), Copy(1, 7, (b"other",))}
-    assert tables.related("t") == [[1], [3, 4, 5, 6], []]
-    assert tables.related("t5") == [[5], [], []]
-
-
-def test_branch_matches_tables_by_uuid(tables: Tables) -> None:
-    tables.replace(1, 2)
-    tables.create(3, "other")
-    assert tables.in_branch("t", "u1", "the server's table 3") == [1, 2]
-
-
-def test_branch_matches_by_name_only_tables_that_it_gave_the_name(tables: Tables) -> None:
-    assert tables.in_branch("t", "a later table of the server") == []
+def test_copies_are_spared_if_several_dropped_tables_had_the_name(tables):
     tables.drop(1)
-    tables.create(2, "t", primary_key="mail")
-    assert tables.in_branch("t", "u1") == [1]
-    tables.drop(2)
-    tables.create(3, "new")
-    tables.rename(3, "t")
-    assert tables.in_branch("t", "u1") == [1, 3]
+    second = tables.create("t")
+    copy = tables.restore(second, "copy")
+    tables.drop(second)
+    assert plan(tables, "t") == ({1: OWN, second: OWN}, {copy: RELATIVE})
 
 
-def test_replaced_tables_are_known_without_their_history(tables: Tables) -> None:
-    tables.create(2, "other")
-    for old_id, new_id in ((1, 3), (3, 4), (2, 5)):
-        tables.replace(old_id, new_id)
-    assert replaced_uuids(tables.catalog, [tables.graph.tables[4]]) == ("u1", "u3")
+def test_keys_are_kept_while_they_lead_to_a_spared_copy(tables):
+    other = tables.create("other")
+    tables.restore_keys(1, other, b"key")
+    tables.restore(other, "copy")
+    found = graph(tables)
+    for with_copies in (False, True):
+        assert found.may_forget_keys(other, *found.cover("db.other", KEYS, with_copies)) == with_copies
+
+
+def test_copies_of_copies_are_covered_and_a_live_source_is_named(tables):
+    first = tables.restore(1, "first")
+    second = tables.restore(first, "second")
+    tables.drop(first)
+    restored = tables.restore(1, "t")
+    assert plan(tables, "t") == ({1: OWN, restored: OWN, first: COPY, second: COPY}, {})
+    assert plan(tables, "t", with_copies=False) == ({1: OWN, restored: OWN}, {first: COPY, second: COPY})
+    assert plan(tables, "second") == ({second: OWN, first: SOURCE}, {1: SOURCE, restored: SOURCE})
+
+
+def test_other_copy_of_a_dropped_source_is_spared(tables):
+    first, second = tables.restore(1, "first"), tables.restore(1, "second")
+    tables.drop(1)
+    assert plan(tables, "first") == ({first: OWN, 1: SOURCE}, {second: RELATIVE})
+
+
+def test_table_restored_under_its_former_name_and_uuid_is_a_copy(tables):
+    second = tables.restore(1, "t")
+    tables.rename(second, "u")
+    again = tables.restore(1, "t", keeps_uuid=True)
+    assert plan(tables, "u")[0] == {1: OWN, second: OWN, again: COPY}
+    assert plan(tables, "t") == ({again: OWN}, {1: SOURCE, second: SOURCE})
+
+
+def test_copy_that_was_replaced_by_unrelated_rows_is_spared(tables):
+    copy = tables.restore(1, "copy")
+    tables.restore(tables.create("unrelated"), "copy")
+    assert plan(tables, "t")[0] == {1: OWN, copy: COPY}
+
+
+def test_each_key_is_followed_by_itself_and_only_forwards_in_time(tables):
+    other = tables.create("other")
+    before = tables.log_index
+    tables.restore_keys(1, other, b"key")
+    tables.restore(other, "earlier", as_of=before)
+    later = tables.restore(other, "later")
+    planned = graph(tables).cover("db.t", KeyDigests.of("secret", [b"key", b"unmoved"]), True)
+    assert {b"key" in one.keys: (len(one.keys.digests), set(one.covered)) for one in planned} == {
+        True: (1, {1, other, later}),
+        False: (1, {1}),
+    }
+
+
+def test_tables_of_earlier_release_are_undecided_among_themselves(tables):
+    old, other = (tables.create(name, is_recorded=False) for name in ("old", "other"))
+    tables.create("other_key", primary_key="mail", is_recorded=False)
+    assert plan(tables, "old") == ({old: OWN}, {other: UNDECIDED})
+    assert plan(tables, "t") == ({1: OWN}, {})
+
+
+def test_tables_that_earlier_release_replaced_are_known_by_uuid(tables):
+    tables.apply(successor_effect(tables.catalog, "gone", tables.uuids[1]))
+    tables.apply(successor_effect(tables.catalog, "unrelated", "other"))
+    found = graph(tables)
+    assert found.replaced_uuids(*found.cover("db.t", KEYS, True)) == ("gone",)
+
+
+def test_branch_covers_its_own_restores_copies_and_migrations(tables):
+    branch = deepcopy(tables)
+    tables.restore(1, "copy")
+    unrelated = branch.create("unrelated")
+    assert unrelated in tables.uuids
+    restored = branch.restore(1, "t")
+    copy = branch.restore(restored, "mine")
+    branch.rename(restored, "old")
+    migrated = branch.create("t")
+    assert in_branch(tables, branch, "t") == {1, restored, copy, migrated}
+    assert in_branch(tables, branch, "t", with_copies=False) == {1, restored, migrated}
+
+
+def test_branch_spares_what_its_server_spares(tables):
+    tables.restore(1, "copy")
+    branch = deepcopy(tables)
+    assert in_branch(tables, branch, "t", with_copies=False) == {1}
+    tables.rename(1, "renamed")
+    tables.create("t")
+    assert in_branch(tables, branch, "t") == set()

@@ -35,6 +35,7 @@ from rewinddb.reql.historical_permissions import (
 )
 from rewinddb.reql.index_functions import index_function
 from rewinddb.reql.responses import WaitTimeout
+from rewinddb.server.data.catalog_lock import CatalogLock
 from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.system_tables.db_config import drop_effects
 from rewinddb.storage.catalog_documents import copy_catalog
@@ -63,6 +64,11 @@ class DirectData:
         self.index_ready = self.machine.store.index_ready
         self.index_progress = self.machine.store.index_progress
         self.writing = gate_before(self).writing
+        self.catalog_lock = CatalogLock(self)
+
+    @property
+    def applied_index(self):
+        return self.machine.applied_index
 
     @property
     def catalog(self):

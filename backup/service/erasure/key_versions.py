@@ -1,0 +1,68 @@
+"""Counts the versions that some keys have in the history, in a worker, so that a mistyped key shows."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from hashlib import blake2b
+from itertools import chain
+
+from rewinddb.backup.recovery.history import HistorySpan
+from rewinddb.backup.recovery.history_source import SimpleHistoryRequest
+from rewinddb.backup.recovery.image_rows import ImageRows
+from rewinddb.backup.recovery.log_entries import rejecting_malformed_effects
+from rewinddb.backup.recovery.query_scan import PROGRESS_EVERY
+from rewinddb.backup.vaults.manifest import ImageManifest
+from rewinddb.backup.vaults.row_filter import rows_of
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, decode_for_tables
+from rewinddb.server.jobs.pipe import SimplePipe
+
+Version = tuple[int, bytes, bytes | None]
+"""(table ID, key, a hash of the row or None for a deletion)"""
+
+
+class CountVersions(
+    SimpleHistoryRequest[list[tuple[int, bytes, int]]], tag="count_versions", frozen=True, kw_only=True
+):
+    """Returns (table ID, key, versions) where there are any. A deletion is no version, and erased ones are not seen."""
+
+    table_ids: frozenset[int]
+    keys: frozenset[bytes]
+
+
+def count_versions(request: CountVersions, pipe: SimplePipe) -> list[tuple[int, bytes, int]]:
+    history = request.source.open()
+    counts: Counter[tuple[int, bytes]] = Counter()
+    last: dict[tuple[int, bytes], bytes | None] = {}
+    for span in history.spans():
+        for table_id, key, row in chain(
+            _in_base(request, span.plan.image, span.source.rows), _in_log(request, span, pipe)
+        ):
+            counts[table_id, key] += row not in (None, last.get((table_id, key)))
+            last[table_id, key] = row
+    if (vault := history.vault) is not None:
+        for image in (image for image in vault.contents.images if not image.is_whole_server):  # spans omit these
+            for table_id, key, _ in _in_base(request, image, vault.open_rows(image)):
+                counts[table_id, key] = counts[table_id, key] or 1
+    return [(table_id, key, count) for (table_id, key), count in counts.items() if count]
+
+
+def _in_base(request: CountVersions, image: ImageManifest, rows: ImageRows) -> Iterator[Version]:
+    for table in image.tables:
+        if table.table_id in request.table_ids:
+            yield from ((table.table_id, key, row) for key, row in rows.find(table, request.keys, _hash).items())
+
+
+def _in_log(request: CountVersions, span: HistorySpan, pipe: SimplePipe) -> Iterator[Version]:
+    table_ids, keys, first = request.table_ids, request.keys, span.plan.image.log_index
+    with rejecting_malformed_effects():
+        for log_index, _, _, payload in span.entries(rows_of(table_ids, keys)):
+            if log_index % PROGRESS_EVERY == 0:
+                pipe.step("log", log_index - first, span.plan.last_index - first)
+            for effect in decode_for_tables(payload, table_ids).effects if payload else ():
+                if effect[0] in (PUT_ROW, DELETE_ROW) and effect[1] in table_ids and effect[2] in keys:
+                    yield effect[1], effect[2], _hash(effect[3]) if effect[0] == PUT_ROW else None
+
+
+def _hash(row: bytes) -> bytes:
+    return blake2b(row, digest_size=16).digest()

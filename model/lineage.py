@@ -1,0 +1,182 @@
+"""The lineage of tables: the names that each had, the table that it replaced, and the tables that its rows came from.
+
+Invariant: a fact is recorded in the log entry that makes it true. Records outlive their tables, the recovery window and
+the rows of jobs. Earlier releases keep them, as they keep any system document, but add none.
+
+Tables are identified by ID. A restore always allocates a new one, while it may reuse a UUID.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.documents import Collection, Document, replace
+from rewinddb.model.effect import Effect, Kind
+from rewinddb.model.erasure import KeyDigests
+from rewinddb.model.scratch_databases import SCRATCH_UUID
+
+MAX_DROPPED_RECORDS: Final = 250  # of dropped tables that no other record refers to
+
+
+class Source(Document, frozen=True, kw_only=True, omit_defaults=True):
+    """A table whose rows were written into another. It may be a table of another cluster.
+
+    Attributes:
+        as_of: the log index of the state that was copied.
+        copied_after: the last log index before the rows arrived.
+        keys: in hex, if only these rows were copied. An erasure removes its keys from here.
+    """
+
+    table_id: int
+    uuid: str
+    as_of: int
+    copied_after: int
+    keys: tuple[str, ...] | None = None
+
+    @classmethod
+    def of(cls, table_id: int, uuid: str, as_of: int, copied_after: int, keys: Iterable[bytes] | None = None) -> Source:
+        listed = None if keys is None else tuple(sorted(key.hex() for key in keys))
+        return cls(table_id=table_id, uuid=uuid, as_of=as_of, copied_after=copied_after, keys=listed)
+
+
+class TableRecord(Document, frozen=True, kw_only=True, omit_defaults=True):
+    """What is known about a table of the past or present.
+
+    Attributes:
+        names: each DATABASE.TABLE that it had, once. The last is the current one.
+        replaces: the ID of the table that a restore replaced by this one.
+        is_fork: it has the UUID of an earlier table that lived on under another UUID, so it is no undrop of that one.
+        is_complete: false for a table of an earlier release, which may have had other names and sources.
+        has_unknown_source: an earlier release copied rows into it without recording from where.
+    """
+
+    table_id: int
+    uuid: str
+    primary_key: str
+    is_complete: bool
+    names: tuple[str, ...] = ()
+    sources: tuple[Source, ...] = ()
+    replaces: int | None = None
+    is_fork: bool = False
+    has_unknown_source: bool = False
+
+    @classmethod
+    def of(cls, table: Table, is_complete: bool) -> TableRecord:
+        return cls(table_id=table.table_id, uuid=table.uuid, primary_key=table.primary_key, is_complete=is_complete)
+
+    @property
+    def name(self) -> str:
+        return self.names[-1]
+
+    def named(self, name: str) -> TableRecord:
+        return replace(self, names=(*(old for old in self.names if old != name), name))
+
+    def without_keys(self, erased: KeyDigests) -> TableRecord:
+        """A source stays even if none of its keys is left, so that it is not derived again."""
+        sources = (
+            replace(one, keys=tuple(key for key in one.keys if bytes.fromhex(key) not in erased)) if one.keys else one
+            for one in self.sources
+        )
+        return replace(self, sources=tuple(sources))
+
+    def put(self, catalog: Catalog) -> Effect:
+        return LINEAGE.put(catalog, str(self.table_id), self)
+
+
+LINEAGE: Final = Collection("table_lineage", TableRecord)  # by table ID
+
+
+def record_of(catalog: Catalog, table: Table) -> TableRecord:
+    """Returns the record of a table that exists, or that the entry being built creates."""
+    record = LINEAGE.get(catalog, str(table.table_id))
+    if record is not None and record.uuid == table.uuid:
+        return record
+    return TableRecord.of(table, table.table_id not in catalog.tables or table.database.startswith(SCRATCH_UUID))
+
+
+def copy_effect(
+    catalog: Catalog, table: Table, sources: Sequence[Source], replaces: Table | None = None, is_fork: bool = False
+) -> Effect:
+    """Records that `table` receives rows. It belongs in the entry that creates, names or fills the table."""
+    record = record_of(catalog, table)
+    record = replace(record, sources=(*record.sources, *sources), is_fork=record.is_fork or is_fork)
+    if (database := catalog.databases_by_uuid.get(table.database)) and not database.uuid.startswith(SCRATCH_UUID):
+        record = record.named(f"{database.name}.{table.name}")
+    return (record if replaces is None else replace(record, replaces=replaces.table_id)).put(catalog)
+
+
+def forget_keys_effects(catalog: Catalog) -> Iterator[Effect]:
+    """Removes the sources that list keys, for a copy of the data in which those may be masked."""
+    for record in LINEAGE.all(catalog).values():
+        if (sources := tuple(one for one in record.sources if one.keys is None)) != record.sources:
+            yield replace(record, sources=sources).put(catalog)
+
+
+def with_lineage_effects(catalog: Catalog, effects: list[Effect]) -> list[Effect]:
+    """Extends an entry's effects with the records of the tables that it creates, renames or drops."""
+    if any(effect[0] in _NAMING_KINDS for effect in effects):
+        return [*effects, *_LineageEffects(catalog, effects).additional_effects()]
+    return effects
+
+
+_NAMING_KINDS: Final = (Kind.CREATE_TABLE, Kind.ALTER_TABLE, Kind.DROP_TABLE, Kind.RENAME_DATABASE)
+
+
+class _LineageEffects:
+    """Follows the names of tables through the effects of one entry."""
+
+    def __init__(self, catalog: Catalog, effects: list[Effect]) -> None:
+        self._catalog = catalog
+        self._databases: dict[str, str] = {}  # the names that the entry gives, by UUID
+        self._tables: dict[int, Table] = {}  # those that it affects, as it leaves them
+        self._dropped: set[int] = set()
+        self._written: dict[int, TableRecord] = {}  # the records that it already has
+        for effect in effects:
+            self._read(effect)
+
+    def _read(self, effect: Effect) -> None:
+        kind, catalog = effect[0], self._catalog
+        if kind in (Kind.CREATE_DATABASE, Kind.RENAME_DATABASE):
+            self._databases[effect[1]] = effect[2]
+            if (database := catalog.databases_by_uuid.get(effect[1])) is not None:
+                self._tables = {table.table_id: table for table in database.tables.values()} | self._tables
+        elif kind == Kind.CREATE_TABLE:
+            self._tables[effect[1]] = Table(*effect[1:7])
+        elif kind == Kind.PUT_SYSTEM and effect[1] == LINEAGE.name:
+            self._written[int(effect[2])] = LINEAGE.decode(effect[3])
+        elif kind in _NAMING_KINDS and (table := self._tables.get(effect[1]) or catalog.tables.get(effect[1])):
+            if kind == Kind.DROP_TABLE:
+                self._tables[table.table_id] = table
+                self._dropped.add(table.table_id)
+            elif place := {field: effect[2][field] for field in ("database", "name") if field in effect[2]}:
+                database, name = place.get("database", table.database), place.get("name", table.name)
+                self._tables[table.table_id] = Table(table.table_id, table.uuid, database, name, table.primary_key, {})
+
+    def additional_effects(self) -> Iterator[Effect]:
+        catalog = self._catalog
+        for table_id, table in self._tables.items():
+            if table.database.startswith(SCRATCH_UUID):
+                continue
+            before = catalog.tables.get(table_id)
+            stored = self._written.get(table_id) or LINEAGE.get(catalog, str(table_id))
+            record = self._written.get(table_id) or record_of(catalog, before or table)
+            if before is not None and not before.database.startswith(SCRATCH_UUID):
+                record = record.named(f"{catalog.databases_by_uuid[before.database].name}.{before.name}")
+            database = self._databases.get(table.database) or catalog.databases_by_uuid[table.database].name
+            record = record.named(f"{database}.{table.name}")
+            if record != stored:
+                self._written[table_id] = record
+                yield record.put(catalog)
+        if self._dropped and len(catalog.documents(LINEAGE.name)) - len(catalog.tables) > MAX_DROPPED_RECORDS:
+            yield from self._evict_oldest()
+
+    def _evict_oldest(self) -> Iterator[Effect]:
+        """The history still has an evicted record for as long as it has the table's rows."""
+        records = {record.table_id: record for record in LINEAGE.all(self._catalog).values()} | self._written
+        kept: set[int | None] = {*self._catalog.tables, *self._written}
+        for record in records.values():
+            kept.update((record.replaces, *(source.table_id for source in record.sources)))
+        evictable = sorted(table_id for table_id in records if table_id not in kept)
+        yield from (LINEAGE.delete(str(table_id)) for table_id in evictable[:-MAX_DROPPED_RECORDS])
