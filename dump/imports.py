@@ -31,6 +31,7 @@ from rewinddb.dump.schema import (
     TableLoadPlan,
     check_counts,
     prepare_tables,
+    report_skipped_constraints,
     restore_expiry,
     restore_hooks,
     restore_indexes,
@@ -97,6 +98,8 @@ def import_files(options: ImportOptions, warn: Callable[[str], None], notify: Ca
             if options.with_indexes:
                 summary.indexes = restore_indexes(session, plans, version, warn, bar)
                 restore_expiry(session, plans, notify, warn)
+            else:
+                report_skipped_constraints(plans, notify)
             summary.hooks = len(restore_hooks(session, plans, version, warn))
     finally:
         session.close()

@@ -47,6 +47,7 @@ from rewinddb.dump.schema import (
     TableLoadPlan,
     check_counts,
     prepare_tables,
+    report_skipped_constraints,
     restore_expiry,
     restore_hooks,
     restore_indexes,
@@ -179,6 +180,8 @@ class _ArchiveRestore:
         if self._options.with_indexes:
             summary.indexes = restore_indexes(self._session, plans, self._version, self._warn, self._bar)
             restore_expiry(self._session, plans, self._notify, self._warn)
+        else:
+            report_skipped_constraints(plans, self._notify)
         summary.hooks = len(restore_hooks(self._session, plans, self._version, self._warn))
         manifest = self._manifest
         if manifest is not None and self._options.with_users and self._options.selection.is_everything:

@@ -164,6 +164,14 @@ def restore_indexes(
     return sum(map(len, created.values()))
 
 
+def report_skipped_constraints(plans: Sequence[TableLoadPlan], notify: Callable[[str], None]) -> None:
+    """For a load without secondary indexes."""
+    for plan in plans:
+        unique, expiry = [one.name for one in plan.info.indexes if one.is_unique], plan.info.settings.get(EXPIRY)
+        if names := constraint_names(unique, expiry.get("index") if isinstance(expiry, dict) else None):
+            notify(f"NOTE: without secondary indexes, {plan.target} does not get {' and '.join(names)}.")
+
+
 def _drop_plain_index(session: DriverSession, name: TableName, index: str) -> None:
     """Raises ToolFailed if that would lift a constraint."""
     table = r.db(name.database).table(name.table)

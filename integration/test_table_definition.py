@@ -1,5 +1,6 @@
 """Every way to copy a table keeps its whole definition, says what it lifts, and is predicted by its dry run."""
 
+import re
 import subprocess
 import sys
 
@@ -84,7 +85,11 @@ def test_every_copy_has_the_whole_definition(conn, cli, restore_into, tmp_path):
     copies["t"] = cli("undrop", "test.t")
     for name, result in copies.items():
         assert r.table(name).config().without("id", "name").run(conn) == expected, name
-        assert f"Row expiry of test.{name} is paused" in result.output
+        [resume] = re.findall(f"Row expiry of test.{name} is paused. To resume it: `(.*)`", result.output)
+        eval(resume).run(conn)
+        assert constraints(conn, r.table(name)) == RUNNING
+    skipped = cli("restore", tmp_path / "dump.tar.gz", "--as", "test.t=test.plain", "--no-secondary-indexes")
+    assert "does not get the unique constraint on `u` and the row expiry by `at`" in skipped.output
 
 
 def test_forced_load_keeps_the_indexes_that_constraints_depend_on(conn, cli, tmp_path):  # noqa: F811

@@ -29,8 +29,6 @@ DEFAULT_SETTINGS: Final = {name: values[0] for name, values in SETTINGS.items()}
 DUMPED_FIELDS: Final = (*SETTINGS, EXPIRY)
 """The fields of `table_config` that a dump stores. It records uniqueness with each index."""
 
-RESUME_HINT: Final = 'To resume it: `config().update({"expiry": {"paused": False}})`.'
-
 
 class IndexDefinition(Struct, frozen=True):
     """A secondary index with its constraints. `stored` is `catalog.Index.definition`."""
@@ -170,8 +168,19 @@ def lifted_notice(table_name: str, lifted: Iterable[str]) -> str:
     return f"{table_name} loses {' and '.join(lifted)}, which the table that replaces it does not have."
 
 
+def _pause_query(table_name: str, paused: str) -> str:
+    """With `r.json`, the same text is valid in Python and in JavaScript."""
+    database, _, table = table_name.partition(".")
+    changes = f'{{"expiry": {{"paused": {paused}}}}}'
+    return f"""r.db("{database}").table("{table}").config().update(r.json('{changes}'))"""
+
+
+def resume_hint(table_name: str) -> str:
+    return f"To resume it: `{_pause_query(table_name, 'false')}`."
+
+
 def paused_notice(table_name: str) -> str:
-    return f"Row expiry of {table_name} is paused. {RESUME_HINT}"
+    return f"Row expiry of {table_name} is paused. {resume_hint(table_name)}"
 
 
 def paused_notices(catalog: Catalog) -> list[str]:
@@ -183,5 +192,5 @@ def expiring_notice(table_name: str) -> str:
     """For rows that are written back into a table whose expiry runs."""
     return (
         f"{table_name} has row expiry, which deletes these rows again if their time has passed. To keep them, first "
-        'pause it: `config().update({"expiry": {"paused": True}})`.'
+        f"pause it: `{_pause_query(table_name, 'true')}`."
     )

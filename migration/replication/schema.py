@@ -144,7 +144,10 @@ class SchemaSync:
         settings = _settings(schema)
         if any(table.options.get(name) != value for name, value in settings.items()):
             self.effects.append((int(Kind.ALTER_TABLE), table.table_id, settings))
-        self.effects += lift_effects(table)  # a former local table must accept and keep the source's rows
+        if lifting := lift_effects(table):  # a former local table must accept and keep the source's rows
+            lifted = " and ".join(TableDefinition.of(table).constraints)
+            log.warning("%s becomes a replica, which lifts %s", self._catalog.name_of(table), lifted)
+            self.effects += lifting
         index_ids = {name: index.index_id for name, index in table.indexes.items()}
         self._sync_functions(schema, table.table_id, index_ids, link)
 
@@ -179,8 +182,6 @@ class SchemaSync:
             hint += f", which lifts {lifted}." if lifted else "."
             self.problems[schema.id] = f"{_name_conflict(schema.name)} {hint}"
             return
-        if lifted:
-            log.warning("%s becomes a replica, which lifts %s", self._catalog.name_of(table), lifted)
         indexes = dict.fromkeys(table.indexes, "")
         for name in indexes.keys() & schema.indexes.keys():
             with suppress(RewindError, ReqlError):  # reported by `_sync_functions`

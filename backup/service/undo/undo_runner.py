@@ -36,7 +36,7 @@ from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import EXPIRY_USER, QueryId, WritingQuery
 from rewinddb.model.selection import TableName, parse_name
-from rewinddb.model.table_definition import RESUME_HINT, TableDefinition, expiring_notice
+from rewinddb.model.table_definition import TableDefinition, expiring_notice, resume_hint
 from rewinddb.model.users import USERS
 from rewinddb.reql.permissions import ADMIN
 from rewinddb.server.jobs.documents import LogEvent, Timestamp
@@ -188,7 +188,7 @@ def _expiry_warnings(row: UndoJob, found: TargetsFound, catalog: Catalog, expire
     for table in current_tables(catalog, found.tables.values()) if row.into is None else ():
         definition, name = TableDefinition.of(table), catalog.name_of(table)
         if table.table_id in paused and definition.expiry_index is not None:
-            yield f"The undo pauses row expiry of {name}, which would delete the rows again. {RESUME_HINT}"
+            yield f"The undo pauses row expiry of {name}, which would delete the rows again. {resume_hint(name)}"
         elif definition.is_expiring:
             yield expiring_notice(name)
 

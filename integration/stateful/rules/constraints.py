@@ -1,5 +1,6 @@
-"""A table with a unique index and row expiry, under writes, undos, restores, branches and restarts."""
+"""A table with a unique index and row expiry, under writes, undos, restores, branches, vaults and erasures."""
 
+from dataclasses import replace
 from itertools import combinations
 
 from rethinkdb import r
@@ -18,14 +19,46 @@ def clashes(rows):
     return any(one["u"] == other["u"] for one, other in combinations(rows.values(), 2))
 
 
+def has_constrained_rows(machine):
+    return machine.table is not None and bool(machine.table.rows)
+
+
+def is_in_branch(machine):
+    branch = getattr(machine, "branch", None)
+    return machine.table is not None and branch is not None and machine.table.full_name in branch.rows
+
+
+def vaults_with_backups(machine):
+    return [vault for vault in getattr(machine, "vaults", ()) if vault.kept and machine.table is not None]
+
+
+def configuration(is_unique, is_paused):
+    return {"expiry": {"index": "at", "paused": is_paused}} | ({"unique_indexes": ["u"]} if is_unique else {})
+
+
+def read_configuration(name):
+    return reql_table(name).config().pluck("unique_indexes", "expiry")
+
+
 class ConstraintRules(Machine):
-    """The other groups' models know no constraints, so a history with these rules has only restarts besides."""
+    """Combines only with the groups that write no rows of their own to the server; see `runner.BESIDE_CONSTRAINTS`.
+
+    was_unique: by log index. copies: whether each copy of the table has the unique index.
+    """
 
     share = 0.1
     table = None
     is_unique = True
     is_paused = False
     has_branched = False
+
+    def __init__(self, server):
+        super().__init__(server)
+        self.was_unique, self.copies = {}, {}
+
+    def commit(self, query=None):
+        super().commit(query)
+        self.was_unique[self.model.snapshots[-1].log_index] = self.is_unique
 
     def begin_constraints(self):
         if self.table is None:
@@ -109,7 +142,7 @@ class ConstraintRules(Machine):
         self.server.run(self.rows.config().update({"expiry": {"paused": self.is_paused}}))
         self.settle(rows)
 
-    @step(weight=2, when=lambda self: self.table is not None and self.table.rows)
+    @step(weight=2, when=has_constrained_rows)
     def undo_deletion_after_reuse(self):
         old, since = self.choose(self.table.rows.values()), self.since_now()
         self.log(f"delete {old} from a.c, write another row, and undo the deletion")
@@ -171,12 +204,59 @@ class ConstraintRules(Machine):
             require(self.allows(rows), "unique", "a restore wrote a duplicate")
             self.settle(rows)
 
+    # -- with the other groups
+
+    @step(weight=4, when=lambda self: hasattr(self, "erase") and has_constrained_rows(self))
+    def erase_constrained_row(self):
+        """Its unique key is free afterwards, also in any past state that is restored."""
+        old = self.choose(self.table.rows.values())
+        self.log(f"erase {old} in a.c, and give its key to another row")
+        self.server.job("erasures", {"table": self.table.full_name, "key": old["id"], "copies": False})
+        self.forget_row({self.table}, old["id"])
+        other = self.choose([key for key in KEYS if key != old["id"]])
+        self.write_rows([{"id": other, "u": old["u"], "at": FUTURE}])
+
+    @step(weight=4, when=vaults_with_backups)
+    def restore_constrained_from_vault(self):
+        vault, name = self.choose(vaults_with_backups(self)), self.table.full_name
+        pasts = [one for one in self.model.snapshots if name in one.tables and one.time_ms > vault.since_ms]
+        snapshot = self.choose_snapshot(pasts or self.model.snapshots[-1:])
+        target = self.choose_target(snapshot) if pasts else "latest"
+        self.restore_copy(vault, replace(snapshot, tables={name: snapshot.tables[name]}), target)
+
+    def restore_copy(self, vault, snapshot, target):
+        super().restore_copy(vault, snapshot, target)
+        copy = self.model.all_tables[-1]
+        if self.table is not None and copy.source in (self.table, *self.copies):
+            self.copies[copy] = self.copies.get(copy.source, self.was_unique[snapshot.log_index])
+
+    def expect_fresh_branch(self):
+        super().expect_fresh_branch()
+        self.is_unique_in_branch = self.was_unique[(self.branch.snapshot or self.model.snapshots[-1]).log_index]
+
+    @step(weight=4, when=is_in_branch)
+    def write_constrained_in_branch(self):
+        name = self.table.full_name
+        config = self.run_in_branch(read_configuration(name))
+        require_equal(config, configuration(self.is_unique_in_branch, True), "constraints-changed", "a.c in the branch")
+        rows = self.branch.rows[name]
+        new = {"id": -1, "u": self.choose([*(row["u"] for row in rows.values()), *VALUES]), "at": PAST}
+        self.log(f"in the branch: write {new} to a.c")
+        is_refused = self.is_unique_in_branch and clashes(rows | by_key([new]))
+        errors = self.run_in_branch(self.rows.insert(new, conflict="replace"))["errors"]
+        require_equal(errors, int(is_refused), "unique", "rows refused in the branch")
+        self.branch.rows[name] = rows if is_refused else rows | by_key([new])
+        self.check_branch()
+
     def check_state(self):
         super().check_state()
-        if self.table is not None:
-            expected = {"expiry": {"index": "at", "paused": self.is_paused}}
-            expected |= {"unique_indexes": ["u"]} if self.is_unique else {}
-            actual = self.server.run(self.rows.config().pluck("unique_indexes", "expiry"))
-            require_equal(actual, expected, "constraints-changed", "the configuration of a.c")
-            issues = self.server.run(SYSTEM.table("current_issues").filter({"type": "expiry_paused"}).count())
-            require_equal(issues, int(self.is_paused), "expiry", "issues about paused expiry")
+        if self.table is None:
+            return
+        expected = {copy.full_name: configuration(is_unique, True) for copy, is_unique in self.copies.items()}
+        expected[self.table.full_name] = configuration(self.is_unique, self.is_paused)
+        actual = self.server.run(r.expr({name: read_configuration(name) for name in expected}))
+        require_equal(actual, expected, "constraints-changed", "the configurations of a.c and its copies")
+        paused = sorted(name for name, config in expected.items() if config["expiry"]["paused"])
+        issues = {issue["type"]: issue["info"] for issue in self.server.run(SYSTEM.table("current_issues"))}
+        require_equal(issues.get("expiry_paused", {}).get("tables", []), paused, "expiry", "tables with paused expiry")
+        require(not issues.keys() & {"constraint_lost", "unique_violated"}, "constraints-changed", f"issues: {issues}")

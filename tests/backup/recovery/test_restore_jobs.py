@@ -8,6 +8,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from msgspec import to_builtins
 
 from rewinddb.backup.recovery import restore_jobs
 from rewinddb.backup.recovery.combined_log import DivergedHistory
@@ -28,6 +29,7 @@ from rewinddb.backup.vaults.vault_contents import list_contents
 from rewinddb.model.effect import PUT_ROW, Kind
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.table_definition import TableDefinition
 from tests.backup.history_requests import diff_targets, find_versions, plan_of, read_tables
 from tests.backup.random_history import FIELD_B, History
 from tests.backup.recovery.test_row_histories import Server
@@ -211,12 +213,15 @@ def test_events_are_tables_then_count_then_chunks(small: ScriptedHistory) -> Non
     assert read_tables(job, pipe) == {"log_index": 4, "time_ms": 4000, "not_in_step": [], "documents": []}
     [(event, scan)], planned = pipe.events, plan_of(job)
     assert (event, scan["plan"], scan["lines"]) == ("tables", planned.as_plain(), planned.describe())
-    same = {"database_uuid": "d", "primary_key": "id"}
-    no_extras = {"options": {}, "write_hook": None, "indexes": {}, "index_ids": {}}
-    extras = {"options": options, "write_hook": hook, "indexes": {"b": FIELD_B}, "index_ids": {"b": 9}}
+    plain = to_builtins(TableDefinition())
+    extras = {
+        "settings": plain["settings"] | options,
+        "write_hook": hook,
+        "indexes": {"b": {"stored": FIELD_B, "unique": None, "expiry": None}},
+    }
     assert scan["tables"] == [
-        {"table_id": 1, "uuid": "t1", "name": ["shop", "orders"], **same, **no_extras},
-        {"table_id": 2, "uuid": "t2", "name": ["shop", "notes"], **same, **extras},
+        {"table_id": 1, "uuid": "t1", "name": ["shop", "orders"], "database_uuid": "d", "definition": plain},
+        {"table_id": 2, "uuid": "t2", "name": ["shop", "notes"], "database_uuid": "d", "definition": plain | extras},
     ]
     pipe.events.clear()
     read_tables({**job, "dry_run": False}, pipe)

@@ -85,6 +85,7 @@ def test_summary_fields(past: ScriptedHistory) -> None:
         "unattributed": [],
         "has_units": False,
         "is_widened": False,
+        "divided": [],
         "expired_tables": [],
         "tables": {"1": table("t1", "orders"), "2": table("t2", "notes")},
         "event": "targets",

@@ -195,7 +195,8 @@ def test_catalog_changes_are_listed(tmp_path: Path) -> None:
         table: [("dropped", "table", "shop.table2")],
         branch: [("created", "branches", "try")],
     }
-    assert next(one for one in found["writes"] if one["query"] == gone)["changes"][0]["definition"] == FUNCTION
+    [dropped] = next(one for one in found["writes"] if one["query"] == gone)["changes"]
+    assert dropped["definition"]["stored"] == FUNCTION
     assert "hunter2" not in str(found)
     assert ask(tmp_path, server, readable=["t1", "t2"])["writes"] == []  # only `admin` sees those
 
