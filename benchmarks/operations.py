@@ -19,6 +19,7 @@ import click
 from rethinkdb import r
 
 from benchmarks.closed_loop import Cost, encode, run
+from benchmarks.scale.serving import Endpoint
 from rewinddb.app.server_process import ServerProcess
 
 BATCH = 200
@@ -121,7 +122,7 @@ OPERATIONS = [
 ]
 
 
-def load(server: ServerProcess, rows: int) -> Cost:
+def load(server: ServerProcess | Endpoint, rows: int) -> Cost:
     """Fills the table in batches, four at a time."""
     rng = random.Random(7)
     bodies = [

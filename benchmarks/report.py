@@ -73,6 +73,7 @@ PARTS: Final = {
     "throughput": Part("docs/performance.md, Throughput; README.md", ""),
     "everyday": Part("docs/performance.md, Everyday queries", "everyday --other RETHINKDB --rows 4000 --rounds 2"),
     "disk": Part("docs/performance.md, Data beyond memory", "scale disk --seconds 2 --clients 64 --directory DATA"),
+    "memory": Part("docs/performance.md, Throughput", "scale memory"),
     "feeds": Part("docs/performance.md, Many changefeeds", "scale feeds --seconds 1"),
     "followers": Part("docs/performance.md, Reads in a cluster", "scale cluster --seconds 2 --clients 64"),
     "mixed_load": Part("docs/performance.md, Gets beside other work", "mixed_load"),

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
+from operator import attrgetter
 from typing import Any, Final
 
 from rewinddb.model.errors import THE_TERM, Path, ReqlError, ReqlQueryLogicError
@@ -17,6 +18,11 @@ from rewinddb.reql.nodes import Node, Run, convert_value, producer_path
 from rewinddb.reql.registry import TermSpec, unevaluated
 from rewinddb.reql.row_sources import Stream, over_groups, to_list
 from rewinddb.reql.values import DATUM_TYPES, Grouped, as_array
+
+
+def has_spread(arguments: list[Node]) -> bool:
+    """Whether any argument is `r.args`."""
+    return Term.ARGS in map(attrgetter("term"), arguments)
 
 
 def call_runner(spec: TermSpec, arguments: list[Node], optargs: dict[str, Node], path: Path, has_args: bool) -> Run:
@@ -44,18 +50,17 @@ def call_runner(spec: TermSpec, arguments: list[Node], optargs: dict[str, Node],
 
 
 def _error_locator(path: Path, arguments: list[Node], optargs: dict[str, Node]) -> Callable[..., None]:
-    nodes: dict[Any, Node] = {**dict(enumerate(arguments)), **optargs}
-
     def blame(env: Env, error: ReqlError, at: Any, first: int = 0) -> None:
         """Sets the path of an error that has none, to argument `at` or else to the argument that the error names.
 
         `first` is THE_TERM if the first argument is a group's value, whose errors belong to the term itself.
         """
         if error.path is None:
-            position = error.at if at is None or error.at == THE_TERM else at
+            position: Any = error.at if at is None or error.at == THE_TERM else at
             if position == 0:
                 position = first
-            node = nodes.get(position)
+            is_argument = isinstance(position, int) and 0 <= position < len(arguments)
+            node = arguments[position] if is_argument else optargs.get(position)
             error.path = path if node is None else producer_path(env, node)
 
     return blame

@@ -11,15 +11,15 @@ Compile time is linear in the number of terms, whatever their shape, and the com
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sized
 from typing import Any, Final, NoReturn, TypeVar
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import Frame, Path, ReqlCompileError, ReqlResourceLimitError
-from rewinddb.reql.call_runners import call_runner
+from rewinddb.reql.call_runners import call_runner, has_spread
 from rewinddb.reql.env import NO_ENV, Env
 from rewinddb.reql.ids import Term
-from rewinddb.reql.large_trees import LARGE_TERMS, LargeTree, free_nodes
+from rewinddb.reql.large_trees import COLLECTOR, LARGE_TERMS, LargeTree, free_nodes
 from rewinddb.reql.literals import has_terms, literal, mixed_containers
 from rewinddb.reql.nodes import (
     MISSING,
@@ -49,6 +49,8 @@ from rewinddb.reql.values import DATUM_TYPES, Func, as_datum
 
 MAX_TERMS: Final = 1_000_000  # per query; a literal counts as one unless it is part of a larger literal
 COMPILED_TERMS_PER_YIELD: Final = 64
+COMPILED_TERMS_PER_COLLECTION: Final = 32 * COMPILED_TERMS_PER_YIELD  # of a large query
+WIDE_ARGUMENTS: Final = 10_000  # with more, the compiler yields between its passes over them
 EVALUATED_TERMS_PER_YIELD: Final = 1000  # while a large query runs
 
 _NOTED_TERMS: Final = frozenset({Term.TABLE, Term.DB, Term.CHANGES, Term.WAIT, Term.INDEX_WAIT})
@@ -134,6 +136,8 @@ class Compiler:
             if count >= LARGE_TERMS:
                 self.large_tree = self.large_tree or LargeTree()
                 free_nodes(2 * COMPILED_TERMS_PER_YIELD)  # faster than they are created, so they cannot accumulate
+            if count >= LARGE_TERMS // 4 and not count % COMPILED_TERMS_PER_COLLECTION:
+                COLLECTOR.step()
         if raw.__class__ is not list:
             if raw.__class__ is Parameter:
                 return self._compile_parameter(raw, path)
@@ -252,7 +256,7 @@ class Compiler:
             constant = MISSING if is_mixed else literal(raw)
             if constant is MISSING:
                 if not is_mixed:
-                    self._mixed |= mixed_containers(raw)
+                    self._mixed |= mixed_containers(raw, self._maybe_yield)
                 return self._compile_object(raw, path)
             return constant_node(constant, path, raw)
         return constant_node(convert_at_path(_canonical_of, NO_ENV, raw, path), path, raw)
@@ -263,8 +267,11 @@ class Compiler:
             return constant_node(constant, path, raw)
         literal_ok = self._literal_ok
         nodes = {key: self.child(value, (*path, key), Term.MAKE_OBJ, False, literal_ok) for key, value in raw.items()}
-        # the order determines which error is reported
-        runs = [(key, nodes[key].run, nodes[key]) for key in sorted(nodes)]
+        between_passes = self.yield_between_passes(nodes)
+        runs = []
+        for key in sorted(nodes):  # the order determines which error is reported
+            between_passes()
+            runs.append((key, nodes[key].run, nodes[key]))
 
         def run(env: Env) -> Any:
             out = {}
@@ -290,20 +297,28 @@ class Compiler:
         arguments = [
             self.child(raw_argument, (*path, at), spec.id, at == 0) for at, raw_argument in enumerate(raw_arguments)
         ]
-        has_args = any(node.term == Term.ARGS for node in arguments)
+        between_passes = self.yield_between_passes(arguments)
+        has_args = has_spread(arguments)
+        between_passes()
         if not has_args and not spec.takes_count(len(arguments)):
             raise ReqlCompileError(f"Expected {spec.arity()} but found {len(arguments)}.", path)
         optargs = self.compile_optargs(spec, raw_optargs, path)
         determinism = spec.determinism | combined_determinism(arguments) | combined_determinism(optargs.values())
+        between_passes()
         if run_with is None or has_args:
             run = call_runner(spec, arguments, optargs, path, has_args)
         else:
             run = run_with(arguments)
+        between_passes()
         node = Node(run, spec.id, path, raw, determinism, arguments=arguments, optargs=optargs)
         has_predicate = spec.id is Term.COUNT and len(arguments) > 1  # it then acts as a filter
         if spec.traits & AGGREGATES and "index" not in optargs and not has_predicate and _is_sequence(arguments):
             node.producer = lambda env: _source_of(arguments[0])
         return node
+
+    def yield_between_passes(self, nodes: Sized) -> Callable[[], object]:
+        """Returns the function to call between two passes over the nodes of one term."""
+        return self._maybe_yield if len(nodes) > WIDE_ARGUMENTS else never_yield
 
     def compile_optargs(self, spec: TermSpec, raw_optargs: dict[str, Any], path: Path) -> dict[str, Node]:
         """Compiles the term's own optargs, and adds the global optargs that apply to it."""

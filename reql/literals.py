@@ -5,6 +5,7 @@ Invalid literals are left to the compiler, which knows the path to report.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Final
 
 from rewinddb.model import datum as d
@@ -14,6 +15,7 @@ from rewinddb.reql.ids import Term
 from rewinddb.reql.nodes import MISSING
 
 MAX_INT: Final = d.MAX_INT
+VALUES_PER_YIELD: Final = 1000
 _DATUM, _MAKE_ARRAY, _ISO8601 = int(Term.DATUM), int(Term.MAKE_ARRAY), int(Term.ISO8601)  # plain ints for the hot path
 
 
@@ -91,7 +93,7 @@ def _literal_object(raw: dict[str, Any]) -> Any:
     return out
 
 
-def mixed_containers(raw: Any) -> set[int]:
+def mixed_containers(raw: Any, maybe_yield: Callable[[], object]) -> set[int]:
     """Returns the `id()` of each object and MAKE_ARRAY in a raw tree that contains terms, and so is not a literal.
 
     Each is visited once, whereas calling `literal` at every level would be quadratic in the depth. The arguments of
@@ -99,11 +101,15 @@ def mixed_containers(raw: Any) -> set[int]:
     """
     inside: list[tuple[Any, int]] = [(raw, -1)]  # (container, index of its parent in this list)
     mixed: list[int] = []  # indexes of the containers that directly contain a term
+    count = 0
     for at, (container, _) in enumerate(inside):
         for value in container.values() if container.__class__ is dict else container[1]:
+            count += 1
+            if not count % VALUES_PER_YIELD:
+                maybe_yield()
             if value.__class__ is dict or (value.__class__ is list and is_make_array(value)):
                 inside.append((value, at))
-            elif isinstance(value, list) and literal(value) is MISSING:
+            elif (not mixed or mixed[-1] != at) and isinstance(value, list) and literal(value) is MISSING:
                 mixed.append(at)
     found: set[int] = set()
     for at in mixed:

@@ -1,7 +1,8 @@
 """Parses the JSON text of a query and validates its envelope: [type], [type, term] or [type, term, optargs].
 
 A large query is nearly always one term with a long array, such as an insert, and is parsed in chunks. orjson builds a
-tree of the whole text besides the Python objects, so a 60 MB insert would briefly need another 60 MB.
+tree of the whole text besides the Python objects, so a 60 MB insert would briefly need another 60 MB. A query of
+very many terms is parsed by `dense_json`.
 
 Invariant: parsing in chunks gives the same result or error as `orjson.loads` on the whole text.
 """
@@ -17,6 +18,7 @@ import orjson
 
 from rewinddb.model.errors import ReqlClientError, ReqlResourceLimitError
 from rewinddb.model.undecodable import UNDECODABLE
+from rewinddb.reql.dense_json import container_count, is_dense, loads_dense
 
 START: Final = 1
 CONTINUE: Final = 2
@@ -26,10 +28,12 @@ SERVER_INFO: Final = 5
 
 UNPARSEABLE: Final = "Client is buggy (failed to deserialize query)."
 
+LONG_QUERY_BYTES: Final = 512 << 10  # a shorter one is parsed within 50 ms, whatever it holds
+MANY_CONTAINERS: Final = 100_000
 LARGE_QUERY_BYTES: Final = 4 << 20
 CHUNK_BYTES: Final = 256 << 10
 MAX_CONTAINERS: Final = 4_000_000
-"""Maximum arrays and objects per query. Each takes ten times as long to parse as a number, and blocks the reactor."""
+"""Maximum arrays and objects per query. Each takes ten times as long to parse as a number."""
 
 
 class _Array(msgspec.Struct, array_like=True, forbid_unknown_fields=True, gc=False):
@@ -76,7 +80,7 @@ def parse_query(body: bytes, maybe_yield: Callable[[], object] = never_yield) ->
         ReqlResourceLimitError: The JSON is nested too deeply.
     """
     try:
-        query = orjson.loads(body) if len(body) < LARGE_QUERY_BYTES else loads_large(body, maybe_yield)
+        query = orjson.loads(body) if len(body) < LONG_QUERY_BYTES else loads_large(body, maybe_yield)
     except orjson.JSONDecodeError as error:
         if "depth" not in str(error) and "ecursion" not in str(error):
             raise ReqlClientError(UNPARSEABLE) from None
@@ -142,8 +146,16 @@ def loads_large(body: bytes, maybe_yield: Callable[[], object] = never_yield) ->
 
     Raises orjson.JSONDecodeError, or ReqlResourceLimitError for too many arrays and objects.
     """
-    if body.count(b"[") + body.count(b"{") > MAX_CONTAINERS:
+    containers = container_count(body)
+    if containers > MAX_CONTAINERS:
         raise ReqlResourceLimitError(f"The query has more than {MAX_CONTAINERS} arrays and objects.")
+    if containers > MANY_CONTAINERS and is_dense(len(body), containers):
+        return loads_dense(body.strip(b" \t\r\n"), maybe_yield)
+    return orjson.loads(body) if len(body) < LARGE_QUERY_BYTES else _loads_rows(body, maybe_yield)
+
+
+def _loads_rows(body: bytes, maybe_yield: Callable[[], object]) -> Any:
+    """Decodes the array of a query such as an insert in chunks."""
     try:
         query = _decode(body)
     except UNDECODABLE:  # another shape, or invalid JSON

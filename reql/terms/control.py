@@ -14,6 +14,7 @@ from rewinddb.model.errors import (
     ReqlQueryLogicError,
     ReqlUserError,
 )
+from rewinddb.reql.call_runners import has_spread
 from rewinddb.reql.compiler import Compiler, make_func
 from rewinddb.reql.env import NO_ENV, Env
 from rewinddb.reql.ids import Term
@@ -69,9 +70,11 @@ def make_array(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     for name in optargs:
         raise ReqlCompileError(f"Unrecognized optional argument `{name}`.", (*path, name))
     nodes = [compiler.child(argument, (*path, at), Term.MAKE_ARRAY, at == 0) for at, argument in enumerate(arguments)]
+    between_passes = compiler.yield_between_passes(nodes)
     determinism = combined_determinism(nodes)
+    between_passes()
     has_limit = "array_limit" in compiler.global_optargs
-    if all(node.constant is not MISSING for node in nodes) and len(nodes) <= 100_000:
+    if len(nodes) <= 100_000 and all(node.constant is not MISSING for node in nodes):
         constant = [node.constant for node in nodes]
         # With a custom array limit, each nested array has to be checked at run time.
         within = [node for node in nodes if node.constant.__class__ in (list, dict)] if has_limit else []
@@ -83,7 +86,7 @@ def make_array(compiler: Compiler, raw: list[Any], path: Path) -> Node:
             return constant
 
         return Node(run_constant, Term.MAKE_ARRAY, path, raw, determinism, constant=constant, arguments=nodes)
-    has_args = any(node.term == Term.ARGS for node in nodes)
+    has_args = has_spread(nodes)
 
     def run(env: Env) -> Any:
         elements = spread_args(env, nodes, path, Term.MAKE_ARRAY) if has_args else nodes

@@ -45,6 +45,7 @@ class HeapTrimmer:
     Args:
         used_bytes: Returns the process's memory use.
         cpu_time_s: Returns the time that the server's thread has spent running or waiting for a CPU.
+        is_postponed: Whether a full collection would take too long at present.
     """
 
     def __init__(
@@ -53,7 +54,9 @@ class HeapTrimmer:
         seconds: MonotonicClock = monotonic_seconds,
         cpu_time_s: Callable[[], float] = lambda: time.thread_time() + cpu_wait_s(),
         release: Callable[[], object] | None = None,
+        is_postponed: Callable[[], bool] = lambda: False,
     ) -> None:
+        self._is_postponed = is_postponed
         self._used_bytes = used_bytes
         self._seconds = seconds
         self._cpu_time_s = cpu_time_s
@@ -75,7 +78,11 @@ class HeapTrimmer:
         if cpu_time_s - cpu_before_s >= IDLE_UTILIZATION * (now_s - sampled_s):
             if used - self._bytes_after_release >= BUSY_GROWTH_BYTES and now_s - released_s >= BUSY_INTERVAL_S:
                 self._trim(used)
-        elif cpu_time_s - cpu_at_release_s >= self._min_cpu_s and now_s >= self._paused_until_s:
+        elif (
+            cpu_time_s - cpu_at_release_s >= self._min_cpu_s
+            and now_s >= self._paused_until_s
+            and not self._is_postponed()
+        ):
             gc.collect()
             self._trim(used)
 

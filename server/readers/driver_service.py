@@ -27,7 +27,7 @@ from rewinddb.proxy.logins import CatalogConfirmation, Logins
 from rewinddb.proxy.query_guard import CHECK_INTERVAL_S, MemoryUsage, QueryGuard
 from rewinddb.proxy.query_log import QueryLog
 from rewinddb.reql.feeds.hub import FeedHub
-from rewinddb.reql.large_trees import free_nodes
+from rewinddb.reql.large_trees import COLLECTOR, free_nodes
 from rewinddb.reql.permissions import affects_permissions
 from rewinddb.reql.responses import Evaluator
 from rewinddb.server.data.world import QueryDefaults
@@ -126,7 +126,8 @@ class DriverService:
             self.clients.users.cancel_overdue_queries,
             self.clients.logins.tick,
             self.slices.update,
-            HeapTrimmer(memory.used_bytes).tick,
+            COLLECTOR.tick,
+            HeapTrimmer(memory.used_bytes, is_postponed=COLLECTOR.is_postponing).tick,
             self._free_large_queries,
         )
         """Periodic tasks, to be called about every second."""
