@@ -14,6 +14,7 @@ from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from pathlib import Path
 
+from integration.chaos.faults import KINDS
 from integration.chaos.runner import PATIENCE_S, report, run_seed
 from rewinddb.app.server_process import COMMAND
 
@@ -24,6 +25,7 @@ def parse_arguments():
     parser.add_argument("--seeds", type=int, default=1, help="how many seeds to run")
     parser.add_argument("--jobs", type=int, default=1, help="how many to run at once; each uses half a core")
     parser.add_argument("--rounds", type=int, default=1, help="how often a seed injects each kind of fault")
+    parser.add_argument("--faults", nargs="+", choices=KINDS, default=KINDS, help="the kinds of fault; default: all")
     parser.add_argument("--program", help="the `rewinddb` executable to test; default: this build")
     parser.add_argument("--patience", type=int, default=PATIENCE_S, help="seconds after which a request counts as hung")
     parser.add_argument("--keep-going", action="store_true", help="continue a seed after a wrong answer")
@@ -42,7 +44,9 @@ def run(arguments, seed):
     """Returns whether a seed passes. The data and logs of one that fails are kept."""
     folder, start_s = Path(tempfile.mkdtemp(prefix=f"rewinddb-chaos-{seed}-")), time.monotonic()
     command = [arguments.program] if arguments.program else COMMAND
-    history = run_seed(seed, folder, command, arguments.rounds, arguments.patience, arguments.keep_going)
+    history = run_seed(
+        seed, folder, command, arguments.rounds, arguments.faults, arguments.patience, arguments.keep_going
+    )
     lines = [f"{report(history)}\nThe servers' data and logs are in {folder}"] if history.violations else []
     if not history.violations:
         shutil.rmtree(folder)

@@ -12,25 +12,18 @@ from integration.chaos.schema import BOARD, FILLER, NOTES, succeed_if
 from integration.cluster_kit import reset_on_close
 from integration.raw_driver import LOG_IN, RawDriver, encode
 
+BEYOND_PING_INTERVAL_S = 1.1
 BEYOND_PING_TIMEOUT_S = 7.0
+KINDS = ("reset_links", "reset_clients", "one_way_link", "silent_links", "pause", "kill", "planned_restart", "snapshot")
 SNAPSHOT_INSTALLED = "installed a snapshot"
 
 
 class Faults(Actor):
     """Injects every kind of fault once per round, in a random order."""
 
-    def run_rounds(self, count):
-        kinds = (
-            self.reset_links,
-            self.reset_clients,
-            self.one_way_link,
-            self.silent_links,
-            self.pause,
-            self.kill,
-            self.planned_restart,
-            self.snapshot,
-        )
-        self.history.expect(*(kind.__name__ for kind in kinds))
+    def run_rounds(self, count, names):
+        kinds = [getattr(self, name) for name in names]
+        self.history.expect(*names)
         for self._round in range(count):
             for kind in self.rng.sample(kinds, len(kinds)):
                 self._leader = self.cluster.wait_until_healthy()
@@ -59,10 +52,14 @@ class Faults(Actor):
 
     def reset_links(self):
         """Resets a server's links while it is paused, so that unread data precede each reset."""
-        for leader_share in (1, 0, 0.5):
+        for leader_share in (1, 1, 0):
             victim = self._victim(leader_share)
+            # An outgoing connection receives only pongs. Hold one back, and deliver it during the pause.
+            self.cluster.proxies.cut = {(self._other_than(victim).id, victim.id)}
+            self.history.sleep(BEYOND_PING_INTERVAL_S)
             with self._paused(victim):
-                self.history.sleep(0.2)
+                self.cluster.heal()
+                self.history.sleep(0.03)  # after a longer pause, a heartbeat is due, and its write meets the reset
                 self.cluster.proxies.reset(victim.id)
             self.history.sleep(0.3)
 
@@ -155,9 +152,9 @@ class Faults(Actor):
                 require(unconfirmed is not None, "logins work without a leader")
                 connections.callback(disconnect, unconfirmed)
                 NOTES.count().run(unconfirmed, read_mode="outdated")
-            logins.check_old_password(unconfirmed)
+            history.attempt("a login without a leader", lambda: logins.check_old_password(unconfirmed))
             history.until(lambda: self.is_caught_up(victim), "the member catches up")
-            logins.check_former_owner(former_owner)
+            history.attempt("a login from before a snapshot", lambda: logins.check_former_owner(former_owner))
         return victim.output.count(SNAPSHOT_INSTALLED) > installed  # a new leader may have had the entries
 
     @contextmanager

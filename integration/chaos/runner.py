@@ -7,7 +7,7 @@ import traceback
 from rethinkdb import r
 
 from integration.chaos import administrator, clients, logins
-from integration.chaos.faults import Faults
+from integration.chaos.faults import KINDS, Faults
 from integration.chaos.history import Actor, History, Stopped, Violation, dropping, require
 from integration.chaos.schema import SYSTEM, create_tables, succeed_if
 from integration.chaos.servers import Servers
@@ -16,13 +16,13 @@ from rewinddb.app.server_process import COMMAND
 PATIENCE_S = 180
 
 
-def run_seed(seed, folder, command=COMMAND, rounds=1, patience_s=PATIENCE_S, keeps_going=False):
+def run_seed(seed, folder, command=COMMAND, rounds=1, kinds=KINDS, patience_s=PATIENCE_S, keeps_going=False):
     """Returns the run's `History`. The servers' output is written to `folder`."""
     history = History(seed, patience_s, keeps_going)
     cluster = Servers(folder, command, history)
     threading.Thread(target=_watch_servers, args=(history, cluster), daemon=True).start()
     # A thread, because a request that hangs cannot be interrupted.
-    steps = threading.Thread(target=_run, args=(history, cluster, rounds), name="faults", daemon=True)
+    steps = threading.Thread(target=_run, args=(history, cluster, rounds, kinds), name="faults", daemon=True)
     steps.start()
     try:
         while steps.is_alive() and not history.has_failed.is_set():
@@ -61,7 +61,7 @@ def _check_servers(history, cluster):
             history.stop()
 
 
-def _run(history, cluster, rounds):
+def _run(history, cluster, rounds, kinds):
     try:
         cluster.found()
         founder = Actor(history, cluster, "founder")
@@ -70,7 +70,7 @@ def _run(history, cluster, rounds):
         history.note("the clients start")
         faults = Faults(history, cluster, "faults")
         actors = [founder, faults, *_start_actors(history, cluster)]
-        faults.run_rounds(rounds)
+        faults.run_rounds(rounds, kinds)
         history.note("the faults are over")
         history.end_faults()
         _wait_for_every_action(history)
