@@ -37,6 +37,7 @@ _SUBJECT_TERMS: Final = frozenset(
 )  # fmt: skip
 """These have no loop, so the step limit of index functions cannot leave a row out of an index."""
 
+_BRACKET: Final = int(Term.BRACKET)
 _CONVERSES: Final = {Term.EQ: Term.EQ, Term.LT: Term.GT, Term.LE: Term.GE, Term.GT: Term.LT, Term.GE: Term.LE}
 _PSEUDO_FIELDS: Final = ("epoch_time", "timezone", "coordinates", "crs")
 _GEOMETRY_TYPES: Final = ("Point", "LineString", "Polygon", "MultiPoint", "MultiLineString", "MultiPolygon")
@@ -82,7 +83,7 @@ UNKNOWN: Final = AllOf(())
 def field_subject(*path: str) -> Subject:
     subject = ROW
     for name in path:
-        subject = (Term.BRACKET, subject, Literal(str, name))
+        subject = (_BRACKET, subject, Literal(str, name))
     return subject
 
 

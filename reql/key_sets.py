@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.key_splits import Range
 from rewinddb.model.keys import TIME_KEY, after_prefix, index_key_bytes, prefix_range
-from rewinddb.reql.conditions import AllOf, Comparison, Condition, FieldPath, Subject, field_path
+from rewinddb.reql.conditions import AllOf, Comparison, Condition, FieldPath, Subject, field_path, field_subject
 from rewinddb.reql.ids import Term
 
 LOWEST: Final = b""
@@ -80,6 +80,11 @@ def key_sets(condition: Condition, evaluate: Evaluate) -> KeySets:
     alternatives = [key_sets(part, evaluate) for part in condition.parts]
     shared = [subject for subject in alternatives[0] if all(subject in other for other in alternatives)]
     return {subject: _union([one[subject] for one in alternatives]) for subject in shared}
+
+
+def flat_key_sets(fields: list[tuple[str, Any]]) -> KeySets:
+    """Fast path of `key_sets` for a pattern of strings and numbers."""
+    return {field_subject(name): KeySet(frozenset((index_key_bytes(value),))) for name, value in fields}
 
 
 def _union(sets: list[KeySet]) -> KeySet:

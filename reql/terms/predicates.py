@@ -14,7 +14,7 @@ from rewinddb.model import order
 from rewinddb.model.errors import Path, ReqlEmptyUserError, ReqlError, ReqlNonExistenceError
 from rewinddb.model.index_function import Fields
 from rewinddb.reql.conditions import pattern_condition
-from rewinddb.reql.key_sets import KeySets, key_sets
+from rewinddb.reql.key_sets import KeySets, flat_key_sets, key_sets
 from rewinddb.reql.partial_decoding import fields_read
 from rewinddb.reql.planner import TableIndexes
 from rewinddb.reql.predicate_keys import FunctionCondition
@@ -106,6 +106,8 @@ class Predicate:
         """Returns the keys that the fields of every matching row have."""
         if self._default is not None:
             return {}  # a row that lacks a field may match
+        if self._flat is not None:
+            return flat_key_sets(self._flat)
         if self._pattern is not None:
             return key_sets(pattern_condition(self._pattern), _subject_and_operand)
         condition = self._function_condition()

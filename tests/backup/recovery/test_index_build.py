@@ -97,8 +97,9 @@ def stored(engine):
 
 
 def read(machine):
-    """All index entries as queries see them, with long keys in full."""
-    return {number: machine.store.scan_index_chunk(number, None, None, 10_000) for number in INDEXES}
+    """The entries of the indexes that queries can read, with long keys in full."""
+    ready = filter(machine.store.index_ready, INDEXES)
+    return {number: machine.store.scan_index_chunk(number, None, None, 10_000) for number in ready}
 
 
 def built_online(directory, *effects):
