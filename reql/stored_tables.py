@@ -135,10 +135,7 @@ class StoredTable:
         """Like `index`, but rejects geospatial indexes, which have no order."""
         index = self.index(env, name)
         if index.definition.get("geo"):
-            raise ReqlQueryLogicError(
-                f"Index `{name}` is a geospatial index.  Only get_nearest and get_intersecting can use a geospatial "
-                "index."
-            )
+            raise _geospatial_error(name)
         return index
 
     def stream(self, env: Env, table: Table, part: TableSlice) -> Stream:
@@ -163,11 +160,19 @@ class StoredTable:
         if index_name is None or index_name == self.primary_key:
             return PrimaryKeyLookup(self, [primary_key_bytes(key) for key in keys], keys)
         try:
-            self.index(env, index_name)
+            index = self.index(env, index_name)
             ranges = list(map(_entry_range, keys))
-            return IndexLookup(self, self.ordered_index(env, index_name), keys, ranges)
+            if index.definition.get("geo"):
+                raise _geospatial_error(index_name)
+            return IndexLookup(self, index, keys, ranges)
         except ReqlError as error:
             return FailingStream(error)
+
+
+def _geospatial_error(name: str) -> ReqlError:
+    return ReqlQueryLogicError(
+        f"Index `{name}` is a geospatial index.  Only get_nearest and get_intersecting can use a geospatial index."
+    )
 
 
 class RangeScan(Stream):

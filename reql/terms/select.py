@@ -140,13 +140,15 @@ def _cached_per_revision(run: Callable[[Env], Table]) -> Callable[[Env], Table]:
     def find(env: Env) -> Table:
         nonlocal cached
         catalog, revision, found, name = cached
-        if catalog is not env.data.catalog or revision != catalog.revision:
+        if catalog is env.data.catalog and revision == catalog.revision:
+            if env.resolved.setdefault(name, found) is found:
+                return found  # type: ignore[no-any-return]
+        else:
             catalog = env.data.catalog
             found = run(env)
             name = _qualified_name(found)
             cached = (catalog, catalog.revision, found, name)
-        first = env.resolved.setdefault(name, found)
-        return found if first is found else _same_table(first, found)
+        return _same_table(env.resolved.setdefault(name, found), found)
 
     return find
 

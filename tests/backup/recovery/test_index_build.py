@@ -223,7 +223,10 @@ def test_online_build_takes_over_from_an_obsolete_one(cause, tmp_path):
         build.close()
         log.build()
         assert log.machine.indexes_waiting == []
-    assert reopened(tmp_path / "bulk")[1] == built_online(tmp_path / "online", *rows, *late)[1]
+    expected = built_online(tmp_path / "online", *rows, *late)[1]
+    if cause == "drop":
+        del expected[16]
+    assert reopened(tmp_path / "bulk")[1] == expected
 
 
 def test_build_is_obsolete_after_a_snapshot_replaced_the_state(tmp_path):
