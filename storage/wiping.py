@@ -11,6 +11,7 @@ checks for room first, and examines the files afterwards.
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import pairwise
 from pathlib import Path
@@ -25,6 +26,9 @@ from rewinddb.storage.rocks_options import RocksSettings
 
 INFO_LOGS: Final = "LOG*"  # RocksDB's info logs, which can contain keys
 MANIFEST_POINTER: Final = "CURRENT"  # the file that names the manifest
+COMPACTION_WAIT_S: Final = 60.0
+DELETION_S: Final = 2.0  # a compaction's inputs are deleted in the background
+POLL_S: Final = 0.1
 
 Ranges = Sequence[tuple[bytes, bytes]]
 """Key ranges, each [low, high)."""
@@ -91,7 +95,14 @@ def _colliding(files: Collection[StoredFile]) -> list[StoredFile]:
 
 
 def _require_room(engine: RocksEngine, needed: int, spare: SpareBytes) -> None:
-    if needed > (available := spare(engine.directory)):
+    """A running compaction holds space that it frees when it ends, so this waits for that."""
+    began_s, until_s = time.monotonic(), 0.0
+    while needed > (available := spare(engine.directory)):
+        if engine.sizes()["running_compactions"]:
+            until_s = min(time.monotonic() + DELETION_S, began_s + COMPACTION_WAIT_S)
+        if time.monotonic() < until_s:
+            time.sleep(POLL_S)
+            continue
         raise DiskFull(
             f"Rewriting the storage files in {engine.directory} takes {format_size(needed)} of disk space, but only "
             f"{format_size(available)} can be spared.",

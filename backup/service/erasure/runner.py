@@ -18,7 +18,7 @@ from rewinddb.backup.service.documents import VAULTS
 from rewinddb.backup.service.erasure import remains
 from rewinddb.backup.service.erasure.delivery import ListDelivery
 from rewinddb.backup.service.erasure.eraser import Eraser, PlannedErasure
-from rewinddb.backup.service.erasure.local_purge import required_bytes
+from rewinddb.backup.service.erasure.local_purge import is_compacting, required_bytes
 from rewinddb.backup.service.erasure.member import MemberErasures, MemberState
 from rewinddb.backup.service.erasure.past_tables import PastTables
 from rewinddb.backup.service.erasure.purge_runner import PurgeRunner
@@ -34,6 +34,7 @@ from rewinddb.model.origin import WritingQuery
 from rewinddb.server.context import ServerContext
 from rewinddb.server.jobs.documents import LogEvent, Timestamp
 from rewinddb.server.jobs.queue import SUCCESSFUL, Job
+from rewinddb.storage.wiping import COMPACTION_WAIT_S, DELETION_S
 
 POLL_S: Final = 0.1
 MEMBER_TIMEOUT_S: Final = 10.0  # without a status report
@@ -67,7 +68,7 @@ class ErasureRunner:
                 await backups.tasks.refresh_listing(vault)
             covered, named = await self._preview(job, past, keys)
             if row.purge:
-                self._check_purge(past.unread, covered)
+                self._check_purge([*past.unread, *await self._wait_for_room(job, covered)])
             if row.dry_run:
                 return replace(job.row, phase=None, warnings=[*job.row.warnings, *past.unread])
             job.check_cancelled()
@@ -157,16 +158,30 @@ class ErasureRunner:
         for vault in self._documents.all(VAULTS).values():
             yield from remains.in_vault(vault, self._backups.inventory.listing(vault), now_ms)
 
-    def _check_purge(self, unread: Sequence[str], table_ids: Collection[int]) -> None:
+    async def _wait_for_room(self, job: Job[ErasureJob], table_ids: Collection[int]) -> list[str]:
+        """Names the members that lack the disk space for a purge, even after the running compactions."""
+        machine, seconds = self._server.machine, self._backups.launcher.seconds
+        began_s = compacted_s = seconds()
+        while True:
+            needed = required_bytes(machine, table_ids)  # the members have the same rows
+            problems = [
+                f"Rewriting the storage files takes about {format_size(needed)} of disk space, but server {name} can "
+                f"spare only {format_size(state.spare_bytes)}."
+                for name, state in self._states().items()
+                if state is not None and state.spare_bytes is not None and state.spare_bytes < needed
+            ]
+            compacted_s = seconds() if is_compacting(machine) else compacted_s
+            if not problems or seconds() > min(compacted_s + DELETION_S, began_s + COMPACTION_WAIT_S):
+                return problems
+            job.check_cancelled()
+            await self._backups.context.sleeper.sleep(POLL_S)
+
+    def _check_purge(self, problems: Sequence[str]) -> None:
         """Raises RewindError if a purge cannot succeed."""
-        reasons = [*unread, *(f"Server {name} is unreachable." for name, state in self._states().items() if not state)]
-        needed = required_bytes(self._server.machine, table_ids)  # the members have the same rows
-        for name, state in self._states().items():
-            if state is not None and state.spare_bytes is not None and state.spare_bytes < needed:
-                reasons.append(
-                    f"Rewriting the storage files takes about {format_size(needed)} of disk space, but server {name} "
-                    f"can spare only {format_size(state.spare_bytes)}."
-                )
+        reasons = [
+            *problems,
+            *(f"Server {name} is unreachable." for name, state in self._states().items() if not state),
+        ]
         for vault in self._documents.all(VAULTS).values():
             listing = self._backups.inventory.listing(vault)
             reasons += [f"Vault {vault.name} is paused."] if vault.pause else []
